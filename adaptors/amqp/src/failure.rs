@@ -1,6 +1,6 @@
 //! Channel and connection errors, and the mapping of broker errors to RabbitMQ's codes and messages.
 
-use framegate_broker::{BrokerError, Kind, Name};
+use framegate_broker::{BrokerError, ErrorCase, Kind, Name};
 
 use crate::codec::{DecodeError, FramingError, MethodId};
 
@@ -136,6 +136,12 @@ impl Failure {
     /// Converts the broker's error for a request made by `method`.
     pub(crate) fn from_broker(error: BrokerError, method: MethodId, vhost: &Name) -> Self {
         let describe = |kind: Kind, name: &Name| format!("{} '{name}' in vhost '{vhost}'", kind.noun());
+        let case = error.case();
+        let (is_exclusive, is_consumer_limit) =
+            (case == Some(ErrorCase::ExclusiveQueue), case == Some(ErrorCase::TooManyConsumers));
+        if let Some(text) = case.and_then(invalid_value_text) {
+            return Self::precondition(method, text);
+        }
         match error {
             BrokerError::NotFound { kind: Kind::Vhost, name, .. } => {
                 Self::new(Code::NotAllowed, method, format!("vhost {name} not found"))
@@ -152,7 +158,7 @@ impl Failure {
                     format!("inequivalent arg '{argument}' for {}: {difference}", describe(kind, &name));
                 Self::precondition(method, text)
             }
-            BrokerError::Locked { kind, name, reason } if reason.contains("another connection") => {
+            BrokerError::Locked { kind, name, .. } if is_exclusive => {
                 Self::locked(method, &describe(kind, &name))
             }
             BrokerError::Locked { kind, name, .. } => {
@@ -179,17 +185,7 @@ impl Failure {
                 );
                 Self::new(Code::AccessRefused, method, text)
             }
-            BrokerError::Invalid { what: "x-match", value, .. } => {
-                let allowed = "expected all, any, all-with-x, or any-with-x";
-                Self::precondition(method, format!("Invalid x-match field value <<\"{value}\">>; {allowed}"))
-            }
-            BrokerError::Invalid { what: "exchange type", value, .. } => {
-                Self::precondition(method, format!("unknown exchange type '{value}'"))
-            }
-            BrokerError::Invalid { what: "binding key", value, .. } => {
-                Self::precondition(method, format!("The binding key must be an integer: <<\"{value}\">>"))
-            }
-            BrokerError::Limit { what, max } if what.contains("consumers") => {
+            BrokerError::Limit { what, max } if is_consumer_limit => {
                 Self::new(Code::NotAllowed, method, format!("reached maximum ({max}) of {what}"))
             }
             BrokerError::TooLarge { bytes, max } => Self::precondition(
@@ -229,6 +225,18 @@ impl Failure {
         };
         Self::new(Code::AccessRefused, method, text)
     }
+}
+
+/// Returns RabbitMQ's text for an invalid value.
+fn invalid_value_text(case: ErrorCase<'_>) -> Option<String> {
+    Some(match case {
+        ErrorCase::MatchMode(value) => format!(
+            "Invalid x-match field value <<\"{value}\">>; expected all, any, all-with-x, or any-with-x"
+        ),
+        ErrorCase::ExchangeType(value) => format!("unknown exchange type '{value}'"),
+        ErrorCase::BindingWeight(value) => format!("The binding key must be an integer: <<\"{value}\">>"),
+        _ => return None,
+    })
 }
 
 /// Rewrites an error about a topic as one about a queue.

@@ -76,7 +76,9 @@ impl Representation {
             return self.prefix.as_slice();
         }
         let is_binary_event = if self.structured {
-            frame.attr(names::DATACONTENTTYPE) != Some(CLOUDEVENTS_JSON)
+            frame
+                .attr(names::DATACONTENTTYPE)
+                .is_none_or(|text| !essence(text).eq_ignore_ascii_case(CLOUDEVENTS_JSON))
         } else {
             is_foreign_event(frame)
         };

@@ -72,7 +72,7 @@ pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
     Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,
 };
-pub use types::error::{Access, BrokerError, Kind};
+pub use types::error::{Access, BrokerError, ErrorCase, Kind};
 pub use types::event::{AMQ_EVENT, ConnectionEvent, EventInfo, EventKind, SettleDetails, SettleVerb};
 pub use types::group::{
     Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,

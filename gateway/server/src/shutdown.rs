@@ -10,6 +10,7 @@ use framegate_adaptor_api::task;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
 
 use crate::config::Backend;
 use crate::exit::FatalError;
@@ -55,12 +56,20 @@ impl Shutdown {
             "{name}: stopping; {} connections have {grace_ms} ms to end",
             self.limiter.connections()
         );
+        let started = Instant::now();
+        let jobs_stopped = stop_jobs(Arc::clone(&self.node), started + self.grace / 2);
+        let is_hurried = tokio::select! {
+            () = jobs_stopped => false,
+            Some(error) = next_error(&mut self.tasks) => return self.after_failure(error).await,
+            Some(_) = requests.recv() => true,
+        };
         self.begin();
         let reason = tokio::select! {
             biased;
             () = self.limiter.all_closed() => "",
             Some(error) = next_error(&mut self.tasks) => return self.after_failure(error).await,
-            () = tokio::time::sleep(self.grace) => "after the grace period of shutdown.grace_ms",
+            () = async {}, if is_hurried => "by a second signal",
+            () = tokio::time::sleep_until(started + self.grace) => "after the grace period of shutdown.grace_ms",
             Some(_) = requests.recv() => "by a second signal",
         };
         let remaining = self.limiter.connections();
@@ -132,6 +141,12 @@ impl Drop for Shutdown {
             self.node.shards.set(shard.index(), Location::Vacant(shard.broker().epoch()));
         }
     }
+}
+
+/// Stops the jobs of all local shards. Connections are served as usual meanwhile, so that they can settle jobs.
+async fn stop_jobs(node: Arc<Node>, deadline: Instant) {
+    let shards: Vec<_> = node.shards.local().collect();
+    futures_util::future::join_all(shards.iter().map(|shard| shard.stop_jobs(deadline))).await;
 }
 
 /// Waits for a task to fail, or returns `None` once all have ended. Cancel-safe.

@@ -1,1 +1,88 @@
-//! The rules for shutdown.
+//! A graceful stop runs no job twice.
+
+use harness::bunqueue::{Bunqueue, Value, map};
+use harness::peers::amqp::Amqp;
+use harness::{Gateway, Options, wait_until};
+
+fn worker(gateway: &Gateway) -> Bunqueue {
+    Bunqueue::connect(&gateway.address("bunqueue"))
+}
+
+fn push(client: &mut Bunqueue, stall_ms: i32) -> Value {
+    let fields =
+        [("queue", "q".into()), ("data", map([])), ("stallTimeout", stall_ms.into()), ("backoff", 0.into())];
+    client.ok("PUSH", fields).get("id").clone()
+}
+
+fn state(client: &mut Bunqueue, id: &Value) -> String {
+    client.ok("GetState", [("id", id.clone())]).get("state").text().to_owned()
+}
+
+#[test]
+fn workers_settle_their_jobs_after_a_graceful_restart() {
+    let gateway = Gateway::start();
+    let mut client = worker(&gateway);
+    let (locked, unlocked) = (push(&mut client, 600_000), push(&mut client, 600_000));
+    let pulled =
+        client.ok("PULL", [("queue", "q".into()), ("owner", "w".into()), ("lockTtl", 600_000.into())]);
+    assert_eq!(*pulled.get("job").get("id"), locked);
+    assert_eq!(*client.ok("PULL", [("queue", "q".into())]).get("job").get("id"), unlocked);
+
+    let gateway = gateway.restart().restart();
+    let mut client = worker(&gateway);
+    assert_eq!([state(&mut client, &locked), state(&mut client, &unlocked)], ["active", "active"]);
+    client.ok("ACK", [("id", locked.clone()), ("token", pulled.get("token").clone())]);
+    client.ok("ACK", [("id", unlocked.clone())]);
+    assert_eq!([state(&mut client, &locked), state(&mut client, &unlocked)], ["completed", "completed"]);
+}
+
+#[test]
+fn unlocked_job_stalls_if_its_worker_does_not_return() {
+    let gateway = Gateway::start();
+    let mut client = worker(&gateway);
+    let id = push(&mut client, 1000);
+    client.ok("SetStallConfig", [("queue", "q".into()), ("config", map([("gracePeriod", 0.into())]))]);
+    client.ok("PULL", [("queue", "q".into())]);
+    let gateway = gateway.restart();
+    let pulled = worker(&gateway).ok("PULL", [("queue", "q".into()), ("timeout", 20_000.into())]);
+    assert_eq!(*pulled.get("job").get("id"), id);
+}
+
+#[test]
+fn stop_waits_for_the_job_of_a_consumer_and_delivers_no_other() {
+    let mut gateway = Gateway::start_with(Options::default().config("[shutdown]\ngrace_ms = 60000\n"));
+    let mut client = worker(&gateway);
+    let first = push(&mut client, 600_000);
+    let mut consumer = Amqp::connect(&gateway.address("amqp"));
+    consumer.consume("q", "c", 0);
+    let (tag, ..) = consumer.delivery();
+    gateway.terminate();
+    wait_until("the stop to wait for the job", || {
+        gateway.log().contains("waiting for consumers").then_some(())
+    });
+    let second = push(&mut client, 600_000);
+    consumer.ack(tag, false);
+    assert!(consumer.method().summary().starts_with("connection 320"));
+    drop((consumer, client));
+    assert_eq!(gateway.wait().code(), Some(0), "{}", gateway.log());
+
+    let gateway = gateway.kill_and_restart();
+    let mut client = worker(&gateway);
+    assert_eq!([state(&mut client, &first), state(&mut client, &second)], ["completed", "waiting"]);
+}
+
+#[test]
+fn stop_does_not_wait_for_a_consumer_beyond_half_of_the_grace_period() {
+    let mut gateway = Gateway::start_with(Options::default().config("[shutdown]\ngrace_ms = 2000\n"));
+    let id = push(&mut worker(&gateway), 600_000);
+    let mut consumer = Amqp::connect(&gateway.address("amqp"));
+    consumer.consume("q", "c", 0);
+    consumer.delivery();
+    gateway.terminate();
+    assert!(consumer.method().summary().starts_with("connection 320"));
+    drop(consumer);
+    gateway.wait();
+    assert!(gateway.log().contains("which will run again"), "{}", gateway.log());
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(state(&mut worker(&gateway), &id), "waiting");
+}

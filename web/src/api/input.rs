@@ -3,7 +3,7 @@
 use axum::body::Bytes;
 use framegate_adaptor_api::read_object;
 use framegate_broker::{
-    Arguments, BindTarget, BindingSpec, BrokerError, ExchangeKind, ExchangeSpec, HeaderValue, Name, Overflow,
+    Arguments, BindTarget, BindingSpec, ErrorCase, ExchangeKind, ExchangeSpec, HeaderValue, Name, Overflow,
     PriorityMode, QueueProperties, QueueSpec, TopicSpec,
 };
 use framegate_management::Error;
@@ -128,11 +128,11 @@ pub(super) struct ExchangeBody {
 impl ExchangeBody {
     pub(super) fn spec(self) -> Result<ExchangeSpec, Error> {
         let arguments = arguments(self.arguments)?;
-        let kind = ExchangeKind::declared(&self.kind, &arguments).map_err(|error| match error {
-            BrokerError::Invalid { what: "exchange type", value, .. } => Error::bad_request(format!(
+        let kind = ExchangeKind::declared(&self.kind, &arguments).map_err(|error| match error.case() {
+            Some(ErrorCase::ExchangeType(value)) => Error::bad_request(format!(
                 "invalid kind {value:?}: expected one of direct, fanout, topic, headers, x-consistent-hash, x-delayed-message"
             )),
-            error => error.into(),
+            _ => error.into(),
         })?;
         Ok(ExchangeSpec {
             name: name(&self.name)?,

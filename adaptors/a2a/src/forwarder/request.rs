@@ -8,6 +8,7 @@ use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::AdaptError;
 use framegate_adaptor_api::http::sse::{EventTooLarge, Parser};
 use framegate_adaptor_api::metadata::TraceContext;
+use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_adaptor_api::webhook::{ConnectionPool, Response, SendError, retry_after};
 use framegate_broker::{Delivery, Outcome, Seq};
 use framegate_frame::names::EMCORRELATIONID;
@@ -238,7 +239,7 @@ pub(super) fn progress(response: &Bytes, previous: Progress) -> Progress {
 
 pub(super) fn is_stream(response: &Response) -> bool {
     let kind = response.headers.get(header::CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
+    kind.is_some_and(|kind| has_media_prefix(kind, "text/event-stream"))
 }
 
 /// Returns whether an HTTP status means that the agent is overloaded or temporarily unreachable.

@@ -118,7 +118,10 @@ async fn dispatch(gateway: &Arc<Gateway>, route: Route, request: Request) -> Res
             let track = || peer.track(gateway.http.state(), &caller.client, Transport::EventStream);
             // Admit a client that asks for a stream first, so that a refusal leaves no task running.
             let accept = request.headers().get(header::ACCEPT);
-            let admitted = match accept.is_some_and(|accept| accept == "text/event-stream").then(track) {
+            let admitted = match accept
+                .is_some_and(|accept| accept.as_bytes().eq_ignore_ascii_case(b"text/event-stream"))
+                .then(track)
+            {
                 Some(Err(error)) => return fault(&error.into()),
                 admitted => admitted,
             };

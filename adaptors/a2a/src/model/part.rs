@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use framegate_adaptor_api::payload::{MediaClass, essence};
+use framegate_adaptor_api::payload::{MediaClass, essence, has_media_prefix};
 use serde_json::Value;
 
 use crate::document;
@@ -31,7 +31,7 @@ pub(crate) fn read_part(part: &Value) -> Option<Part> {
 impl Part {
     /// Returns the content if it is sent as a text part.
     pub(crate) fn text(&self) -> Option<&str> {
-        let is_text = self.media_type.starts_with("text/") && !is_json(&self.media_type);
+        let is_text = has_media_prefix(&self.media_type, "text/") && !is_json(&self.media_type);
         is_text.then(|| std::str::from_utf8(&self.content).ok()).flatten()
     }
 
@@ -46,7 +46,7 @@ impl Part {
         if let Some(data) = is_json(media_type).then(|| document::parse_payload(content).ok()).flatten() {
             part.insert("data".to_owned(), data);
         } else if let Some(text) =
-            std::str::from_utf8(content).ok().filter(|_| media_type.starts_with("text/"))
+            std::str::from_utf8(content).ok().filter(|_| has_media_prefix(media_type, "text/"))
         {
             part.insert("text".to_owned(), text.into());
         } else {
@@ -59,7 +59,8 @@ impl Part {
 
 fn is_json(media_type: &str) -> bool {
     // A single line of `application/x-ndjson` is a data part too.
-    MediaClass::of(media_type) == MediaClass::Json || essence(media_type).ends_with("json")
+    MediaClass::of(media_type) == MediaClass::Json
+        || essence(media_type).to_ascii_lowercase().ends_with("json")
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use framegate_frame::names::{
 };
 
 use super::headers::{header_text, visit_headers};
+use crate::payload::has_media_prefix;
 
 /// The header prefixes of the CloudEvents bindings for RabbitMQ, AMQP 1.0 (two) and Kafka.
 pub const EVENT_PREFIXES: [&str; 4] = ["ce-", "cloudEvents:", "cloudEvents_", "ce_"];
@@ -89,13 +90,15 @@ pub fn strip_event_prefix(header: &str) -> Option<&str> {
 
 /// The event attributes among the headers of a published message. Allocates only if there are any.
 ///
-/// The server sets both `ce-id` and `cloudEvents:id` on deliveries. A published message with both has copied
-/// the headers of a delivery, usually for tracing, so it has no event attributes of its own.
+/// The server sets both `ce-id` and `cloudEvents:id` on deliveries. A published message with both is the same
+/// event again, as in a retry, unless it contradicts them. Then it is a new message that has copied the
+/// headers, usually for tracing, and has no event attributes of its own.
 #[derive(Debug, Default)]
 pub struct EventHeaders {
     attributes: Vec<(&'static str, String)>,
     has_ce_id: bool,
     has_cloudevents_id: bool,
+    has_different_ids: bool,
 }
 
 impl EventHeaders {
@@ -103,14 +106,12 @@ impl EventHeaders {
     pub fn add<'v>(&mut self, header: &str, value: impl FnOnce() -> HeaderValue<'v>) {
         self.has_ce_id |= header == "ce-id";
         self.has_cloudevents_id |= header == "cloudEvents:id";
-        if self.has_ce_id && self.has_cloudevents_id {
-            return self.attributes.clear();
-        }
         let Some(name) = strip_event_prefix(header) else { return };
         let Some(name) = ATTRIBUTES.into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
             return;
         };
-        if self.attributes.iter().any(|(existing, _)| *existing == name) {
+        if let Some(first) = self.get(name) {
+            self.has_different_ids |= name == ID && header_text(&value()).as_deref() != Some(first);
             return;
         }
         let text = match (name, value()) {
@@ -126,7 +127,23 @@ impl EventHeaders {
     /// Returns the event's id.
     #[must_use]
     pub fn id(&self) -> Option<&str> {
-        self.attributes.iter().find(|(name, _)| *name == ID).map(|(_, id)| id.as_str())
+        self.get(ID).filter(|_| !self.is_copied(&[]))
+    }
+
+    fn get(&self, attribute: &str) -> Option<&str> {
+        self.attributes.iter().find(|(name, _)| *name == attribute).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns whether these are the headers of another message's delivery. That shows in a different id, or
+    /// in a reply that has the headers of its request but no reply address.
+    fn is_copied(&self, properties: &[(&str, Option<&str>)]) -> bool {
+        let property =
+            |attribute| properties.iter().find(|(name, _)| *name == attribute).and_then(|(_, value)| *value);
+        self.has_ce_id
+            && self.has_cloudevents_id
+            && (self.has_different_ids
+                || property(ID).is_some_and(|id| self.get(ID) != Some(id))
+                || (self.get(REPLYTO).is_some() && property(REPLYTO).is_none()))
     }
 
     /// Combines the headers with the attributes that the message's own `properties` map to.
@@ -137,11 +154,12 @@ impl EventHeaders {
         &'a self,
         properties: &'a [(&'a str, Option<&'a str>)],
     ) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
+        let is_copied = self.is_copied(properties);
         let properties = properties.iter().filter_map(|&(name, value)| Some((name, value?)));
         let is_structured = |(name, value): (&str, &str)| {
-            name == DATACONTENTTYPE && value.starts_with("application/cloudevents")
+            name == DATACONTENTTYPE && has_media_prefix(value, "application/cloudevents")
         };
-        let is_ignored = self.attributes.is_empty() || properties.clone().any(is_structured);
+        let is_ignored = self.attributes.is_empty() || is_copied || properties.clone().any(is_structured);
         let headers = if is_ignored { &[][..] } else { &self.attributes };
         let header_wins = |name: &str| matches!(name, ID | TYPE | TIME);
         let from_properties = properties

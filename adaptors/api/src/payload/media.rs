@@ -58,6 +58,13 @@ pub fn essence(media_type: &str) -> &str {
     media_type.split(';').next().unwrap_or_default().trim()
 }
 
+/// Returns whether a media type starts with `prefix`, such as `text/`. Media types are case-insensitive.
+#[must_use]
+pub fn has_media_prefix(media_type: impl AsRef<[u8]>, prefix: &str) -> bool {
+    let start = media_type.as_ref().trim_ascii_start().get(..prefix.len());
+    start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+}
+
 /// Returns the frame's content encoding if it is a compression, which makes the data binary.
 ///
 /// AMQP clients also use the field for character sets, as in `utf-8` or Spring's `gzip:UTF-8`.
@@ -65,7 +72,7 @@ pub fn essence(media_type: &str) -> &str {
 pub fn compression(frame: &Frame) -> Option<&str> {
     let label = frame.attr(names::CONTENTENCODING)?;
     // Some clients decompress a message and forward it with its old label.
-    if label == "gzip" && !frame.data().starts_with(&[0x1F, 0x8B]) {
+    if label.eq_ignore_ascii_case("gzip") && !frame.data().starts_with(&[0x1F, 0x8B]) {
         return None;
     }
     label.split([',', ':']).any(|coding| is_any_of(coding.trim(), &COMPRESSIONS)).then_some(label)

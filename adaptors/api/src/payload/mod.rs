@@ -23,4 +23,4 @@ mod tests;
 
 pub use accept::{Accept, InvalidAccept};
 pub use converter::Converter;
-pub use media::{CLOUDEVENTS_JSON, JSON, MSGPACK, MediaClass, TEXT, compression, essence};
+pub use media::{CLOUDEVENTS_JSON, JSON, MSGPACK, MediaClass, TEXT, compression, essence, has_media_prefix};

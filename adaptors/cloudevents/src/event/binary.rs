@@ -40,7 +40,9 @@ impl BinaryFormat {
 
     pub(crate) fn encode(&mut self, message: Egress<'_>) -> Bytes {
         visit(message, None, self);
-        let is_http_coding = |label: &&str| matches!(*label, "gzip" | "deflate" | "br" | "zstd");
+        let is_http_coding = |label: &&str| {
+            ["gzip", "deflate", "br", "zstd"].iter().any(|name| name.eq_ignore_ascii_case(label))
+        };
         if let Some(Ok(coding)) = compression(message.frame).filter(is_http_coding).map(HeaderValue::from_str)
         {
             // Use the HTTP header instead of the attribute, which would be wrong once the receiver has

@@ -3,6 +3,7 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use framegate_adaptor_api::metadata::TraceContext;
+use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_adaptor_api::{Inbound, WireMessage};
 use framegate_broker::{Name, Publish};
 use percent_encoding::percent_decode_str;
@@ -53,7 +54,7 @@ pub(crate) fn read_any(
     body: &Bytes,
 ) -> Result<Inbound, HttpError> {
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let is_event = |content_type: &str| content_type.starts_with("application/cloudevents");
+    let is_event = |content_type: &str| has_media_prefix(content_type, "application/cloudevents");
     if headers.contains_key("ce-specversion") || content_type.is_some_and(is_event) {
         return read(converter, headers, body);
     }

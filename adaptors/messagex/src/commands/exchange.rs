@@ -2,8 +2,8 @@
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    BindTarget, BindingSpec, BrokerError, Define, ExchangeInfo, ExchangeKind, ExchangeSpec, Name, Query,
-    Reply, Request,
+    BindTarget, BindingSpec, Define, ErrorCase, ExchangeInfo, ExchangeKind, ExchangeSpec, Name, Query, Reply,
+    Request,
 };
 use serde_json::{Value, json};
 
@@ -26,9 +26,9 @@ impl Handler {
         } else {
             let type_name = payload.text(Key::Type).ok_or_else(|| payload.missing(Key::Type))?;
             let (alternate, arguments) = exchange_arguments(payload.raw(Key::Arguments))?;
-            let kind = ExchangeKind::declared(type_name, &arguments).map_err(|error| match error {
-                BrokerError::Invalid { what: "exchange type", value, .. } => unknown_type(&value),
-                error => error.into(),
+            let kind = ExchangeKind::declared(type_name, &arguments).map_err(|error| match error.case() {
+                Some(ErrorCase::ExchangeType(value)) => unknown_type(value),
+                _ => error.into(),
             })?;
             check_not_reserved("Exchange", &name)?;
             Define::Exchange(ExchangeSpec {

@@ -19,6 +19,7 @@ mod vhosts;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -362,6 +363,23 @@ impl Broker {
     pub fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, reason: &str) {
         let (label, user, reason) = (label.into(), user.into(), reason.into());
         self.executor.send(Command::LoginFailed { vhost: vhost.clone(), label, user, reason });
+    }
+
+    /// Begins a graceful stop that runs no job twice; call it before closing the clients' connections.
+    ///
+    /// No further job is delivered, and a worker that pulled a job can still settle it after the restart. A
+    /// consumer's job cannot outlive the connection, so this waits up to `timeout` until those are settled.
+    /// Returns how many are left.
+    pub async fn stop_jobs(&self, timeout: Duration) -> usize {
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
+        let deadline = tokio::time::Instant::now() + timeout;
+        loop {
+            let left = self.ask(Command::StopJobs).await.unwrap_or(0);
+            if left == 0 || tokio::time::Instant::now() >= deadline {
+                return left;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Rejects all further publishes, including blocked ones. Other requests continue to work.

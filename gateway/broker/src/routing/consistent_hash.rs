@@ -8,7 +8,7 @@ use super::entries::{Entries, Entry};
 use super::route::{Matches, RoutingInput};
 use crate::shared_map::SharedMap;
 use crate::types::definition::{BindTarget, BindingSpec, HashOn, HeaderValue};
-use crate::types::error::BrokerError;
+use crate::types::error::{BINDING_WEIGHT, BrokerError};
 
 /// Highest weight of a binding.
 const WEIGHT_MAX: u32 = 1_000_000;
@@ -36,7 +36,7 @@ impl AsRef<Entry> for Node {
 pub(super) fn weight(key: &str) -> Result<u32, BrokerError> {
     let weight = key.parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
     weight.ok_or_else(|| BrokerError::Invalid {
-        what: "binding key",
+        what: BINDING_WEIGHT,
         value: key.chars().take(40).collect(),
         reason: "is not a valid weight: expected an integer from 1 to 1000000",
     })

@@ -16,7 +16,7 @@ use super::value::{AnyValue, Value};
 use crate::shared_map::SharedMap;
 use crate::sort::SharedSort as _;
 use crate::types::definition::{Arguments, HeaderValue};
-use crate::types::error::BrokerError;
+use crate::types::error::{BrokerError, MATCH_MODE};
 use crate::types::name::Name;
 
 /// The argument that selects the match mode. It is never a criterion itself.
@@ -52,7 +52,7 @@ impl Criteria {
                     other => format!("{other:?}").chars().take(40).collect(),
                 };
                 let reason = "must be one of all, any, all-with-x, any-with-x";
-                return Err(BrokerError::Invalid { what: X_MATCH, value, reason });
+                return Err(BrokerError::Invalid { what: MATCH_MODE, value, reason });
             }
         };
         let mut required: Vec<(Name, Value<'static>)> = Vec::new();

@@ -122,6 +122,8 @@ pub(crate) enum Command {
     SnapshotWritten(Result<SnapshotReport, StoreError>),
     /// The bodies that compaction relocates next have been read.
     RelocationRead(Vec<(LiveBody, FetchedBody)>),
+    /// Begins a graceful stop of jobs. The reply counts the active jobs that would end with their connection.
+    StopJobs(ReplyTo<usize>),
     /// Every handle was dropped. The shard stops immediately, as if the process had been killed.
     Abandon,
     /// Requests a clean shutdown. The sender is notified when it is complete.

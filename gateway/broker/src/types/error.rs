@@ -219,3 +219,49 @@ pub enum BrokerError {
         cause: String,
     },
 }
+
+const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";
+const CONSUMERS: &str = "consumers per connection";
+pub(crate) const EXCHANGE_TYPE: &str = "exchange type";
+pub(crate) const BINDING_WEIGHT: &str = "binding key";
+pub(crate) const MATCH_MODE: &str = "x-match";
+
+/// The cases of one [`BrokerError`] variant to which protocols give their own code or text. Match on these
+/// instead of an error's text, which may change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorCase<'a> {
+    /// `Locked`: the queue is exclusive to another connection.
+    ExclusiveQueue,
+    /// `Limit`: the connection has as many consumers as it may.
+    TooManyConsumers,
+    /// `Invalid`: no exchange type has this name.
+    ExchangeType(&'a str),
+    /// `Invalid`: this binding key of a consistent hash exchange is not a weight.
+    BindingWeight(&'a str),
+    /// `Invalid`: this value of a binding's `x-match` is unknown.
+    MatchMode(&'a str),
+}
+
+impl BrokerError {
+    pub(crate) fn exclusive_queue(name: &Name) -> Self {
+        Self::Locked { kind: Kind::Queue, name: name.clone(), reason: EXCLUSIVE_QUEUE }
+    }
+
+    pub(crate) fn too_many_consumers(max: usize) -> Self {
+        Self::Limit { what: CONSUMERS, max: max as u64 }
+    }
+
+    /// Returns the special case of this error, if it is one.
+    #[must_use]
+    pub fn case(&self) -> Option<ErrorCase<'_>> {
+        Some(match self {
+            Self::Locked { reason: EXCLUSIVE_QUEUE, .. } => ErrorCase::ExclusiveQueue,
+            Self::Limit { what: CONSUMERS, .. } => ErrorCase::TooManyConsumers,
+            Self::Invalid { what: EXCHANGE_TYPE, value, .. } => ErrorCase::ExchangeType(value),
+            Self::Invalid { what: BINDING_WEIGHT, value, .. } => ErrorCase::BindingWeight(value),
+            Self::Invalid { what: MATCH_MODE, value, .. } => ErrorCase::MatchMode(value),
+            _ => return None,
+        })
+    }
+}

@@ -1,7 +1,7 @@
 //! Exchange types and their conversion to and from AMQP type names and arguments.
 
 use crate::types::definition::{Arguments, HeaderValue};
-use crate::types::error::BrokerError;
+use crate::types::error::{BrokerError, EXCHANGE_TYPE};
 use crate::types::name::Name;
 
 const CONSISTENT_HASH: &str = "x-consistent-hash";
@@ -132,7 +132,7 @@ impl ExchangeKind {
                 }
                 Self::declared(inner, arguments).map(|kind| Self::Delayed(Box::new(kind)))
             }
-            keyword => Self::parse(keyword).ok_or_else(|| invalid("exchange type", keyword, "is unknown")),
+            keyword => Self::parse(keyword).ok_or_else(|| invalid(EXCHANGE_TYPE, keyword, "is unknown")),
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use framegate_adaptor_api::http::sse::Parser;
+use framegate_adaptor_api::payload::has_media_prefix;
 use serde_json::Value;
 use ureq::http::header::CONTENT_TYPE;
 
@@ -114,7 +115,7 @@ impl Subscriber<'_> {
             Err(error) => return Err(api.transport_error(&error)),
         };
         let content_type = response.headers().get(CONTENT_TYPE);
-        let is_stream = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
+        let is_stream = content_type.is_some_and(|value| has_media_prefix(value, "text/event-stream"));
         match response.status().as_u16() {
             200 if is_stream => self.has_connected = true,
             204 => return Ok(StreamEnd::Finished),

@@ -153,6 +153,10 @@ async fn drain_on_request(node: &Node, shard: &LocalShard) {
         () = signalled(&mut stopping) => None,
         successor = shard.standbys().successor() => successor,
     };
+    if successor.is_some() {
+        let wait = Duration::from_millis(node.config.shutdown.grace_ms / 2);
+        shard.stop_jobs(tokio::time::Instant::now() + wait).await;
+    }
     shard.drain();
     if let Some((successor, ownership)) = successor.as_ref().zip(shard.store().ownership()) {
         tracing::info!(shard = shard.index(), successor, "handing the shard over");

@@ -167,6 +167,8 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
 }
 
 fn collect_node(samples: &mut Samples, node: &Node) {
+    let help = "Broken invariants of the broker; anything but 0 is a bug";
+    samples.counter("invariant_violations", help, framegate_broker::invariant_violations());
     let help = "Bytes of messages that are still arriving or wait for the broker";
     samples.gauge("unfinished_bytes", help, node.budget.used() as u64);
     let help = "Memory of open transactions, channels and parsed management requests";

@@ -185,6 +185,24 @@ impl LocalShard {
         self.broker.refuse_publishes();
     }
 
+    /// Stops delivering jobs, and gives consumers until `deadline` to settle the ones that they hold.
+    pub(crate) async fn stop_jobs(&self, deadline: tokio::time::Instant) {
+        let jobs = self.broker.stop_jobs(std::time::Duration::ZERO).await;
+        if jobs == 0 {
+            return;
+        }
+        tracing::info!(shard = self.index(), jobs, "waiting for consumers to settle their jobs");
+        let timeout = deadline.saturating_duration_since(tokio::time::Instant::now());
+        let jobs = self.broker.stop_jobs(timeout).await;
+        if jobs > 0 {
+            tracing::warn!(
+                shard = self.index(),
+                jobs,
+                "consumers have not settled their jobs, which will run again"
+            );
+        }
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         *self.draining.borrow()
     }

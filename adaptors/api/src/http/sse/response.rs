@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
 
 use crate::http::clocks::{Clocks, Tick};
+use crate::payload::has_media_prefix;
 
 /// Builds a `text/event-stream` response with the given `Cache-Control` header.
 #[must_use]
@@ -22,7 +23,7 @@ pub fn response(body: Body, cache_control: &'static str) -> Response<Body> {
 /// Returns whether the headers are those of an event stream.
 #[must_use]
 pub fn is_event_stream(headers: &HeaderMap) -> bool {
-    headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
+    headers.get(header::CONTENT_TYPE).is_some_and(|value| has_media_prefix(value, "text/event-stream"))
 }
 
 /// Like [`response`], but also tells reverse proxies not to buffer the stream.

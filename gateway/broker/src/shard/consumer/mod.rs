@@ -149,7 +149,7 @@ impl Consumers {
         }
         let max = ctx.shared.limits.consumers_per_connection_max;
         if connection.consumers.len() >= max {
-            return Err(BrokerError::Limit { what: "consumers per connection", max: max as u64 });
+            return Err(BrokerError::too_many_consumers(max));
         }
         self.wait_lists.entry(queue).or_default().register((id, request.consumer), request)?;
         connection.add(queue, request);

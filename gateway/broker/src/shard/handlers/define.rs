@@ -120,8 +120,7 @@ pub(super) fn check_access(
 ) -> Result<QueueId, BrokerError> {
     let queue = id.and_then(|id| shard.queues.get(id)).ok_or_else(|| not_found(Kind::Queue, name, vhost))?;
     if queue.owner().is_some_and(|owner| owner != connection) {
-        let reason = "it is exclusive to another connection";
-        return Err(BrokerError::Locked { kind: Kind::Queue, name: name.clone(), reason });
+        return Err(BrokerError::exclusive_queue(name));
     }
     Ok(queue.id())
 }

@@ -7,6 +7,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use super::{Shard, bodies, define, enqueue, publish, removal};
+use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Body, SeqSet};
 use crate::shard::log::frame_len;
@@ -54,7 +55,7 @@ pub(super) fn route_due(shard: &mut Shard, queue: QueueId) {
 }
 
 fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) {
-    let Some(state) = shard.log.queue(queue) else { return };
+    let Some(state) = shard.log.queue(queue).invariant("the delay queue exists") else { return };
     let Some(envelope) = state.envelope(seq) else { return };
     let (vhost, body) = (state.vhost.clone(), shard.log.body_reference(queue, seq));
     // The deduplication key was recorded when the message was stored.

@@ -8,6 +8,7 @@ use framegate_frame::Frame;
 use super::{
     Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, settle, undeliverable,
 };
+use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
 use crate::shard::consumer::{DeliveryMode, Outgoing, WaitEntry, Waiter};
@@ -177,8 +178,8 @@ pub(super) fn deliver(
     key: ConsumerKey,
     mode: Option<DeliveryMode>,
 ) -> Option<Delivery> {
-    let (state, queue) = (shard.log.queue(id)?, shard.queues.get_mut(id)?);
-    let mut envelope = state.envelope(seq)?;
+    let (state, queue) = shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("the queue exists")?;
+    let mut envelope = state.envelope(seq).invariant("a ready message is stored")?;
     // Routes and the readers of private queues pass the message on, so they need its whole history.
     if !envelope.deaths.is_empty() && !shard.route_pulls.contains(key.0) && !is_private(&state.spec.name) {
         hide_moves(&mut envelope);

@@ -4,6 +4,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use super::{Shard, dispatch, job, overflow};
+use crate::invariant::Invariant as _;
 use crate::record::{Body, Record};
 use crate::shard::consumer::Outgoing;
 use crate::shard::ids::{ConsumerKey, is_volatile};
@@ -51,7 +52,9 @@ pub(super) fn enqueue(
     body: Option<Body>,
     len: u32,
 ) -> (Seq, Lsn, Option<Body>) {
-    let Some(state) = shard.log.queue(queue) else { return (Seq(0), Lsn(0), body) };
+    let Some(state) = shard.log.queue(queue).invariant("the target queue exists") else {
+        return (Seq(0), Lsn(0), body);
+    };
     let (seq, properties) = (Seq(state.slots.next()), state.properties());
     if let Some(ttl_ms) = properties.message_ttl_ms {
         let deadline_ms = shard.ctx.now.wall_ms.max(envelope.deliver_at_ms).saturating_add(ttl_ms).max(1);
@@ -105,7 +108,11 @@ fn direct_consumer(
 }
 
 fn deliver_directly(shard: &mut Shard, id: QueueId, key: ConsumerKey, envelope: Envelope, frame: &Frame) {
-    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
+    let Some((state, queue)) =
+        shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("the target queue exists")
+    else {
+        return;
+    };
     let seq = state.slots.next();
     let message =
         Outgoing { envelope, frame: frame.clone(), origin: dispatch::origin(state, seq), seen_before: false };

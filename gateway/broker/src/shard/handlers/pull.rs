@@ -3,6 +3,7 @@
 use framegate_storage::Lsn;
 
 use super::{Shard, dispatch, group, job, memory, reply, settle};
+use crate::invariant::Invariant as _;
 use crate::shard::consumer::Pull;
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, PullId};
 use crate::shard::log::QueueKind;
@@ -47,7 +48,11 @@ pub(super) fn start(
 /// Replies to a pull with cached ready messages, up to the requested count.
 pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
     let selector = shard.jobs.pulls.selector(id);
-    let Some(Pull { to, key, queue, max, mode }) = shard.consumers.take_pull(id) else { return };
+    let Some(Pull { to, key, queue, max, mode }) =
+        shard.consumers.take_pull(id).invariant("a served pull is waiting")
+    else {
+        return;
+    };
     let mut gate = Lsn(0);
     let ready = usize::try_from(shard.queues.ready_count(queue, &shard.log)).unwrap_or(max);
     let mut messages = Vec::with_capacity(max.min(ready));

@@ -1,6 +1,7 @@
 //! Removes messages from queues. Every removal has a reason and is counted.
 
 use super::Shard;
+use crate::invariant::Invariant as _;
 use crate::record::{Record, SeqSet};
 use crate::shard::ids::is_volatile;
 use crate::shard::work::Purge;
@@ -35,7 +36,11 @@ fn clear_message_state(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
 /// in batches.
 pub(super) fn purge(shard: &mut Shard, id: QueueId) -> u64 {
     let ready = shard.queues.ready_count(id, &shard.log);
-    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return 0 };
+    let Some((state, queue)) =
+        shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("a purged queue exists")
+    else {
+        return 0;
+    };
     let dead_letters = queue.deferred_dead_letters();
     let mut count = dead_letters.len();
     if let Some(seqs) = queue.begin_purge(state) {

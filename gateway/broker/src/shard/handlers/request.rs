@@ -73,6 +73,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::RelocationRead(batch) => {
             shard.compactor.on_batch_read(batch, &mut shard.log, &mut shard.ctx);
         }
+        Command::StopJobs(reply) => drop(reply.send(Ok(shard.jobs.attempts.stop()))),
         // The executor intercepts these.
         Command::Stop(_) | Command::Abandon => {}
     }

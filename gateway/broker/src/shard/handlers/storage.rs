@@ -39,6 +39,7 @@ pub(super) fn close_block(shard: &mut Shard, bytes_max: usize) {
 /// Appends the final block of a clean shutdown, and returns its last LSN.
 pub(super) fn close_log(shard: &mut Shard) -> Lsn {
     job::flush_history(shard);
+    job::save_attempts(shard);
     shard.emit().broker_stopped();
     publish::flush_events(shard);
     write_delivery_marks(shard);

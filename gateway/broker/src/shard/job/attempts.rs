@@ -19,6 +19,9 @@ use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::request::{JobError, JobExtend, JobPull};
 
+/// The token of a stored lock that stands for an attempt without a lock. No generated token is zero.
+const NO_TOKEN: Token = Token(0);
+
 /// One execution of a job by a worker.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attempt {
@@ -53,16 +56,35 @@ impl Attempt {
 
     /// Recreates an attempt from a stored lock. `consumer` belongs to the detached connection.
     pub(crate) fn recovered(consumer: ConsumerId, lock: JobLock, group: Option<JobGroup>) -> Self {
+        let token = Self::stored_token(&lock);
         Self {
             holder: (DETACHED, consumer),
-            token: Some(lock.token),
+            token,
             group,
-            lock_ms: Some(lock.lock_ms),
+            lock_ms: token.map(|_| lock.lock_ms),
             started_ms: lock.started_ms,
             heartbeat_ms: lock.renewed_ms,
-            may_stall: false,
+            may_stall: token.is_none(),
             outlives_connection: true,
         }
+    }
+
+    /// Returns the token of a stored lock, or `None` if its job was pulled without a lock.
+    pub(crate) fn stored_token(lock: &JobLock) -> Option<Token> {
+        Some(lock.token).filter(|token| *token != NO_TOKEN)
+    }
+
+    /// Whether the worker can report the outcome over another connection, by the token or the job's id.
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.may_stall || self.lock().is_some()
+    }
+
+    /// Returns the lock that carries a resumable attempt across a graceful stop. Release 0.1.1 takes the one
+    /// of an attempt without a lock for an ordinary lock, which expires after `stall_ms`.
+    pub(crate) fn lock_for_restart(&self, stall_ms: u64) -> Option<JobLock> {
+        let (started_ms, renewed_ms) = (self.started_ms, self.heartbeat_ms);
+        let placeholder = JobLock { token: NO_TOKEN, started_ms, renewed_ms, lock_ms: stall_ms };
+        self.lock().or(self.may_stall.then_some(placeholder))
     }
 
     /// Returns the lock to store, if the attempt has one.
@@ -117,6 +139,7 @@ pub(crate) struct Attempts {
     settling: IdMap<Location, Attempt>,
     /// Tokens of attempts that ended while their worker may still report an outcome.
     retired_tokens: RecentSet<Token>,
+    is_stopping: bool,
 }
 
 impl Attempts {
@@ -236,9 +259,27 @@ impl Attempts {
         Some(Renewal { attempt: *attempt, lease_ms: attempt.lock_ms.filter(|_| renews_lock) })
     }
 
-    /// Whether the job stays active when its worker disconnects.
+    /// Whether the job stays active when its worker disconnects. During a stop, the server is what closes the
+    /// connection, so the worker is still running the job.
     pub(crate) fn outlives_connection(&self, location: Location) -> bool {
-        self.active.get(&location).is_some_and(|attempt| attempt.outlives_connection)
+        let outlives =
+            |attempt: &Attempt| attempt.outlives_connection || (self.is_stopping && attempt.is_resumable());
+        self.active.get(&location).is_some_and(outlives)
+    }
+
+    /// Begins a graceful stop. Returns the number of attempts that would end with their connection.
+    pub(crate) fn stop(&mut self) -> usize {
+        self.is_stopping = true;
+        self.active.values().filter(|attempt| !attempt.is_resumable()).count()
+    }
+
+    /// Whether a graceful stop has begun, so that no attempt may start.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Location, &Attempt)> {
+        self.active.iter().map(|(location, attempt)| (*location, attempt))
     }
 
     /// Transfers an attempt to a consumer of the detached connection.

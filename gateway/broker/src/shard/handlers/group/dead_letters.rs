@@ -4,6 +4,7 @@
 
 use super::bodies::load_bodies;
 use super::settlement::settle;
+use crate::invariant::Invariant as _;
 use crate::metrics::Metrics;
 use crate::record::{Body, SeqSet, Settled};
 use crate::shard::group::{Group, GroupView};
@@ -17,7 +18,11 @@ use crate::types::name::Name;
 /// subscribers need the frame.
 pub(crate) fn dead_letter(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason) {
     let Some(stored) = shard.log.logged().group(id) else { return };
-    let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
+    let Some((group, queue)) =
+        shard.groups.get_mut(id).zip(shard.queues.get_mut(id)).invariant("a stored group is active")
+    else {
+        return;
+    };
     for seq in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
         queue.withhold(group.add_dead_letter(seq.0, reason).into());
     }

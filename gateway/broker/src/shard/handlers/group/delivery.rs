@@ -11,6 +11,7 @@ use framegate_storage::Lsn;
 use super::bodies::load_bodies;
 use super::dead_letters::flush_dead_letters;
 use super::settlement::settle;
+use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::consumer::{DeliveryMode, Outgoing, Pull, Waiter};
@@ -130,7 +131,11 @@ fn can_receive(shard: &mut Shard, id: QueueId, waiter: Waiter) -> bool {
 
 /// Replies to a pull with cached events, up to the requested count.
 fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
-    let Some(Pull { to, key, max, mode, .. }) = shard.consumers.take_pull(pull_id) else { return };
+    let Some(Pull { to, key, max, mode, .. }) =
+        shard.consumers.take_pull(pull_id).invariant("a served pull is waiting")
+    else {
+        return;
+    };
     let (mut messages, mut expired) = (Vec::new(), Vec::new());
     while messages.len() < max
         && let Some(offset) = next_offset(shard, id, key)

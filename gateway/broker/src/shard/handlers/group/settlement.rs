@@ -1,6 +1,7 @@
 //! Settles a group's events, or schedules their redelivery.
 
 use super::dead_letters::dead_letter;
+use crate::invariant::Invariant as _;
 use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::RetryDelay;
@@ -17,7 +18,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
     let (Some(stored), Some(queue)) = (shard.log.logged().group(id), shard.queues.get_mut(id)) else {
         return;
     };
-    let Some(group) = shard.groups.get_mut(id) else { return };
+    let Some(group) = shard.groups.get_mut(id).invariant("a stored group is active") else { return };
     let mut offsets = SeqSet::default();
     for seq in seqs.iter() {
         shard.bodies.remove(id, seq);
@@ -41,7 +42,11 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
 /// Counts a failed delivery of each event, and retries it or, after its last attempt, dead-letters it.
 pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryDelay) {
     let Some(stored) = shard.log.logged().group(id) else { return };
-    let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
+    let Some((group, queue)) =
+        shard.groups.get_mut(id).zip(shard.queues.get_mut(id)).invariant("a stored group is active")
+    else {
+        return;
+    };
     let (mut failed, mut exhausted) = (Vec::new(), SeqSet::default());
     for Seq(offset) in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
         let Some(due_ms) = delay.next_attempt_ms(stored, offset, shard.ctx.now) else {

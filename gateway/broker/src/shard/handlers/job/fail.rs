@@ -9,6 +9,7 @@ use super::locks::{release_job, settle_released};
 use super::response::{JobResult, Response};
 use super::results::send_reply;
 use super::storage::{remove_job, requeue_job};
+use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::flows::job_key;
@@ -57,7 +58,9 @@ pub(crate) fn on_rejected(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> Se
 /// Fails the attempt that began at `started_ms` if it is still running.
 pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms: u64) {
     let Some(attempt) = shard.jobs.attempts.started_at((queue, Seq(seq)), started_ms) else { return };
-    let Some(entry) = shard.log.logged().jobs.at(queue, seq) else { return };
+    let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {
+        return;
+    };
     shard.jobs.attempts.retire_token(Some(attempt));
     fail_attempt(shard, &entry, Some(attempt), Failure::new(JobReason::Timeout, "Job timeout exceeded"));
 }

@@ -3,13 +3,14 @@
 //! Locks are logged, so a worker that outlives a server crash keeps its job: it can renew the lock and settle
 //! with its token, and no other worker receives the job until the lock expires. A lock is written before the
 //! job is sent, but not synced, so it may not survive a power loss. A job pulled without a lock is ready
-//! again after a restart.
+//! again after a crash. A graceful stop logs it like a locked job.
 
 use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
 use super::response::Response;
+use super::stalls::arm_stall_timer;
 use super::storage::update_job;
 use crate::clock::Now;
 use crate::record::{Record, SeqSet};
@@ -163,6 +164,20 @@ pub(crate) fn detach_leases(shard: &mut Shard, queue: QueueId, mut leases: Lease
     leases
 }
 
+/// Logs the attempts that a graceful stop interrupts, so that their workers can settle them after the restart.
+pub(crate) fn save_attempts(shard: &mut Shard) {
+    if !shard.jobs.attempts.is_stopping() {
+        return;
+    }
+    for ((queue, seq), attempt) in shard.jobs.attempts.iter() {
+        let jobs = &shard.log.logged().jobs;
+        let lock = attempt.lock_for_restart(jobs.policy(queue).silence_ms);
+        if lock.is_some() && lock != jobs.lock_of(queue, seq.0).copied() {
+            shard.log.append(Record::JobLock { queue, seq, lock });
+        }
+    }
+}
+
 /// Turns stored locks into leases of the detached connection, which last until they are settled or expire.
 pub(crate) fn recover_locks(shard: &mut Shard) {
     let now = shard.ctx.now;
@@ -170,8 +185,9 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
     for run in locks.chunk_by(|((a, _), _), ((b, _), _)| a == b) {
         let ((queue, _), _) = run[0];
         let leases = run.iter().map(|((_, seq), lock)| {
-            let deadline_ms = monotonic_deadline(lock.renewed_ms, lock.lock_ms, now);
-            (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token: Some(lock.token) })
+            let token = Attempt::stored_token(lock);
+            let deadline_ms = token.map_or(0, |_| monotonic_deadline(lock.renewed_ms, lock.lock_ms, now));
+            (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token })
         });
         let consumer = shard.consumers.adopt_leases(queue, leases.collect(), &mut shard.ctx);
         for ((_, seq), lock) in run {
@@ -187,6 +203,7 @@ fn recover_attempt(shard: &mut Shard, (id, seq): Location, lock: JobLock, consum
     }
     let attempt = Attempt::recovered(consumer, lock, shard.log.delivery_attrs(id, seq).group);
     shard.jobs.start_attempt((id, seq), attempt, now);
+    arm_stall_timer(shard, (id, seq), &attempt);
     if let Some(timeout_ms) =
         shard.log.logged().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
     {

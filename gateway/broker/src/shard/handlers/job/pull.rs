@@ -12,6 +12,7 @@ use super::results::reply_to;
 use super::stalls::arm_stall_timer;
 use super::storage::update_job;
 use crate::destination::{Usage, check_reader_creation};
+use crate::invariant::Invariant as _;
 use crate::shard::handlers::{Shard, pull};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::{Attempt, Location};
@@ -145,7 +146,10 @@ pub(crate) fn reply_to_pull(
             gate = shard.log.last_lsn();
             start_attempt(shard, location, connection, &delivery, request.lock_ms);
         }
-        let Some(mut entry) = shard.log.logged().jobs.at(queue, seq.0) else { continue };
+        let Some(mut entry) = shard.log.logged().jobs.at(queue, seq.0).invariant("a pulled message is a job")
+        else {
+            continue;
+        };
         // A job that was published as a message may be a request. Store where to send its result.
         if entry.job.is_passing
             && entry.reply_to.is_none()

@@ -6,6 +6,7 @@ use super::events::{emit, notify};
 use super::fail::{fail_permanently, requeue_with_backoff};
 use super::locks::{release_job, settle_released};
 use super::storage::requeue_job;
+use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::lifecycle::Failure;
@@ -32,7 +33,9 @@ pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, starte
     if deadline_ms > shard.ctx.now.wall_ms {
         return arm_stall_timer(shard, location, &attempt);
     }
-    let Some(entry) = shard.log.logged().jobs.at(queue, seq) else { return };
+    let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {
+        return;
+    };
     release_job(shard, &entry);
     let mut job = entry.job.clone();
     if count_stall(shard, &entry, &mut job, Some(attempt)) {

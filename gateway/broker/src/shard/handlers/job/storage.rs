@@ -9,6 +9,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use super::queues::ensure_archive;
+use crate::invariant::Invariant as _;
 use crate::record::{Body, PackedJob, Record, SeqSet};
 use crate::shard::context::Context;
 use crate::shard::handlers::{Shard, enqueue, removal};
@@ -107,7 +108,11 @@ pub(super) fn archive_job(shard: &mut Shard, entry: &JobEntry, job: &Job) -> Opt
 /// Enqueues the job's message in `target` and stores `job` there. The old message remains until
 /// `remove_vacated`.
 pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: QueueId) {
-    let Some(mut message) = JobMessage::existing(shard, entry.location, job.phase) else { return };
+    let Some(mut message) =
+        JobMessage::existing(shard, entry.location, job.phase).invariant("a job has a message")
+    else {
+        return;
+    };
     let is_queued = job.phase == JobPhase::Queued;
     let envelope = &mut message.envelope;
     envelope.priority = Some(job.terms.priority).filter(|priority| *priority != 0);

@@ -3,6 +3,7 @@
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::handlers::{Shard, expiry};
 use crate::shard::job::effective_rate;
+use crate::shard::log::QueueKind;
 use crate::shard::queue::{Queue, RoundRobin};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::JobRules;
@@ -12,6 +13,12 @@ use crate::types::request::JobLimits;
 
 /// Whether the queue's limits allow another delivery. If the rate limit does not, schedules a later dispatch.
 pub(crate) fn may_deliver(shard: &mut Shard, queue: QueueId) -> bool {
+    if shard.jobs.attempts.is_stopping()
+        && (shard.log.kind(queue) == QueueKind::Job
+            || shard.log.properties(queue).is_some_and(|queue| queue.is_job_queue()))
+    {
+        return false;
+    }
     let Some(rules) = shard.log.logged().jobs.rules(queue) else { return true };
     !is_at_concurrency_limit(shard, queue, rules) && has_token(shard, queue)
 }
