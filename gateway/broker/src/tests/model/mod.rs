@@ -5,8 +5,8 @@
 //! copies it into its own state. Only the driver inspects the shard.
 //!
 //! Each shard pass corresponds to `begin`, any number of `request` calls, `tick`, any number of `accept_*`
-//! calls, and `end`, which saves a checkpoint for restarts. Reply queues are not modelled and have their own
-//! tests.
+//! calls, and `end`, which saves a checkpoint for restarts. Reply queues, the backlogs of routes from topics,
+//! jobs that a route takes, and policies for topics and exchanges are not modelled and have their own tests.
 
 mod broker_events;
 mod consistent_hash;

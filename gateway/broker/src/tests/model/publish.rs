@@ -219,6 +219,9 @@ impl Model {
         // A message with a deduplication key reaches all of its targets or none.
         let is_full = |name: &Name| self.would_refuse(name, &publish.frame);
         if publish.dedup.is_some() && self.queues_of(&envelope, &publish.frame).iter().any(is_full) {
+            if publish.create_topic || !self.topics_of(&envelope, &publish.frame).is_empty() {
+                self.record_coverage("event refused as a whole");
+            }
             return Err("queue full");
         }
         let key = publish.keys.first().cloned().unwrap_or_default();

@@ -349,4 +349,7 @@ fn shard_matches_the_model_for_routes_moves_and_policies() {
     if commands >= QUICK_COMMANDS {
         assert_covered(&coverage, routes::REQUIRED_COVERAGE);
     }
+    if commands >= COMMANDS {
+        assert_covered(&coverage, routes::RARE_COVERAGE);
+    }
 }

@@ -26,6 +26,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "dropped by a policy's length limit",
     "duplicate publish",
     "endpoint created by a route",
+    "event refused as a whole",
     "expired by a policy",
     "forwarded to a queue",
     "forwarded to a topic",
@@ -47,11 +48,13 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "route waited for another",
     "route's batch applied in part",
     "skipped by a route",
-    "source deleted during a route's batch",
     "source's TTL left behind",
     "stop",
     "strict policy passed over",
 ];
+
+/// The outcomes that only a full run must cover.
+pub(super) const RARE_COVERAGE: &[&str] = &["conflict", "source deleted during a route's batch"];
 
 /// A step of the route or move on the connection `route`. `seed` selects its endpoints and actions.
 #[derive(Debug, Clone)]
