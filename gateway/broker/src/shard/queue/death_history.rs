@@ -97,6 +97,7 @@ pub(crate) fn record_death(envelope: &mut Envelope, queue: &Name, reason: DeathR
     envelope.ttl_ms = None;
     envelope.deliver_at_ms = 0;
     envelope.attempts = 0;
+    envelope.data_bytes = 0;
     // A dead letter is not a new publish, so it must not be deduplicated.
     envelope.dedup = None;
 }
@@ -158,6 +159,13 @@ mod tests {
             });
             assert_eq!(detected, !rejects, "{length} queues");
         }
+    }
+
+    #[test]
+    fn dead_letter_does_not_keep_the_payload_size_of_its_source() {
+        let mut envelope = Envelope { data_bytes: 5, ..Envelope::default() };
+        record_death(&mut envelope, &Name::from_static("a"), DeathReason::MaxLen, 1);
+        assert_eq!(envelope.data_bytes, 0);
     }
 
     #[test]
