@@ -55,6 +55,16 @@ impl RoutePulls {
         is_busy
     }
 
+    /// Returns the pending pulls of a queue, including the deferred ones, which its wait list lacks.
+    pub(crate) fn with_deferred(
+        &self,
+        queue: QueueId,
+        consumers: &Consumers,
+    ) -> impl Iterator<Item = PullId> {
+        let is_for_queue = move |id: &PullId| consumers.pull(*id).is_some_and(|pull| pull.queue == queue);
+        consumers.pulls_of(queue).chain(self.deferred.iter().copied().filter(is_for_queue))
+    }
+
     /// Returns the deferred pulls to their wait lists, after a route has ended its leases.
     pub(crate) fn resume(&mut self, consumers: &mut Consumers, queues: &mut Queues) {
         for id in self.deferred.drain(..) {

@@ -141,7 +141,7 @@ pub(super) fn cancel_all(shard: &mut Shard, queue: QueueId) {
         }
     }
     wake_pools(shard, &revoked);
-    for id in shard.consumers.pulls_of(queue).collect::<Vec<_>>() {
+    for id in shard.route_pulls.with_deferred(queue, &shard.consumers).collect::<Vec<_>>() {
         pull::reply_empty(shard, id);
     }
 }

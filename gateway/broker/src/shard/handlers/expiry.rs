@@ -45,7 +45,7 @@ pub(super) fn schedule_head_expiry(shard: &mut Shard, id: QueueId) {
 /// Deletes a queue that has had no consumer, pull or declaration for its expiry period. A restart resets
 /// that period.
 pub(super) fn on_unused_timer(shard: &mut Shard, id: QueueId) {
-    if shard.consumers.pulls_of(id).next().is_some() {
+    if shard.route_pulls.with_deferred(id, &shard.consumers).next().is_some() {
         shard.queues.touch(id, &mut shard.ctx);
     }
     // A queue with consumers needs no timer: cancelling one counts as a use and sets a new timer.

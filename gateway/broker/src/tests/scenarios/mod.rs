@@ -48,6 +48,7 @@ mod regressions;
 mod removal;
 mod replies;
 pub(super) mod rig;
+mod route_steps;
 mod schedules;
 mod single_active;
 mod split_blocks;
