@@ -109,6 +109,16 @@ impl OutgoingCalls {
         }
     }
 
+    /// Fails every call, including one that waits for the reply queue.
+    pub(super) fn fail_all(&mut self, reason: &str, link: &Link, out: &mut Outbound) {
+        if let Some(first) = self.first.take() {
+            link.respond(Command::ResponseToClient, &first.0, Some(reason), out);
+        }
+        for call in std::mem::take(&mut self.by_correlation).into_values() {
+            call.fail(reason, link, out);
+        }
+    }
+
     /// Returns whether a request waits for the reply queue. Later packages must wait too.
     pub(super) fn is_opening(&self) -> bool {
         self.first.is_some()
