@@ -14,6 +14,8 @@ pub(crate) struct ArgumentRecord {
     pub(crate) json: String,
     /// Whether the key-value store has it too.
     pub(crate) is_stored: bool,
+    /// Whether a redeclaration without effect has been logged.
+    pub(crate) is_reported: bool,
 }
 
 /// The records of the objects whose declared arguments do not follow from their properties.
@@ -26,6 +28,11 @@ pub(crate) struct ArgumentRecords {
 impl ArgumentRecords {
     pub(crate) fn get(&self, vhost: &Name, kind: ObjectKind, name: &Name) -> Option<String> {
         self.lock().get(&(vhost.clone(), kind, name.clone())).map(|record| record.json.clone())
+    }
+
+    /// Returns `true` the first time that it is called for a record.
+    pub(crate) fn should_report(&self, key: &ObjectKey) -> bool {
+        self.lock().get_mut(key).is_some_and(|record| !std::mem::replace(&mut record.is_reported, true))
     }
 
     /// Sets or removes a record, and returns the previous one.

@@ -2,6 +2,7 @@
 
 use framegate_broker::{ArgumentKind, QueueArgument};
 use harness::messagex::MessageX;
+use harness::wait_until;
 use serde_json::{Value, json};
 
 use super::{PROTOCOLS, call, over_amqp, over_messagex, queue, start};
@@ -9,7 +10,11 @@ use super::{PROTOCOLS, call, over_amqp, over_messagex, queue, start};
 /// Returns a valid and an invalid value of an argument, and a second valid one that means something else.
 fn values(argument: &QueueArgument) -> (Value, Option<Value>, Option<Value>) {
     match argument.kind() {
-        ArgumentKind::Integer { min, .. } => (json!(3), Some(json!(min - 1)), Some(json!(4))),
+        ArgumentKind::Integer { min, max } => {
+            // As `x-expires`, it must outlast the test.
+            let valid = max.min(3_600_000);
+            (json!(valid), Some(json!(min - 1)), Some(json!(valid - 1)))
+        }
         ArgumentKind::Name => (json!("a"), Some(json!("a".repeat(256))), Some(json!("b"))),
         ArgumentKind::Flag => (json!(true), Some(json!(1)), Some(json!(false))),
         // Only MessageX reads `x-deliver`.
@@ -94,6 +99,19 @@ fn a_queue_keeps_the_defaults_of_its_first_declaration() {
     assert_eq!(over_messagex(&gateway, "messagex", &limited(20)), Ok(()), "release 0.1.1 accepts this");
     let error = over_amqp(&gateway, "messagex", &limited(-1)).expect_err("another limit");
     assert!(error.contains("received the value '-1' of type 'signedint' but current is none"), "{error}");
+}
+
+#[test]
+fn a_redeclared_argument_that_cannot_take_effect_is_logged_once() {
+    let gateway = start();
+    let arguments = json!({"x-delivery-limit": 3});
+    for declare in [over_amqp, over_amqp, over_messagex, over_messagex] {
+        assert_eq!(declare(&gateway, "q", &arguments), Ok(()));
+    }
+    assert_eq!(call(&gateway, "GET /admin/v1/queues/q", &Value::Null)["delivery_limit"], Value::Null);
+    let warning = "keeps the behaviour of its first declaration";
+    let log = wait_until("the warning", || Some(gateway.log()).filter(|log| log.contains(warning)));
+    assert_eq!(log.matches(warning).count(), 1);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::invariant::Invariant as _;
 use crate::shared::{ArgumentRecord, ObjectKind};
 use crate::state::{QueueState, StoredValue};
 use crate::types::arguments::DECLARED;
+use crate::types::arguments::names::{DELIVER, DELIVERY_LIMIT};
 use crate::types::definition::QueueSpec;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -36,7 +37,8 @@ pub(super) fn recover(shard: &Shard) {
         }
         if let Some(object) = object {
             // An empty record shows nothing, but is still deleted with its object.
-            let record = ArgumentRecord { json: json.unwrap_or_default(), is_stored: true };
+            let record =
+                ArgumentRecord { json: json.unwrap_or_default(), is_stored: true, is_reported: false };
             shard.ctx.shared.arguments.replace(object, Some(record));
         }
     }
@@ -53,7 +55,7 @@ pub(super) fn set(
     is_durable: bool,
 ) {
     let stored = json.clone().filter(|_| is_durable);
-    let record = json.map(|json| ArgumentRecord { json, is_stored: is_durable });
+    let record = json.map(|json| ArgumentRecord { json, is_stored: is_durable, is_reported: false });
     let previous = shard.ctx.shared.arguments.replace((vhost.clone(), kind, name.clone()), record);
     if stored.is_none() && !previous.is_some_and(|record| record.is_stored) {
         return;
@@ -74,6 +76,22 @@ pub(super) fn set(
 /// Removes the record of a deleted object.
 pub(super) fn remove(shard: &mut Shard, vhost: &Name, kind: ObjectKind, name: &Name) {
     set(shard, vhost, kind, name, None, false);
+}
+
+/// Warns once if an accepted redeclaration asks for something that the queue's first protocol has ignored.
+pub(super) fn report_ineffective(shard: &Shard, state: &QueueState, requested: &QueueSpec) {
+    let (current, requested) = (&state.spec.properties, &requested.properties);
+    let argument = if requested.delivery_limit.is_some() && current.delivery_limit.is_none() {
+        DELIVERY_LIMIT
+    } else if requested.deliver_durable && !current.deliver_durable {
+        DELIVER
+    } else {
+        return;
+    };
+    let (vhost, queue) = (&state.vhost, &state.spec.name);
+    if shard.ctx.shared.arguments.should_report(&(vhost.clone(), ObjectKind::Queue, queue.clone())) {
+        tracing::warn!(?vhost, ?queue, argument, "the queue keeps the behaviour of its first declaration");
+    }
 }
 
 /// Returns a queue's definition with its record.

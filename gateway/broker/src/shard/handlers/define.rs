@@ -158,6 +158,7 @@ fn redeclare_queue(shard: &mut Shard, id: QueueId, requested: QueueSpec) -> Resu
             given: mismatch.requested,
         }
     })?;
+    arguments::report_ineffective(shard, state, &requested);
     // Redeclaring enables at-least-once dead-lettering for a queue that was stored without it.
     if !is_volatile(id)
         && requested.properties.dead_letters_at_least_once()
