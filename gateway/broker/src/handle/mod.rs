@@ -132,8 +132,8 @@ impl Broker {
         self.open(principal, vhost, label, role)
     }
 
-    /// Like [`connect`](Self::connect), for a task of the server itself, such as a webhook. The connection does
-    /// not count against `connections_max`, so the caller must limit the number of such tasks.
+    /// Like [`connect`](Self::connect), for a task of the server itself, such as a webhook. The connection
+    /// does not count against `connections_max`, so the caller must limit the number of such tasks.
     ///
     /// # Errors
     /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal has no access to it.

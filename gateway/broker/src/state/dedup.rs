@@ -1,8 +1,8 @@
 //! The deduplication window, which covers the last ten minutes and at most a million keys.
 //!
 //! A key ends early when its *owner* is deleted: the topic that stored the message, or else the oldest of its
-//! queues. In a snapshot, a `Dedup` record with [`OWNER_KEY`] names the owner of the entries after it. Version
-//! 0.1.1 reads that record as an expired entry.
+//! queues. In a snapshot, a `Dedup` record with [`OWNER_KEY`] names the owner of the entries after it.
+//! Version 0.1.1 reads that record as an expired entry.
 
 use std::collections::HashMap;
 

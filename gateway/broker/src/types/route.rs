@@ -117,8 +117,8 @@ pub(crate) enum RouteTask {
     /// Leases messages from the source, once no other route holds any.
     Pull(Fetch),
     /// Applies actions in order until one fails, and requeues all other leased messages. The reply is
-    /// `Settled` with the number applied, or the error if the first one fails. `JobError::Needed` means that the
-    /// first one was skipped instead.
+    /// `Settled` with the number applied, or the error if the first one fails. `JobError::Needed` means that
+    /// the first one was skipped instead.
     Settle { target: Endpoint, messages: Vec<(RouteAction, Delivery)> },
     /// Ends the pending pull, and requeues the leased messages without counting a delivery attempt.
     Release,

@@ -99,8 +99,8 @@ pub(super) fn handle(
 
 /// Refuses an event as a whole if one of its queues is full, so that retries leave no copies in the others.
 ///
-/// An event has a deduplication key, or is published to a topic by a call. Any other message still reaches the
-/// queues that have space, as in RabbitMQ.
+/// An event has a deduplication key, or is published to a topic by a call. Any other message still reaches
+/// the queues that have space, as in RabbitMQ.
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
     let RoutedPublish { publish, targets, .. } = routed;
     let is_new_event = match &publish.dedup {

@@ -112,7 +112,7 @@ fn apply_actions(
             RouteAction::Discard => acked.push(seq),
             RouteAction::Forward | RouteAction::Move => {
                 let source = QueueId(message.origin.id);
-                // Publishing a job as an event completes it, which must not release the jobs that wait for it.
+                // Publishing a job completes it, which must not release the jobs that wait for it.
                 if let Endpoint::Topic(_) = target
                     && let Some(id) = job::awaited_id(shard, (source, seq))
                 {

@@ -2,8 +2,8 @@
 //! to routing.
 //!
 //! A *death* is one entry of that history: the queue that dead-lettered the message, and the reason. An
-//! operator's move adds a *move marker*: a rejection by a queue without a name. It ends a cycle as any rejection
-//! does, needs no stored format of its own, and is hidden from clients.
+//! operator's move adds a *move marker*: a rejection by a queue without a name. It ends a cycle as any
+//! rejection does, needs no stored format of its own, and is hidden from clients.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
