@@ -40,7 +40,7 @@ const LOGIN: &str = "Authorization: Basic YWRtaW46ZXhhbXBsZQ==\r\n";
 /// The server does not start, gives an unexpected reply or misses a target.
 pub(crate) async fn run(options: &Options) -> io::Result<()> {
     let divisor = if options.quick { 10 } else { 1 };
-    let mut missed = Vec::new();
+    let mut missed: Vec<&str> = Vec::new();
     for (name, base) in TABLES.into_iter().filter(|(name, _)| options.selects(name)) {
         let (counts, mut runs) = ([base / divisor, 10 * base / divisor], Vec::new());
         for _ in 0..options.runs() {
