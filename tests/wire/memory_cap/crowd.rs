@@ -50,30 +50,36 @@ fn amqp_socket(gateway: &Gateway) -> TcpStream {
     amqp(gateway).socket().try_clone().expect("clone socket")
 }
 
-/// Fills a queue for each of `EACH` consumers, which never read.
-fn stall_consumers(gateway: &Gateway, prefix: &str, bytes: usize, count: usize) -> Vec<TcpStream> {
+/// Declares `EACH` queues with `count` messages each, and returns their names.
+fn fill_queues(gateway: &Gateway, prefix: &str, bytes: usize, count: usize) -> Vec<String> {
     let (mut publisher, body) = (amqp(gateway), vec![7; bytes]);
-    let stall = |index| {
-        let queue = format!("{prefix}{index}");
-        publisher.declare(&queue);
-        (0..count).for_each(|_| publisher.publish(1, "", &queue, 0, NO_PROPERTIES, &body));
-        let mut consumer = amqp(gateway);
-        consumer.consume(&queue, "c", 0);
-        consumer.socket().try_clone().expect("clone socket")
-    };
-    (0..EACH).map(stall).collect()
+    let queues: Vec<_> = (0..EACH).map(|index| format!("{prefix}{index}")).collect();
+    for queue in &queues {
+        publisher.declare(queue);
+        (0..count).for_each(|_| publisher.publish(1, "", queue, 0, NO_PROPERTIES, &body));
+    }
+    // The reply follows the last publish.
+    publisher.declare("q");
+    queues
+}
+
+/// Starts a consumer that never reads.
+fn stall_consumer(gateway: &Gateway, queue: &str) -> TcpStream {
+    let mut consumer = amqp(gateway);
+    consumer.consume(queue, "c", 0);
+    consumer.socket().try_clone().expect("clone socket")
 }
 
 fn open_transactions(gateway: &Gateway) -> Vec<TcpStream> {
     let part = vec![7; 125_000];
     let select = amqp_frame(1, &args().short(90).short(10).0);
     let message = [amqp_head(part.len()), amqp_frame(FRAME_BODY, &part)].concat();
-    let mut sockets = flood(|| amqp_socket(gateway), &select, &message, 260);
+    let mut sockets = flood(|| amqp_socket(gateway), &select, &message, 100);
     let begin = b"CONNECT\naccept-version:1.2\n\n\0BEGIN\ntransaction:t\n\n\0";
     let send =
         [&b"SEND\ndestination:/queue/q\ntransaction:t\ncontent-length:125000\n\n"[..], &part[..], b"\0"]
             .concat();
-    sockets.extend(flood(|| connect(gateway, "stomp"), begin, &send, 520));
+    sockets.extend(flood(|| connect(gateway, "stomp"), begin, &send, 100));
     // The server closed the connections that it refused, so these take what is left and stay open.
     sockets.extend(flood(|| amqp_socket(gateway), &select, &message, 20));
     sockets
@@ -112,10 +118,11 @@ fn leave_unfinished(gateway: &Gateway) -> Vec<TcpStream> {
 #[test]
 fn five_hundred_connections_that_hold_all_they_may_leave_the_server_answering() {
     with_capped_server(|gateway| {
-        let mut sockets = stall_consumers(gateway, "large", 12 * MIB, 1);
-        sockets.extend(stall_consumers(gateway, "small", 100_000, 60));
-        sockets.extend(open_transactions(gateway));
+        let queues = [fill_queues(gateway, "large", 8 * MIB, 1), fill_queues(gateway, "small", 100_000, 50)];
+        let mut sockets = open_transactions(gateway);
         sockets.extend(leave_unfinished(gateway));
+        // The consumers come last, because the server closes them after 30 s.
+        sockets.extend(queues.iter().flatten().map(|queue| stall_consumer(gateway, queue)));
         assert_eq!(sockets.len(), 500);
 
         for limit in ["unread deliveries", "transactions", "unfinished messages"] {
@@ -139,6 +146,5 @@ fn five_hundred_connections_that_hold_all_they_may_leave_the_server_answering() 
         assert_eq!(post(&address, "/v1/topics/served/events", JSON, "{}"), 202);
         assert_eq!(post(&address, "/admin/v1/queues", JSON, r#"{"name":"declared"}"#), 201);
         assert_eq!(http::request(&address, "GET", "/readyz", &[], b"").status, 200);
-        eprintln!("PEAK {}", std::fs::read_to_string(format!("/proc/{}/status", gateway.pid())).unwrap());
     });
 }

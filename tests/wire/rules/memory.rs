@@ -102,7 +102,11 @@ fn transaction_holds_nothing_for_a_user_who_may_not_publish() {
     client.publish(1, "", "q", 0, NO_PROPERTIES, b"x");
     assert!(refusal(&mut client, CHANNEL_CLOSE, 403).contains("refused for user 'nobody'"));
 
-    for destination in ["/queue/q", "/topic/t", "/exchange/amq.direct/k", "/amq/queue/q"] {
+    let forbidden = ["/queue/q", "/topic/t", "/exchange/amq.direct/k", "/amq/queue/q"];
+    let invalid = [("/topic/a.*", "has a wildcard"), ("/queue/framegate.webhooks", "is reserved")];
+    for (destination, reason) in
+        forbidden.map(|name| (name, "refused for user 'nobody'")).into_iter().chain(invalid)
+    {
         let mut client = Stomp::open(&gateway.address("stomp"));
         client.send(
             "CONNECT",
@@ -112,10 +116,8 @@ fn transaction_holds_nothing_for_a_user_who_may_not_publish() {
         client.expect("CONNECTED");
         client.call("BEGIN", &[("transaction", "t")], b"");
         client.send("SEND", &[("destination", destination), ("transaction", "t"), ("receipt", "r")], b"x");
-        assert!(
-            client.expect("ERROR").header("message").contains("refused for user 'nobody'"),
-            "{destination}"
-        );
+        let error = client.expect("ERROR");
+        assert!(error.header("message").contains(reason), "{destination}: {error:?}");
     }
 }
 

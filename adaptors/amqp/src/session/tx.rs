@@ -62,7 +62,9 @@ impl Tx {
         };
         held.map_err(|error| match &error {
             BrokerError::Forbidden { vhost, .. } => Failure::from_broker(error.clone(), method, vhost),
-            _ => Failure::new(Code::ResourceError, method, error.to_string()),
+            BrokerError::Limit { .. } => Failure::new(Code::ResourceError, method, error.to_string()),
+            // The remaining errors name no vhost.
+            _ => Failure::from_broker(error.clone(), method, &Name::default()),
         })?;
         usage.parts += 1;
         usage.bytes += bytes;

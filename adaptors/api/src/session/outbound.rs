@@ -156,7 +156,8 @@ impl Outbound {
     /// Without a driver, as in a unit test, it always succeeds.
     ///
     /// # Errors
-    /// `Forbidden` if the user may not publish there, and `Limit` if the server's memory budget is exhausted.
+    /// The errors of [`PublishCheck::check`](framegate_broker::PublishCheck::check), such as `Forbidden`, and
+    /// `Limit` if the server's memory budget is exhausted.
     /// The session must then drop the publish and tell its client.
     pub fn hold_publish(&self, held: &mut Held, publish: &Publish) -> Result<(), BrokerError> {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))

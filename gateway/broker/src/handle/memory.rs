@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use super::{Broker, route};
 use crate::runtime::Executor;
 use crate::shard::command::Task;
-use crate::types::error::BrokerError;
+use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Publish, Request};
@@ -46,15 +46,18 @@ impl PublishCheck {
     /// Checks the permissions that submitting `publish` now would need.
     ///
     /// # Errors
-    /// `Forbidden` if one is missing. Other errors are left to the submission, which checks again.
+    /// `Forbidden` if one is missing, or the error of an invalid destination or an oversized message. Other
+    /// errors are left to the submission, which checks again.
     pub fn check(&self, publish: &Publish) -> Result<(), BrokerError> {
         let (shared, principal) = (self.executor.shared(), self.principal.load());
-        match route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone())) {
-            Task::Refused(error) | Task::RefusedPublish(error)
-                if matches!(error, BrokerError::Forbidden { .. }) =>
-            {
-                Err(error)
-            }
+        let task = route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone()));
+        let (Task::Refused(error) | Task::RefusedPublish(error)) = task else { return Ok(()) };
+        match error {
+            // The last three are found before the permissions are checked.
+            BrokerError::Forbidden { .. }
+            | BrokerError::Invalid { .. }
+            | BrokerError::TooLarge { .. }
+            | BrokerError::Reserved { kind: Kind::Queue, .. } => Err(error),
             _ => Ok(()),
         }
     }
