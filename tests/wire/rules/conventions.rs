@@ -62,5 +62,5 @@ fn agent_media_types_are_case_insensitive() {
     let response = client.call("SendMessage", &text_message("1", "hi"));
     assert_eq!(response["message"]["parts"][0]["text"], "plain", "{response}");
     let response = client.call("SendMessage", &text_message("2", "hi"));
-    assert_eq!(response["task"]["artifacts"][0]["parts"][0]["text"], "streamed", "{response}");
+    assert_eq!(response["message"]["parts"][0]["text"], "streamed", "{response}");
 }
