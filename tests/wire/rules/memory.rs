@@ -330,6 +330,33 @@ fn large_message_waits_while_unread_deliveries_fill_the_budget() {
 }
 
 #[test]
+fn replay_of_a_large_event_waits_while_unread_events_fill_the_budget() {
+    let gateway = with_budget(24 * MIB);
+    let mut client = amqp(&gateway);
+    call(&mut client, CONFIRM_SELECT, args().octet(0));
+    for (topic, bytes) in [("stalled", 16 * MIB), ("waiting", 5 * MIB)] {
+        client.send_declare(1, topic, 2, &[("x-queue-type", Field::Text("stream"))]);
+        client.expect(50, 11);
+        client.publish(1, "", topic, 0, NO_PROPERTIES, &vec![7; bytes]);
+        client.expect_method(BASIC_ACK);
+    }
+    let replay = |topic: &str| {
+        let mut consumer = amqp(&gateway);
+        call(&mut consumer, BASIC_QOS, args().long(0).short(10).octet(0));
+        let from_start = [("x-stream-offset", Field::Text("first"))];
+        call(&mut consumer, BASIC_CONSUME, args().short(0).text(topic).text("c").octet(0).table(&from_start));
+        consumer
+    };
+    let mut stalled = replay("stalled");
+    wait_for_metric(&gateway, "framegate_unread_bytes", 16 * MIB..18 * MIB);
+    let mut waiting = replay("waiting");
+    wait_until("a warning", || gateway.log().contains("bytes of unread deliveries").then_some(()));
+    assert!(gateway.metric("framegate_unread_bytes") < (18 * MIB) as f64);
+    assert_eq!(stalled.delivery().2.body.len(), 16 * MIB);
+    assert_eq!(waiting.delivery().2.body.len(), 5 * MIB);
+}
+
+#[test]
 fn uploads_that_fill_the_budget_together_still_finish() {
     let gateway = with_budget(4 * MIB);
     std::thread::scope(|scope| {

@@ -14,7 +14,7 @@ use crate::shard::command::{Command, CommandSender, FetchedBody, JobHead, KvRead
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::ShardLog;
 use crate::shard::worker::WorkerPool;
-use crate::shared::{BodySource, Shared};
+use crate::shared::{BodySource, LARGE_BYTES_MIN, Shared};
 use crate::state::StoredValue;
 use crate::types::cursor::Cursor;
 use crate::types::error::BrokerError;
@@ -182,7 +182,7 @@ impl ReaderPool {
         Err(BrokerError::Limit { what: "pending reads", max: QUERIES_MAX as u64 })
     }
 
-    /// Takes the page requests whose first event was unreadable, so that they can be retried.
+    /// Takes the page requests that could not be read, so that they can be retried.
     pub(crate) fn take_failed_pages(&self) -> Vec<PageRequest> {
         mem::take(&mut self.reader.failed_pages.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -212,7 +212,8 @@ struct Reader {
     buffers: SharedBuffers,
     /// The number of queued client reads, limited by `QUERIES_MAX`.
     queries: AtomicUsize,
-    /// Page requests to retry because their first event was unreadable. At most one per subscription.
+    /// Page requests to retry because their first event was unreadable, or a large one did not fit into the
+    /// budget for unread deliveries. At most one per subscription.
     failed_pages: Mutex<Vec<PageRequest>>,
 }
 
@@ -296,6 +297,13 @@ impl Reader {
     }
 
     fn read_page(&self, request: PageRequest, read: PageRead) {
+        let bodies = read.events.iter().map(|event| event.body);
+        let mut large = bodies.filter(|body| body.len as usize >= LARGE_BYTES_MIN);
+        if let Err(error) = large.try_for_each(|body| self.shared.unread.check(body.len as usize, Some(body)))
+        {
+            self.shared.refusals.observe(&error);
+            return self.failed_pages.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+        }
         let ReadEvents { events, skipped, failed_at } = self.read_events(read.events);
         if events.is_empty() && !skipped {
             return self.failed_pages.lock().unwrap_or_else(PoisonError::into_inner).push(request);
@@ -321,6 +329,8 @@ impl Reader {
             match BodyRead::new(result, body, &*self.store, self.shard) {
                 BodyRead::Frame(frame) => {
                     alarm.clear(BodySource::Topic(topic), offset.0);
+                    let is_large = frame.as_bytes().len() >= LARGE_BYTES_MIN;
+                    let frame = if is_large { self.shared.unread.charge(frame, Some(body)) } else { frame };
                     let name = origin.name.clone();
                     let event = FeedEvent::new(name, Some((topic, offset)), cursor, envelope, frame, origin);
                     read.events.push(Arc::new(event));

@@ -61,7 +61,7 @@ pub(super) fn on_block_closed(shard: &mut Shard, block: &ClosedBlock) {
 }
 
 /// Stops reporting unreadable bodies whose message or key was removed, and retries the subscriptions that
-/// stopped at an unreadable event.
+/// stopped at an unreadable event or wait for memory.
 pub(super) fn retry_unreadable(shard: &mut Shard) {
     let log = &shard.log;
     shard.ctx.shared.read_alarm.retain(|source, number| match source {
