@@ -155,6 +155,8 @@ async fn fetch(
         lease_ms: Some(ACK_TIMEOUT_MS),
         ..GroupSpec::new(topic.clone(), cursor.clone())
     };
+    // Checked first, so that a refused poll creates neither the group nor its topic.
+    client.principal.check(Access::Read, Kind::Topic, &topic, &client.vhost)?;
     client.call(Request::Define(Define::Group(group))).await?;
     let fetch = Fetch {
         consumer: ConsumerId(0),
