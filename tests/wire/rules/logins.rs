@@ -238,9 +238,9 @@ fn topic_scope_allows_only_the_keys_of_its_topics() {
     let mut is_allowed = |command, exchange: &str, key: &str| {
         let mut fields = json!({"exchangeName": exchange, "routingKey": key});
         if command == "PUBLISH" {
-            fields["body"] = json!(1)
+            fields["body"] = json!(1);
         } else {
-            fields["queueName"] = json!("q")
+            fields["queueName"] = json!("q");
         }
         client.call(command, fields).map_err(|failure| assert_eq!(failure.code, "FORBIDDEN", "{key}")).is_ok()
     };

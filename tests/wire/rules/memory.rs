@@ -362,7 +362,7 @@ fn uploads_that_fill_the_budget_together_still_finish() {
     std::thread::scope(|scope| {
         for _ in 0..24 {
             scope.spawn(|| {
-                Stomp::connect(&gateway).call("SEND", &[("destination", "/queue/q")], &vec![7; 900 * KIB])
+                Stomp::connect(&gateway).call("SEND", &[("destination", "/queue/q")], &vec![7; 900 * KIB]);
             });
         }
     });

@@ -60,7 +60,7 @@ impl Fragmenter {
     fn start_fragment(&mut self, header: FrameHeader, len: u64, output: &mut BytesMut) {
         self.missing = len.min(FRAGMENT_BYTES);
         let is_last = self.missing == len;
-        let fragment = FrameHeader { is_final: header.is_final && is_last, ..header.clone() };
+        let fragment = FrameHeader { is_final: header.is_final && is_last, ..header };
         // Writing to memory cannot fail.
         let _ = fragment.format(self.missing, &mut output.writer());
         let continuation = FrameHeader { opcode: OpCode::Data(Data::Continue), ..header };

@@ -5,7 +5,7 @@ use super::*;
 /// Returns the allocations of 50 single changes after `existing` others. The runtime has one thread, so that
 /// they include storing the entries, updating the directory and serving the vhosts.
 fn allocations(existing: usize, change: fn(&str) -> Change) -> u64 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let server = runtime.block_on(Server::secured());
     runtime.block_on(server.apply((0..existing).map(|i| change(&format!("old-{i}"))).collect()));
     let create = || {

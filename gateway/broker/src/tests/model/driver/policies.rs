@@ -130,7 +130,7 @@ impl Simulation {
             let (existed, gate) = (change.existed, change.gate);
             match change.reply.try_recv() {
                 Err(_) if self.model.latest_lsn(gate) > self.model.durable => {
-                    self.policy_changes.push(change)
+                    self.policy_changes.push(change);
                 }
                 Err(_) => return Err("a durable policy change has no reply".to_owned()),
                 Ok(_) if self.model.earliest_lsn(gate) > self.model.synced => {
