@@ -322,3 +322,17 @@ fn one_reply_to_many_stalled_callers() {
         let _stalled: Vec<_> = callers.into_iter().map(stall).collect();
     });
 }
+
+#[test]
+fn idle_subscriptions_do_not_keep_their_last_large_event() {
+    with_capped_server(|gateway| {
+        let (mut subscriber, mut publisher) = (harness::peers::stomp::Stomp::connect(gateway), amqp(gateway));
+        let body = vec![b'x'; 24 * MIB];
+        for index in 0..48 {
+            let (key, destination) = (format!("k{index}"), format!("/topic/k{index}"));
+            subscriber.call("SUBSCRIBE", &[("id", &key), ("destination", &destination)], b"");
+            publisher.publish(1, "amq.topic", &key, 0, NO_PROPERTIES, &body);
+            assert_eq!(subscriber.expect("MESSAGE").body.len(), body.len());
+        }
+    });
+}

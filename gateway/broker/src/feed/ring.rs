@@ -10,7 +10,7 @@ use crate::limits::{RING_BYTES_MAX, RING_FRAMES_MAX};
 use crate::types::message::SharedEvent;
 
 /// The size to which a ring is limited while the global budget is exceeded.
-const OVER_BUDGET_BYTES_MAX: usize = 64 * 1024;
+pub(super) const OVER_BUDGET_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
 struct Entry {
@@ -84,7 +84,7 @@ impl Ring {
         self.first + self.entries.partition_point(|entry| entry.event.cursor.position <= position) as u64
     }
 
-    /// Appends an event and evicts old ones to stay within the limits. The newest event is never evicted.
+    /// Appends an event and evicts old ones to stay within the limits. The new event stays, whatever its size.
     pub(super) fn push(&mut self, event: SharedEvent, over_budget: bool) {
         self.bytes += frame_len(&event);
         self.head = self.head.max(event.cursor.position);
@@ -92,7 +92,18 @@ impl Ring {
         self.live_only_count += u64::from(event.kept.is_none());
         self.entries.push_back(Entry { event, live_only_before });
         let bytes_max = if over_budget { OVER_BUDGET_BYTES_MAX } else { RING_BYTES_MAX };
-        while self.entries.len() > 1 && (self.entries.len() > RING_FRAMES_MAX || self.bytes > bytes_max) {
+        self.evict(bytes_max, 1);
+    }
+
+    /// Evicts events, including the newest, until the ring has its size for an exceeded budget.
+    pub(super) fn shrink(&mut self) {
+        self.evict(OVER_BUDGET_BYTES_MAX, 0);
+    }
+
+    fn evict(&mut self, bytes_max: usize, kept_min: usize) {
+        while self.entries.len() > kept_min
+            && (self.entries.len() > RING_FRAMES_MAX || self.bytes > bytes_max)
+        {
             let Some(Entry { event, .. }) = self.entries.pop_front() else { break };
             self.first += 1;
             self.bytes -= frame_len(&event);

@@ -10,7 +10,7 @@ use std::task::Waker;
 use framegate_storage::Lsn;
 
 use super::hub::Queued;
-use super::ring::Ring;
+use super::ring::{OVER_BUDGET_BYTES_MAX, Ring};
 use super::waiters::{Slot, Waiters};
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
@@ -74,6 +74,14 @@ impl Watch {
         count
     }
 
+    /// Frees the ring's large events. A subscriber that has not read them replays them or gets a loss notice.
+    pub(crate) fn shrink(&self) {
+        let mut state = self.state();
+        let before = state.ring.bytes();
+        state.ring.shrink();
+        self.budget.change(before, state.ring.bytes());
+    }
+
     /// Wakes waiting subscriptions on the calling thread, at about 80 ns each. The shard uses `Hub::wake`.
     pub(crate) fn wake(&self) {
         self.wake_with(Waiters::take_waiting);
@@ -131,6 +139,12 @@ impl Drop for Watch {
 impl RingBudget {
     pub(crate) fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the rings must [shrink](Watch::shrink) before they take an event of `len` bytes. A ring
+    /// keeps its newest event, so large ones on many patterns would otherwise add up without a limit.
+    pub(crate) fn needs_room_for(&self, len: usize) -> bool {
+        len > OVER_BUDGET_BYTES_MAX && self.bytes() > RINGS_BYTES_MAX
     }
 
     fn change(&self, before: usize, after: usize) {

@@ -28,6 +28,7 @@ use crate::metrics::Metrics;
 use crate::routing::{Targets, TopologyEditor};
 use crate::shard::command::{Command, CommandSender};
 use crate::shard::context::Context;
+use crate::shard::ids::IdSet;
 use crate::shard::log::ShardLog;
 use crate::shared::Shared;
 use crate::state::TopicState;
@@ -121,6 +122,7 @@ impl Topics {
 
     /// Pushes the events up to `lsn` to their watches, in order, and wakes the subscribers.
     pub(crate) fn release_up_to(&mut self, lsn: Lsn, topology: &TopologyEditor, shared: &Shared) {
+        let mut has_shrunk = false;
         while let Some(event) = self.gated.pop_front_if(|event| event.gate <= lsn) {
             let GatedEvent { gate, vhost, name, retained, envelope, frame } = event;
             let cursor = match retained {
@@ -132,6 +134,15 @@ impl Topics {
             topology.current().watches(&vhost, &name, &mut matches);
             if matches.is_empty() {
                 continue;
+            }
+            if !has_shrunk && self.ring_budget.needs_room_for(frame.as_bytes().len()) {
+                has_shrunk = true;
+                // Subscribers have had no chance to read the events of this pass.
+                let unread: IdSet<_> = self.to_wake.iter().map(|watch| watch.id()).collect();
+                self.watches
+                    .values()
+                    .filter(|watch| !unread.contains(&watch.id()))
+                    .for_each(|watch| watch.shrink());
             }
             // An unretained event has no offset. Its cursor's generation is unique, even across restarts.
             let (id, seq) = retained.map_or((0, cursor.generation.0), |(id, offset)| (id.0, offset.0));
