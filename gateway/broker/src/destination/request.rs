@@ -4,6 +4,7 @@ use super::Authorized;
 use crate::AMQ_TOPIC;
 use crate::routing::{Topology, is_predeclared};
 use crate::shared::Shared;
+use crate::types::arguments::DEAD_LETTERS_TO_QUEUE;
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
@@ -44,13 +45,22 @@ pub(crate) fn authorize(
     shared: &Shared,
     principal: &Principal,
     vhost: &Name,
-    request: Request,
+    mut request: Request,
 ) -> Result<Authorized<Request>, BrokerError> {
     check(principal, vhost, &request).map_err(|error| {
         missing_queue(&shared.topology.load(), principal, vhost, &request).unwrap_or(error)
     })?;
     if let Request::Define(define) = &request {
         check_stream_target(&shared.topology.load(), principal, vhost, define)?;
+    }
+    // The default exchange falls back to a topic, which may be created at any later time.
+    if let Request::Define(Define::Queue(spec)) = &mut request
+        && spec.properties.dead_letter_exchange.as_ref().is_some_and(|exchange| exchange.is_empty())
+        && principal
+            .check_key(Access::Write, AMQ_TOPIC, spec.properties.dead_letter_key.as_ref(), vhost)
+            .is_err()
+    {
+        spec.properties.set_argument(DEAD_LETTERS_TO_QUEUE, "true".to_owned());
     }
     Ok(Authorized(request))
 }

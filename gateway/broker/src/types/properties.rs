@@ -136,7 +136,7 @@ impl QueueProperties {
     }
 
     /// Returns the value of an argument that has no field.
-    pub(super) fn argument(&self, name: &str) -> Option<&str> {
+    pub(crate) fn argument(&self, name: &str) -> Option<&str> {
         self.arguments.iter().find(|argument| argument.0 == *name).map(|argument| argument.1.as_str())
     }
 

@@ -194,3 +194,31 @@ fn rights_on_amq_topic_are_enough_for_stomp_topics() {
     }
     assert_eq!(server.publish("ann", "a"), 403);
 }
+
+#[test]
+fn dead_letters_do_not_reach_a_forbidden_topic_that_is_created_later() {
+    let server = start(r"news\..*");
+    let arguments = [
+        ("x-dead-letter-exchange", Field::Text("")),
+        ("x-dead-letter-routing-key", Field::Text("payroll")),
+        ("x-message-ttl", Field::Int(0)),
+    ];
+    let declare =
+        |server: &Server| server.amqp("ann", |client| client.send_declare(1, "work", DURABLE, &arguments));
+    assert_eq!(declare(&server), "50.11");
+    let server = Server(server.0.restart());
+    assert_eq!(declare(&server), "50.11");
+    let dead_letter = || {
+        server.amqp("ann", |client| client.publish(1, "", "work", 0, NO_PROPERTIES, b"x"));
+        wait_until("the message to expire", || {
+            (server.admin("GET /queues/work", Value::Null)["ready"] == 0).then_some(())
+        });
+    };
+
+    assert_eq!(server.publish("root", "payroll"), 202);
+    dead_letter();
+    assert_eq!(server.admin("GET /topics/payroll", Value::Null)["events"], 1);
+    server.amqp("ann", |client| client.send_declare(1, "payroll", DURABLE, &[]));
+    dead_letter();
+    assert_eq!(server.admin("GET /queues/payroll", Value::Null)["ready"], 1);
+}

@@ -113,6 +113,9 @@ pub(super) fn send_rejected(shard: &mut Shard, dead_letter: DeadLetter) {
 /// Returns the targets of a dead letter, or `None` if its exchange does not exist.
 fn route(shard: &Shard, dead_letter: &DeadLetter) -> Result<Option<Targets>, NeedsFrame> {
     let DeadLetter { vhost, envelope, frame, .. } = dead_letter;
+    if dead_letter.needs_queue && shard.topology.current().queue(vhost, envelope.key()).is_none() {
+        return Ok(None);
+    }
     let is_frame_missing = Cell::new(false);
     let frame = || {
         is_frame_missing.set(frame.is_none());
@@ -203,7 +206,7 @@ fn store_in_remaining(
 
 /// Stores a dead letter in its targets, and returns the queues that rejected it.
 fn store(shard: &mut Shard, dead_letter: DeadLetter, targets: &Targets) -> SmallVec<[QueueId; 2]> {
-    let DeadLetter { vhost, envelope, frame, mut body, len } = dead_letter;
+    let DeadLetter { vhost, envelope, frame, mut body, len, .. } = dead_letter;
     if let Some(frame) = frame {
         return publish::distribute(shard, &vhost, envelope, &frame, body, targets).rejected_by;
     }

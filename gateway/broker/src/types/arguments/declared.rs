@@ -17,6 +17,8 @@ use crate::types::properties::{Overflow, QueueProperties, compare_specs};
 pub const ARGUMENTS_BYTES_MAX: usize = 4096;
 
 pub(crate) const DECLARED: &str = "framegate.declared";
+/// Marks a queue whose declarer may not write to the topic that its dead-letter key could come to name.
+pub(crate) const DEAD_LETTERS_TO_QUEUE: &str = "framegate.dead-letters-to-queue";
 /// Holds the size of arguments that are too large for a record. They can still redeclare an existing queue.
 const OVERSIZED: &str = "framegate.oversized";
 
@@ -24,7 +26,7 @@ type Arguments = Map<String, Value>;
 
 /// Returns whether an entry of `QueueProperties::arguments` belongs to this module.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    name == DECLARED || name == OVERSIZED
+    name == DECLARED || name == OVERSIZED || name == DEAD_LETTERS_TO_QUEUE
 }
 
 /// Adds a record to `properties` if they need one, and returns whether they did.
@@ -150,7 +152,7 @@ impl QueueSpec {
     pub(crate) fn stream(&self) -> Option<TopicSpec> {
         let properties = &self.properties;
         let is_stream = properties.argument(QUEUE_TYPE) == Some(QueueType::Stream.as_str())
-            && properties.arguments.iter().any(|(name, _)| is_reserved(name));
+            && properties.arguments.iter().any(|(name, _)| name == DECLARED || name == OVERSIZED);
         let age_ms_max = || properties.argument(MAX_AGE)?.parse().ok();
         is_stream.then(|| TopicSpec::stream(self.name.clone(), age_ms_max(), properties.bytes_max))
     }
