@@ -6,6 +6,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use harness::amqp_spec::NO_PROPERTIES;
 use harness::bunqueue::{Bunqueue, map};
 use harness::peers::amqp::{Field, args};
 use harness::{Gateway, Options};
