@@ -64,6 +64,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             is_control_blocked: false,
             trusted,
             untrusted_bytes: 0,
+            added_bytes: 0,
         };
         let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
         Self { socket, is_closing: false }
@@ -158,6 +159,8 @@ struct BufferedIo<I> {
     trusted: Arc<AtomicBool>,
     /// The bytes that tungstenite took before `trusted` was set.
     untrusted_bytes: usize,
+    /// The bytes that the fragmenter has added to the input.
+    added_bytes: usize,
 }
 
 impl<I> BufferedIo<I> {
@@ -189,7 +192,11 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let is_trusted = this.trusted.load(Ordering::Relaxed);
-        let quota = if is_trusted { usize::MAX } else { UNAUTHENTICATED_BYTES_MAX - this.untrusted_bytes };
+        let quota = if is_trusted {
+            usize::MAX
+        } else {
+            UNAUTHENTICATED_BYTES_MAX + this.added_bytes - this.untrusted_bytes
+        };
         if quota == 0 {
             return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
         }
@@ -203,7 +210,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
                 break;
             }
             this.input.reserve(input.len());
+            let received = input.len();
             this.fragmenter.convert(&mut input, &mut this.input);
+            // The headers of added fragments are not the client's input.
+            this.added_bytes += this.input.len().saturating_sub(received - input.len());
             this.partial_header = BytesMut::from(&input[..]);
         }
         let len = this.input.len().min(buffer.remaining()).min(quota);

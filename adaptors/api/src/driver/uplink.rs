@@ -57,7 +57,7 @@ pub(super) struct Uplink<P: Port> {
     current: Option<Authenticated<P::BrokerConnection>>,
     queued: Vec<(RequestId, Request)>,
     /// The message bytes that have been queued since the uplink was last idle.
-    message_bytes: usize,
+    message_bytes: u32,
     /// Effects that wait for output to be written.
     backlog: VecDeque<Vec<Effect>>,
     /// A login that waits for the queued requests to be submitted.
@@ -76,7 +76,7 @@ pub(super) struct Uplink<P: Port> {
     /// The stage of the latest login.
     stage: LoginStage,
     port: P,
-    label: String,
+    label: Box<str>,
     vhost: Name,
     pub(super) registration: Registration,
 }
@@ -99,7 +99,7 @@ impl<P: Port> Uplink<P> {
             is_renewal: false,
             stage: LoginStage::Final,
             port,
-            label,
+            label: label.into(),
             vhost,
             registration,
         }
@@ -110,13 +110,14 @@ impl<P: Port> Uplink<P> {
         if self.current.is_none() {
             return false;
         }
-        self.message_bytes = self.waiting_bytes();
+        let mut bytes = self.waiting_bytes();
         let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         for (id, request) in &requests {
-            self.message_bytes += message_bytes(request);
+            bytes += message_bytes(request);
             self.replies.on_request(*id, request);
             batching.on_request(*id, request);
         }
+        self.message_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.queued.is_empty() {
             self.queued = requests;
         } else {
@@ -127,7 +128,7 @@ impl<P: Port> Uplink<P> {
 
     /// Returns the bytes of the messages that the broker has not admitted yet.
     pub(super) fn waiting_bytes(&self) -> usize {
-        if self.submitting.is_none() && self.queued.is_empty() { 0 } else { self.message_bytes }
+        if self.submitting.is_none() && self.queued.is_empty() { 0 } else { self.message_bytes as usize }
     }
 
     pub(super) fn publish_check(&self) -> Option<PublishCheck> {

@@ -26,11 +26,12 @@ async fn unfinished_message_is_charged_beyond_4_kib() {
 
 #[tokio::test(start_paused = true)]
 async fn exhausted_budget_stops_unfinished_messages_only() {
-    let mut fixture = Fixture::new(1024, 10_000, FakeSession::default());
+    let mut fixture = Fixture::new(1024, 100_000, FakeSession::default());
     fixture.send("echo up\n").await;
     fixture.expect("up\n").await;
     let mut other = fixture.budget.reservation();
-    other.set(10_000);
+    // One message may exceed the budget by half.
+    other.set(150_000);
     fixture.send("echo whole\n").await;
     fixture.expect("whole\n").await;
     fixture.send("big 50000\n").await;
