@@ -46,6 +46,7 @@ const IMMUTABLE_TYPES: &[&str] = &[
     "&str",
     "IpAddr",
     "[u8;",
+    "[QueueArgument;",
     "KnownParameters",
     "mimalloc::MiMalloc",
     "LazyLock<Document>",
@@ -58,6 +59,8 @@ const IMMUTABLE_TYPES: &[&str] = &[
 const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
     // The released `counters()` reports on the whole process.
     ("adaptors/api/src/compat/", "SERVERS"),
+    // A broken invariant is a bug of the process, and is found where no server's state is at hand.
+    ("gateway/broker/src/invariant.rs", "VIOLATIONS"),
 ];
 
 /// Several servers can run in one process, so they must not share state.

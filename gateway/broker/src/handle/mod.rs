@@ -19,7 +19,6 @@ mod vhosts;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -368,18 +367,10 @@ impl Broker {
     /// Begins a graceful stop that runs no job twice; call it before closing the clients' connections.
     ///
     /// No further job is delivered, and a worker that pulled a job can still settle it after the restart. A
-    /// consumer's job cannot outlive the connection, so this waits up to `timeout` until those are settled.
-    /// Returns how many are left.
-    pub async fn stop_jobs(&self, timeout: Duration) -> usize {
-        const POLL_INTERVAL: Duration = Duration::from_millis(20);
-        let deadline = tokio::time::Instant::now() + timeout;
-        loop {
-            let left = self.ask(Command::StopJobs).await.unwrap_or(0);
-            if left == 0 || tokio::time::Instant::now() >= deadline {
-                return left;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+    /// consumer's job cannot outlive the connection, so the caller should repeat the call until it returns 0,
+    /// the number of such jobs.
+    pub async fn stop_jobs(&self) -> usize {
+        self.ask(Command::StopJobs).await.unwrap_or(0)
     }
 
     /// Rejects all further publishes, including blocked ones. Other requests continue to work.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::http::EngineTopics;
@@ -14,6 +15,7 @@ use framegate_management::Management;
 use framegate_storage::{ShardId, ShardStore, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use super::identity::ShardIdentity;
 use super::{Node, collect_adaptors};
@@ -186,14 +188,16 @@ impl LocalShard {
     }
 
     /// Stops delivering jobs, and gives consumers until `deadline` to settle the ones that they hold.
-    pub(crate) async fn stop_jobs(&self, deadline: tokio::time::Instant) {
-        let jobs = self.broker.stop_jobs(std::time::Duration::ZERO).await;
-        if jobs == 0 {
-            return;
+    pub(crate) async fn stop_jobs(&self, deadline: Instant) {
+        const POLL_INTERVAL: Duration = Duration::from_millis(20);
+        let mut jobs = self.broker.stop_jobs().await;
+        if jobs > 0 {
+            tracing::info!(shard = self.index(), jobs, "waiting for consumers to settle their jobs");
         }
-        tracing::info!(shard = self.index(), jobs, "waiting for consumers to settle their jobs");
-        let timeout = deadline.saturating_duration_since(tokio::time::Instant::now());
-        let jobs = self.broker.stop_jobs(timeout).await;
+        while jobs > 0 && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            jobs = self.broker.stop_jobs().await;
+        }
         if jobs > 0 {
             tracing::warn!(
                 shard = self.index(),

@@ -59,24 +59,24 @@ fn routed_message_keeps_the_publishers_expiry_but_not_that_of_its_source() {
 fn move_ends_a_dead_letter_cycle_across_a_restart() {
     let gateway = Gateway::start();
     admin(&gateway, "POST /queues", json!({"name": "dead"}));
-    declare(&gateway, "work", "dead", json!({"length_max": 1}));
-    declare(&gateway, "retry", "work", json!({"length_max": 1}));
-    publish(&gateway, "work", "first");
-    publish(&gateway, "work", "second");
+    declare(&gateway, "tasks", "dead", json!({"length_max": 1}));
+    declare(&gateway, "retry", "tasks", json!({"length_max": 1}));
+    publish(&gateway, "tasks", "first");
+    publish(&gateway, "tasks", "second");
     wait_for_ready(&gateway, "dead", 1);
-    admin(&gateway, "POST /queues/work/purge", Value::Null);
+    admin(&gateway, "POST /queues/tasks/purge", Value::Null);
     let history = messages(&gateway, "dead")[0]["deaths"].take();
 
     assert_eq!(admin(&gateway, "POST /queues/dead/move", json!({"target": "retry"}))["moved"], 1);
     let gateway = gateway.kill_and_restart();
     assert_eq!(messages(&gateway, "retry")[0]["deaths"], history);
     publish(&gateway, "retry", "overflow");
-    wait_for_ready(&gateway, "work", 1);
+    wait_for_ready(&gateway, "tasks", 1);
     let returned =
-        admin(&gateway, "POST /queues/work/get", json!({"outcome": "requeue"}))["messages"][0].take();
+        admin(&gateway, "POST /queues/tasks/get", json!({"outcome": "requeue"}))["messages"][0].take();
     let queues: Value =
         returned["deaths"].as_array().unwrap().iter().map(|death| death["queue"].clone()).collect();
-    assert_eq!([&returned["data"], &queues], [&json!("first"), &json!(["retry", "work"])]);
+    assert_eq!([&returned["data"], &queues], [&json!("first"), &json!(["retry", "tasks"])]);
 }
 
 #[test]
