@@ -2,6 +2,9 @@
 //!
 //! Only the shard knows whether the object is missing when a request runs, so it asks these questions.
 
+use crate::AMQ_TOPIC;
+use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS};
+use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -11,14 +14,34 @@ use crate::types::principal::Principal;
 pub(crate) struct Creator(pub(super) Option<Principal>);
 
 impl Creator {
-    /// Checks that the publisher could also have declared the queue.
-    pub(crate) fn check_queue(&self, name: &Name, vhost: &Name) -> Result<(), BrokerError> {
-        match &self.0 {
-            Some(principal) => principal.check(Access::Configure, Kind::Queue, name, vhost),
-            None => {
-                Err(BrokerError::NotFound { kind: Kind::Queue, name: name.clone(), vhost: vhost.clone() })
-            }
-        }
+    /// Returns the definition of the missing queue, if the publisher could also have declared it.
+    pub(crate) fn new_queue(&self, name: &Name, vhost: &Name) -> Result<QueueSpec, BrokerError> {
+        let Some(principal) = &self.0 else {
+            return Err(BrokerError::NotFound {
+                kind: Kind::Queue,
+                name: name.clone(),
+                vhost: vhost.clone(),
+            });
+        };
+        principal.check(Access::Configure, Kind::Queue, name, vhost)?;
+        let mut spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
+        restrict_queue(principal, vhost, &mut spec);
+        Ok(spec)
+    }
+}
+
+/// Marks the ways in which a queue could later connect to a topic that its declarer's topic permission
+/// excludes. Such a topic may be created at any time, so a check at the declaration is not enough.
+pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut QueueSpec) {
+    let is_denied = |access, key: Option<&Name>| principal.check_key(access, AMQ_TOPIC, key, vhost).is_err();
+    let properties = &mut spec.properties;
+    if properties.dead_letter_exchange.as_ref().is_some_and(|exchange| exchange.is_empty())
+        && is_denied(Access::Write, properties.dead_letter_key.as_ref())
+    {
+        properties.set_argument(DEAD_LETTERS_TO_QUEUE, String::new());
+    }
+    if !spec.name.is_empty() && is_denied(Access::Read, Some(&spec.name)) {
+        properties.set_argument(NO_TOPIC_EVENTS, String::new());
     }
 }
 

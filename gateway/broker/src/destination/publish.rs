@@ -139,9 +139,9 @@ fn find_targets(
         && !targets.queues.contains(&queue)
     {
         targets.queues.push(queue);
+        targets.has_reply_candidate = publish.create_topic;
         // A durable queue may share its name with a topic by chance, so the topic still retains the event.
         publish.create_topic &= queue.0 & VOLATILE_BIT == 0;
-        targets.has_reply_candidate = publish.create_topic;
     }
     if !targets.external.is_empty() {
         // Only reading the engine adds events to the local topic.

@@ -1,10 +1,10 @@
 //! Permission checks for requests, and filters for lists.
 
 use super::Authorized;
+use super::creation::restrict_queue;
 use crate::AMQ_TOPIC;
 use crate::routing::{Topology, is_predeclared};
 use crate::shared::Shared;
-use crate::types::arguments::DEAD_LETTERS_TO_QUEUE;
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
@@ -53,14 +53,8 @@ pub(crate) fn authorize(
     if let Request::Define(define) = &request {
         check_stream_target(&shared.topology.load(), principal, vhost, define)?;
     }
-    // The default exchange falls back to a topic, which may be created at any later time.
-    if let Request::Define(Define::Queue(spec)) = &mut request
-        && spec.properties.dead_letter_exchange.as_ref().is_some_and(|exchange| exchange.is_empty())
-        && principal
-            .check_key(Access::Write, AMQ_TOPIC, spec.properties.dead_letter_key.as_ref(), vhost)
-            .is_err()
-    {
-        spec.properties.set_argument(DEAD_LETTERS_TO_QUEUE, "true".to_owned());
+    if let Request::Define(Define::Queue(spec)) = &mut request {
+        restrict_queue(principal, vhost, spec);
     }
     Ok(Authorized(request))
 }

@@ -1,5 +1,6 @@
 //! The topic permissions of `amq.topic` apply on every protocol.
 
+use harness::bunqueue::Bunqueue;
 use harness::receiver::Receiver;
 use harness::wait_until;
 
@@ -221,4 +222,51 @@ fn dead_letters_do_not_reach_a_forbidden_topic_that_is_created_later() {
     server.amqp("ann", |client| client.send_declare(1, "payroll", DURABLE, &[]));
     dead_letter();
     assert_eq!(server.admin("GET /queues/payroll", Value::Null)["ready"], 1);
+}
+
+/// Returns an event that looks like a reply, or like a request if it has `replyto`.
+fn correlated(replyto: Option<&str>) -> Vec<(&str, &str)> {
+    let mut headers = vec![("Authorization", "Bearer root"), ("ce-emcorrelationid", "c")];
+    headers.extend([("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-source", "/"), ("ce-type", "t")]);
+    headers.extend(replyto.map(|address| ("ce-replyto", address)));
+    headers
+}
+
+#[test]
+fn a_queue_takes_no_events_from_a_forbidden_topic_of_its_name() {
+    let server = start(r"news\..*");
+    for name in ["declared", "news.allowed"] {
+        server.amqp("ann", |client| client.send_declare(1, name, DURABLE, &[]));
+    }
+    send(&mut server.stomp("ann"), "/queue/sent", "own");
+    let server = Server(server.0.restart());
+    assert_eq!(server.publish("root", "transient"), 202);
+    server.amqp("ann", |client| client.send_declare(1, "transient", 0, &[]));
+    for (name, ready, events) in
+        [("declared", 0, 1), ("sent", 1, 1), ("transient", 0, 2), ("news.allowed", 1, 1)]
+    {
+        let path = format!("/v1/topics/{name}/events");
+        assert_eq!(
+            http::request(&server.0.address("http"), "POST", &path, &correlated(None), b"x").status,
+            202
+        );
+        assert_eq!(server.admin(&format!("GET /queues/{name}"), Value::Null)["ready"], ready, "{name}");
+        assert_eq!(server.admin(&format!("GET /topics/{name}"), Value::Null)["events"], events, "{name}");
+    }
+}
+
+#[test]
+fn a_job_result_does_not_reach_a_forbidden_topic() {
+    for (topic, events) in [("payroll", 1), ("news.results", 2)] {
+        let server = start(r"news\..*");
+        assert_eq!(server.publish("root", topic), 202);
+        server.amqp("ann", |client| client.send_declare(1, "tasks", DURABLE, &[]));
+        let (address, request) = (server.0.address("http"), correlated(Some(topic)));
+        assert_eq!(http::request(&address, "POST", "/v1/queues/tasks/events", &request, b"x").status, 202);
+        let mut worker = Bunqueue::connect(&server.0.address("bunqueue"));
+        worker.ok("Auth", [("token", "ann".into())]);
+        let id = worker.ok("PULL", [("queue", "tasks".into())]).get("job").get("id").clone();
+        worker.ok("ACK", [("id", id), ("result", "done".into())]);
+        assert_eq!(server.admin(&format!("GET /topics/{topic}"), Value::Null)["events"], events, "{topic}");
+    }
 }

@@ -4,13 +4,14 @@ use std::cell::Cell;
 
 use smallvec::SmallVec;
 
-use super::{Shard, bodies, enqueue, group, overflow, publish, removal, undeliverable};
+use super::{Shard, bodies, enqueue, group, overflow, publish, removal, restrictions, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
 use crate::shard::queue::{AcceptedTargets, DeadLetter};
 use crate::state::is_group;
+use crate::types::arguments::DEAD_LETTERS_TO_QUEUE;
 use crate::types::definition::HeaderValue;
 use crate::types::headers;
 use crate::types::ids::{QueueId, Seq};
@@ -113,7 +114,10 @@ pub(super) fn send_rejected(shard: &mut Shard, dead_letter: DeadLetter) {
 /// Returns the targets of a dead letter, or `None` if its exchange does not exist.
 fn route(shard: &Shard, dead_letter: &DeadLetter) -> Result<Option<Targets>, NeedsFrame> {
     let DeadLetter { vhost, envelope, frame, .. } = dead_letter;
-    if dead_letter.needs_queue && shard.topology.current().queue(vhost, envelope.key()).is_none() {
+    if envelope.exchange.is_empty()
+        && shard.topology.current().queue(vhost, envelope.key()).is_none()
+        && restrictions::applies(shard, dead_letter.source, DEAD_LETTERS_TO_QUEUE)
+    {
         return Ok(None);
     }
     let is_frame_missing = Cell::new(false);

@@ -3,7 +3,8 @@
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, arguments, consume, exchange, group, job, memory, not_found, policy, query, removal, reply, topic,
+    Shard, arguments, consume, exchange, group, job, memory, not_found, policy, query, removal, reply,
+    restrictions, topic,
 };
 use crate::record::Record;
 use crate::shard::ids::{AnswerTo, is_volatile};
@@ -208,6 +209,7 @@ pub(super) fn install_queue(
     let declared = spec.properties.take_record()?;
     let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(connection));
     let is_durable = spec.durable && !spec.exclusive;
+    let marks = if is_durable { restrictions::take(&mut spec.properties) } else { Vec::new() };
     let record = |id| Record::DefineQueue { id, vhost: vhost.clone(), spec: Box::new(spec) };
     let (id, definition_lsn) = if is_durable {
         let id = shard.log.logged().next_queue().ok_or(IDS_EXHAUSTED)?;
@@ -219,6 +221,7 @@ pub(super) fn install_queue(
         (id, Lsn(0))
     };
     arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
+    restrictions::store(shard, vhost, &name, &marks);
     shard.topology.add_queue(vhost, name, id);
     let queue = Queue::new(id, definition_lsn, &shard.log).with_declaration(
         owner,
@@ -248,6 +251,7 @@ pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRea
     unregister(shard, queue);
     shard.log.delete_queue(queue, reason);
     arguments::remove(shard, &vhost, ObjectKind::Queue, &name);
+    restrictions::store(shard, &vhost, &name, &[]);
     policy::remove_object(shard, &vhost, ObjectKind::Queue, &name);
     let removed = shard.topology.remove_queue(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);

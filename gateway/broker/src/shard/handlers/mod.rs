@@ -32,6 +32,7 @@ mod query;
 mod removal;
 mod reply;
 mod request;
+mod restrictions;
 mod route;
 mod settle;
 mod startup;

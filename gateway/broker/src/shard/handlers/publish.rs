@@ -7,16 +7,19 @@ use framegate_frame::Frame;
 use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
-use super::{Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, route, storage, topic};
+use super::{
+    Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, restrictions, route, storage,
+    topic,
+};
 use crate::destination::Creator;
 use crate::metrics::Metrics;
 use crate::record::{Body, Record};
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
-use crate::shard::ids::{AnswerTo, IdMap};
+use crate::shard::ids::{AnswerTo, IdMap, is_volatile};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{hide_moves, is_cycle};
-use crate::types::definition::QueueSpec;
+use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
 use crate::types::headers;
@@ -178,12 +181,18 @@ pub(super) fn apply(
 /// Decides whether a publish that looks like a reply goes to the queue that its routing key names. Routing
 /// adds that queue as the last target. This function removes it again if it is a job queue, or if a declared
 /// topic has the same name. An implicit topic does not count, because an earlier reply may have created it.
+/// A queue whose declarer may not read the topic receives none of its events.
 pub(super) fn resolve_reply_candidate(shard: &Shard, targets: &mut Targets) {
-    if std::mem::take(&mut targets.has_reply_candidate)
-        && let Some(queue) = targets.queues.last().and_then(|id| shard.log.queue(*id))
-        && (queue.spec.properties.is_job_queue()
-            || topic::find(shard, &queue.vhost, &queue.spec.name).is_some_and(|topic| !topic.is_implicit()))
-    {
+    if !std::mem::take(&mut targets.has_reply_candidate) {
+        return;
+    }
+    let Some(queue) = targets.queues.last().and_then(|id| shard.log.queue(*id)) else { return };
+    let (topic, is_durable) = (topic::find(shard, &queue.vhost, &queue.spec.name), !is_volatile(queue.id));
+    let is_for_topic =
+        queue.spec.properties.is_job_queue() || topic.is_some_and(|topic| !topic.is_implicit());
+    // Only a transient queue keeps the publish from creating the topic.
+    let is_event = is_durable || topic.is_some();
+    if (is_durable && is_for_topic) || (is_event && restrictions::applies(shard, queue.id, NO_TOPIC_EVENTS)) {
         targets.queues.pop();
     }
 }
@@ -236,11 +245,7 @@ pub(super) fn create_targets(
     {
         let queue = match shard.topology.current().queue(vhost, key) {
             Some(queue) => queue,
-            None => {
-                creator.check_queue(key, vhost)?;
-                let spec = QueueSpec { name: key.clone(), durable: true, ..QueueSpec::default() };
-                define::create_queue(shard, connection, vhost, spec)?
-            }
+            None => define::create_queue(shard, connection, vhost, creator.new_queue(key, vhost)?)?,
         };
         targets.queues.push(queue);
     }

@@ -9,7 +9,6 @@ use crate::shard::bodies::BodyCache;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::{ShardLog, frame_len, is_in_open_block};
 use crate::state::QueueState;
-use crate::types::arguments::DEAD_LETTERS_TO_QUEUE;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
@@ -25,8 +24,8 @@ pub(crate) struct DeadLetter {
     pub(crate) body: Option<Body>,
     /// The length of the frame in bytes.
     pub(crate) len: u32,
-    /// Whether only the queue that the key names may receive it, and no topic of that name.
-    pub(crate) needs_queue: bool,
+    /// The queue that it leaves.
+    pub(crate) source: QueueId,
 }
 
 impl DeadLetter {
@@ -39,9 +38,7 @@ impl DeadLetter {
         if let Some(key) = &properties.dead_letter_key {
             envelope.keys = smallvec::smallvec![key.clone()];
         }
-        let needs_queue =
-            envelope.exchange.is_empty() && properties.argument(DEAD_LETTERS_TO_QUEUE).is_some();
-        Some(Self { vhost: state.vhost.clone(), envelope, frame: None, body: None, len: 0, needs_queue })
+        Some(Self { vhost: state.vhost.clone(), envelope, frame: None, body: None, len: 0, source: state.id })
     }
 
     /// Builds the dead letter for a message in a queue.

@@ -19,6 +19,8 @@ pub const ARGUMENTS_BYTES_MAX: usize = 4096;
 pub(crate) const DECLARED: &str = "framegate.declared";
 /// Marks a queue whose declarer may not write to the topic that its dead-letter key could come to name.
 pub(crate) const DEAD_LETTERS_TO_QUEUE: &str = "framegate.dead-letters-to-queue";
+/// Marks a queue whose declarer may not read the topic of the same name.
+pub(crate) const NO_TOPIC_EVENTS: &str = "framegate.no-topic-events";
 /// Holds the size of arguments that are too large for a record. They can still redeclare an existing queue.
 const OVERSIZED: &str = "framegate.oversized";
 
@@ -26,7 +28,7 @@ type Arguments = Map<String, Value>;
 
 /// Returns whether an entry of `QueueProperties::arguments` belongs to this module.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    name == DECLARED || name == OVERSIZED || name == DEAD_LETTERS_TO_QUEUE
+    [DECLARED, OVERSIZED, DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS].contains(&name)
 }
 
 /// Adds a record to `properties` if they need one, and returns whether they did.

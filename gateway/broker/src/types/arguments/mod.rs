@@ -5,7 +5,9 @@ mod parse;
 mod table;
 
 pub use self::declared::ARGUMENTS_BYTES_MAX;
-pub(crate) use self::declared::{DEAD_LETTERS_TO_QUEUE, DECLARED, is_reserved, stream_arguments};
+pub(crate) use self::declared::{
+    DEAD_LETTERS_TO_QUEUE, DECLARED, NO_TOPIC_EVENTS, is_reserved, stream_arguments,
+};
 pub use self::parse::{ArgumentError, DeclarationRules};
 pub use self::table::{ArgumentKind, QueueArgument, QueueType, span_ms};
 pub(crate) use self::table::{PolicyUse, names};

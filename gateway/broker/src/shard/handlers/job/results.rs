@@ -12,6 +12,7 @@ use super::storage::update_job;
 use crate::limits::JOB_RESULT_BYTES_MAX;
 use crate::record::ReplyTo;
 use crate::shard::handlers::{Shard, publish};
+use crate::types::error::{Access, Kind};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::JobState;
 use crate::types::job_message::{
@@ -50,6 +51,10 @@ fn try_send_reply(
     outcome: JobOutcome<'_>,
 ) -> Result<(), String> {
     worker.check_reply(&to.address, vhost).map_err(|error| error.to_string())?;
+    let topology = shard.topology.current();
+    if topology.queue(vhost, &to.address).is_none() && topology.topic(vhost, &to.address).is_some() {
+        worker.check(Access::Write, Kind::Topic, &to.address, vhost).map_err(|error| error.to_string())?;
+    }
     // The frame is written inline, so it has to fit in a block together with its record.
     let max = shard.ctx.shared.limits.message_bytes_max.min(shard.log.store().caps().block_bytes_max / 2);
     let frame =
