@@ -1,6 +1,7 @@
 //! The table of open connections.
 
 use std::collections::{BTreeMap, HashMap};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ pub struct Connections {
     /// The distance between two ids.
     step: u64,
     pub(super) log: ConnectionLog,
-    limits: OnceLock<(VhostLimit, LimitRefusals)>,
+    /// The lookup only reads, so a panic in it cannot expose a broken state.
+    limits: AssertUnwindSafe<OnceLock<(VhostLimit, LimitRefusals)>>,
 }
 
 struct Table {
@@ -65,7 +67,7 @@ impl Connections {
             table: Mutex::new(table),
             step: shards.max(1).into(),
             log: ConnectionLog::default(),
-            limits: OnceLock::new(),
+            limits: AssertUnwindSafe(OnceLock::new()),
         }
     }
 
