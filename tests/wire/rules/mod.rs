@@ -1,19 +1,11 @@
 //! The rules for loss, access and memory, where features meet.
 
 mod arguments;
-
 mod conservation;
-
 mod conventions;
-
 mod destinations;
-
 mod growth;
-
 mod logins;
-
 mod memory;
-
 mod routes;
-
 mod shutdown;

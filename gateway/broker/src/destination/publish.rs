@@ -175,7 +175,7 @@ fn check_address(
     publish: &mut Publish,
     from_engine: bool,
 ) -> Result<(), BrokerError> {
-    // A permission on a name stands in only for the exchange that leads to that name.
+    // A permission on a topic also covers `amq.topic`, and one on a queue the default exchange, but no other.
     let (kind, covered_exchange) = match publish.keys.first() {
         Some(key) if publish.create_topic && !from_engine && reply_address::has_reply_prefix(key) => {
             principal.check_reply(key, vhost)?;

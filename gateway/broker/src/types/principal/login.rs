@@ -75,7 +75,8 @@ impl Principal {
         self
     }
 
-    /// Lets a permission on a topic stand in for one on `amq.topic`, for the keys that reach only such topics.
+    /// Lets the user publish to and bind `amq.topic` without a permission on that exchange, with keys that
+    /// match only topics on which the user has the permission.
     #[must_use]
     pub fn with_topic_keys(mut self) -> Self {
         Arc::make_mut(&mut self.inner).terms.has_topic_keys = true;
