@@ -5,8 +5,8 @@ use harness::{Gateway, http, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
+use crate::gateways::{start, wait_for_owner};
 use crate::nats::Nats;
-use crate::standby::{start, wait_for_owner};
 
 const PLACEMENT: &str = "shards = 2\n[placement]\nshop = 1\n";
 /// `admin:secret`.

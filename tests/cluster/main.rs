@@ -2,13 +2,18 @@
 
 mod backup;
 mod compat;
+mod fencing;
+mod gateways;
 mod identity;
 mod jetstream;
+mod lost_shards;
 mod management;
 mod migrate;
 mod nats;
 mod rabbitmq;
+mod rolling;
 mod standby;
+mod storage_faults;
 #[allow(dead_code, reason = "the wire tests use the rest")]
 #[path = "../wire/tls_authority.rs"]
 mod tls_authority;

@@ -4,8 +4,8 @@ use harness::sharding::{TWO_SHARDS, log_in};
 use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 
+use crate::gateways::{start, wait_for_owner};
 use crate::nats::Nats;
-use crate::standby::{start, wait_for_owner};
 
 fn call(node: &Gateway, method: &str, path: &str, body: &Value) -> Value {
     let text = if body.is_null() { String::new() } else { body.to_string() };

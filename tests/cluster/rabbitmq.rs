@@ -6,8 +6,8 @@ use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, http};
 use serde_json::{Value, json};
 
+use crate::gateways::{start, wait_for_owner};
 use crate::nats::Nats;
-use crate::standby::{start, wait_for_owner};
 
 fn call(node: &Gateway, method: &str, path: &str, body: Value) -> Value {
     let guest = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];

@@ -3,7 +3,6 @@
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 
-use harness::gateway::run;
 use harness::matrix::{check_all_pairs, with_optional_listeners};
 use harness::peers::amqp::{Amqp, args};
 use harness::receiver::Receiver;
@@ -11,50 +10,13 @@ use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
 use harness::sse::Sse;
 use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http, wait_until};
+use harness::{Gateway, http, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
+use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready, with_short_lease};
 use crate::nats::Nats;
 use crate::tls_authority::{self, Authority, tls_setting};
-
-/// Returns a node's options. The lease is longer than any test, so a shard moves only if its owner releases
-/// it.
-fn options(nats: &Nats, node: &str, config: &str) -> Options {
-    Options::default().config(config).env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0").config(
-        &format!(
-            "\n[storage]\nbackend = 'jetstream'\n[storage.jetstream]\nservers = {:?}\nreplicas = 1\n\
-         [cluster]\nnode = '{node}'\nsecret = 'a secret for tests'\nlease_ms = 60000\n",
-            nats.urls()
-        ),
-    )
-}
-
-fn with_short_lease(options: Options) -> Options {
-    options.env("FRAMEGATE_CLUSTER__LEASE_MS", "4000")
-}
-
-/// Starts the nodes `g0`, `g1` and so on. The first owns all shards.
-pub(crate) fn start<const N: usize>(nats: &Nats, config: &str) -> [Gateway; N] {
-    std::array::from_fn(|n| Gateway::start_with(options(nats, &format!("g{n}"), config)))
-}
-
-pub(crate) fn wait_for_owner(gateway: &Gateway, shard: usize, owner: &str) {
-    wait_until(owner, || (get(gateway, "/clusterz").json()["shards"][shard]["owner"] == owner).then_some(()));
-    gateway.wait_until_ready();
-}
-
-fn wait_until_unready(gateway: &Gateway, cause: &str) {
-    wait_until(cause, || {
-        Some(get(gateway, "/readyz")).filter(|ready| ready.status == 503 && ready.text().contains(cause))
-    });
-}
-
-fn hand_over(via: &Gateway, shard: &str, node: &str) -> Result<String, String> {
-    let (code, output, error) =
-        run(&["handover", shard, node, "--url", &via.address("http")], &[], via.home());
-    if code == Some(0) { Ok(output) } else { Err(error) }
-}
 
 /// Publishes to the topic `t` and returns the event's id.
 fn publish(gateway: &Gateway) -> Value {

@@ -5,6 +5,8 @@ mod backup;
 mod cli;
 mod connections;
 mod identity;
+mod load_balancers;
+mod lost_shards;
 mod monitoring;
 mod policies;
 mod rabbitmq_api;

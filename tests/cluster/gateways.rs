@@ -1,0 +1,45 @@
+//! Starts gateways that share a log, and waits for their states.
+
+use harness::gateway::run;
+use harness::sharding::get;
+use harness::{Gateway, Options, wait_until};
+
+use crate::nats::Nats;
+
+/// Returns a node's options. The lease is longer than any test, so a shard moves only if its owner releases
+/// it.
+pub(crate) fn options(nats: &Nats, node: &str, config: &str) -> Options {
+    Options::default().config(config).env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0").config(
+        &format!(
+            "\n[storage]\nbackend = 'jetstream'\n[storage.jetstream]\nservers = {:?}\nreplicas = 1\n\
+         [cluster]\nnode = '{node}'\nsecret = 'a secret for tests'\nlease_ms = 60000\n",
+            nats.urls()
+        ),
+    )
+}
+
+pub(crate) fn with_short_lease(options: Options) -> Options {
+    options.env("FRAMEGATE_CLUSTER__LEASE_MS", "4000")
+}
+
+/// Starts the nodes `g0`, `g1` and so on. The first owns all shards.
+pub(crate) fn start<const N: usize>(nats: &Nats, config: &str) -> [Gateway; N] {
+    std::array::from_fn(|n| Gateway::start_with(options(nats, &format!("g{n}"), config)))
+}
+
+pub(crate) fn wait_for_owner(gateway: &Gateway, shard: usize, owner: &str) {
+    wait_until(owner, || (get(gateway, "/clusterz").json()["shards"][shard]["owner"] == owner).then_some(()));
+    gateway.wait_until_ready();
+}
+
+pub(crate) fn wait_until_unready(gateway: &Gateway, cause: &str) {
+    wait_until(cause, || {
+        Some(get(gateway, "/readyz")).filter(|ready| ready.status == 503 && ready.text().contains(cause))
+    });
+}
+
+pub(crate) fn hand_over(via: &Gateway, shard: &str, node: &str) -> Result<String, String> {
+    let (code, output, error) =
+        run(&["handover", shard, node, "--url", &via.address("http")], &[], via.home());
+    if code == Some(0) { Ok(output) } else { Err(error) }
+}

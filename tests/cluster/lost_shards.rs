@@ -1,0 +1,1 @@
+//! A missing stream is never taken for a first start.

@@ -1,0 +1,1 @@
+//! Changes to a running cluster, one node at a time.

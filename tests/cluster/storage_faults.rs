@@ -1,0 +1,1 @@
+//! Gateways recover from hung, damaged and full NATS servers.

@@ -1,0 +1,1 @@
+//! A missing journal is never taken for a first start.
