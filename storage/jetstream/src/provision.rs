@@ -47,12 +47,7 @@ pub(crate) fn create(stream: &Stream) -> Result<()> {
     let action = format!("create {} replicas of", stream.options.replicas);
     let reply = stream.call("STREAM.CREATE", &required_config(&stream.options), TRANSFER_TIMEOUT);
     reply.map_err(|error| classify(stream, &action, &error))?;
-    // Always warn, because a gateway has no local state that would distinguish a first start from a lost
-    // stream.
-    tracing::warn!(
-        stream = stream.options.stream_name(),
-        "created an empty stream; if this shard was in use before, its data is missing from NATS"
-    );
+    tracing::info!(stream = stream.options.stream_name(), "created an empty stream");
     Ok(())
 }
 
@@ -65,10 +60,20 @@ pub(crate) fn delete(stream: &Stream) -> Result<()> {
 
 fn classify(stream: &Stream, action: &str, error: &ApiError) -> StoreError {
     let detail = format!("cannot {action} {}: {}", stream.path().display(), error.description);
+    classify_detail(stream, detail, error)
+}
+
+/// Returns `Misconfigured` if a retry cannot fix `error`, and otherwise `Unavailable`.
+pub(crate) fn classify_detail(stream: &Stream, detail: String, error: &ApiError) -> StoreError {
     if PERMANENT_ERRORS.contains(&error.err_code) {
-        StoreError::Misconfigured { detail }
-    } else {
-        stream.connection.unavailable(detail)
+        return StoreError::Misconfigured { detail };
+    }
+    match stream.connection.unavailable(detail) {
+        // NATS does not answer a forbidden request, and reports it only as text on the connection.
+        StoreError::Unavailable { detail } if detail.to_lowercase().contains("permissions violation") => {
+            StoreError::Misconfigured { detail }
+        }
+        error => error,
     }
 }
 
