@@ -149,7 +149,7 @@ impl Standby {
         if self.node.links.is_none() || successor == Some(&self.node.name) {
             return Duration::ZERO;
         }
-        let defers = successor.is_some() || vacancy.was_refused;
+        let defers = successor.is_some() || vacancy.was_refused || self.node.shards.is_leaving();
         self.node.lease() * u32::from(defers) + DELAY_PER_OWNED_SHARD * owned
     }
 

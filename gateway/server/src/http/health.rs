@@ -37,7 +37,7 @@ async fn ready(State(node): State<Arc<Node>>) -> Response {
     if let Some(response) = storage_failure(&node) {
         return response;
     }
-    if *node.stopping.borrow() {
+    if node.shards.is_leaving() || *node.stopping.borrow() {
         return problem(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the server is shutting down");
     }
     for (index, location) in node.shards.iter() {

@@ -1,7 +1,7 @@
 //! Tracks where each shard runs, as far as this node knows.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use framegate_storage::{Epoch, Owner};
 use tokio::sync::watch;
@@ -91,7 +91,10 @@ impl Location {
 }
 
 /// The location of every shard. Methods panic if an index is not below the configured number of shards.
-pub(crate) struct ShardTable(Vec<Entry>);
+pub(crate) struct ShardTable {
+    entries: Vec<Entry>,
+    is_leaving: AtomicBool,
+}
 
 #[derive(Default)]
 struct Entry {
@@ -101,7 +104,16 @@ struct Entry {
 
 impl ShardTable {
     pub(crate) fn new(shards: u16) -> Self {
-        Self((0..shards).map(|_| Entry::default()).collect())
+        Self { entries: (0..shards).map(|_| Entry::default()).collect(), is_leaving: AtomicBool::new(false) }
+    }
+
+    /// Records that the node has been asked to stop. It goes on serving for `shutdown.drain_ms`.
+    pub(crate) fn set_leaving(&self) {
+        self.is_leaving.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Relaxed)
     }
 
     pub(crate) fn get(&self, index: u16) -> Location {
@@ -121,7 +133,7 @@ impl ShardTable {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, Location)> {
-        (0..).zip(self.0.iter().map(|entry| entry.location.borrow().clone()))
+        (0..).zip(self.entries.iter().map(|entry| entry.location.borrow().clone()))
     }
 
     /// Iterates over the shards that run on this node.
@@ -160,6 +172,6 @@ impl ShardTable {
     }
 
     fn entry(&self, index: u16) -> &Entry {
-        &self.0[usize::from(index)]
+        &self.entries[usize::from(index)]
     }
 }
