@@ -16,6 +16,8 @@ pub struct Owner {
     pub address: Option<String>,
     /// A digest of the settings on which all owners must agree. Empty if the owner published none.
     pub config_digest: String,
+    /// Settings that a successor compares with its own before it claims. Empty if the owner published none.
+    pub settings: String,
     /// The epoch of the claim.
     pub epoch: Epoch,
     /// A counter that increases with every write of the owner, including lease renewals.

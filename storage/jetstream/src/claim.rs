@@ -26,7 +26,7 @@ pub(crate) fn owner(stream: &Stream) -> Result<Owner> {
         return Ok(owner);
     };
     (owner.node, owner.address, owner.epoch) = (claim.node, claim.address, header.epoch);
-    owner.config_digest = claim.config_digest;
+    (owner.config_digest, owner.settings) = (claim.config_digest, claim.settings);
     owner.lease = Duration::from_millis(claim.lease_ms);
     owner.tail = owner.tail.max(header.sequence);
     if let Some((header, heartbeat)) = heartbeat.filter(|(header, _)| header.epoch == owner.epoch) {
@@ -72,6 +72,7 @@ pub(crate) fn write(stream: &Stream, tail: Header) -> Result<Option<Header>> {
         node: stream.options.node.clone(),
         address: stream.options.address.clone(),
         config_digest: stream.options.config_digest.clone(),
+        settings: stream.options.settings.clone(),
         lease_ms: stream.options.lease.as_millis() as u64,
         nonce: random(),
     };

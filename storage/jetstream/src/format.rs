@@ -231,6 +231,8 @@ pub(crate) struct ClaimBody {
     pub(crate) address: Option<String>,
     #[serde(default)]
     pub(crate) config_digest: String,
+    #[serde(default)]
+    pub(crate) settings: String,
     pub(crate) lease_ms: u64,
     /// Random, so that contenders with equal options can tell whose claim was stored.
     pub(crate) nonce: u64,

@@ -15,6 +15,7 @@
 //! exactly the sequence that the new claim took.
 
 mod cache;
+mod catalog;
 mod claim;
 mod connection;
 mod extents;
@@ -32,6 +33,7 @@ mod writer;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use catalog::{Catalog, StreamContent};
 pub use options::Options;
 pub use store::JetStreamStore;
 

@@ -31,6 +31,8 @@ pub struct Options {
     pub address: Option<String>,
     /// A digest that is stored in claims, so that nodes can compare their settings (default empty).
     pub config_digest: String,
+    /// Stored in each claim, and reported as `Owner::settings`. At most 16 KiB.
+    pub settings: String,
     /// The time without a write after which others may replace this owner (default 2 s).
     pub lease: Duration,
     /// The NATS user. Requires `password`.
@@ -67,6 +69,7 @@ impl Options {
             node: "framegate".to_owned(),
             address: None,
             config_digest: String::new(),
+            settings: String::new(),
             lease: Duration::from_secs(2),
             user: None,
             password: None,
@@ -137,6 +140,9 @@ impl Options {
             if !(Duration::from_millis(10)..=DURATION_MAX).contains(&value) {
                 return Err(format!("invalid {key} {value:?}: expected 10 ms to 24 hours"));
             }
+        }
+        if self.settings.len() > 16 * 1024 {
+            return Err(format!("invalid settings of {} bytes: expected at most 16 KiB", self.settings.len()));
         }
         for (key, len) in [
             ("node", self.node.len()),
