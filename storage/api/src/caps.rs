@@ -38,7 +38,7 @@ pub struct Usage {
     pub log_bytes: u64,
     /// Number of segments or their equivalent.
     pub segments: u64,
-    /// Free bytes on the file system, if known.
+    /// Free bytes on the file system or within a quota, if known.
     pub free_bytes: Option<u64>,
     /// Blocks that are appended but not yet reported as durable.
     pub blocks_in_flight: u64,

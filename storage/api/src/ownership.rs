@@ -51,7 +51,8 @@ pub trait Ownership: Send + Sync {
     /// Names the node to which `shutdown` releases the current claim. Does not block.
     fn set_successor(&self, shard: ShardId, node: &str);
 
-    /// Returns whether this handle has a claim that the store confirmed within the lease. Does not block.
+    /// Returns whether this handle has a claim whose last confirmed write was sent less than a lease ago, so
+    /// that no other node can have seen the lease expire. Does not block.
     fn holds_lease(&self, shard: ShardId) -> bool;
 }
 

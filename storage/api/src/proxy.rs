@@ -89,6 +89,10 @@ pub trait StoreProxy: Send + Sync + 'static {
         self.behind().map(|store| store.usage(shard)).unwrap_or_default()
     }
 
+    fn capacity_bytes(&self, shard: ShardId) -> Option<u64> {
+        self.behind().ok()?.capacity_bytes(shard)
+    }
+
     /// Returns `None`. This call is not forwarded, because the result would borrow from the wrapped store.
     fn ownership(&self) -> Option<&dyn Ownership> {
         None
@@ -190,6 +194,10 @@ impl<T: StoreProxy> ShardStore for T {
 
     fn usage(&self, shard: ShardId) -> Usage {
         StoreProxy::usage(self, shard)
+    }
+
+    fn capacity_bytes(&self, shard: ShardId) -> Option<u64> {
+        StoreProxy::capacity_bytes(self, shard)
     }
 
     fn ownership(&self) -> Option<&dyn Ownership> {

@@ -169,6 +169,12 @@ pub trait ShardStore: Send + Sync + 'static {
     /// Returns space usage and I/O counters.
     fn usage(&self, shard: ShardId) -> Usage;
 
+    /// Returns the size to which a quota lets the shard grow, if there is one. The broker then scales its
+    /// reserve and its snapshot interval to it, and admits no more than [`Usage::free_bytes`]. Does not block.
+    fn capacity_bytes(&self, _shard: ShardId) -> Option<u64> {
+        None
+    }
+
     /// Returns the lease operations of a store that several processes share.
     fn ownership(&self) -> Option<&dyn Ownership> {
         None
