@@ -90,12 +90,17 @@ impl AcceptedStream {
         stream.addresses().ok().and_then(|(peer, local)| (peer == client).then_some(local))
     }
 
+    /// Returns the TCP stream, which is below TLS if there is any.
+    pub(crate) fn tcp(&mut self) -> &mut Tcp {
+        match &mut self.socket {
+            Socket::Plain(stream) => stream,
+            Socket::Tls(socket) => socket.stream.get_mut().0,
+        }
+    }
+
     /// See [`Tcp::unwatch`].
     pub(crate) fn unwatch(&mut self) {
-        match &mut self.socket {
-            Socket::Plain(stream) => stream.unwatch(),
-            Socket::Tls(socket) => socket.stream.get_mut().0.unwatch(),
-        }
+        self.tcp().unwatch();
     }
 
     /// Returns the user name from the client's verified certificate.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{DriverDeps, HttpContext, SessionContext};
+use tokio::sync::watch;
 
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
@@ -31,6 +32,12 @@ impl StreamServer {
     ) -> Self {
         let (stats, is_tls) = (Arc::clone(&listener.stats), listener.plan.tls.is_some());
         Self { open, context: Arc::new(context), stats, protocol, is_tls }
+    }
+
+    /// Returns a server whose sessions drain at `stopping` instead of with the shard.
+    pub(crate) fn with_stopping(&self, stopping: watch::Receiver<bool>) -> Self {
+        let context = Arc::new(HttpContext { stopping, ..HttpContext::clone(&self.context) });
+        Self { context, ..self.clone() }
     }
 
     /// Serves a connection until it closes. `certificate_name` is the name in the client's certificate.
