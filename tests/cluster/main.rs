@@ -6,6 +6,7 @@ mod fencing;
 mod gateways;
 mod identity;
 mod jetstream;
+mod load_balancers;
 mod lost_shards;
 mod management;
 mod migrate;

@@ -1,4 +1,5 @@
-//! Graceful shutdown: notifies connections, waits for the grace period, aborts the rest and stops the shards.
+//! Graceful shutdown: lets load balancers notice, notifies connections, waits for the grace period, aborts the
+//! rest and stops the shards.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -50,7 +51,26 @@ impl Shutdown {
         }
     }
 
+    /// Goes on serving for `shutdown.drain_ms` while `/readyz` fails, because load balancers send new clients
+    /// until they notice. Another stop request ends the wait.
+    async fn drain(&mut self, name: &str, requests: &mut StopRequests) -> Result<(), FatalError> {
+        let drain_ms = self.node.config.shutdown.drain_ms;
+        if drain_ms == 0 {
+            return Ok(());
+        }
+        self.node.shards.set_leaving();
+        tracing::info!("{name}: draining; the listeners stay open for {drain_ms} ms");
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(drain_ms)) => Ok(()),
+            Some(_) = requests.recv() => Ok(()),
+            Some(error) = next_error(&mut self.tasks) => Err(error),
+        }
+    }
+
     async fn graceful(mut self, name: &str, mut requests: StopRequests) -> Result<(), FatalError> {
+        if let Err(error) = self.drain(name, &mut requests).await {
+            return self.after_failure(error).await;
+        }
         let grace_ms = self.grace.as_millis();
         tracing::info!(
             "{name}: stopping; {} connections have {grace_ms} ms to end",

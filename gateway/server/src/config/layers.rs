@@ -133,6 +133,10 @@ fn merge(
     if config.storage.backend == Backend::JetStream && snapshot_log_bytes.is_none() {
         config.limits.snapshot_log_bytes = JETSTREAM_SNAPSHOT_LOG_BYTES;
     }
+    // Earlier releases had only `head_timeout_ms`, which some configurations raise to keep idle connections open.
+    if table.get("http").and_then(|http| http.get("idle_timeout_ms")).is_none() {
+        config.http.idle_timeout_ms = config.http.idle_timeout_ms.max(config.http.head_timeout_ms);
+    }
     validate::validate(&config, &origins)?;
     Ok((config, origins))
 }

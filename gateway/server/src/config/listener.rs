@@ -1,4 +1,4 @@
-//! The `[listeners.NAME]` section: the address, vhost and TLS settings of a listener.
+//! The `[listeners.NAME]` section: the address, vhost, TLS and PROXY settings of a listener.
 
 use std::path::PathBuf;
 
@@ -20,6 +20,16 @@ pub(crate) struct ListenerSection {
     /// If set, the listener accepts only TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsSection>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) proxy_protocol: Option<ProxyProtocolSection>,
+}
+
+/// `[listeners.NAME.proxy_protocol]`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct ProxyProtocolSection {
+    /// Addresses and CIDR blocks whose connections start with a PROXY header.
+    pub(crate) trusted_proxies: Vec<String>,
 }
 
 /// `[listeners.NAME.tls]`. The files are PEM and are read at startup and on reload.

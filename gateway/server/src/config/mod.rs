@@ -34,7 +34,7 @@ pub(crate) use identities::{
 #[cfg(test)]
 pub(crate) use identities::{SecretText, UserSection};
 pub(crate) use layers::{Flags, Origins, load, load_text};
-pub(crate) use listener::{ClientName, ListenerSection, TlsSection};
+pub(crate) use listener::{ClientName, ListenerSection, ProxyProtocolSection, TlsSection};
 pub(crate) use secrets::{masked, read_secret};
 pub(crate) use sections::{Config, HttpSection, LogFormat, LogLevel, SHARDS_MAX, SyncMode};
 pub(crate) use text::{decode_text, read_text};

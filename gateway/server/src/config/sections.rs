@@ -262,8 +262,10 @@ limits_section! {
 pub(crate) struct HttpSection {
     /// The time from the request head to the response head. It does not limit streams.
     pub(crate) request_timeout_ms: u64,
-    /// The time to receive a request head, and the idle time between requests.
+    /// The time to receive a request head.
     pub(crate) head_timeout_ms: u64,
+    /// The time between requests on an HTTP/1 connection.
+    pub(crate) idle_timeout_ms: u64,
     pub(crate) body_bytes_max: usize,
     pub(crate) head_bytes_max: usize,
     pub(crate) headers_max: usize,
@@ -284,6 +286,8 @@ impl Default for HttpSection {
         Self {
             request_timeout_ms: 30_000,
             head_timeout_ms: 15_000,
+            // Load balancers commonly reuse a connection for 60 s, and must be the side that closes it.
+            idle_timeout_ms: 75_000,
             body_bytes_max: 16 * 1024 * 1024,
             head_bytes_max: 64 * 1024,
             headers_max: 256,
@@ -346,12 +350,14 @@ pub(crate) enum LogFormat {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ShutdownSection {
+    /// How long the server goes on serving, but reports that it is not ready, before it stops.
+    pub(crate) drain_ms: u64,
     /// How long connections may take to close gracefully.
     pub(crate) grace_ms: u64,
 }
 
 impl Default for ShutdownSection {
     fn default() -> Self {
-        Self { grace_ms: 10_000 }
+        Self { drain_ms: 0, grace_ms: 10_000 }
     }
 }

@@ -100,11 +100,13 @@ fn check_ranges(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     let http = &config.http;
     between("http.request_timeout_ms", http.request_timeout_ms, 1, 3_600_000)?;
     between("http.head_timeout_ms", http.head_timeout_ms, 1, 3_600_000)?;
+    between("http.idle_timeout_ms", http.idle_timeout_ms, 1, 3_600_000)?;
     between("http.body_bytes_max", http.body_bytes_max as u64, 1024, 1024 * 1024 * 1024)?;
     between("http.head_bytes_max", http.head_bytes_max as u64, 8192, 1024 * 1024)?;
     between("http.headers_max", http.headers_max as u64, 16, 4096)?;
     between("http.requests_max", http.requests_max as u64, 1, 1_000_000)?;
     between("http.streams_max", http.streams_max as u64, 1, 1_000_000)?;
+    between("shutdown.drain_ms", config.shutdown.drain_ms, 0, 3_600_000)?;
     between("shutdown.grace_ms", config.shutdown.grace_ms, 0, 3_600_000)
 }
 

@@ -61,8 +61,8 @@ impl Gateway {
         let node = Arc::downgrade(&shutdown.node);
         let bound = shutdown.node.addresses.iter();
         let addresses = bound.filter_map(|(name, addr)| Some((name.clone(), addr.parse().ok()?))).collect();
-        // One request starts the shutdown, and two more can cut its two waits short.
-        let (stop_requests, requests) = mpsc::channel(3);
+        // One request starts the shutdown, and three more can cut its three waits short.
+        let (stop_requests, requests) = mpsc::channel(4);
         let (report, outcome) = watch::channel(None);
         task::spawn(async move {
             let result = shutdown.wait(requests).await;
@@ -111,7 +111,8 @@ impl Gateway {
         outcome.unwrap_or_else(|| Err(Error::new(ErrorKind::Other, "the gateway's task ended early")))
     }
 
-    /// Stops gracefully: gives connections `shutdown.grace_ms` to finish, and then syncs and closes storage.
+    /// Stops gracefully: serves for another `shutdown.drain_ms`, gives connections `shutdown.grace_ms` to finish,
+    /// and then syncs and closes storage.
     ///
     /// # Errors
     /// Fails if connections had to be aborted or storage failed. The gateway has stopped in either case.

@@ -29,6 +29,7 @@ use super::drain::{PendingWork, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
 use super::forward::Forwarder;
 use super::half_close::HalfClose;
+use super::idle::IdleTimer;
 use crate::config::HttpSection;
 use crate::listeners::{AcceptedStream, StreamSlot};
 use crate::shutdown::{signalled, until_signalled};
@@ -72,11 +73,11 @@ impl Server {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let head_timeout = Duration::from_millis(section.head_timeout_ms);
+        let idle_timeout = Duration::from_millis(section.idle_timeout_ms);
         let mut http1 = http1::Builder::new();
         http1
-            .timer(TokioTimer::new())
             // Links have no timeout: the standby enforces it, and a close would race with the next request.
-            .header_read_timeout((role != Role::Link).then_some(head_timeout))
+            .header_read_timeout((role != Role::Link).then_some(idle_timeout))
             .max_headers(section.headers_max)
             // Responses are small, so one copy is cheaper than a vectored write.
             .writev(false)
@@ -172,7 +173,13 @@ impl Shared {
                 }
             }
         });
-        let mut connection = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
+        let timer = IdleTimer {
+            head_timeout: self.head_timeout,
+            output: output.clone(),
+            permits: stream.socket().permits(),
+        };
+        let mut connection =
+            self.http1.clone().timer(timer).serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
         let mut is_draining = false;
         let response = loop {
@@ -293,7 +300,7 @@ mod tests {
         let limiter = ConnectionLimiter::new(8, 1);
         let server = Server::new("toy", router, Role::Direct, &section, stopping.clone());
         let stats = Arc::new(ListenerStats::new("toy"));
-        let acceptor = Acceptor { limiter: limiter.clone(), stats, tls: None, stopping, abort };
+        let acceptor = Acceptor { limiter: limiter.clone(), stats, proxy: None, tls: None, stopping, abort };
         tokio::spawn(accept(socket, acceptor, move |s, peer| server.clone().serve(s, peer)));
         TestServer { addr, limiter, stop, _abort: abort_sender }
     }

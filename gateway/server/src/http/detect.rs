@@ -40,6 +40,7 @@ pub(super) struct Output(Arc<Progress>);
 #[derive(Debug, Default)]
 struct Progress {
     is_unflushed: AtomicBool,
+    follows_input: AtomicBool,
     written: AtomicU64,
 }
 
@@ -49,6 +50,11 @@ impl Output {
         self.0.is_unflushed.load(Ordering::Relaxed)
     }
 
+    /// Returns `true` if output was written after the last input, which means that no new request has started.
+    pub(super) fn follows_input(&self) -> bool {
+        self.0.follows_input.load(Ordering::Relaxed)
+    }
+
     /// Returns the number of bytes that the socket has accepted.
     pub(super) fn written(&self) -> u64 {
         self.0.written.load(Ordering::Relaxed)
@@ -56,6 +62,7 @@ impl Output {
 
     fn record(&self, written: &Poll<io::Result<usize>>) {
         self.0.is_unflushed.store(true, Ordering::Relaxed);
+        self.0.follows_input.store(true, Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = written {
             self.0.written.fetch_add(*bytes as u64, Ordering::Relaxed);
         }
@@ -93,6 +100,10 @@ impl HttpStream {
         self.half_close.clone()
     }
 
+    pub(super) fn socket(&self) -> &AcceptedStream {
+        &self.stream
+    }
+
     /// Returns the socket, dropping any bytes that were not replayed.
     pub(super) fn into_socket(self) -> AcceptedStream {
         self.stream
@@ -108,7 +119,9 @@ impl AsyncRead for HttpStream {
         if self.unread.is_empty() {
             let capacity = buffer.remaining();
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-            if capacity > 0 && buffer.remaining() == capacity {
+            if buffer.remaining() < capacity {
+                self.output.0.follows_input.store(false, Ordering::Relaxed);
+            } else if capacity > 0 {
                 ready!(self.half_close.poll_eof(context));
             }
             return Poll::Ready(Ok(()));

@@ -10,6 +10,7 @@ mod forward;
 mod half_close;
 mod handover;
 mod health;
+mod idle;
 mod policy;
 mod routes;
 

@@ -3,15 +3,16 @@
 use std::future::Future;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::limiter::ConnectionLimiter;
-use super::socket::{AcceptedStream, Socket, set_options};
+use super::limiter::{ConnectionGuard, ConnectionLimiter};
+use super::proxy::ProxyProtocol;
+use super::socket::{AcceptedStream, Origin, Socket, set_options};
 use super::stats::ListenerStats;
 use super::tls::Tls;
 use crate::shutdown::{signalled, until_signalled};
@@ -25,11 +26,39 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Acceptor {
     pub(crate) limiter: ConnectionLimiter,
     pub(crate) stats: Arc<ListenerStats>,
+    pub(crate) proxy: Option<Arc<ProxyProtocol>>,
     pub(crate) tls: Option<Tls>,
     /// Becomes `true` when shutdown begins, which ends the loop.
     pub(crate) stopping: watch::Receiver<bool>,
     /// Becomes `true` when the grace period is over, which drops the remaining connections.
     pub(crate) abort: watch::Receiver<bool>,
+}
+
+impl Acceptor {
+    /// Reads the PROXY header and then starts TLS, where the listener has them. Returns the stream and the
+    /// client's address, or `None` after a failure, which is logged.
+    async fn handshake(
+        &self,
+        mut stream: TcpStream,
+        peer: SocketAddr,
+        guard: ConnectionGuard,
+    ) -> Option<(AcceptedStream, SocketAddr)> {
+        let mut proxied = None;
+        if let Some(proxy) = self.proxy.as_ref().filter(|proxy| proxy.trusts(peer)) {
+            let header = pin!(proxy.accept(&mut stream, peer));
+            proxied = Some(until_signalled(&mut self.stopping.clone(), header).await??);
+        }
+        let client = proxied.map_or(peer, |proxied| proxied.client);
+        let socket = match &self.tls {
+            Some(tls) => Socket::Tls(Box::new(tls.handshake(stream, client).await?)),
+            None => Socket::Plain(stream.into()),
+        };
+        let origin = match (proxied, &self.proxy) {
+            (Some(proxied), _) => Some(Origin::Proxy(proxied)),
+            (None, proxy) => proxy.clone().map(|proxy| Origin::Untrusted(proxy, peer)),
+        };
+        Some((AcceptedStream::new(socket, guard).with_origin(origin), client))
+    }
 }
 
 /// Accepts connections until shutdown, and runs `serve` for each in its own task.
@@ -38,13 +67,13 @@ where
     F: Fn(AcceptedStream, SocketAddr) -> C + Send + Sync + 'static,
     C: Future<Output = ()> + Send + 'static,
 {
-    accept_loop(socket, acceptor, Arc::new(move |stream, peer| Box::pin(serve(stream, peer))))
+    accept_loop(socket, Arc::new(acceptor), Arc::new(move |stream, peer| Box::pin(serve(stream, peer))))
 }
 
 type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Serve = Arc<dyn Fn(AcceptedStream, SocketAddr) -> Connection + Send + Sync>;
 
-async fn accept_loop(socket: TcpListener, acceptor: Acceptor, serve: Serve) {
+async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve) {
     let mut stopping = acceptor.stopping.clone();
     let mut backoff = BACKOFF_MIN;
     let mut full = false;
@@ -73,16 +102,16 @@ async fn accept_loop(socket: TcpListener, acceptor: Acceptor, serve: Serve) {
                     tracing::debug!("{}: {peer} has already disconnected: {error}", acceptor.stats.name());
                     continue;
                 }
-                let connection: Connection = match acceptor.tls.clone() {
-                    None => serve(AcceptedStream::new(Socket::Plain(stream.into()), guard), peer),
-                    Some(tls) => {
-                        let serve = Arc::clone(&serve);
-                        Box::pin(async move {
-                            if let Some(socket) = Box::pin(tls.handshake(stream, peer)).await {
-                                serve(AcceptedStream::new(Socket::Tls(Box::new(socket)), guard), peer).await;
-                            }
-                        })
-                    }
+                let connection: Connection = if acceptor.proxy.is_none() && acceptor.tls.is_none() {
+                    serve(AcceptedStream::new(Socket::Plain(stream.into()), guard), peer)
+                } else {
+                    let (acceptor, serve) = (Arc::clone(&acceptor), Arc::clone(&serve));
+                    Box::pin(async move {
+                        let connection = Box::pin(acceptor.handshake(stream, peer, guard)).await;
+                        if let Some(connection) = connection.map(|(stream, client)| serve(stream, client)) {
+                            connection.await;
+                        }
+                    })
                 };
                 let mut abort = acceptor.abort.clone();
                 tokio::spawn(async move { until_signalled(&mut abort, connection).await });
@@ -123,7 +152,6 @@ fn is_connection_error(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
 
     use super::*;
 
@@ -135,8 +163,14 @@ mod tests {
         let (_abort_sender, abort) = watch::channel(false);
         let limiter = ConnectionLimiter::new(1, 1);
         let stats = Arc::new(ListenerStats::new("toy"));
-        let acceptor =
-            Acceptor { limiter: limiter.clone(), stats: Arc::clone(&stats), tls: None, stopping, abort };
+        let acceptor = Acceptor {
+            limiter: limiter.clone(),
+            stats: Arc::clone(&stats),
+            proxy: None,
+            tls: None,
+            stopping,
+            abort,
+        };
         let running = tokio::spawn(accept(socket, acceptor, |mut stream, _| async move {
             let mut byte = [0_u8; 1];
             if stream.read_exact(&mut byte).await.is_ok() {
@@ -167,6 +201,7 @@ mod tests {
         let acceptor = Acceptor {
             limiter: limiter.clone(),
             stats: Arc::new(ListenerStats::new("toy")),
+            proxy: None,
             tls: None,
             stopping,
             abort,

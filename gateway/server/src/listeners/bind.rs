@@ -47,20 +47,28 @@ pub(crate) fn bind(planned: ListenerPlan) -> Result<BoundListener, FatalError> {
     Ok(BoundListener { planned, socket, extra })
 }
 
-/// Rejects a non-loopback address without credentials, unless anonymous access is explicitly allowed.
+/// Rejects a listener that remote clients can reach without credentials, unless anonymous access is explicitly
+/// allowed.
 pub(crate) fn check_exposure(
     planned: &ListenerPlan,
     no_credentials: bool,
     allow_anonymous: bool,
 ) -> Result<(), FatalError> {
     let has_secret = matches!(planned.kind, ListenerKind::Cluster);
-    if planned.addr.ip().is_loopback() || has_secret || !no_credentials || allow_anonymous {
+    if has_secret || !no_credentials || allow_anonymous {
         return Ok(());
     }
+    let exposure = if !planned.addr.ip().is_loopback() {
+        format!("{} is not a loopback address", planned.addr)
+    } else if planned.proxy.is_some() {
+        "proxy_protocol admits remote clients".to_owned()
+    } else {
+        return Ok(());
+    };
     Err(FatalError::usage(format!(
-        "{}: {} is not a loopback address and no credentials are configured; add [[auth.users]] or [[auth.tokens]] \
-         to the configuration, or pass --allow-anonymous; if all users are stored, set auth.require_login",
-        planned.name, planned.addr
+        "{}: {exposure} and no credentials are configured; add [[auth.users]] or [[auth.tokens]] to the \
+         configuration, or pass --allow-anonymous; if all users are stored, set auth.require_login",
+        planned.name
     )))
 }
 
@@ -106,6 +114,7 @@ mod tests {
             is_default: false,
             vhost: Name::from_static("/"),
             tls: None,
+            proxy: None,
             kind: ListenerKind::Http(Vec::new()),
         }
     }

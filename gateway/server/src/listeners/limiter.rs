@@ -43,7 +43,7 @@ impl ConnectionLimiter {
         stats: &Arc<ListenerStats>,
     ) -> ConnectionGuard {
         stats.accepted();
-        ConnectionGuard { _permit: permit, _alive: self.alive.subscribe(), stats: Arc::clone(stats) }
+        ConnectionGuard { permit, _alive: self.alive.subscribe(), stats: Arc::clone(stats) }
     }
 
     /// Returns the number of open connections.
@@ -60,7 +60,7 @@ impl ConnectionLimiter {
 /// Holds a connection's permit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionGuard {
-    _permit: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     _alive: watch::Receiver<()>,
     stats: Arc<ListenerStats>,
 }
@@ -68,6 +68,10 @@ pub(crate) struct ConnectionGuard {
 impl ConnectionGuard {
     pub(super) fn stats(&self) -> &ListenerStats {
         &self.stats
+    }
+
+    pub(super) fn permits(&self) -> Arc<Semaphore> {
+        Arc::clone(self.permit.semaphore())
     }
 }
 

@@ -3,8 +3,10 @@
 mod accept;
 mod bind;
 mod dispatch;
+mod failure_log;
 mod limiter;
 mod plan;
+mod proxy;
 mod socket;
 mod start;
 mod stats;
@@ -18,6 +20,7 @@ pub(crate) use accept::{Acceptor, accept};
 pub(crate) use bind::{BoundListener, bind, check_exposure};
 pub(crate) use limiter::ConnectionLimiter;
 pub(crate) use plan::{CLUSTER, HTTP, HttpMount, ListenerKind, ListenerPlan, effective, plan};
+pub(crate) use proxy::ProxyList;
 #[cfg(test)]
 pub(crate) use socket::Socket;
 pub(crate) use socket::{AcceptedStream, Io, StreamSlot, set_options};

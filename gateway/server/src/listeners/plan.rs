@@ -10,7 +10,10 @@ use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Sessi
 use framegate_broker::Name;
 use framegate_broker::sort::SharedSort as _;
 
-use crate::config::{Config, ConfigError, ListenerSection, Origins, TlsSection, masked};
+use super::proxy::ProxyList;
+use crate::config::{
+    Config, ConfigError, ListenerSection, Origins, ProxyProtocolSection, TlsSection, masked,
+};
 
 /// Name of the server's own listener, which shared mounts are merged into.
 pub(crate) const HTTP: &str = "http";
@@ -32,6 +35,8 @@ pub(crate) struct ListenerPlan {
     /// The vhost of clients that do not select one.
     pub(crate) vhost: Name,
     pub(crate) tls: Option<TlsSection>,
+    /// The peers that send a PROXY header. `None` if the listener does not have that protocol.
+    pub(crate) proxy: Option<ProxyList>,
     pub(crate) kind: ListenerKind,
 }
 
@@ -76,7 +81,7 @@ pub(crate) struct HttpMount {
 ///
 /// # Errors
 /// Fails for an unknown listener or protocol, a mount that shares a listener that is not HTTP, or TLS
-/// settings that are missing or would have no effect.
+/// or PROXY settings that are invalid or would have no effect.
 pub(crate) fn plan(
     protocols: &[&'static ProtocolPlugin],
     config: &Config,
@@ -106,6 +111,14 @@ pub(crate) fn plan(
         }
     }
     for (host, http) in shared {
+        if config.listeners.get(http.mount.name).is_some_and(|l| l.proxy_protocol.is_some()) {
+            let detail = format!("is served by the listener '{host}'; configure it there, or set addr here");
+            return Err(origins.error(
+                &format!("listeners.{}.proxy_protocol", http.mount.name),
+                "{..}",
+                detail,
+            ));
+        }
         let Some((_, mounts)) = http_listeners.get_mut(host) else {
             let detail =
                 format!("'{host}' is not an HTTP listener, but protocol '{}' shares it", http.protocol);
@@ -121,8 +134,31 @@ pub(crate) fn plan(
     for (name, (address, mounts)) in http_listeners {
         planned.extend(listener(config, name, address, ListenerKind::Http(mounts)));
     }
+    for listener in &mut planned {
+        listener.proxy = trusted_proxies(listener.name, config, origins)?;
+    }
     planned.shared_sort_by_key(|p| p.name);
     Ok(planned)
+}
+
+/// Parses a listener's `proxy_protocol`.
+fn trusted_proxies(name: &str, config: &Config, origins: &Origins) -> Result<Option<ProxyList>, ConfigError> {
+    let Some(section) = config.listeners.get(name).and_then(|l| l.proxy_protocol.as_ref()) else {
+        return Ok(None);
+    };
+    let (key, entries) =
+        (format!("listeners.{name}.proxy_protocol.trusted_proxies"), &section.trusted_proxies);
+    if name == CLUSTER {
+        return Err(origins.error(
+            &key,
+            format!("{entries:?}"),
+            "only client listeners have the PROXY protocol",
+        ));
+    }
+    if entries.is_empty() {
+        return Err(origins.error(&key, "[]", "must list the address or CIDR block of at least one proxy"));
+    }
+    ProxyList::parse(&key, entries, origins).map(Some)
 }
 
 /// Plans the listeners that have a `kind`. Each serves what the built-in listener of that name would.
@@ -173,9 +209,13 @@ pub(crate) fn effective(
         let (addr, vhost) = (Some(listener.addr.to_string()), Some(listener.vhost.to_string()));
         let vhost = vhost.filter(|_| listener.name != CLUSTER);
         let kind = listener.is_additional().then(|| listener.kind_name.to_owned());
+        let proxy_protocol = listener
+            .proxy
+            .as_ref()
+            .map(|list| ProxyProtocolSection { trusted_proxies: list.entries().to_vec() });
         all.insert(
             listener.name.to_owned(),
-            ListenerSection { kind, addr, vhost, tls: listener.tls.clone() },
+            ListenerSection { kind, addr, vhost, tls: listener.tls.clone(), proxy_protocol },
         );
     }
     all
@@ -216,6 +256,7 @@ fn listener(
         is_default: address.is_default,
         vhost,
         tls,
+        proxy: None,
         kind,
     })
 }

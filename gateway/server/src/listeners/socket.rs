@@ -5,15 +5,16 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::limiter::ConnectionGuard;
+use super::proxy::{Proxied, ProxyProtocol};
 use super::tcp::Tcp;
 use super::tls::TlsSocket;
 
@@ -57,17 +58,37 @@ impl Socket {
     }
 }
 
+/// The peer of a listener that has the PROXY protocol.
+#[derive(Debug)]
+pub(super) enum Origin {
+    Proxy(Proxied),
+    /// A peer with this address, whose first input is still to be checked for a header.
+    Untrusted(Arc<ProxyProtocol>, SocketAddr),
+}
+
 /// A socket that counts against the connection limit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct AcceptedStream {
     socket: Socket,
     slot: StreamSlot,
     guard: ConnectionGuard,
+    /// Boxed, so that the connections of other listeners do not pay for its size.
+    origin: Option<Box<Origin>>,
 }
 
 impl AcceptedStream {
     pub(crate) fn new(socket: Socket, guard: ConnectionGuard) -> Self {
-        Self { socket, slot: StreamSlot::default(), guard }
+        Self { socket, slot: StreamSlot::default(), guard, origin: None }
+    }
+
+    pub(super) fn with_origin(mut self, origin: Option<Origin>) -> Self {
+        self.origin = origin.map(Box::new);
+        self
+    }
+
+    /// Returns the free permits of the connection limit.
+    pub(crate) fn permits(&self) -> Arc<Semaphore> {
+        self.guard.permits()
     }
 
     fn count_written(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
@@ -83,6 +104,9 @@ impl AcceptedStream {
 
     /// Returns the address that `client` connected to, or `None` if another node forwards its connection.
     pub(crate) fn local_addr_of(&self, client: SocketAddr) -> Option<SocketAddr> {
+        if let Some(Origin::Proxy(proxied)) = self.origin.as_deref() {
+            return proxied.local;
+        }
         let stream = match &self.socket {
             Socket::Plain(stream) => stream,
             Socket::Tls(socket) => socket.stream.get_ref().0,
@@ -125,12 +149,19 @@ impl AsyncRead for AcceptedStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let filled = buffer.filled().len();
-        match self.socket.io().poll_read(context, buffer) {
+        match ready!(self.socket.io().poll_read(context, buffer)) {
             // Many clients close without a TLS `close_notify`. Every protocol's framing detects truncation
             // itself.
-            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
-            read => read.map_ok(|()| self.guard.stats().read(buffer.filled().len() - filled)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Poll::Ready(Ok(())),
+            read => read?,
         }
+        self.guard.stats().read(buffer.filled().len() - filled);
+        if let Some(Origin::Untrusted(proxy, peer)) = self.origin.as_deref() {
+            let checked = proxy.refuse_header(&buffer.filled()[filled..], *peer);
+            self.origin = None;
+            checked.inspect_err(|_| buffer.set_filled(filled))?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

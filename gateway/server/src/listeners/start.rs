@@ -9,6 +9,7 @@ use tokio::net::TcpListener;
 
 use super::accept::{Acceptor, accept};
 use super::dispatch::StreamDispatcher;
+use super::proxy::ProxyProtocol;
 use super::{AcceptedStream, ConnectionLimiter, ListenerKind};
 use crate::cluster::serve_link;
 use crate::http::{Role, Server, dispatching_router};
@@ -25,6 +26,7 @@ pub(crate) fn start(
     let acceptor = Acceptor {
         limiter: limiter.clone(),
         stats: Arc::clone(&listener.stats),
+        proxy: listener.plan.proxy.clone().map(|trusted| ProxyProtocol::new(name, trusted)),
         tls: node.tls.get(name).cloned(),
         stopping: node.stopping.clone(),
         abort: node.abort.clone(),

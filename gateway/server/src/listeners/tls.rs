@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -14,9 +14,10 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
+use super::failure_log::FailureLog;
 use super::subject;
 use super::tcp::Tcp;
 use crate::auth::Logins;
@@ -26,8 +27,6 @@ use crate::config::{ClientName, ConfigError, Origins, TlsSection, decode_text};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrent handshakes per listener. A client counts only once it has sent data.
 const HANDSHAKES_MAX: usize = 1024;
-/// The minimum interval between warnings about failed handshakes, so that clients cannot flood the log.
-const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 const VERSION_1: &str = "is an X.509 v1 certificate, but v3 is required; reissue it with an extension such as \
     subjectAltName (openssl x509 -req -extfile FILE)";
@@ -47,7 +46,7 @@ struct Shared {
     client_name: ClientName,
     users: Arc<Logins>,
     permits: Semaphore,
-    last_warning: Mutex<Option<Instant>>,
+    failures: FailureLog,
 }
 
 /// An encrypted socket.
@@ -74,7 +73,7 @@ impl Tls {
             client_name: section.client_name,
             users: Arc::clone(users),
             permits: Semaphore::new(HANDSHAKES_MAX),
-            last_warning: Mutex::default(),
+            failures: FailureLog::default(),
         })))
     }
 
@@ -106,7 +105,8 @@ impl Tls {
                 Some(TlsSocket { stream, certificate_name })
             }
             Err(error) => {
-                shared.log_failure(peer, &error);
+                let listener = shared.listener;
+                shared.failures.report(format_args!("{listener}: TLS handshake with {peer} failed"), &error);
                 None
             }
         }
@@ -118,21 +118,6 @@ impl Shared {
     fn user_name(&self, certificate: &[u8]) -> Option<String> {
         let names = subject::names(certificate, self.client_name);
         names.iter().find(|name| self.users.accepts_certificate(name)).or(names.first()).cloned()
-    }
-
-    /// Warns about protocol and certificate errors, which need a configuration change. Other failures are
-    /// routine.
-    fn log_failure(&self, peer: SocketAddr, error: &io::Error) {
-        let listener = self.listener;
-        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
-        if error.kind() == io::ErrorKind::InvalidData
-            && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-        {
-            *last_warning = Some(Instant::now());
-            tracing::warn!("{listener}: TLS handshake with {peer} failed: {error}");
-        } else {
-            tracing::debug!("{listener}: TLS handshake with {peer} failed: {error}");
-        }
     }
 }
 
@@ -223,6 +208,7 @@ mod tests {
     use rustls::server::ResolvesServerCertUsingSni;
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
+    use tokio::time::Instant;
 
     use super::*;
     use crate::auth::AuthSettings;
@@ -241,7 +227,7 @@ mod tests {
             client_name: ClientName::default(),
             users: Arc::new(Logins::new(no_users, None)),
             permits: Semaphore::new(permits),
-            last_warning: Mutex::default(),
+            failures: FailureLog::default(),
         }))
     }
 

@@ -1,29 +1,25 @@
 //! Determines the client's address, scheme, host and path prefix, from the connection or a trusted proxy.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use framegate_adaptor_api::http::{FORWARDED_PREFIX, FORWARDED_PROTO, host_name};
-use framegate_adaptor_api::webhook::IpNetwork;
 
 use crate::config::{ConfigError, HttpSection, Origins};
+use crate::listeners::ProxyList;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// The peers whose `X-Forwarded-*` headers are honoured.
 #[derive(Clone)]
-pub(super) struct TrustedProxies(Vec<IpNetwork>);
+pub(super) struct TrustedProxies(ProxyList);
 
 impl TrustedProxies {
     /// Parses `trusted_proxies`.
     pub(super) fn new(section: &HttpSection, origins: &Origins) -> Result<Self, ConfigError> {
-        let parse = |text: &String| {
-            let expected = "expected an IP address or a CIDR block, such as \"10.0.0.0/8\"";
-            text.parse().map_err(|_| origins.error("http.trusted_proxies", format!("{text:?}"), expected))
-        };
-        section.trusted_proxies.iter().map(parse).collect::<Result<_, _>>().map(Self)
+        ProxyList::parse("http.trusted_proxies", &section.trusted_proxies, origins).map(Self)
     }
 
     /// Rewrites `Host`, `X-Forwarded-Proto`, `X-Forwarded-Prefix` and the peer address for the routes.
@@ -37,7 +33,7 @@ impl TrustedProxies {
             request.headers_mut().insert(header::HOST, host);
         }
         let (mut scheme, mut host, mut prefix) = (None, None, None);
-        if super::peer(request).is_some_and(|peer| self.contains(peer.ip())) {
+        if super::peer(request).is_some_and(|peer| self.0.contains(peer)) {
             let headers = request.headers();
             scheme = last_value(headers, &FORWARDED_PROTO, "http or https", parse_scheme)?;
             host =
@@ -58,10 +54,6 @@ impl TrustedProxies {
         Ok(host.and_then(|host| headers.insert(header::HOST, host)))
     }
 
-    fn contains(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|block| block.contains(address.to_canonical()))
-    }
-
     /// Finds the rightmost address that is not a trusted proxy. The client controls everything to its left.
     fn client(&self, headers: &HeaderMap) -> Option<SocketAddr> {
         let parse = |hop: &[u8]| {
@@ -71,7 +63,7 @@ impl TrustedProxies {
         let mut client = None;
         for hop in elements(headers, &FORWARDED_FOR).rev().map_while(parse) {
             client = Some(hop);
-            if !self.contains(hop.ip()) {
+            if !self.0.contains(hop) {
                 break;
             }
         }
