@@ -1,6 +1,8 @@
+# Tested with Helm 3.16.4 and 4.2.0.
 apiVersion: v2
 name: framegate
 description: A framegate cluster that stores its log in an existing NATS JetStream cluster
 type: application
-version: 0.1.0
+version: 0.1.2
+appVersion: "0.1.2"
 kubeVersion: ">=1.25.0-0"

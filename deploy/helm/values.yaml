@@ -1,3 +1,5 @@
+# The chart needs Helm 3.16 or later.
+
 # Required: an image built from deploy/Dockerfile, such as registry.example.org/framegate:1.
 image: ""
 imagePullSecrets: []
@@ -9,7 +11,8 @@ replicas: 3
 secretName: framegate
 
 jetstream:
-  # Run NATS with `sync_interval: always`.
+  # Run NATS with `sync_interval: always`. List each server, such as nats://nats-0.nats-headless:4222, so that a
+  # gateway can avoid one that hangs.
   servers: ["nats://nats:4222"]
   # Clusters that share a NATS account need different names.
   name: framegate
@@ -22,6 +25,13 @@ cluster:
   # Verifies peers against the key ca.crt of the Secret, so that a rolling restart can replace tls.crt. The
   # certificate must be valid for *.RELEASE-peers.NAMESPACE.svc, as a server and as a client.
   mutualTls: false
+
+shutdown:
+  # How long a terminating pod goes on accepting clients, while Kubernetes removes it from the Service. It sets
+  # shutdown.drain_ms. Use 0 with an image before 0.1.2.
+  drainSeconds: 10
+  # How long the pod may take to stop after that. It must cover shutdown.grace_ms and the release of the shards.
+  stopSeconds: 30
 
 shards: 1
 # The shard of each vhost.

@@ -9,7 +9,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{/* The httpGet fields that all probes share. */}}
+{{/*
+The httpGet fields that all probes share. Helm 3.16 cannot parse TOML, so this looks for the key listeners.http.tls
+in extraConfig: in a table header, below [listeners.http], or below [listeners].
+*/}}
 {{- define "framegate.probe" -}}
-port: http, scheme: {{ dig "listeners" "http" "tls" "" (fromToml .Values.extraConfig) | empty | ternary "HTTP" "HTTPS" }}
+{{- $config := regexReplaceAll `[ \t\r"']|#.*` .Values.extraConfig "" }}
+{{- $keys := `\n(?:[^\[\n].*\n|\n)*` }}
+{{- $pattern := printf `(?m)^\[listeners(?:\.http\.tls\]|\.http\]%stls[.=]|\]%shttp(?:\.|=\{(?:.*,)?)tls[.=])` $keys $keys -}}
+port: http, scheme: {{ regexMatch $pattern $config | ternary "HTTPS" "HTTP" }}
 {{- end }}

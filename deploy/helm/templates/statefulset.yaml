@@ -24,7 +24,7 @@ spec:
       # Service links would add FRAMEGATE_* variables, which the server reads as configuration.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ add .Values.shutdown.drainSeconds .Values.shutdown.stopSeconds }}
       imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
@@ -55,6 +55,10 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: FRAMEGATE_CLUSTER__ADVERTISE
               value: $(FRAMEGATE_CLUSTER__NODE).{{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc:7400
+            {{- with .Values.shutdown.drainSeconds }}
+            - name: FRAMEGATE_SHUTDOWN__DRAIN_MS
+              value: {{ mul . 1000 | quote }}
+            {{- end }}
           ports:
             - { name: cluster, containerPort: 7400 }
             {{- range $name, $port := .Values.listeners }}
@@ -62,10 +66,11 @@ spec:
             - { name: {{ $name }}, containerPort: {{ $port }} }
             {{- end }}
             {{- end }}
+          # A gateway waits for NATS for as long as it takes, and answers no probe until then.
           startupProbe:
             httpGet: { path: /healthz, {{ include "framegate.probe" . }} }
             periodSeconds: 2
-            failureThreshold: 150
+            failureThreshold: 1000000
           livenessProbe:
             httpGet: { path: /healthz, {{ include "framegate.probe" . }} }
             timeoutSeconds: 5

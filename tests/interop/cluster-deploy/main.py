@@ -21,6 +21,7 @@ HERE = Path(__file__).resolve().parent
 DEPLOY = HERE.parents[2] / "deploy"
 CHART = [DEPLOY / "helm", "--set=image=framegate:test"]
 LOCAL = DEPLOY / "cluster/local"
+OLDEST_HELM = Path(os.environ["FRAMEGATE_INTEROP"]) / "oldest/bin/helm"
 TIMEOUT_S = 120
 
 
@@ -56,17 +57,23 @@ class Containers(unittest.TestCase):
     def render_chart(self, *options):
         """Returns the container of the first pod and its effective configuration."""
         run("helm", "lint", "--strict", *CHART, *options)
-        manifests = yaml.safe_load_all(run("helm", "template", "fg", *CHART, "--namespace=shop", *options))
+        template = ["template", "fg", *CHART, "--namespace=shop", *options]
+        manifests = list(yaml.safe_load_all(run("helm", *template)))
+        self.assertEqual(list(yaml.safe_load_all(run(OLDEST_HELM, *template))), manifests)
         objects = {(manifest["kind"], manifest["metadata"]["name"]): manifest for manifest in manifests}
         (self.home / "config").mkdir()
         for name, text in objects["ConfigMap", "fg"]["data"].items():
             (self.home / "config" / name).write_text(self.relocate(text))
-        [container] = objects["StatefulSet", "fg"]["spec"]["template"]["spec"]["containers"]
+        pod = objects["StatefulSet", "fg"]["spec"]["template"]["spec"]
+        [container] = pod["containers"]
         environment = {}
         for variable in container["env"]:
             value = variable.get("value") or {"metadata.name": "fg-0"}[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             environment[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], value)
         config = self.effective_config(container["args"], environment)
+        # Releasing a shard can take another 10 s.
+        shutdown_ms = config["shutdown"]["drain_ms"] + config["shutdown"]["grace_ms"] + 10_000
+        self.assertGreater(pod["terminationGracePeriodSeconds"] * 1000, shutdown_ms)
 
         ports = listener_ports(config)
         self.assertEqual({port["name"]: port["containerPort"] for port in container["ports"]}, ports)
@@ -78,6 +85,7 @@ class Containers(unittest.TestCase):
         container, config = self.render_chart()
         self.assertEqual(config["storage"]["backend"], "jetstream")
         self.assertEqual(config["cluster"]["advertise"], "fg-0.fg-peers.shop.svc:7400")
+        self.assertEqual(config["shutdown"]["drain_ms"], 10_000)
         self.assertFalse(config["auth"]["allow_anonymous"])
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTP")
 
@@ -90,10 +98,32 @@ class Containers(unittest.TestCase):
         )
         self.assertEqual((config["shards"], config["placement"]), (2, {"/": 0, "billing": 1}))
         self.assertEqual(config["cluster"]["lease_ms"], 5000)
+        self.assertEqual(config["shutdown"], {"drain_ms": 3_600_000, "grace_ms": 40_000})
         self.assertIn("client_authority_file", config["listeners"]["cluster"]["tls"])
         ports = listener_ports(config)
         self.assertEqual([ports.get(name) for name in ["amqp", "eventmesh", "billing-jobs"]], [5673, None, 6800])
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_chart_has_the_version_of_the_workspace(self) -> None:
+        version = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+        chart = yaml.safe_load((DEPLOY / "helm/Chart.yaml").read_text())
+        self.assertEqual((chart["version"], chart["appVersion"]), (version, version))
+
+    def test_probes_use_tls_if_the_http_listener_does(self) -> None:
+        for extra in [
+            '[ listeners."http".tls ] # public\r\nkey_file = "k"',
+            '[listeners.http] # [public]\nvhost = "/"\n\ntls.key_file = "k"',
+            "[listeners.http]\n  tls = { key_file = 'k' }",
+            '[listeners]\namqp.vhost = "/"\nhttp.tls.key_file = "k"',
+            '[listeners]\nhttp = { vhost = "/", tls = { key_file = "k" } }',
+            '# [listeners.http.tls]\n[listeners.bunqueue-http.tls]\nkey_file = "k"',
+            '[listeners.http]\n# tls.key_file = "k"\n[listeners.amqp]\ntls.key_file = "k"',
+            '[listeners]\nhttp = { vhost = "/" }\namqp-http.tls.key_file = "k"',
+        ]:
+            (self.home / "extra").write_text(extra)
+            manifests = run(OLDEST_HELM, "template", *CHART, f"--set-file=extraConfig={self.home}/extra")
+            has_tls = "tls" in tomllib.loads(extra)["listeners"].get("http", {})
+            self.assertEqual(re.findall(r"scheme: (\w+)", manifests), ["HTTPS" if has_tls else "HTTP"] * 3, extra)
 
     def test_chart_rejects_invalid_values(self):
         for value, message in [

@@ -10,6 +10,9 @@ jetstream:
 cluster:
   leaseMs: 5000
   mutualTls: true
+shutdown:
+  drainSeconds: 3600
+  stopSeconds: 60
 shards: 2
 vhosts:
   billing: 1
@@ -18,6 +21,9 @@ listeners:
   eventmesh: 0
   billing-jobs: 6800
 extraConfig: |
+  [shutdown]
+  grace_ms = "40s"
+
   [listeners.billing-jobs]
   kind = "bunqueue"
   vhost = "billing"
