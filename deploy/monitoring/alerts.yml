@@ -91,3 +91,46 @@ groups:
           summary: >-
             Alerts cannot see some queues, topics or groups of {{ $labels.instance }}.
             Check the credentials and objects_max of the scrape.
+
+      - alert: FramegateEngineDown
+        expr: framegate_engine_up == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the engine {{ $labels.engine }}."
+
+      - alert: FramegateEnginePartitionPaused
+        expr: framegate_engine_paused_partitions > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has paused {{ $value }} partitions of the engine {{ $labels.engine }}."
+
+      - alert: FramegateEngineLostRecords
+        expr: increase(framegate_engine_partition_out_of_range_total[10m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            The engine {{ $labels.engine }} no longer has the next records of topic {{ $labels.topic }},
+            partition {{ $labels.partition }}.
+
+      - alert: FramegateEngineReadsFailing
+        expr: increase(framegate_engine_read_errors_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Reads of {{ $labels.instance }} from the engine {{ $labels.engine }} keep failing."
+
+      - alert: FramegateEngineSendsFailing
+        expr: increase(framegate_engine_send_errors_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Sends of {{ $labels.instance }} to the engine {{ $labels.engine }} keep failing."
+
+      - alert: FramegateSettingsDiffer
+        expr: framegate_cluster_settings_differing > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Some standbys have other settings than {{ $labels.instance }}. Finish the rolling update."

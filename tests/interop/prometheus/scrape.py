@@ -22,8 +22,8 @@ TIMEOUT_S = 120
 AWKWARD_QUEUE = 'a "quoted" \\ café {x=1}'
 # These released names break the naming conventions, and have replacements in seconds.
 RELEASED_NAMES = {"framegate_snapshot_time_ms", "framegate_snapshot_freeze_us"}
-# Only a cluster exports this.
-CLUSTER_METRICS = {"framegate_cluster_shard_ready"}
+# Only a cluster or a server with an engine exports these.
+OPTIONAL_PREFIXES = ("framegate_cluster_", "framegate_engine_")
 # For each alert, input series that make it fire within half an hour. There is one sample a minute.
 ALERT_INPUTS = {
     "FramegateDown": {'up{job="framegate"}': "0+0x30"},
@@ -45,6 +45,12 @@ ALERT_INPUTS = {
     "FramegateMessagesDiscarded": {'framegate_messages_removed_total{reason="no_route"}': "0+1x30"},
     "FramegateLoginsRefused": {"framegate_listener_logins_refused_total": "0+600x30"},
     "FramegateSeriesMissing": {"framegate_scrape_authenticated": "0+0x30"},
+    "FramegateEngineDown": {"framegate_engine_up": "0+0x30"},
+    "FramegateEnginePartitionPaused": {"framegate_engine_paused_partitions": "1+0x30"},
+    "FramegateEngineLostRecords": {"framegate_engine_partition_out_of_range_total": "0+0x25 1+0x5"},
+    "FramegateEngineReadsFailing": {"framegate_engine_read_errors_total": "0+1x30"},
+    "FramegateEngineSendsFailing": {"framegate_engine_send_errors_total": "0+1x30"},
+    "FramegateSettingsDiffer": {"framegate_cluster_settings_differing": "1+0x30"},
 }
 
 results: list[bool] = []
@@ -180,7 +186,7 @@ def check_queries(prometheus: Prometheus, workload: Workload) -> None:
     for variable, value in {"$job": "framegate", "$vhost": ".*", "$__rate_interval": "1m"}.items():
         pending = [query.replace(variable, value) for query in pending]
     rule_metrics = set(re.findall(r"framegate_\w+", (MONITORING / "alerts.yml").read_text()))
-    pending += sorted(rule_metrics - CLUSTER_METRICS)
+    pending += sorted(name for name in rule_metrics if not name.startswith(OPTIONAL_PREFIXES))
     pending += [
         'framegate_queue_messages_ready{vhost="/", queue="backlog"} == 3',
         f"framegate_queue_messages_ready{{queue={json.dumps(AWKWARD_QUEUE)}}} == 1",
