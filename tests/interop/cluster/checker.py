@@ -1,77 +1,99 @@
 """Compares what the clients observed with the final state of the cluster."""
 
+import itertools
 from collections import Counter, defaultdict
-from dataclasses import dataclass, field
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+
+from history import History, Hold, JobName, Use
+
+Violations = dict[str, Sequence[object]]
 
 
-@dataclass
-class History:
-    """Every message, job and event has a unique name. An unconfirmed one may or may not have been stored."""
-
-    confirmed_messages: list = field(default_factory=list)
-    delivered_messages: list = field(default_factory=list)
-    # The content of a second queue that is read only at the end, so that it has to survive every later fault.
-    backlog: list = field(default_factory=list)
-
-    confirmed_jobs: list = field(default_factory=list)
-    # (name, time at which the pull was sent)
-    job_runs: list = field(default_factory=list)
-    # (name, time at which the acknowledgement was confirmed)
-    job_completions: list = field(default_factory=list)
-
-    confirmed_events: list = field(default_factory=list)
-    # The events of each subscriber, across all of its connections.
-    streams: dict = field(default_factory=lambda: defaultdict(list))
-    loss_notices: list = field(default_factory=list)
-    # The whole topic, read at the end.
-    topic: list = field(default_factory=list)
-
-    # (job id, creation time in milliseconds) from a schedule with one slot per second
-    cron_jobs: list = field(default_factory=list)
-    # The stored state of the schedule at the end.
-    cron_executions: int = 0
-    cron_next_ms: int = 0
+def missing(expected: Iterable[str], actual: Iterable[Hashable]) -> list[str]:
+    return sorted(set(expected).difference(actual))
 
 
-def missing(expected, actual):
-    return sorted(set(expected) - set(actual))
-
-
-def repeated(items):
+def repeated(items: Iterable[Hashable]) -> list[Hashable]:
     return [item for item, count in Counter(items).items() if count > 1]
 
 
-def runs_after_completion(history):
+def runs_after_completion(history: History) -> list[JobName]:
     completed = dict(reversed(history.job_completions))
     return [name for name, pulled in history.job_runs if pulled > completed.get(name, pulled)]
 
 
-def stream_differences(history):
+def stream_differences(history: History) -> Iterator[str]:
     for subscriber, stream in history.streams.items():
-        for index, (actual, expected) in enumerate(zip([*stream, None], [*history.topic, None], strict=False)):
+        for index, (actual, expected) in enumerate(itertools.zip_longest(stream, history.topic)):
             if actual != expected:
                 yield f"{subscriber} received {actual} instead of {expected} at position {index}"
                 break
 
 
-def cron_miscount(history):
+def cron_miscount(history: History) -> list[str]:
     """Finds a slot that was repeated after a failover, whose job has a later creation time than the first."""
     jobs = sum(created_ms < history.cron_next_ms for _, created_ms in set(history.cron_jobs))
     return [] if jobs == history.cron_executions else [f"{jobs} jobs from {history.cron_executions} executions"]
 
 
-def violations(history):
-    """Returns the evidence for each violated guarantee."""
-    evidence = {
-        "confirmed message not delivered": missing(history.confirmed_messages, history.delivered_messages),
-        "confirmed message lost": missing(history.confirmed_messages, history.backlog),
-        "stored twice": repeated(history.backlog) + repeated(history.topic),
-        "confirmed job lost": missing(history.confirmed_jobs, (name for name, _ in history.job_runs)),
+def stale_uses(uses: Iterable[tuple[Use, bool]]) -> Violations:
+    """Finds the answers that ignore a confirmed change. A use that overlaps a change may have either answer."""
+    found: dict[str, list[str]] = defaultdict(list)
+    for use, accepted in uses:
+        resource = use.resource
+        if accepted and use.started > resource.deleted:
+            rule, delay = f"deleted {resource.kind} still in effect", use.started - resource.deleted
+        elif not accepted and resource.created < use.started and use.ended < resource.deletion_started:
+            rule, delay = f"confirmed {resource.kind} not in effect", use.started - resource.created
+        else:
+            continue
+        found[rule].append(f"{resource.name} in {use.name}, {delay:.3f} s after the change")
+    return dict(found)
+
+
+def shared_holds(history: History) -> Iterator[str]:
+    """Finds two connections of which each used an exclusive queue after the other had acquired it."""
+    holds = sorted(history.holds, key=lambda hold: hold.queue)
+    for queue, group in itertools.groupby(holds, key=lambda hold: hold.queue):
+        for first, second in itertools.combinations(group, 2):
+            overlap = min(first.last_used - second.acquired, second.last_used - first.acquired)
+            if first.acquired < second.last_used and second.acquired < first.last_used:
+                yield f"{queue} on {first.gateway} and {second.gateway}, for at least {overlap:.3f} s"
+
+
+def unreleased(holds: Sequence[Hold], queues: Iterable[str], gateway: str, failed: float) -> list[str]:
+    """Returns those of `queues` that no client of another gateway has acquired since `gateway` failed."""
+    return missing(queues, (hold.queue for hold in holds if hold.gateway != gateway and hold.acquired > failed))
+
+
+def early_violations(history: History) -> Violations:
+    """Returns the violations that are evident without the final state."""
+    evidence: Violations = {
         "completed job ran again": runs_after_completion(history),
-        "confirmed event lost": missing(history.confirmed_events, history.topic),
-        "resumed stream differs": list(stream_differences(history)),
         "loss notice": history.loss_notices,
         "cron slot ran twice": repeated(created_ms // 1000 for _, created_ms in set(history.cron_jobs)),
-        "cron executions miscounted": cron_miscount(history),
+        "exclusive queue held twice": list(shared_holds(history)),
+        **stale_uses((use, use.accepted) for use in history.uses if use.accepted is not None),
     }
     return {guarantee: items for guarantee, items in evidence.items() if items}
+
+
+def violations(history: History) -> Violations:
+    """Returns the evidence for each violated guarantee."""
+    routed = set(history.routed)
+    evidence: Violations = {
+        "confirmed message not delivered": missing(history.confirmed_messages, history.delivered_messages),
+        "confirmed message lost": missing(history.confirmed_messages, history.backlog),
+        "stored twice": repeated(history.backlog) + repeated(history.topic) + repeated(history.routed),
+        "confirmed job lost": missing(history.confirmed_jobs, (name for name, _ in history.job_runs)),
+        "confirmed event lost": missing(history.confirmed_events, history.topic),
+        "resumed stream differs": list(stream_differences(history)),
+        "cron executions miscounted": cron_miscount(history),
+        **stale_uses((use, use.name in routed) for use in history.uses if use.accepted is None),
+        **early_violations(history),
+    }
+    return {guarantee: items for guarantee, items in evidence.items() if items}
+
+
+def describe(found: Violations) -> str:
+    return "\n".join(f"{guarantee}: {len(items)}, such as {items[:3]}" for guarantee, items in found.items())

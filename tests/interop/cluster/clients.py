@@ -8,16 +8,26 @@ import contextlib
 import json
 import time
 import uuid
+from collections.abc import Callable, Generator, Iterator, Mapping
+from typing import Any, TypeVar
 
 import bunqueue
 import pika
 import sseclient
 import urllib3
-from wait import TIMEOUT_S
+from gateways import ADMIN, ADMIN_PASSWORD, ADMIN_TOKEN, HTTP, Gateway
+from history import History, JobName
+from wait import TIMEOUT_S, until
 
+T = TypeVar("T")
+Session = Generator[bool, None, None]
+
+# One for each shard. The second is added at run time. Jobs use the first, and events the second.
+VHOSTS = ["/", "shop"]
 EXCHANGE = "amq.fanout"
 TOPIC = "events"
 LAST_EVENT = "last"
+FLOOD_MESSAGE_BYTES = 200_000
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 # The errors after which a client reconnects.
 ERRORS = (
@@ -29,26 +39,68 @@ ERRORS = (
 )
 
 
-def unique_name(gateway):
-    return f"{gateway.name}-{time.strftime('%H:%M:%S')}-{uuid.uuid4().hex[:12]}"
+def retry(operation: Callable[..., T], *args: object) -> T:
+    """Repeats an idempotent operation, because a busy machine can cause a failover at any time."""
+    errors = []
+
+    def attempt() -> list[T] | None:
+        try:
+            return [operation(*args)]
+        except ERRORS as error:
+            errors.append(error)
+            return None
+
+    return until(lambda: f"{operation.__name__}: {errors[-1]!r}", attempt)[0]
+
+
+def unique_name(gateway: Gateway) -> str:
+    return f"{gateway.name}-{time.strftime('%H.%M.%S')}-{uuid.uuid4().hex[:12]}"
+
+
+def bearer(token: str = ADMIN_TOKEN) -> dict[str, str]:
+    return {"Authorization": f"Bearer {token}"}
+
+
+def request(
+    gateway: Gateway, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None
+) -> Any:
+    """Sends a request as the administrator, and raises `ConnectionError` unless it succeeds."""
+    headers = {**bearer(), **(headers or {})}
+    response = HTTP.request(method, gateway.url(path), headers=headers, json=body, timeout=TIMEOUT_S)
+    if response.status >= 300:
+        raise ConnectionError(f"{method} {path}: status {response.status}: {response.data!r}")
+    return response
+
+
+def amqp_connection(
+    gateway: Gateway, vhost: str, user: str = ADMIN, password: str = ADMIN_PASSWORD, **options: float
+) -> Any:
+    # Without heartbeats, only the cluster can detect that the gateway of a client has failed.
+    options = {"heartbeat": 0, "blocked_connection_timeout": TIMEOUT_S} | options
+    credentials = pika.PlainCredentials(user, password)
+    parameters = pika.ConnectionParameters("127.0.0.1", gateway.port("amqp"), vhost, credentials, **options)
+    return pika.BlockingConnection(parameters)
 
 
 @contextlib.contextmanager
-def amqp_channel(gateway):
-    parameters = pika.ConnectionParameters("127.0.0.1", gateway.port("amqp"), blocked_connection_timeout=TIMEOUT_S)
-    with pika.BlockingConnection(parameters) as connection:
+def amqp_channel(gateway: Gateway, vhost: str) -> Iterator[Any]:
+    with amqp_connection(gateway, vhost) as connection:
         yield connection.channel()
 
 
-def job_connection(gateway):
-    return contextlib.closing(bunqueue.Connection("127.0.0.1", gateway.port("bunqueue"), command_timeout=TIMEOUT_S))
+def job_connection(gateway: Gateway) -> contextlib.closing[Any]:
+    port = gateway.port("bunqueue")
+    return contextlib.closing(bunqueue.Connection("127.0.0.1", port, ADMIN_TOKEN, command_timeout=TIMEOUT_S))
 
 
-def declare(gateway):
-    with amqp_channel(gateway) as channel:
-        for queue in ["live", "backlog"]:
-            channel.queue_declare(queue, durable=True)
-            channel.queue_bind(queue, EXCHANGE)
+def declare(gateway: Gateway) -> None:
+    request(gateway, "PUT", f"/admin/v1/vhosts/{VHOSTS[1]}", {})
+    for vhost in VHOSTS:
+        with amqp_channel(gateway, vhost) as channel:
+            for queue in ["live", "backlog", "routed", "flood"]:
+                channel.queue_declare(queue, durable=True)
+            for queue in ["live", "backlog"]:
+                channel.queue_bind(queue, EXCHANGE)
     with job_connection(gateway) as connection:
         # A job whose pull is interrupted stalls, and must be retried however often that happens.
         connection.call({"cmd": "SetStallConfig", "queue": "jobs", "config": {"maxStalls": 1000}})
@@ -60,8 +112,8 @@ def declare(gateway):
     post_event(gateway, "first")
 
 
-def publish_messages(gateway, history):
-    with amqp_channel(gateway) as channel:
+def publish_messages(gateway: Gateway, history: History, vhost: str) -> Session:
+    with amqp_channel(gateway, vhost) as channel:
         channel.confirm_delivery()
         while True:
             name = unique_name(gateway)
@@ -70,8 +122,8 @@ def publish_messages(gateway, history):
             yield True
 
 
-def consume_messages(gateway, history):
-    with amqp_channel(gateway) as channel:
+def consume_messages(gateway: Gateway, history: History, vhost: str) -> Session:
+    with amqp_channel(gateway, vhost) as channel:
         channel.basic_qos(prefetch_count=20)
         for method, _, body in channel.consume("live", inactivity_timeout=0.5):
             if method:
@@ -80,22 +132,44 @@ def consume_messages(gateway, history):
             yield bool(method)
 
 
-def read_backlog(gateway):
+def read_queue(gateway: Gateway, vhost: str, queue: str) -> list[str]:
     """Reads up to a new end marker and acknowledges nothing, so that it can be retried."""
-    with amqp_channel(gateway) as channel:
+    with amqp_channel(gateway, vhost) as channel:
         marker = unique_name(gateway).encode()
-        channel.basic_publish("", "backlog", marker, PERSISTENT)
-        names = []
-        for method, _, body in channel.consume("backlog", exclusive=True, inactivity_timeout=TIMEOUT_S):
+        channel.basic_publish("", queue, marker, PERSISTENT)
+        names: list[str] = []
+        for method, _, body in channel.consume(queue, exclusive=True, inactivity_timeout=TIMEOUT_S):
             if not method:
                 break
             if body == marker:
                 return names
             names.append(body.decode())
-    raise ConnectionError(f"the backlog stopped after {len(names)} messages")
+    raise ConnectionError(f"the queue {queue} stopped after {len(names)} messages")
 
 
-def push_jobs(gateway, history):
+def flood(gateway: Gateway, vhost: str) -> Session:
+    """Publishes large messages, and completes an operation only when the gateway has blocked the connection."""
+    try:
+        with amqp_connection(gateway, vhost, blocked_connection_timeout=0.5) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            while True:
+                channel.basic_publish("", "flood", bytes(FLOOD_MESSAGE_BYTES), PERSISTENT)
+                yield False
+    except pika.exceptions.ConnectionBlockedTimeout:
+        yield True
+
+
+def consume_flood(gateway: Gateway, vhost: str) -> Session:
+    """Completes an operation when the queue is empty."""
+    with amqp_channel(gateway, vhost) as channel:
+        while True:
+            while method := channel.basic_get("flood")[0]:
+                channel.basic_ack(method.delivery_tag)
+            yield True
+
+
+def push_jobs(gateway: Gateway, history: History) -> Session:
     with job_connection(gateway) as connection:
         queue = bunqueue.Queue("jobs", connection=connection)
         while True:
@@ -105,14 +179,14 @@ def push_jobs(gateway, history):
             yield True
 
 
-def run_jobs(gateway, history):
+def run_jobs(gateway: Gateway, history: History) -> Session:
     """Works in batches. A single job takes two writes to run and one to push, so the workers would fall behind."""
     pull = {"cmd": "PULLB", "queue": "jobs", "count": 50, "owner": gateway.name, "lockTtl": 5000, "timeout": 500}
     with job_connection(gateway) as connection:
         while True:
             pulled = time.monotonic()
             response = connection.call(pull)
-            names = {}
+            names: dict[int, JobName] = {}
             for job in response["jobs"]:
                 name = job["data"].get("name") or job["name"]
                 if name == "cron":
@@ -127,28 +201,26 @@ def run_jobs(gateway, history):
             yield bool(names)
 
 
-def read_schedule(gateway):
+def read_schedule(gateway: Gateway) -> tuple[int, int]:
     with job_connection(gateway) as connection:
         schedule = connection.call({"cmd": "CronGet", "name": "cron"})["cron"]
         return schedule["executions"], schedule["nextRun"]
 
 
-def has_unfinished_jobs(gateway):
+def has_unfinished_jobs(gateway: Gateway) -> bool:
     with job_connection(gateway) as connection:
         counts = bunqueue.Queue("jobs", connection=connection).get_job_counts()
         return any(counts[state] for state in ["waiting", "delayed", "active"])
 
 
-def post_event(gateway, name):
+def post_event(gateway: Gateway, name: str) -> None:
     """Idempotent, because the topic deduplicates events by id."""
     headers = {"ce-specversion": "1.0", "ce-id": name, "ce-source": "/faults", "ce-type": "test"}
-    url = gateway.url(f"/v1/topics/{TOPIC}/events")
-    response = urllib3.request("POST", url, headers=headers, json={}, retries=False, timeout=TIMEOUT_S)
-    if response.status != 202:
-        raise ConnectionError(f"status {response.status}: {response.data}")
+    response = request(gateway, "POST", f"/v1/topics/{TOPIC}/events?vhost={VHOSTS[1]}", {}, headers)
+    assert response.status == 202, response.status
 
 
-def publish_events(gateway, history):
+def publish_events(gateway: Gateway, history: History) -> Session:
     while True:
         name = unique_name(gateway)
         post_event(gateway, name)
@@ -156,12 +228,12 @@ def publish_events(gateway, history):
         yield True
 
 
-def read_events(gateway, history, cursor):
+def read_events(gateway: Gateway, history: History, cursor: str) -> Iterator[tuple[str, str]]:
     """Yields the name and cursor of each event after `cursor`."""
-    url, headers = gateway.url(f"/v1/sse?topic={TOPIC}"), {"Last-Event-ID": cursor}
+    url, headers = gateway.url(f"/v1/sse?topic={TOPIC}&vhost={VHOSTS[1]}"), bearer() | {"Last-Event-ID": cursor}
     response = urllib3.request("GET", url, headers=headers, preload_content=False, retries=False, timeout=TIMEOUT_S)
 
-    def chunks():
+    def chunks() -> Iterator[bytes]:
         yield from iter(response.read1, b"")
         # At the end of its input, sseclient would dispatch an incomplete event.
         raise ConnectionError(f"the event stream ended (status {response.status})")
@@ -175,7 +247,7 @@ def read_events(gateway, history, cursor):
                 history.loss_notices.append(data)
 
 
-def read_topic(gateway, history):
+def read_topic(gateway: Gateway, history: History) -> list[str]:
     names = []
     for name, _ in read_events(gateway, history, "earliest"):
         names.append(name)
@@ -187,11 +259,11 @@ def read_topic(gateway, history):
 class Subscriber:
     """Resumes at its last cursor on every new connection."""
 
-    def __init__(self, name):
+    def __init__(self, name: str) -> None:
         self._name = name
         self._cursor = "earliest"
 
-    def subscribe(self, gateway, history):
+    def subscribe(self, gateway: Gateway, history: History) -> Session:
         for name, cursor in read_events(gateway, history, self._cursor):
             history.streams[self._name].append(name)
             self._cursor = cursor

@@ -1,116 +1,94 @@
-"""Three gateways, each with its own network path to JetStream."""
+"""Three gateways and three NATS nodes."""
 
-import json
+import contextlib
 import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 
-import urllib3
-from jetstream import PASSWORD, JetStream
-from network import Network
-from process import Process
+import clients
+from changes import TENANTS_ON_SHARD_1
+from gateways import Gateway
+from jetstream import JetStream
+from tls import create_certificate
 from wait import until
-
-LEASE_S = 2
-LISTENERS = ["http", "amqp", "bunqueue", "cluster"]
-UNUSED_LISTENERS = ["messagex", "bunqueue-http", "eventmesh", "eventmesh-http"]
-
-
-class GatewayExited(Exception):
-    """No fault may stop a gateway."""
-
-
-class Gateway(Process):
-    def __init__(self, home, name, jetstream, environment):
-        self.network = Network(jetstream.ports)
-        self._ports_file = home / f"{name}.ports"
-        config = home / f"{name}.toml"
-        config.write_text(f"""
-            data_dir = "{home / name}"
-            [storage]
-            backend = "jetstream"
-            jetstream.servers = {json.dumps([f"nats://127.0.0.1:{port}" for port in self.network.ports])}
-            jetstream.user = "gateways"
-            jetstream.password = "{PASSWORD}"
-            [cluster]
-            node = "{name}"
-            secret = "the secret of the fault injection suite"
-            lease_ms = {LEASE_S * 1000}
-            [limits]
-            # Frequent snapshots, so that restarted gateways load them and faults can interrupt them.
-            snapshot_every_ms = 10000
-        """)
-        command = [os.environ["FRAMEGATE_BIN"], "--config", config, "--ports-file", self._ports_file]
-        command += [f"--listen={listener}=127.0.0.1:0" for listener in LISTENERS]
-        command += [f"--listen={listener}=off" for listener in UNUSED_LISTENERS]
-        super().__init__(home, name, command, environment)
-
-    def kill(self):
-        self._ports_file.unlink(missing_ok=True)
-        super().kill()
-
-    def port(self, listener):
-        """Raises `OSError` while the gateway is down."""
-        return int(json.loads(self._ports_file.read_text())[listener].rpartition(":")[2])
-
-    def url(self, path):
-        return f"http://127.0.0.1:{self.port('http')}{path}"
-
-    def readiness(self):
-        """Returns the status of /readyz, or None without a response."""
-        response = self._get("/readyz")
-        return response and response.status
-
-    def owner(self):
-        """Returns the name of the node that this gateway regards as the owner."""
-        response = self._get("/clusterz")
-        return response and response.json()["shards"][0]["owner"]
-
-    def check_running(self):
-        if (code := self.exit_code()) is not None:
-            raise GatewayExited(f"{self.name} exited with code {code}")
-
-    def _get(self, path):
-        self.check_running()
-        try:
-            return urllib3.request("GET", self.url(path), retries=False, timeout=5)
-        except (OSError, urllib3.exceptions.HTTPError):
-            return None
 
 
 class Cluster:
-    def __init__(self, home, store_mib, environment):
-        self.jetstream = JetStream(home, store_mib)
-        self.gateways = [Gateway(home, f"g{index}", self.jetstream, environment) for index in range(3)]
+    def __init__(
+        self,
+        home: Path,
+        store_mib: int,
+        environment: Mapping[str, str] | None = None,
+        binary: Path | None = None,
+        sharded: bool = True,
+        tls: bool = False,
+    ) -> None:
+        """`tls` applies to the links between the gateways, and to their connections to NATS."""
+        placement = dict.fromkeys([clients.VHOSTS[1], *TENANTS_ON_SHARD_1], 1) if sharded else {}
+        certificate = create_certificate(home) if tls else None
+        binary = binary or Path(os.environ["FRAMEGATE_BIN"])
+        self.jetstream = JetStream(home, 2 if sharded else 1, store_mib, certificate)
+        self.gateways = [
+            Gateway(home, f"g{index}", binary, self.jetstream, placement, certificate, environment)
+            for index in range(3)
+        ]
+        # The owners that `owners` has seen for each shard, oldest first.
+        self._past_owners: list[list[Gateway]] = [[], []]
 
-    def start(self):
+    def start(self) -> None:
         for node in self.jetstream.nodes:
             node.start()
         self.jetstream.wait_healthy()
         for gateway in self.gateways:
             gateway.start()
 
-    def restart_gateways(self):
+    def restart_gateways(self) -> None:
         for gateway in self.gateways:
             gateway.check_running()
             gateway.kill()
         for gateway in self.gateways:
             gateway.start()
 
-    def close(self):
-        for process in self.gateways + self.jetstream.nodes:
+    def close(self) -> None:
+        for process in [*self.gateways, *self.jetstream.nodes]:
             process.kill()
 
-    def without(self, excluded):
-        return [gateway for gateway in self.gateways if gateway is not excluded]
+    def without(self, *excluded: Gateway) -> list[Gateway]:
+        return [gateway for gateway in self.gateways if gateway not in excluded]
 
-    def owner(self, among=None):
-        """Waits until the gateways are ready and agree that one of them is the owner, and returns it."""
-        gateways = among or self.gateways
+    def owners(self, among: Sequence[Gateway] | None = None) -> list[Gateway]:
+        """Waits until the gateways are ready and agree that they own all shards, and returns each shard's owner."""
+        gateways = {gateway.name: gateway for gateway in among or self.gateways}
 
-        def views():
-            return {gateway.name: (gateway.owner(), gateway.readiness()) for gateway in gateways}
+        def views() -> dict[str, tuple[int | None, tuple[tuple[str | None, int], ...]]]:
+            return {name: (gateway.readiness(), gateway.claims()) for name, gateway in gateways.items()}
 
-        def probe():
-            distinct = set(views().values())
-            return next((gateway for gateway in gateways if distinct == {(gateway.name, 200)}), None)
+        def probe() -> list[Gateway] | None:
+            (readiness, claims), *others = set(views().values())
+            owners = [gateways[owner] for owner, _ in claims if owner in gateways]
+            return owners if readiness == 200 and not others and len(owners) == len(claims) else None
 
-        return until(lambda: f"agreement on an owner: {views()}", probe)
+        owners = until(lambda: f"agreement on the owners: {views()}", probe)
+        for past, owner in zip(self._past_owners, owners, strict=False):
+            past.append(owner)
+        return owners
+
+    def owner(self, among: Sequence[Gateway] | None = None, shard: int = 0) -> Gateway:
+        return self.owners(among)[shard]
+
+    def former_owners(self, shard: int) -> list[Gateway]:
+        """Returns the gateways that have owned the shard and no longer do, most recent first."""
+        owner = self.owner(shard=shard)
+        return [gateway for gateway in dict.fromkeys(reversed(self._past_owners[shard])) if gateway is not owner]
+
+    def hand_over(self, shard: int, successor: Gateway) -> None:
+        clients.retry(clients.request, successor, "POST", f"/admin/v1/shards/{shard}/handover?node={successor.name}")
+
+    @contextlib.contextmanager
+    def cut_from_peers(self, gateway: Gateway) -> Iterator[None]:
+        """Drops the traffic of the links to and from a gateway."""
+        with contextlib.ExitStack() as partitions:
+            partitions.enter_context(gateway.peer_network.partitioned())
+            for peer in self.without(gateway):
+                partitions.enter_context(peer.peer_network.partitioned(client_ports=gateway.local_ports))
+            yield

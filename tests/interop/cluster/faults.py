@@ -1,57 +1,163 @@
 """The faults. Each function injects one, waits for its documented effect and repairs it."""
 
 import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from random import Random
 
-from cluster import LEASE_S
+import clients
+import damage
+from cluster import Cluster
+from gateways import LEASE_S, Gateway
 from wait import until
+from workload import Client, Workload
+
+SHARDS = [0, 1]
+# A busy machine can cause a takeover at any time, so only this many in a row are blamed on a hung NATS follower.
+HUNG_FOLLOWER_ATTEMPTS = 4
+# More than `limits.disk_free_min_bytes`.
+STREAM_FREE_BYTES = 6 << 20
 
 
-def wait_for_survivors(cluster, workload, failed):
-    survivors = cluster.without(failed)
-    cluster.owner(survivors)
+def pick_owner(cluster: Cluster, rng: Random) -> Gateway:
+    """Prefers the owner of shard 0, on whose users and vhosts the other shard depends."""
+    return cluster.owner(shard=rng.choice([0, *SHARDS]))
+
+
+def pick_standby(cluster: Cluster, rng: Random) -> Gateway:
+    return rng.choice(cluster.without(*cluster.owners()))
+
+
+def wait_for_survivors(cluster: Cluster, workload: Workload, failed: Gateway) -> None:
+    since, survivors = time.monotonic(), cluster.without(failed)
+    cluster.owners(survivors)
     workload.wait_for_progress(survivors)
+    workload.wait_for_release(failed, since)
 
 
-def wait_until_unready(gateways):
+def wait_until_unready(gateways: Sequence[Gateway]) -> None:
     until("/readyz to return 503", lambda: all(gateway.readiness() == 503 for gateway in gateways))
 
 
-def wait_until_blocked(workload):
-    # Longer than the lease, so that the standbys try to claim the shard.
+def wait_until_blocked(workload: Workload) -> None:
+    # Longer than the lease, so that the standbys try to claim the shards.
     until("confirms to stop", lambda: time.monotonic() - workload.last_confirmed_at() > 1.5 * LEASE_S)
 
 
-def kill_owner(cluster, workload, _rng):
-    owner = cluster.owner()
+def kill_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    owner = pick_owner(cluster, rng)
     with owner.killed():
         wait_for_survivors(cluster, workload, owner)
 
 
-def freeze_owner(cluster, workload, _rng):
-    owner = cluster.owner()
+def freeze_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    owner = pick_owner(cluster, rng)
     with owner.frozen():
         wait_for_survivors(cluster, workload, owner)
 
 
-def kill_standby(cluster, workload, rng):
-    standby = rng.choice(cluster.without(cluster.owner()))
+def hand_back(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    """Moves shard 1 and then shard 0 to the gateway that last lost shard 0."""
+    successor = (cluster.former_owners(0) or [pick_standby(cluster, rng)])[0]
+    cluster.hand_over(1, successor)
+    workload.wait_for_progress()
+    cluster.hand_over(0, successor)
+
+
+def kill_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    standby = pick_standby(cluster, rng)
     with standby.killed():
         wait_for_survivors(cluster, workload, standby)
 
 
-def kill_stream_leader(cluster, workload, _rng):
-    with cluster.jetstream.stream_leader().killed():
-        workload.wait_for_progress()
+def freeze_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    standby = pick_standby(cluster, rng)
+    with standby.frozen():
+        wait_for_survivors(cluster, workload, standby)
 
 
-def partition_owner(cluster, workload, _rng):
-    owner = cluster.owner()
-    with owner.network.partitioned():
+def cut_owner_from_nats(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    """The owner's writes are either dropped, or reach NATS after the takeover."""
+    owner = pick_owner(cluster, rng)
+    with owner.nats_network.partitioned(drops=rng.random() < 0.5):
         wait_for_survivors(cluster, workload, owner)
         wait_until_unready([owner])
 
 
-def lose_quorum(cluster, workload, rng):
+def cut_owner_from_peers(cluster: Cluster, _workload: Workload, rng: Random) -> None:
+    """The owner keeps its lease, so the other gateways cannot serve its shard."""
+    owner = pick_owner(cluster, rng)
+    with cluster.cut_from_peers(owner):
+        # If the shard moves anyway, the former owner is the one that cannot reach it.
+        until("/readyz to return 503", lambda: any(gateway.readiness() == 503 for gateway in cluster.gateways))
+        time.sleep(LEASE_S / 2)
+
+
+def isolate_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    owner = pick_owner(cluster, rng)
+    with owner.nats_network.partitioned(), cluster.cut_from_peers(owner):
+        wait_for_survivors(cluster, workload, owner)
+        wait_until_unready([owner])
+
+
+def isolate_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    standby = pick_standby(cluster, rng)
+    with standby.nats_network.partitioned(), cluster.cut_from_peers(standby):
+        wait_for_survivors(cluster, workload, standby)
+        wait_until_unready([standby])
+
+
+def kill_stream_leader(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    with cluster.jetstream.stream_leader(rng.choice(SHARDS)).killed():
+        workload.wait_for_progress()
+
+
+def freeze_nats_follower(cluster: Cluster, workload: Workload, _rng: Random) -> None:
+    """Freezes the follower through which an owner sends the most. The owner must keep its shard."""
+    for _ in range(HUNG_FOLLOWER_ATTEMPTS):
+        owners = cluster.owners()
+        candidates = [(shard, node) for shard in SHARDS for node in cluster.jetstream.followers(shard)]
+        shard, node = max(candidates, key=lambda pair: pair[1].messages_from(owners[pair[0]].name, pair[0]))
+        claims = owners[shard].claims()
+        with node.frozen():
+            time.sleep(1.5 * LEASE_S)
+            workload.wait_for_progress()
+        if cluster.owner(shard=shard).claims()[shard : shard + 1] == claims[shard : shard + 1]:
+            return
+        print(f"shard {shard} was taken over while {node.name} was frozen")
+        cluster.jetstream.wait_replicated()
+    raise AssertionError(f"a hung NATS follower caused a takeover {HUNG_FOLLOWER_ATTEMPTS} times in a row")
+
+
+def damage_replica(cluster: Cluster, rng: Random, corrupt: Callable[[Path], None]) -> None:
+    """Restarts a gateway while one replica is damaged, and then replaces that replica."""
+    shard = rng.choice(SHARDS)
+    # A node that leads no stream can stop without an election.
+    leaders = [cluster.jetstream.stream_leader(index) for index in SHARDS]
+    node = rng.choice([node for node in cluster.jetstream.nodes if node not in leaders])
+    # After a clean stop, NATS trusts its index and does not verify the blocks.
+    node.stop()
+    corrupt(node.stream_directory(shard))
+    node.start()
+    until(f"{node.name} to load the streams", node.streams)
+    standby = pick_standby(cluster, rng)
+    # Each read goes to any replica, so one start might miss the damaged one.
+    for _ in range(3):
+        standby.kill()
+        standby.start()
+        cluster.owners()
+    node.replace_disk()
+
+
+def truncate_replica(cluster: Cluster, _workload: Workload, rng: Random) -> None:
+    damage_replica(cluster, rng, damage.truncate_block)
+
+
+def corrupt_replica(cluster: Cluster, _workload: Workload, rng: Random) -> None:
+    damage_replica(cluster, rng, damage.flip_bit)
+
+
+def lose_quorum(cluster: Cluster, workload: Workload, rng: Random) -> None:
     first, second = rng.sample(cluster.jetstream.nodes, 2)
     with first.killed(), second.killed():
         since = time.monotonic()
@@ -59,26 +165,46 @@ def lose_quorum(cluster, workload, rng):
         assert workload.last_confirmed_at() < since, "a publish was confirmed without a quorum"
 
 
-def fill_account(cluster, workload, _rng):
+def fill_stream(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    """A backlog reaches the stream's limit. Consuming it must unblock the publishers while the limit remains."""
+    shard = rng.choice(SHARDS)
+    vhost = clients.VHOSTS[shard]
+    with cluster.jetstream.limited(shard, STREAM_FREE_BYTES):
+        with Client(clients.flood, cluster.gateways, vhost).running():
+            pass
+        with Client(clients.consume_flood, cluster.gateways, vhost, interval_s=0.5).running():
+            workload.wait_for_progress()
+
+
+def fill_account(cluster: Cluster, workload: Workload, _rng: Random) -> None:
     with cluster.jetstream.full("gateways"):
         wait_until_blocked(workload)
 
 
-def fill_servers(cluster, workload, _rng):
-    """Unlike a full account, a full server also gives up the leadership of the stream."""
+def fill_servers(cluster: Cluster, workload: Workload, _rng: Random) -> None:
+    """Unlike a full account, a full server also gives up the leadership of the streams."""
     with cluster.jetstream.full("neighbor"):
         wait_until_blocked(workload)
 
 
-FAULTS = {
+FAULTS: dict[str, Callable[[Cluster, Workload, Random], None]] = {
     fault.__name__.replace("_", "-"): fault
     for fault in [
         kill_owner,
         freeze_owner,
+        hand_back,
         kill_standby,
+        freeze_standby,
+        cut_owner_from_nats,
+        cut_owner_from_peers,
+        isolate_owner,
+        isolate_standby,
         kill_stream_leader,
-        partition_owner,
+        freeze_nats_follower,
+        truncate_replica,
+        corrupt_replica,
         lose_quorum,
+        fill_stream,
         fill_account,
         fill_servers,
     ]

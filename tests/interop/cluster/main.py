@@ -1,94 +1,46 @@
-"""Injects faults into a cluster under load, and checks that nothing confirmed is lost.
+"""Injects faults into a cluster under load, and checks that nothing confirmed is lost or ignored.
 
 By default, runs each fault once and then shows that the checker fails when fencing is disabled.
+NATS_VERSION selects the release of NATS, such as 2.11.0.
 """
 
 import argparse
 import contextlib
+import os
 import random
-import shutil
-import signal
+import subprocess
 import sys
-import tempfile
 import time
-import traceback
-from pathlib import Path
 
-from checker import History, violations
+from checker import describe, early_violations, violations
 from checker_test import checker_detects_each_violation
-from clients import publish_messages, read_backlog
-from cluster import Cluster
+from clients import VHOSTS, publish_messages, read_queue, retry
 from faults import FAULTS
-from workload import Workload, retry
-
-LOG_TAIL_LINES = 30
-
-
-class Report:
-    def __init__(self):
-        self.passed = 0
-
-    @contextlib.contextmanager
-    def check(self, name):
-        started, result = time.monotonic(), "FAILED"
-        try:
-            yield
-            self.passed += 1
-            result = "ok"
-        finally:
-            print(f"{time.strftime('%H:%M:%S')} {result} {name} ({time.monotonic() - started:.1f} s)")
+from harness import Report, check_history, cluster_under_load, run_suite
+from history import History
 
 
-@contextlib.contextmanager
-def cluster_under_load(fault_count, environment=None):
-    home = Path(tempfile.mkdtemp(prefix="framegate-cluster-"))
-    # Large enough for the log and its snapshots, and small enough to fill quickly.
-    cluster = Cluster(home, 24 + fault_count // 2, environment)
-    workload = Workload(cluster.gateways)
-    try:
-        with contextlib.closing(cluster), contextlib.closing(workload):
-            cluster.start()
-            cluster.owner()
-            workload.start()
-            workload.wait_for_progress()
-            yield cluster, workload
-    except Exception:
-        for log in sorted(home.glob("*.log")):
-            print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-LOG_TAIL_LINES:], sep="\n")
-        raise
-    shutil.rmtree(home)
-
-
-def describe(found):
-    return "; ".join(f"{guarantee}: {len(items)}, such as {items[:3]}" for guarantee, items in found.items())
-
-
-def run_faults(report, names, rng):
-    with cluster_under_load(len(names)) as (cluster, workload):
+def run_faults(report: Report, names: list[str], seed: int, tls: bool) -> None:
+    with cluster_under_load(len(names), tls=tls) as (cluster, workload):
+        reported: set[str] = set()
         for number, name in enumerate(names, 1):
             with report.check(f"{number}/{len(names)} {name}"):
+                # A generator for each fault keeps its choices independent of the course of the earlier ones.
+                rng = random.Random(f"{seed} {number}")
                 # Progress ends just after a cron slot. The delay spreads the faults across the slot.
                 time.sleep(rng.random())
                 FAULTS[name](cluster, workload, rng)
                 workload.wait_for_progress()
-                cluster.jetstream.wait_healthy()
-        with report.check("nothing confirmed is lost, no stream has a gap and no cron slot ran twice"):
-            workload.stop_publishers()
-            # After a restart of all gateways, the final state can only come from JetStream.
-            cluster.restart_gateways()
-            owner = cluster.owner()
-            workload.read_stored(owner)
-            workload.drain(owner)
-            history = workload.history
-            print(
-                f"confirmed: {len(history.confirmed_messages)} messages, {len(history.confirmed_jobs)} jobs, "
-                f"{len(history.confirmed_events)} events; cron slots: {history.cron_executions}"
-            )
-            found = violations(history)
-            assert not found, describe(found)
+                cluster.jetstream.wait_replicated()
+            # The final check fails on these. Printing them now shows which fault caused them.
+            if (found := early_violations(workload.history)).keys() - reported:
+                print(describe({rule: items for rule, items in found.items() if rule not in reported}))
+                reported.update(found)
+        with report.check("nothing confirmed is lost or ignored, and nothing exclusive happened twice"):
+            check_history(cluster, workload)
 
 
-def run_without_fencing(report):
+def run_without_fencing(report: Report, tls: bool) -> None:
     # Unfenced writes also corrupt the log, which stops any gateway that reads them. The successor reads none as long
     # as it takes no snapshot and serves only the backlog.
     environment = {
@@ -97,53 +49,50 @@ def run_without_fencing(report):
         # Keeps a busy machine from causing an earlier takeover.
         "FRAMEGATE_CLUSTER__LEASE_MS": "6000",
     }
-    with report.check("the checker fails without fencing"), cluster_under_load(1, environment) as (cluster, workload):
+    unfenced = cluster_under_load(1, changes=False, environment=environment, sharded=False, tls=tls)
+    with report.check("the checker fails without fencing"), unfenced as (cluster, workload):
         deposed = cluster.owner()
         successor, standby = cluster.without(deposed)
         standby.kill()
-        with deposed.network.partitioned():
+        with deposed.nats_network.partitioned(drops=False):
             cluster.owner([successor])
             workload.wait_for_progress([successor])
             workload.close()
         workload.stop_publishers()
         # The publish that the partition interrupted may have been stored before the takeover, so send another.
-        with contextlib.closing(publish_messages(deposed, workload.history)) as session:
+        with contextlib.closing(publish_messages(deposed, workload.history, VHOSTS[0])) as session:
             next(session)
         confirmed = workload.history.confirmed_messages
-        history = History(confirmed_messages=confirmed, backlog=retry(read_backlog, successor))
-        lost = violations(history).get("confirmed message lost", [])
+        backlog = [name for vhost in VHOSTS for name in retry(read_queue, successor, vhost, "backlog")]
+        lost = violations(History(confirmed_messages=confirmed, backlog=backlog)).get("confirmed message lost", [])
         print(f"without fencing, {len(lost)} of {len(confirmed)} confirmed messages were lost: {lost}")
-        assert confirmed[-1] in lost and all(name.startswith(deposed.name) for name in lost)
+        assert confirmed[-1] in lost and all(str(name).startswith(deposed.name) for name in lost)
 
 
-def main():
+def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/run --only cluster", description=__doc__)
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--random", type=int, metavar="N", help="run N random faults")
     mode.add_argument("--fault", action="append", choices=FAULTS, help="run this fault; may be repeated")
     mode.add_argument("--no-fencing", action="store_true", help="only show that the checker fails without fencing")
     parser.add_argument("--seed", type=int, default=1, help="seeds the faults, their delays and their targets")
+    parser.add_argument("--tls", action="store_true", help="use TLS between the gateways, and from them to NATS")
     options = parser.parse_args()
     if options.random is not None and options.random < 1:
         parser.error(f"invalid --random {options.random}: expected at least 1")
-    rng = random.Random(options.seed)
-    selected = options.fault or rng.choices(list(FAULTS), k=options.random or 0)
-    # Unwinding stops the servers.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    selected = options.fault or random.Random(options.seed).choices(list(FAULTS), k=options.random or 0)
 
-    report, failed = Report(), 0
-    try:
+    def checks(report: Report) -> None:
+        version = subprocess.check_output([os.environ["NATS_SERVER"], "--version"], text=True).strip()
+        print(f"{version}, {'with' if options.tls else 'without'} TLS, seed {options.seed}")
         with report.check("the checker detects each violation"):
             checker_detects_each_violation()
         if not options.no_fencing:
-            run_faults(report, selected or list(FAULTS), rng)
+            run_faults(report, selected or list(FAULTS), options.seed, options.tls)
         if not selected:
-            run_without_fencing(report)
-    except Exception:
-        traceback.print_exc()
-        failed = 1
-    print(f"{report.passed} passed, {failed} failed")
-    return failed
+            run_without_fencing(report, options.tls)
+
+    return run_suite(checks)
 
 
 if __name__ == "__main__":

@@ -1,43 +1,80 @@
-"""Child processes that can be killed, frozen and restarted."""
+"""Child processes that can be stopped, killed, frozen and restarted."""
 
 import contextlib
 import os
 import signal
 import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from wait import TIMEOUT_S
 
 
 class Process:
-    def __init__(self, home, name, command, environment=None):
+    def __init__(
+        self,
+        home: Path,
+        name: str,
+        binary: Path,
+        arguments: Sequence[str | Path],
+        environment: Mapping[str, str] | None = None,
+    ) -> None:
         self.name = name
+        # Takes effect at the next start.
+        self.binary = binary
         self._log = home / f"{name}.log"
-        self._command = command
-        self._environment = os.environ | (environment or {})
-        self._child = None
+        self._arguments = arguments
+        self._environment = {**os.environ, **(environment or {})}
+        self._child: subprocess.Popen[bytes] | None = None
 
-    def start(self):
+    def start(self) -> None:
         with self._log.open("ab") as log:
             self._child = subprocess.Popen(
-                self._command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                [self.binary, *self._arguments], env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
-    def kill(self):
+    def stop(self) -> None:
+        """Sends SIGTERM and waits for a clean exit."""
+        assert self._child, f"{self.name} is not running"
+        self._child.terminate()
+        code = self._child.wait(TIMEOUT_S)
+        self.kill()
+        assert code == 0, f"{self.name} exited with code {code} after SIGTERM"
+
+    def restart(self) -> None:
+        self.stop()
+        self.start()
+
+    def kill(self) -> None:
         if self._child:
             self._child.kill()
             self._child.wait()
             self._child = None
 
-    def exit_code(self):
+    def exit_code(self) -> int | None:
         """Returns the exit code if the process ended by itself."""
-        return self._child and self._child.poll()
+        return self._child.poll() if self._child else None
+
+    def local_ports(self) -> set[int]:
+        """Returns the local ports of the process's TCP sockets."""
+        if not (child := self._child):
+            return set()
+        files = set()
+        for descriptor in Path(f"/proc/{child.pid}/fd").glob("*"):
+            with contextlib.suppress(OSError):
+                files.add(os.readlink(descriptor))
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
+        return {int(row[1].partition(":")[2], 16) for row in rows if f"socket:[{row[9]}]" in files}
 
     @contextlib.contextmanager
-    def killed(self):
+    def killed(self) -> Iterator[None]:
         self.kill()
         yield
         self.start()
 
     @contextlib.contextmanager
-    def frozen(self):
+    def frozen(self) -> Iterator[None]:
+        assert self._child, f"{self.name} is not running"
         self._child.send_signal(signal.SIGSTOP)
         try:
             yield

@@ -1,16 +1,20 @@
 """Polling with a deadline."""
 
 import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
 
 # Far above any expected outage, so that a busy machine does not fail the suite.
 TIMEOUT_S = 90
 
 
-def until(description, probe, timeout_s=TIMEOUT_S):
-    """Returns the first truthy result of `probe`. `description` is a string, or a function that returns one."""
+def until(description: str | Callable[[], str], probe: Callable[[], T | None], timeout_s: float = TIMEOUT_S) -> T:
+    """Returns the first truthy result of `probe`."""
     deadline = time.monotonic() + timeout_s
     while not (result := probe()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {timeout_s} s for {description() if callable(description) else description}")
-        time.sleep(0.05)
+        time.sleep(0.1)
     return result

@@ -1,122 +1,193 @@
 """Runs every kind of client against every gateway, and records a history for the checker."""
 
 import contextlib
+import functools
 import itertools
 import threading
 import time
+from collections.abc import Callable, Iterator, Sequence
 
 import clients
-from checker import History, missing
+import locks
+from changes import Changes, Directory, Prober, change_bindings, is_accepted, record_use
+from checker import missing, unreleased
+from clients import VHOSTS, Session, retry
+from gateways import Gateway
+from history import History
 from wait import until
 
-# Each of the nine publishers has one request in flight and pauses this long after it.
-PUBLISH_INTERVAL_S = 0.1
-RECONNECT_DELAY_S = 0.2
+# Each client has one request in flight and pauses after it, unless the suite is waiting for its progress.
+PUBLISH_INTERVAL_S = 0.3
+CHANGE_INTERVAL_S = 3
+HOLD_INTERVAL_S = 0.4
+CONTEND_INTERVAL_S = 1
+RECONNECT_DELAY_S = 0.4
+# The number of the latest changes of the directory that are probed again after the final restart.
+FINAL_PROBES = 60
 
 
 class Client(threading.Thread):
-    """Repeats a session until it is stopped, moving to the next of `gateways` after each error."""
+    """Repeats `session(gateway, *args)` until it is stopped, moving to the next of `gateways` after each error."""
 
-    def __init__(self, session, gateways, history, interval_s=0):
-        super().__init__(name=f"{session.__name__} on {'/'.join(gateway.name for gateway in gateways)}", daemon=True)
+    def __init__(
+        self, session: Callable[..., Session], gateways: Sequence[Gateway], *args: object, interval_s: float = 0
+    ) -> None:
+        place = "/".join(gateway.name for gateway in gateways) + "".join(f" in {a}" for a in args if a in VHOSTS)
+        super().__init__(name=f"{session.__name__} on {place}", daemon=True)
         self.gateways = gateways
         # When the latest completed operation began.
-        self.progress_at = 0
-        self.last_error = None
-        self.stopping = threading.Event()
-        self._session, self._history, self._interval_s = session, history, interval_s
+        self.progress_at = 0.0
+        self.last_error: BaseException | None = None
+        self._session, self._session_args, self._interval_s = session, args, interval_s
+        self._hurried, self._stopping = threading.Event(), threading.Event()
 
-    def run(self):
+    def hurry(self) -> None:
+        """Ends the current or the next pause."""
+        self._hurried.set()
+
+    def stop(self) -> None:
+        self._stopping.set()
+        self.hurry()
+
+    def run(self) -> None:
         for gateway in itertools.cycle(self.gateways):
             try:
                 started = time.monotonic()
-                with contextlib.closing(self._session(gateway, self._history)) as session:
+                with contextlib.closing(self._session(gateway, *self._session_args)) as session:
                     for completed in session:
                         if completed:
                             self.progress_at = started
-                        if self.stopping.wait(self._interval_s):
+                        if self._hurried.wait(self._interval_s):
+                            self._hurried.clear()
+                        if self._stopping.is_set():
                             return
                         started = time.monotonic()
             except clients.ERRORS as error:
                 self.last_error = error
-            if self.stopping.wait(RECONNECT_DELAY_S):
+            if self._stopping.wait(RECONNECT_DELAY_S):
                 return
 
-
-def retry(operation, *args):
-    """Repeats an idempotent operation, because a busy machine can cause a failover at any time."""
-    errors = []
-
-    def attempt():
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Starts the client and waits for its first completed operation."""
+        self.start()
         try:
-            return [operation(*args)]
-        except clients.ERRORS as error:
-            errors.append(error)
-            return None
-
-    return until(lambda: f"{operation.__name__}: {errors[-1]!r}", attempt)[0]
+            until(lambda: f"progress of {self.name}: {self.last_error!r}", lambda: self.progress_at)
+            yield
+        finally:
+            self.stop()
 
 
 class Workload:
-    def __init__(self, gateways):
+    def __init__(self, gateways: Sequence[Gateway], changes: bool = True) -> None:
+        """`changes` adds the clients that change bindings and the directory, and that hold exclusive queues."""
         self.history = History()
         self._gateways = gateways
-        self._publishers, self._consumers = [], []
-        for gateway in gateways:
-            for session in [clients.publish_messages, clients.push_jobs, clients.publish_events]:
-                self._publishers.append(Client(session, [gateway], self.history, PUBLISH_INTERVAL_S))
-            for session in [clients.consume_messages, clients.run_jobs, clients.Subscriber(gateway.name).subscribe]:
-                self._consumers.append(Client(session, [gateway], self.history))
-        self._consumers.append(Client(clients.Subscriber("roaming").subscribe, gateways, self.history))
+        self._publishers: list[Client] = []
+        self._consumers: list[Client] = []
+        self._changers: list[Client] = []
+        self._probers: list[tuple[Gateway, Prober]] = []
+        self._directory = Directory()
+        self._add_traffic()
+        if changes:
+            self._add_changes()
+        self._clients = self._publishers + self._consumers + self._changers
 
-    def start(self):
+    def _add_traffic(self) -> None:
+        publisher = functools.partial(Client, interval_s=PUBLISH_INTERVAL_S)
+        for gateway in self._gateways:
+            for vhost in VHOSTS:
+                self._publishers.append(publisher(clients.publish_messages, [gateway], self.history, vhost))
+                self._consumers.append(Client(clients.consume_messages, [gateway], self.history, vhost))
+            for session in [clients.push_jobs, clients.publish_events]:
+                self._publishers.append(publisher(session, [gateway], self.history))
+            for session in [clients.run_jobs, clients.Subscriber(gateway.name).subscribe]:
+                self._consumers.append(Client(session, [gateway], self.history))
+        self._consumers.append(Client(clients.Subscriber("roaming").subscribe, self._gateways, self.history))
+
+    def _add_changes(self) -> None:
+        history, bindings = self.history, {vhost: Changes() for vhost in VHOSTS}
+        for index, gateway in enumerate(self._gateways):
+            here, previous = [gateway], self._gateways[index - 1]
+            self._changers.append(Client(self._directory.change_directory, here, interval_s=CHANGE_INTERVAL_S))
+            for vhost in VHOSTS:
+                publisher, visitor = Prober(bindings[vhost]), Prober(self._directory.changes)
+                self._probers += [(gateway, publisher), (gateway, visitor)]
+                self._changers += [
+                    Client(change_bindings, here, bindings[vhost], vhost, interval_s=CHANGE_INTERVAL_S),
+                    Client(publisher.use_bindings, here, history, vhost),
+                    Client(visitor.use_directory, here, history, vhost),
+                    Client(locks.hold_lock, here, history, vhost, interval_s=HOLD_INTERVAL_S),
+                    Client(locks.contend_for_lock, here, history, previous, vhost, interval_s=CONTEND_INTERVAL_S),
+                ]
+
+    def start(self) -> None:
         retry(clients.declare, self._gateways[0])
-        for client in self._publishers + self._consumers:
+        for client in self._clients:
             client.start()
 
-    def close(self):
-        for client in self._publishers + self._consumers:
-            client.stopping.set()
+    def close(self) -> None:
+        for client in self._clients:
+            client.stop()
 
-    def wait_for_progress(self, gateways=None):
+    def wait_for_progress(self, gateways: Sequence[Gateway] | None = None) -> None:
         """Waits until each client of `gateways` has begun and completed an operation, and the schedule has run."""
-        gateways = set(gateways or self._gateways)
+        selected = set(gateways or self._gateways)
+        awaited = [client for client in self._clients if selected.issuperset(client.gateways)]
         since, cron_jobs = time.monotonic(), len(self.history.cron_jobs)
 
-        def stalled():
-            for gateway in gateways:
+        def stalled() -> dict[str, BaseException | None]:
+            for gateway in selected:
                 gateway.check_running()
-            return {
-                client.name: client.last_error
-                for client in self._publishers + self._consumers
-                if gateways.issuperset(client.gateways) and client.progress_at < since
-            }
+            return {client.name: client.last_error for client in awaited if client.progress_at < since}
 
+        for client in awaited:
+            client.hurry()
         until(lambda: f"progress of {stalled()}", lambda: not stalled())
+        # This gives the probers of a failed gateway as much time for the latest changes as the others need.
+        for gateway, prober in self._probers:
+            if gateway in selected:
+                until(f"the probes of {gateway.name}", prober.is_idle)
         until("a cron job", lambda: len(self.history.cron_jobs) > cron_jobs)
 
-    def last_confirmed_at(self):
+    def wait_for_release(self, gateway: Gateway, failed: float) -> None:
+        """Waits until other clients have acquired the exclusive queues of the clients of a failed gateway."""
+        queues = [locks.lock_name(gateway, vhost) for vhost in VHOSTS]
+        held = functools.partial(unreleased, self.history.holds, queues, gateway.name, failed)
+        until(lambda: f"the release of {held()}", lambda: not held())
+
+    def last_confirmed_at(self) -> float:
         """Returns when the latest confirmed publish began."""
         return max(client.progress_at for client in self._publishers)
 
-    def stop_publishers(self):
-        for client in self._publishers:
-            client.stopping.set()
-        until("the publishers to stop", lambda: not any(client.is_alive() for client in self._publishers))
+    def stop_publishers(self) -> None:
+        """Stops all clients but the consumers."""
+        writers = self._publishers + self._changers
+        for client in writers:
+            client.stop()
 
-    def read_stored(self, gateway):
-        """Adds the final content of the backlog queue, the topic and the schedule to the history."""
+        def running() -> list[str]:
+            return [client.name for client in writers if client.is_alive()]
+
+        until(lambda: f"{running()} to stop", lambda: not running())
+
+    def read_stored(self, gateway: Gateway) -> None:
+        """Adds the final state of the queues, the topic, the schedule and the directory to the history."""
         history = self.history
         history.cron_executions, history.cron_next_ms = retry(clients.read_schedule, gateway)
         retry(clients.post_event, gateway, clients.LAST_EVENT)
-        history.backlog = retry(clients.read_backlog, gateway)
+        for vhost in VHOSTS:
+            history.backlog += retry(clients.read_queue, gateway, vhost, "backlog")
+            history.routed += retry(clients.read_queue, gateway, vhost, "routed")
         history.topic = retry(clients.read_topic, gateway, history)
+        for resource in self._directory.changes.log[-FINAL_PROBES:]:
+            retry(record_use, gateway, history, resource, lambda used, _: is_accepted(gateway, VHOSTS[1], used))
 
-    def drain(self, gateway):
+    def drain(self, gateway: Gateway) -> None:
         """Lets the consumers catch up. After a timeout, the checker reports what they are missing."""
         history = self.history
 
-        def caught_up():
+        def caught_up() -> bool:
             streams_ended = all(clients.LAST_EVENT in stream for stream in history.streams.values())
             return streams_ended and not missing(history.confirmed_messages, history.delivered_messages)
 
