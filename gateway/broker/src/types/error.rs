@@ -218,6 +218,16 @@ pub enum BrokerError {
         /// The engine's error.
         cause: String,
     },
+    /// The local copy of an engine's topic is at a retention limit, and takes no further records until a
+    /// consumer group has settled its oldest event.
+    #[error("topic '{topic}' is at its retention limit, and waits for consumer group '{group}'")]
+    #[non_exhaustive]
+    GroupBehind {
+        /// The topic.
+        topic: Name,
+        /// The group that is furthest behind.
+        group: Name,
+    },
 }
 
 const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use framegate_storage::Lsn;
 
-use super::{Shard, kv, overflow, publish, reply, request};
+use super::{Shard, external, kv, overflow, publish, reply, request};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::types::error::BrokerError;
@@ -62,6 +62,7 @@ fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Resu
             Task::Publish(RoutedPublish { publish, targets, .. }) => {
                 let original = original_content(shard, publish);
                 if original.is_none() {
+                    external::check_groups(shard, targets)?;
                     overflow::reserve(shard, targets, &publish.frame, &mut reservations)?;
                 }
                 let Some(dedup) = &publish.dedup else { continue };

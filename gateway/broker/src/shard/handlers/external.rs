@@ -2,9 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Shard, define, storage};
+use super::{Shard, define, group, storage};
+use crate::limits::WORK_BATCH_MAX;
+use crate::routing::Targets;
+use crate::shard::group::Groups;
 use crate::shard::ids::DETACHED;
+use crate::shard::log::ShardLog;
+use crate::shard::topic::excess_offsets;
+use crate::shared::Shared;
+use crate::state::{GroupState, TopicState};
 use crate::types::definition::{QueueProperties, QueueSpec};
+use crate::types::error::BrokerError;
+use crate::types::ids::Offset;
 use crate::types::internal::OUTBOUND_QUEUE_PREFIX;
 
 /// Adds the engines to the topology, and creates their outbound queues.
@@ -41,4 +50,42 @@ pub(super) fn register_engines(shard: &mut Shard) {
 pub(super) fn on_answers(shard: &mut Shard) {
     shard.ctx.shared.sinks.begin_receipt_check();
     storage::release_effects(shard);
+}
+
+/// Returns the group that is furthest behind, if the topic is the copy of an engine's topic. Retention waits
+/// for that group, because the engine can hold further records meanwhile.
+pub(super) fn awaited_group<'a>(
+    shared: &Shared,
+    groups: &Groups,
+    log: &'a ShardLog,
+    topic: &TopicState,
+) -> Option<&'a GroupState> {
+    let ids = groups.of_topic(topic.id);
+    let mut engines = shared.sinks.slots().iter().map(|slot| slot.topics());
+    if ids.is_empty()
+        || !engines.any(|topics| topics.vhost == topic.vhost && topics.contains(&topic.spec.name))
+    {
+        return None;
+    }
+    ids.iter().filter_map(|id| log.logged().group(*id)).min_by_key(|group| group.floor())
+}
+
+/// Refuses a record of an engine while a group keeps one of its topics above a retention limit.
+pub(super) fn check_groups(shard: &mut Shard, targets: &Targets) -> Result<(), BrokerError> {
+    for &id in &targets.topics {
+        let Some(topic) = shard.log.logged().topic(id) else { continue };
+        let Some(slowest) = awaited_group(&shard.ctx.shared, &shard.groups, &shard.log, topic) else {
+            continue;
+        };
+        let excess = excess_offsets(topic, &shard.ctx.shared.limits, shard.ctx.now.wall_ms);
+        let Some(last) = excess.take(WORK_BATCH_MAX).last() else { continue };
+        if last >= slowest.floor() {
+            let (topic, group) = (topic.spec.name.clone(), slowest.spec.name.clone());
+            return Err(BrokerError::GroupBehind { topic, group });
+        }
+        // Removing the settled excess now saves the next check from visiting it again.
+        shard.log.truncate_topic(id, Offset(last + 1));
+        group::on_retention(shard, id);
+    }
+    Ok(())
 }

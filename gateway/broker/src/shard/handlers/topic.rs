@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Shard, arguments, define, exchange, group, not_found, policy, query, reply};
+use super::{Shard, arguments, define, exchange, external, group, not_found, policy, query, reply};
 use crate::destination::{AuthorizedSubscribe, Usage};
 use crate::feed::SubscriptionParts;
 use crate::record::Record;
@@ -122,7 +122,12 @@ pub(super) fn apply_retention(shard: &mut Shard) {
             || shard.topology.is_bound(&topic.vhost, &topic.spec.name)
             || shard.topology.subscribers(&topic.vhost, &topic.spec.name) > 0
     };
-    let plan = shard.topics.plan_retention(&shard.log, in_use, &mut shard.ctx);
+    let shared = std::sync::Arc::clone(&shard.ctx.shared);
+    let keep_from = |topic: &TopicState| {
+        external::awaited_group(&shared, &shard.groups, &shard.log, topic)
+            .map_or(u64::MAX, |group| group.floor())
+    };
+    let plan = shard.topics.plan_retention(&shard.log, in_use, keep_from, &mut shard.ctx);
     for (topic, first) in plan.truncate {
         shard.log.truncate_topic(topic, first);
         group::on_retention(shard, topic);

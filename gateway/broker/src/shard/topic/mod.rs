@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 use self::cursors::Cursors;
 use self::page_client::PageClient;
 use self::replay::ReplayPlanner;
+pub(crate) use self::retention::excess_offsets;
 use self::retention::{Retention, RetentionPlan};
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{RingBudget, Start, SubscriptionParts, Watch};
@@ -214,9 +215,10 @@ impl Topics {
         &mut self,
         log: &ShardLog,
         in_use: impl Fn(&TopicState) -> bool,
+        keep_from: impl Fn(&TopicState) -> u64,
         ctx: &mut Context,
     ) -> RetentionPlan {
-        self.retention.plan(log, in_use, ctx)
+        self.retention.plan(log, in_use, keep_from, ctx)
     }
 
     pub(crate) fn on_topic_deleted(&mut self, id: TopicId) {

@@ -35,11 +35,12 @@ impl Retention {
     }
 
     /// Selects one batch of excess events per topic and the idle topics to delete, and schedules the next
-    /// sweep.
+    /// sweep. `keep_from` returns the offset from which a topic's events stay regardless of its limits.
     pub(super) fn plan(
         &mut self,
         log: &ShardLog,
         in_use: impl Fn(&TopicState) -> bool,
+        keep_from: impl Fn(&TopicState) -> u64,
         ctx: &mut Context,
     ) -> RetentionPlan {
         let (limits, now) = (&ctx.shared.limits, ctx.now);
@@ -47,7 +48,8 @@ impl Retention {
         let mut plan = RetentionPlan::default();
         let mut interval_ms = INTERVAL_MS;
         for topic in log.logged().topics() {
-            let mut excess = excess_offsets(topic, limits, now.wall_ms);
+            let kept = keep_from(topic);
+            let mut excess = excess_offsets(topic, limits, now.wall_ms).take_while(|offset| *offset < kept);
             if let Some(last) = excess.by_ref().take(WORK_BATCH_MAX).last() {
                 plan.truncate.push((topic.id, Offset(last + 1)));
             }
@@ -74,7 +76,7 @@ impl Retention {
 }
 
 /// Returns the offsets to remove from the start of a topic so that it is within its limits.
-fn excess_offsets(topic: &TopicState, limits: &Limits, now_ms: u64) -> impl Iterator<Item = u64> {
+pub(crate) fn excess_offsets(topic: &TopicState, limits: &Limits, now_ms: u64) -> impl Iterator<Item = u64> {
     let oldest_ms = now_ms.saturating_sub(topic.age_ms_max(limits));
     let bytes_max = topic.bytes_max(limits);
     let count_max = topic.policy.count_max.unwrap_or(u64::MAX);
