@@ -24,7 +24,7 @@ PASSWORD_HASH = "sha256:" + base64.b64encode(b"salt" + hashlib.sha256(b"salt" + 
 # Short, so that a hung gateway finds a request about a recent change when it resumes.
 LOGIN_TIMEOUT_S = 2
 # A prober that has fallen further behind skips the older changes.
-PROBE_BACKLOG_MAX = 8
+PROBE_BACKLOG_MAX = 6
 IDLE_S = 0.1
 
 # Uses a resource in the request of the given name, and returns `Use.accepted`.
@@ -61,21 +61,23 @@ class Prober:
     def __init__(self, changes: Changes) -> None:
         self._log = changes.log
         self._position = 0
-        self._is_busy = False
 
-    def is_idle(self) -> bool:
-        return self._position == len(self._log) and not self._is_busy
+    def catching_up(self) -> Callable[[], bool]:
+        """Returns a function that tells whether the prober has dealt with the changes up to now."""
+        end = len(self._log)
+        return lambda: self._position >= end
 
     def _probe(self, gateway: Gateway, history: History, use: Probe) -> Session:
         while True:
             self._position = max(self._position, len(self._log) - PROBE_BACKLOG_MAX)
-            self._is_busy = self._position < len(self._log)
-            if self._is_busy:
-                self._position += 1
-                record_use(gateway, history, self._log[self._position - 1], use)
+            if has_change := self._position < len(self._log):
+                try:
+                    record_use(gateway, history, self._log[self._position], use)
+                finally:
+                    self._position += 1
             else:
                 time.sleep(IDLE_S)
-            yield self._is_busy
+            yield has_change
 
     def use_bindings(self, gateway: Gateway, history: History, vhost: str) -> Session:
         """Keeps its connection, and publishes nothing else, so that no unconfirmed write holds it up."""

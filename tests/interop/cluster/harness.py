@@ -64,7 +64,9 @@ def cluster_under_load(fault_count: int, changes: bool = True, **options: Any) -
             yield cluster, workload
     except Exception:
         for log in sorted(home.glob("*.log")):
-            print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-LOG_TAIL_LINES:], sep="\n")
+            # The probes of deleted users and vhosts would crowd out everything else.
+            lines = [line for line in log.read_text(errors="replace").splitlines() if "login failed" not in line]
+            print(f"--- {log}", *lines[-LOG_TAIL_LINES:], sep="\n")
         print(describe(early_violations(workload.history)))
         raise
     shutil.rmtree(home)

@@ -17,8 +17,8 @@ from history import History
 from wait import until
 
 # Each client has one request in flight and pauses after it, unless the suite is waiting for its progress.
-PUBLISH_INTERVAL_S = 0.3
-CHANGE_INTERVAL_S = 3
+PUBLISH_INTERVAL_S = 0.4
+CHANGE_INTERVAL_S = 5
 HOLD_INTERVAL_S = 0.4
 CONTEND_INTERVAL_S = 1
 RECONNECT_DELAY_S = 0.4
@@ -145,9 +145,8 @@ class Workload:
             client.hurry()
         until(lambda: f"progress of {stalled()}", lambda: not stalled())
         # This gives the probers of a failed gateway as much time for the latest changes as the others need.
-        for gateway, prober in self._probers:
-            if gateway in selected:
-                until(f"the probes of {gateway.name}", prober.is_idle)
+        caught_up = [prober.catching_up() for gateway, prober in self._probers if gateway in selected]
+        until("the probes of the latest changes", lambda: all(is_done() for is_done in caught_up))
         until("a cron job", lambda: len(self.history.cron_jobs) > cron_jobs)
 
     def wait_for_release(self, gateway: Gateway, failed: float) -> None:
