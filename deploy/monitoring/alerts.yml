@@ -97,14 +97,16 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot reach the engine {{ $labels.engine }}."
+          summary: "{{ $labels.instance }} cannot reach or read the engine {{ $labels.engine }}."
 
       - alert: FramegateEnginePartitionPaused
         expr: framegate_engine_paused_partitions > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has paused {{ $value }} partitions of the engine {{ $labels.engine }}."
+          summary: >-
+            {{ $labels.instance }} has paused {{ $value }} partitions of the engine {{ $labels.engine }}.
+            GET /admin/v1/engines gives the reason.
 
       - alert: FramegateEngineLostRecords
         expr: increase(framegate_engine_partition_out_of_range_total[10m]) > 0
@@ -113,6 +115,20 @@ groups:
           summary: >-
             The engine {{ $labels.engine }} no longer has the next records of topic {{ $labels.topic }},
             partition {{ $labels.partition }}.
+
+      - alert: FramegateEngineLogTruncated
+        expr: increase(framegate_engine_partition_truncations_total[10m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            The engine {{ $labels.engine }} lost the last records of topic {{ $labels.topic }},
+            partition {{ $labels.partition }}.
+
+      - alert: FramegateEngineTopicRecreated
+        expr: increase(framegate_engine_partition_recreations_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Topic {{ $labels.topic }} of the engine {{ $labels.engine }} was deleted and created again."
 
       - alert: FramegateEngineReadsFailing
         expr: increase(framegate_engine_read_errors_total[5m]) > 0

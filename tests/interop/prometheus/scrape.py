@@ -48,6 +48,8 @@ ALERT_INPUTS = {
     "FramegateEngineDown": {"framegate_engine_up": "0+0x30"},
     "FramegateEnginePartitionPaused": {"framegate_engine_paused_partitions": "1+0x30"},
     "FramegateEngineLostRecords": {"framegate_engine_partition_out_of_range_total": "0+0x25 1+0x5"},
+    "FramegateEngineLogTruncated": {"framegate_engine_partition_truncations_total": "0+0x25 1+0x5"},
+    "FramegateEngineTopicRecreated": {"framegate_engine_partition_recreations_total": "0+0x25 1+0x5"},
     "FramegateEngineReadsFailing": {"framegate_engine_read_errors_total": "0+1x30"},
     "FramegateEngineSendsFailing": {"framegate_engine_send_errors_total": "0+1x30"},
     "FramegateSettingsDiffer": {"framegate_cluster_settings_differing": "1+0x30"},
