@@ -8,9 +8,29 @@
 //! the shard that this parameter selects.
 
 use axum::Router;
+use tokio::sync::watch;
 
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
 use crate::http::client::HttpContext;
+
+tokio::task_local! {
+    static CLIENT_STOPPING: watch::Receiver<bool>;
+}
+
+/// Runs the request of a client that another node forwards. `stopping` is also set when that node stops.
+pub fn with_client_stopping<F: Future>(
+    stopping: watch::Receiver<bool>,
+    request: F,
+) -> impl Future<Output = F::Output> {
+    CLIENT_STOPPING.scope(stopping, request)
+}
+
+/// Returns the signal at which the stream or WebSocket of the current request must close. Call it in the request
+/// handler, with [`HttpContext::stopping`], which applies unless another node forwards the client.
+#[must_use]
+pub fn client_stopping(stopping: &watch::Receiver<bool>) -> watch::Receiver<bool> {
+    CLIENT_STOPPING.try_with(Clone::clone).unwrap_or_else(|_| stopping.clone())
+}
 
 /// Registers the routes of an HTTP mount that act on the vhost in the `vhost` query parameter.
 pub struct VhostRoutes {

@@ -64,7 +64,8 @@ pub struct FailedLogin {
 /// The selected vhost and the number of the login that selected it.
 type Selection = Arc<OnceLock<(Name, u32)>>;
 
-/// Runs `session` until its client has logged in to one of `vhosts`. That login is left unanswered.
+/// Runs `session` until its client has logged in to one of `vhosts`, or to a vhost that the authenticator
+/// [knows](Authenticator::has_vhost). That login is left unanswered.
 ///
 /// # Errors
 /// Fails if the connection closes before a vhost is selected, possibly after a failed login.
@@ -269,7 +270,7 @@ impl Port for LoginPort {
         vhost: &Name,
         _: &str,
     ) -> Result<(NoBroker, Effects), BrokerError> {
-        if !self.vhosts.contains(vhost) {
+        if !self.vhosts.contains(vhost) && !self.authenticator.has_vhost(vhost) {
             return Err(BrokerError::NotFound {
                 kind: Kind::Vhost,
                 name: vhost.clone(),

@@ -77,7 +77,14 @@ impl Port for BrokerPort {
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
         let (authenticator, anonymous) = (Arc::clone(&self.authenticator), self.anonymous);
-        Box::pin(async move { authenticator.authenticate(&credentials, anonymous).await })
+        let fence = self.broker.fence().clone();
+        Box::pin(async move {
+            // A replaced owner has outdated users, so it must neither refuse nor accept a login.
+            fence.opened().await?;
+            let result = authenticator.authenticate(&credentials, anonymous).await;
+            fence.opened().await?;
+            result
+        })
     }
 
     fn connect(

@@ -48,6 +48,7 @@ impl Clocks {
         let now = Instant::now();
         let heartbeat = heartbeat.map(|period| (period, now + period));
         let ends_at = lifetime.map(|lifetime| now + lifetime);
+        let stopping = crate::sharding::client_stopping(&stopping);
         let mut signal = stopping.clone();
         let stopped = Box::pin(async move {
             if signal.wait_for(|stopping| *stopping).await.is_err() {

@@ -26,6 +26,7 @@ use crate::http::client::{HttpContext, credentials_of};
 use crate::http::problem::problem;
 use crate::plugin::registry::{Mount, OpenWebSocket, ProtocolPlugin, Serve, WebSocketRequest};
 use crate::session::{Credentials, SessionContext};
+use crate::sharding::client_stopping;
 
 /// The maximum number of query parameters. Further ones are ignored.
 const QUERY_MAX: usize = 64;
@@ -119,7 +120,7 @@ impl Endpoint {
             broker: self.context.broker.clone(),
             authenticator: Arc::clone(&self.context.authenticator),
             context,
-            stop: self.context.stopping.clone(),
+            stop: client_stopping(&self.context.stopping),
             metrics: Arc::clone(&self.metrics),
         };
         accept_websocket(on_upgrade, headers, subprotocol, session, deps, endpoint)

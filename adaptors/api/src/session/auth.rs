@@ -26,6 +26,12 @@ pub trait Authenticator: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after a
+    /// login, so that it finds a vhost that was created after the client connected.
+    fn has_vhost(&self, _vhost: &str) -> bool {
+        false
+    }
+
     /// Returns `false` once clients must log in, even on a listener that started with anonymous access.
     fn allows_anonymous(&self) -> bool {
         true

@@ -9,6 +9,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::http::sse;
+use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, HttpContext};
 use futures_util::stream::{self, Stream, StreamExt as _};
 use serde_json::json;
@@ -46,7 +47,7 @@ pub(super) async fn open(
         ready(event.view(queue.as_deref(), &client.principal, &client.vhost).map(|event| event.to_sse()))
     });
     tracked.stream(sse::response(
-        with_heartbeat(stream::iter([greeting()]).chain(events), context.stopping.clone()),
+        with_heartbeat(stream::iter([greeting()]).chain(events), client_stopping(&context.stopping)),
         "no-cache",
     ))
 }

@@ -16,9 +16,11 @@ use std::sync::Arc;
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
+use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret};
 use framegate_broker::{BrokerError, Connection, Effect, JobInfo, JobReply, Outbox, Reply};
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::adaptor::parse_fields;
@@ -44,6 +46,7 @@ pub(crate) struct WsSession {
     /// The subscribed patterns in order, or `None` before the first Subscribe.
     patterns: Option<Vec<String>>,
     presence: Presence,
+    stopping: watch::Receiver<bool>,
 }
 
 impl WsSession {
@@ -61,6 +64,7 @@ impl WsSession {
             Handler::new(services, JobCodec::new(&context.adaptors).configured(&context.settings));
         handler.set_principal(&client.principal);
         Ok(Self {
+            stopping: client_stopping(&context.stopping),
             context,
             client,
             handler,
@@ -128,7 +132,7 @@ impl WsSession {
                     next_ping = Instant::now() + PING_INTERVAL;
                     unsolicited = Some(Message::Ping(Bytes::new()));
                 }
-                () = stopped(self.context.stopping.clone()) => break,
+                () = stopped(self.stopping.clone()) => break,
             }
             let requests = std::mem::take(&mut out.requests);
             if !requests.is_empty() && self.connection.submit(requests).await.is_err() {

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use framegate_storage::Lsn;
 
@@ -32,6 +32,7 @@ use super::watch::Watch;
 use crate::limits::READ_AHEAD_BYTES;
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
+use crate::types::fence::{Fence, Wait};
 use crate::types::ids::WatchId;
 
 /// The maximum number of events per replay page.
@@ -70,6 +71,9 @@ pub struct Subscription {
     authorizer: Option<Box<TopicAuthorizer>>,
     /// Counts the events returned.
     counter: Option<Arc<AtomicU64>>,
+    fence: Fence,
+    /// Set while the subscription waits for the fence to open.
+    fence_wait: Option<Wait>,
     on_drop: Option<Box<dyn FnOnce(WatchId) + Send>>,
 }
 
@@ -137,6 +141,8 @@ impl Subscription {
             policy: SlowConsumerPolicy::default(),
             authorizer: authorizer.map(Box::new),
             counter: None,
+            fence: Fence::default(),
+            fence_wait: None,
             on_drop,
         }
     }
@@ -150,6 +156,11 @@ impl Subscription {
 
     pub(crate) fn with_counter(mut self, counter: Option<Arc<AtomicU64>>) -> Self {
         self.counter = counter;
+        self
+    }
+
+    pub(crate) fn with_fence(mut self, fence: Fence) -> Self {
+        self.fence = fence;
         self
     }
 
@@ -173,6 +184,14 @@ impl Subscription {
         items: &mut Vec<FeedItem>,
         max: usize,
     ) -> Poll<bool> {
+        if self.fence_wait.is_some() || !self.fence.is_open() {
+            let wait = self.fence_wait.get_or_insert_with(|| self.fence.wait());
+            let result = ready!(wait.as_mut().poll(context));
+            self.fence_wait = None;
+            if result.is_err() {
+                return Poll::Ready(false);
+            }
+        }
         let max = max.max(1);
         let (before, mut filtered_batches) = (items.len(), 0);
         loop {

@@ -1,6 +1,7 @@
 //! A client's connection to the broker, and the outbox from which it receives effects.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -9,12 +10,13 @@ use tokio::sync::{Semaphore, oneshot};
 use super::transfers::Metered;
 use super::{ShutdownGuard, blob, external, route};
 use crate::destination;
-use crate::limits::{BATCH_FANOUT_BYTES_MAX, PENDING_BATCHES_MAX};
+use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
 use crate::shared::{Meter, Shared, Window};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
+use crate::types::fence::Fence;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -46,6 +48,8 @@ pub struct Connection {
     /// The current principal, shared with the outbox.
     outbox_principal: Arc<ArcSwap<Principal>>,
     window: Arc<Window>,
+    /// The number of requests submitted since the fence closed.
+    fenced_requests: AtomicUsize,
     role: Role,
     _guard: Arc<ShutdownGuard>,
 }
@@ -79,11 +83,19 @@ impl Connection {
 
         let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
         let meter = Arc::clone(&executor.shared().meter);
-        let outbox =
-            Outbox { effects, principal: Arc::clone(&outbox_principal), vhost: vhost.clone(), id, meter };
+        let outbox = Outbox {
+            effects,
+            held: Vec::new(),
+            fence: executor.shared().fence.clone(),
+            principal: Arc::clone(&outbox_principal),
+            vhost: vhost.clone(),
+            id,
+            meter,
+        };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
         let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
-        Ok((Self { submitter, outbox_principal, window, role, _guard: guard }, outbox))
+        let fenced_requests = AtomicUsize::new(0);
+        Ok((Self { submitter, outbox_principal, window, fenced_requests, role, _guard: guard }, outbox))
     }
 
     /// Returns the connection's id.
@@ -121,7 +133,8 @@ impl Connection {
     ///
     /// The future applies backpressure. It waits while four batches are queued, while the admission budget
     /// is exhausted or publishers are blocked, for a definition to take effect, and for a large body to be
-    /// stored. Keep writing effects to the client meanwhile, and complete the future before the next call.
+    /// stored. It also waits once the [fence](Fence) holds back the replies to 1,024 requests. Keep writing
+    /// effects to the client meanwhile, and complete the future before the next call.
     ///
     /// # Cancel safety
     /// Dropping the future discards the requests that have not reached the shard.
@@ -132,7 +145,20 @@ impl Connection {
         &self,
         requests: Vec<(RequestId, Request)>,
     ) -> impl Future<Output = Result<(), BrokerError>> + Send + 'static {
-        self.submitter.clone().submit(requests)
+        let is_fenced = self.must_wait_for_fence(requests.len());
+        self.submitter.clone().submit(requests, is_fenced)
+    }
+
+    /// Counts requests against the limit for a closed fence. Below that limit the client is still read, so its
+    /// acknowledgements and pings take effect during an election.
+    fn must_wait_for_fence(&self, requests: usize) -> bool {
+        let fence = &self.shared().fence;
+        if fence.is_open() {
+            self.fenced_requests.store(0, Ordering::Relaxed);
+            return false;
+        }
+        let earlier = self.fenced_requests.fetch_add(requests, Ordering::Relaxed);
+        earlier >= FENCED_REQUESTS_MAX || !fence.meets_condition()
     }
 
     /// Submits a write batch, which may settle this connection's deliveries. Once the batch is durable or
@@ -141,6 +167,7 @@ impl Connection {
     /// # Errors
     /// `Stopping` or `StorageFailed` if the broker has stopped.
     pub async fn commit(&self, id: RequestId, batch: WriteBatch) -> Result<(), BrokerError> {
+        self.shared().pass_fence().await?;
         let task =
             route::route_batch(&self.submitter.executor, self.principal(), self.vhost(), batch).await?;
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
@@ -192,10 +219,17 @@ struct Submitter {
 }
 
 impl Submitter {
-    async fn submit(self, requests: Vec<(RequestId, Request)>) -> Result<(), BrokerError> {
+    async fn submit(self, requests: Vec<(RequestId, Request)>, is_fenced: bool) -> Result<(), BrokerError> {
         let shared = self.executor.shared();
         if shared.has_failed() {
             return Err(BrokerError::StorageFailed);
+        }
+        if is_fenced {
+            shared.pass_fence().await?;
+            // The fence may have waited for the news that this login has ended.
+            if self.principal.revocation(&self.vhost).is_some() {
+                return Err(BrokerError::Stopping);
+            }
         }
         let mut requests = requests.into_iter();
         while requests.len() > 0 {
@@ -243,6 +277,8 @@ impl Submitter {
             }
             if !shared.sinks.slots().is_empty() {
                 for (_, task) in tasks.iter_mut().filter(|(_, task)| external::has_unsent(task)) {
+                    // The store cannot fence a write to an engine.
+                    shared.pass_fence().await?;
                     // Boxed, so that the future of a connection without engines stays small.
                     Box::pin(external::send(&self.executor, task)).await;
                 }
@@ -282,6 +318,9 @@ impl Submitter {
 /// Receives the replies, confirms and deliveries of a [`Connection`].
 pub struct Outbox {
     effects: UnboundedReceiver<Vec<Effect>>,
+    /// The batch that waits for the fence to open. Empty if there is none.
+    held: Vec<Effect>,
+    fence: Fence,
     principal: Arc<ArcSwap<Principal>>,
     vhost: Name,
     id: ConnectionId,
@@ -290,17 +329,27 @@ pub struct Outbox {
 
 impl Outbox {
     /// Receives the next batch of effects, or `None` if the broker has stopped. Cancel-safe.
+    ///
+    /// Effects wait while the [fence](Fence) is closed, and are discarded if the shard is lost.
     pub async fn recv(&mut self) -> Option<Vec<Effect>> {
-        self.effects.recv().await.map(|effects| self.filter_lists(effects))
+        if self.held.is_empty() {
+            self.held = self.effects.recv().await?;
+        }
+        self.fence.opened().await.ok()?;
+        Some(self.take_held())
     }
 
     /// Receives the next batch of effects if one is available.
     pub fn try_recv(&mut self) -> Option<Vec<Effect>> {
-        self.effects.try_recv().ok().map(|effects| self.filter_lists(effects))
+        if self.held.is_empty() {
+            self.held = self.effects.try_recv().ok()?;
+        }
+        self.fence.is_open().then(|| self.take_held())
     }
 
     /// Filters lists and counts deliveries on the receiving task, which keeps both off the shard's thread.
-    fn filter_lists(&self, mut effects: Vec<Effect>) -> Vec<Effect> {
+    fn take_held(&mut self) -> Vec<Effect> {
+        let mut effects = std::mem::take(&mut self.held);
         let principal = self.principal.load();
         Metered { meter: &self.meter, principal: &principal, vhost: &self.vhost, connection: self.id }
             .count_effects(&effects);

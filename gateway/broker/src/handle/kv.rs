@@ -112,18 +112,26 @@ impl KvStore {
     /// The first refusal of any part, in which case nothing is written; `Held` if the batch publishes while
     /// publishers are blocked; `Stopping` or `StorageFailed` if the broker has stopped.
     pub async fn commit(&self, principal: &Principal, batch: WriteBatch) -> Result<Reply, BrokerError> {
+        self.executor.shared().pass_fence().await?;
         let task = Box::new(route::route_batch(&self.executor, principal, &self.vhost, batch).await?);
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
         let permit = self.executor.shared().admit(bytes).await?;
         let (reply, result) = oneshot::channel();
         self.executor.submit(Command::Call { vhost: self.vhost.clone(), task, permit, reply }, 1, bytes)?;
-        result.await.map_err(|_| self.executor.shared().closed_error())?
+        self.receive(result).await
     }
 
     async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {
         let (reply, result) = oneshot::channel();
         self.executor.send(Command::KvRead(Box::new(KvRead { range, reply })));
-        result.await.map_err(|_| self.executor.shared().closed_error())?
+        self.receive(result).await
+    }
+
+    async fn receive<T>(&self, reply: oneshot::Receiver<Result<T, BrokerError>>) -> Result<T, BrokerError> {
+        let shared = self.executor.shared();
+        let result = reply.await.map_err(|_| shared.closed_error())?;
+        shared.pass_fence().await?;
+        result
     }
 
     fn scoped(&self, key: &str) -> ScopedKey {

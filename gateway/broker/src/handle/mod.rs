@@ -36,6 +36,7 @@ use crate::shard::log::recovery::StartError;
 use crate::shared::{Shared, SinkSlot};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::external::{ExternalPosition, TopicSink};
+use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
@@ -184,6 +185,7 @@ impl Broker {
         vhost: &Name,
         request: Request,
     ) -> Result<(Reply, Vec<Option<ExternalPosition>>), BrokerError> {
+        self.shared().pass_fence().await?;
         self.check_vhost(principal, vhost)?;
         let is_large = blob::is_large(&self.executor, &request);
         let mut task = route::route(self.shared(), principal, vhost, request);
@@ -231,7 +233,7 @@ impl Broker {
         let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);
         let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await?;
-        Ok(Subscription::new(parts).with_counter(counter))
+        Ok(Subscription::new(parts).with_counter(counter).with_fence(self.fence().clone()))
     }
 
     /// Creates a missing topic as a subscription would. Call it before defining a group on a reader's behalf.
@@ -302,6 +304,12 @@ impl Broker {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// Returns the fence that holds back the broker's output while its lease has run out.
+    #[must_use]
+    pub fn fence(&self) -> &Fence {
+        &self.shared().fence
     }
 
     /// Returns the limits that the broker was started with.
@@ -377,6 +385,7 @@ impl Broker {
     pub fn refuse_publishes(&self) {
         self.shared().stopping.store(true, Ordering::Release);
         self.shared().gate.open_permanently();
+        self.fence().drain();
     }
 
     /// Shuts down cleanly: writes and syncs a final block, and then closes the store.
@@ -390,7 +399,11 @@ impl Broker {
         let (notify, stopped) = oneshot::channel();
         self.executor.send(Command::Stop(notify));
         let _ = stopped.await;
-        let Some(error) = self.failure().borrow().clone() else { return self.store.shutdown() };
+        let Some(error) = self.failure().borrow().clone() else {
+            let result = self.store.shutdown();
+            self.fence().end(if result.is_ok() { ClaimEnd::Released } else { ClaimEnd::Lost });
+            return result;
+        };
         // A shared store would keep renewing the lease of a shard that nobody serves.
         if self.store.caps().shared {
             let _ = self.store.shutdown();

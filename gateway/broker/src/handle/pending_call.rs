@@ -13,18 +13,25 @@ type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
 pub(super) struct PendingCall<'a> {
     executor: &'a Executor,
     receiver: ReplyReceiver,
+    /// The reply, while the fence holds it back.
+    held: Option<Reply>,
     is_complete: bool,
 }
 
 impl<'a> PendingCall<'a> {
     pub(super) fn new(executor: &'a Executor, receiver: ReplyReceiver) -> Self {
-        Self { executor, receiver, is_complete: false }
+        Self { executor, receiver, held: None, is_complete: false }
     }
 
     pub(super) async fn wait(mut self) -> Result<Reply, BrokerError> {
-        let result = (&mut self.receiver).await;
+        let shared = self.executor.shared();
+        let result = (&mut self.receiver).await.unwrap_or_else(|_| Err(shared.closed_error()));
+        if !shared.fence.is_open() {
+            self.held = result.as_ref().ok().cloned();
+            shared.fence.wait().await.map_err(|_| shared.closed_error())?;
+        }
         self.is_complete = true;
-        result.unwrap_or_else(|_| Err(self.executor.shared().closed_error()))
+        result
     }
 }
 
@@ -34,8 +41,8 @@ impl Drop for PendingCall<'_> {
             return;
         }
         self.receiver.close();
-        let unread = match self.receiver.try_recv() {
-            Ok(Ok(Reply::Fetched { messages, .. })) => messages.iter().filter_map(|m| m.token).collect(),
+        let unread = match self.held.take().or_else(|| self.receiver.try_recv().ok()?.ok()) {
+            Some(Reply::Fetched { messages, .. }) => messages.iter().filter_map(|m| m.token).collect(),
             _ => Vec::new(),
         };
         self.executor.send(Command::CallCancelled { unread });

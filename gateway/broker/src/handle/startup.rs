@@ -16,6 +16,7 @@ use crate::shard::command::{Command, CommandSender};
 use crate::shard::log::recovery::{Recovered, StartError};
 use crate::shared::Shared;
 use crate::types::external::ExternalTopics;
+use crate::types::fence::Fence;
 use crate::types::headers::HeaderTable;
 use crate::types::name::Name;
 
@@ -67,7 +68,8 @@ pub(super) fn start(
     let ReportChannel { commands, receiver, executor: executor_slot } = reports;
 
     let stored_vhosts = recovered.state.defined_vhosts();
-    let shared = Shared::new(limits, headers, vhosts, stored_vhosts, external, claim.generation);
+    let shared =
+        Shared::new(limits, headers, vhosts, stored_vhosts, external, claim.generation, Fence::new(&store));
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));

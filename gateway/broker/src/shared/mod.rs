@@ -27,6 +27,7 @@ use crate::routing::{Topology, TopologyEditor};
 use crate::types::blocking::Gate;
 use crate::types::error::BrokerError;
 use crate::types::external::ExternalTopics;
+use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::name::Name;
 use crate::types::refusals::LimitRefusals;
@@ -66,6 +67,8 @@ pub(crate) struct Shared {
     pub(crate) definition_bytes: AtomicU64,
     /// Publishers wait here while flow control blocks them.
     pub(crate) gate: Gate,
+    /// Output waits here while the lease has run out.
+    pub(crate) fence: Fence,
     /// Wakes the subscribers of topics that have new events.
     pub(crate) hub: Hub,
     /// The senders to the topic engines.
@@ -90,6 +93,7 @@ impl Shared {
         stored_vhosts: Vec<Name>,
         external: Vec<ExternalTopics>,
         generation: Generation,
+        fence: Fence,
     ) -> Arc<Self> {
         let served_vhosts = ServedVhosts::new(&vhosts);
         vhosts.extend(stored_vhosts.into_iter().filter(|vhost| !served_vhosts.contains(vhost)));
@@ -118,6 +122,7 @@ impl Shared {
             unread: Arc::default(),
             definition_bytes: AtomicU64::new(0),
             gate: Gate::default(),
+            fence,
             hub: Hub::default(),
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),
@@ -140,6 +145,11 @@ impl Shared {
         Ok(Some(Permit { requested_at, _reserved: reserved }))
     }
 
+    /// Waits while the fence is closed. Fails if the broker stops meanwhile.
+    pub(crate) async fn pass_fence(&self) -> Result<(), BrokerError> {
+        self.fence.opened().await.map_err(|_| self.closed_error())
+    }
+
     /// Wakes all waiting publishers, so that they notice that the shard has stopped.
     pub(crate) fn close(&self) {
         self.admission.close();
@@ -149,6 +159,7 @@ impl Shared {
     /// Records a fatal storage error.
     pub(crate) fn fail(&self, error: StoreError) {
         self.failed.store(true, Ordering::Release);
+        self.fence.end(ClaimEnd::Lost);
         self.close();
         self.failure.send_replace(Some(error));
     }

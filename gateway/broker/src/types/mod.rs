@@ -9,6 +9,7 @@ pub(crate) mod event;
 pub(crate) mod exchange;
 pub(crate) mod external;
 pub(crate) mod feed_event;
+pub(crate) mod fence;
 pub(crate) mod flow;
 pub(crate) mod footprint;
 pub(crate) mod group;

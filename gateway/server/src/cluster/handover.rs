@@ -1,5 +1,6 @@
 //! Moves a shard to a chosen standby. The owner records that successor, and other nodes delay their claims.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use framegate_broker::sort::SharedSort as _;
@@ -18,6 +19,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Standbys {
     /// The sorted names of the standbys, one entry per link.
     names: watch::Sender<Vec<String>>,
+    /// How often each standby has announced that it is stopping.
+    departures: watch::Sender<BTreeMap<String, u64>>,
     /// The standby that was chosen to take the shard, once a handover has started.
     successor: watch::Sender<Option<String>>,
 }
@@ -36,6 +39,29 @@ impl Standbys {
             names.shared_sort();
         });
         Registration(self, name)
+    }
+
+    pub(super) fn announce_departure(&self, name: String) {
+        self.departures.send_modify(|departures| *departures.entry(name).or_default() += 1);
+    }
+
+    /// Completes when a standby next announces that it is stopping, or the shard is dropped.
+    pub(super) fn departed(&self, name: &str) -> impl Future<Output = ()> + use<> {
+        let (mut departures, name) = (self.departures.subscribe(), name.to_owned());
+        let before = departures.borrow().get(&name).copied();
+        async move { drop(departures.wait_for(|departures| departures.get(&name).copied() != before).await) }
+    }
+
+    /// Completes when a standby has had no heartbeat link for `duration`, or the shard is dropped.
+    pub(super) fn absent(&self, name: String, duration: Duration) -> impl Future<Output = ()> + use<> {
+        let mut names = self.names.subscribe();
+        async move {
+            while names.wait_for(|names| !names.contains(&name)).await.is_ok() {
+                if timeout(duration, names.wait_for(|names| names.contains(&name))).await.is_err() {
+                    return;
+                }
+            }
+        }
     }
 
     /// Starts a handover, unless `name` is not a standby or another one has been chosen.

@@ -6,13 +6,20 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
-use framegate_adaptor_api::sharding::Handshake;
+use axum::Router;
+use axum::extract::Request;
+use framegate_adaptor_api::sharding::{Handshake, with_client_stopping};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tower::ServiceExt as _;
 
 use super::POLLS_PER_LEASE;
+use super::forwarded::{ClientSignals, watch_standby};
 use crate::http::{Role, Server};
-use crate::link::{Client, HANDSHAKE_TIMEOUT, LinkError, Purpose, call, read_frame, write_json};
+use crate::link::{
+    Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LinkError, Purpose, call, read_frame, write_json,
+};
 use crate::listeners::{AcceptedStream, CLUSTER};
 use crate::management::{CALL_TIMEOUT, serve_call};
 use crate::node::{LocalShard, Node, Service};
@@ -44,7 +51,12 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     responder.reply(&mut stream, Ok(())).await?;
     let result = match preamble.purpose {
         Purpose::Client(client) => shard.track(Box::pin(serve_client(node, &shard, stream, client))).await,
-        Purpose::Heartbeat { standby } => {
+        Purpose::Heartbeat { standby, is_stopping: true } => {
+            shard.standbys().announce_departure(standby);
+            stream.write_u8(DEPARTURE_ACCEPTED).await?;
+            return Ok(stream.flush().await?);
+        }
+        Purpose::Heartbeat { standby, is_stopping: false } => {
             let _registration = shard.standbys().register(standby);
             until_signalled(&mut shard.stopped(), pin!(send_heartbeats(node, &shard, stream))).await
         }
@@ -69,19 +81,46 @@ async fn serve_client(
     node: &Node,
     shard: &LocalShard,
     mut stream: AcceptedStream,
+    mut client: Client,
+) -> Result<(), LinkError> {
+    let Some(standby) = client.standby.take() else {
+        return serve_until(node, shard, stream, client, shard.draining()).await;
+    };
+    let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby);
+    // A WebSocket outlives this call, whereas a blocked publisher does not touch its socket.
+    stream.tcp().cut_off_at(abandoned.clone());
+    let served =
+        until_signalled(&mut abandoned, pin!(serve_until(node, shard, stream, client, stopping))).await;
+    served.unwrap_or_else(|| Err(LinkError::Failed("its standby sends no heartbeats".to_owned())))
+}
+
+/// Serves a forwarded client, and asks it to close at `stopping`.
+async fn serve_until(
+    node: &Node,
+    shard: &LocalShard,
+    mut stream: AcceptedStream,
     client: Client,
+    stopping: watch::Receiver<bool>,
 ) -> Result<(), LinkError> {
     match shard.service(&client.listener) {
         Some(Service::Stream(server)) => {
             let mut handshake = Handshake::default();
             handshake.input = timeout(HANDSHAKE_TIMEOUT, read_frame(&mut stream)).await??;
             handshake.logins = client.logins;
+            if !shard.admits_clients(node.owner_timeout()).await {
+                return Err(LinkError::Failed("the shard cannot confirm its lease or its users".to_owned()));
+            }
             // Use the client's certificate name. The link's own certificate identifies only the standby.
-            server.serve(stream, client.address, client.certified, handshake).await;
+            server.with_stopping(stopping).serve(stream, client.address, client.certified, handshake).await;
         }
         Some(Service::Http(router)) => {
-            let server =
-                Server::new(CLUSTER, router.clone(), Role::Link, &node.config.http, shard.draining());
+            let router = router.clone();
+            let service = tower::service_fn(move |request: Request| {
+                with_client_stopping(stopping.clone(), router.clone().oneshot(request))
+            });
+            // The connection stays open for the requests that a stopping standby still forwards.
+            let router = Router::new().fallback_service(service);
+            let server = Server::new(CLUSTER, router, Role::Link, &node.config.http, shard.draining());
             server.serve(stream, client.address).await;
         }
         None => return Err(LinkError::Refused(format!("unknown listener {:?}", client.listener))),

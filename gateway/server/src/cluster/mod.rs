@@ -4,6 +4,7 @@
 //! and forwards its clients. As the owner it runs the broker and serves the links of the standbys. The store
 //! fences a replaced owner, so the timing in this module affects only availability.
 
+mod forwarded;
 mod handover;
 mod inbound;
 mod observer;

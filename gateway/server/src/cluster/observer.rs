@@ -39,6 +39,8 @@ pub(super) struct Observer<'a> {
     timer: LeaseTimer,
     /// Whether the owner refused this node's configuration on the latest heartbeat link.
     was_refused: bool,
+    /// Whether the owner was waiting for space at the latest poll.
+    was_full: bool,
 }
 
 impl<'a> Observer<'a> {
@@ -59,6 +61,7 @@ impl<'a> Observer<'a> {
             vacancy,
             timer: LeaseTimer::default(),
             was_refused: false,
+            was_full: false,
         }
     }
 
@@ -100,6 +103,9 @@ impl<'a> Observer<'a> {
             }
             // Trust the heartbeat link too: if the store is full, a live owner cannot renew its lease there.
             let is_alive = status == Some(LinkStatus::Up { holds_lease: true });
+            if !owner.released {
+                self.extend_lease_while_full(&owner).await;
+            }
             let now = Instant::now();
             let is_expired = self.timer.observe(&owner, now) >= owner.lease && !is_alive;
             self.vacancy.send_modify(|vacancy| {
@@ -117,6 +123,21 @@ impl<'a> Observer<'a> {
             owner = self.poll().await?;
         }
         Ok(owner)
+    }
+
+    /// Restarts the lease while the owner waits for space, and once more afterwards. The owner counts each refused
+    /// write as a renewal, so it may answer clients for one lease after it was last seen waiting.
+    async fn extend_lease_while_full(&mut self, owner: &Owner) {
+        if !self.was_full && self.timer.observe(owner, Instant::now()) < owner.lease / 2 {
+            return;
+        }
+        let store = Arc::clone(&self.store);
+        let is_full =
+            move || store.ownership().is_some_and(|store| store.is_owner_waiting_for_space(ShardId(0)));
+        let is_full = blocking(is_full).await;
+        if std::mem::replace(&mut self.was_full, is_full) || is_full {
+            self.timer.reset();
+        }
     }
 
     /// Asks the store for the owner until it answers.
@@ -176,7 +197,8 @@ async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
 async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infallible, LinkError> {
     let links =
         node.links.as_ref().ok_or_else(|| LinkError::Refused("listeners.cluster is off".to_owned()))?;
-    let (lease, purpose) = (remote.owner.lease, Purpose::Heartbeat { standby: node.name.clone() });
+    let (lease, purpose) =
+        (remote.owner.lease, Purpose::Heartbeat { standby: node.name.clone(), is_stopping: false });
     let open = links.open(remote.index, &remote.owner, &purpose);
     let mut link = timeout(lease.max(CONNECT_TIMEOUT_MIN), open).await??;
     loop {

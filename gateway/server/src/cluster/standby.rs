@@ -7,14 +7,14 @@ use std::time::Duration;
 use framegate_broker::{Broker, Follower, KvReplica, StartError};
 use framegate_storage::{Owner, ShardStore, StoreError};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::observer::Vacancy;
 use super::placement::PlacementGuard;
 use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE};
 use crate::exit::FatalError;
 use crate::node::identity::{read_from, with_stored_vhosts};
-use crate::node::{LinkStatus, Location, Node};
+use crate::node::{DIRECTORY_AGE_MAX, LinkStatus, Location, Node};
 use crate::shutdown::blocking;
 use crate::storage;
 
@@ -72,8 +72,13 @@ impl Standby {
 
     /// Replays the log to its end, and applies the users and vhosts that it holds. Blocks.
     pub(super) fn catch_up(&self, follower: &mut Follower) -> Result<(), StartError> {
+        let started = Instant::now();
         follower.catch_up()?;
-        self.read_identity(follower)
+        self.read_identity(follower)?;
+        if self.identity.is_some() {
+            self.node.confirm_directory(started);
+        }
+        Ok(())
     }
 
     fn read_identity(&self, follower: &Follower) -> Result<(), StartError> {
@@ -100,26 +105,27 @@ impl Standby {
         mut follower: Box<Follower>,
         mut vacancies: watch::Receiver<Option<Vacancy>>,
     ) -> Result<(Broker, OwnedGuard), FatalError> {
-        let interval = self.node.lease() / POLLS_PER_LEASE;
+        // However long the lease is, the directory must not go stale between two reads.
+        let interval = self.node.lease().min(DIRECTORY_AGE_MAX) / POLLS_PER_LEASE;
         loop {
             let claimable = tokio::select! {
                 biased;
                 claimable = self.claimable(&mut vacancies) => Some(claimable),
-                () = self.node.poll_identity.notified(), if self.identity.is_some() => None,
+                () = self.node.poll_identity.requested(), if self.identity.is_some() => None,
                 () = sleep(interval) => None,
             };
-            let standby = self.clone();
-            let Some((previous, guard)) = claimable else {
-                let catch_up = move || tolerate_outage(standby.catch_up(&mut follower)).map(|_| follower);
-                follower = blocking(catch_up).await?;
-                continue;
-            };
-            match blocking(move || standby.claim(follower, &previous)).await? {
-                Attempt::Won(broker) => return Ok((broker, guard)),
-                Attempt::Lost(returned) => follower = returned,
+            if let Some((previous, guard)) = claimable {
+                let standby = self.clone();
+                match blocking(move || standby.claim(follower, &previous)).await? {
+                    Attempt::Won(broker) => return Ok((broker, guard)),
+                    Attempt::Lost(returned) => follower = returned,
+                }
+                drop(guard);
+                sleep(FAILOVER_INTERVAL).await;
             }
-            drop(guard);
-            sleep(FAILOVER_INTERVAL).await;
+            let standby = self.clone();
+            let catch_up = move || tolerate_outage(standby.catch_up(&mut follower)).map(|_| follower);
+            follower = blocking(catch_up).await?;
         }
     }
 

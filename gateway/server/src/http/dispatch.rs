@@ -6,8 +6,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::Uri;
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use framegate_adaptor_api::Serve;
 use framegate_adaptor_api::http::Query;
@@ -23,14 +24,25 @@ use crate::node::{Listener, Node, Service};
 
 /// Builds the router of a listener whose shard can change, or can differ from one request to the next.
 pub(crate) fn dispatching_router(node: &Arc<Node>, listener: &Arc<Listener>) -> Router {
-    let own_routes = apply_policy(node, listener, node_routes(node, listener));
+    let own_routes = node_routes(node, listener).layer(from_fn_with_state(Arc::clone(node), update_users));
+    let own_routes = apply_policy(node, listener, own_routes);
     let (node, listener) = (Arc::clone(node), Arc::clone(listener));
     own_routes.fallback(move |request: Request| async move {
         dispatch(&node, &listener, request).await.unwrap_or_else(|reason| shard_unavailable(&reason))
     })
 }
 
+/// Updates the directory before an admin route that this node authorizes itself. A change of users waits only for
+/// the owners of shards, so a standby may not know of it yet.
+async fn update_users(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+    if request.uri().path().starts_with("/admin/") && !node.update_directory(node.owner_timeout()).await {
+        return shard_unavailable("shard 0 is unavailable: this node cannot read the current users");
+    }
+    next.run(request).await
+}
+
 async fn dispatch(node: &Node, listener: &Listener, mut request: Request) -> Result<Response, String> {
+    node.wait_for_directory().await?;
     let (index, name) = (select_shard(node, listener, request.uri()), listener.plan.name);
     let forwarder = request.extensions_mut().remove::<Arc<Forwarder>>();
     let (shard, request) = match (node.shards.serving(index), forwarder) {

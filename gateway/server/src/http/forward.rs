@@ -124,8 +124,13 @@ impl Forwarder {
                 *slot = None;
             }
             if slot.is_none() {
-                let client =
-                    Client { listener: listener.to_owned(), address: self.peer, certified: None, logins: 0 };
+                let client = Client {
+                    listener: listener.to_owned(),
+                    address: self.peer,
+                    certified: None,
+                    logins: 0,
+                    standby: Some(node.name.clone()),
+                };
                 *slot = match connect(node, shard, &Purpose::Client(client)).await? {
                     Upstream::Local(shard) => return Ok(Forwarded::Local(shard, request)),
                     Upstream::Remote(link, replaced) => {
@@ -153,7 +158,8 @@ impl Forwarder {
                     if let Some(client) =
                         upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
                     {
-                        self.spawn_tunnel(node, client, hyper::upgrade::on(&mut response), &executor);
+                        let owner = hyper::upgrade::on(&mut response);
+                        self.spawn_tunnel(client, owner, node.input_ended(shard), &executor);
                     }
                     return Ok(Forwarded::Response(response.map(Body::new)));
                 }
@@ -212,8 +218,14 @@ impl Forwarder {
         Ok(Channel { sender, executor, ended })
     }
 
-    fn spawn_tunnel(&self, node: &Node, client: OnUpgrade, owner: OnUpgrade, executor: &LinkExecutor) {
-        let (guard, stopping) = (self.unsent.begin(), node.stopping.clone());
+    fn spawn_tunnel(
+        &self,
+        client: OnUpgrade,
+        owner: OnUpgrade,
+        stopping: watch::Receiver<bool>,
+        executor: &LinkExecutor,
+    ) {
+        let guard = self.unsent.begin();
         executor.execute(async move {
             if let Ok((client, owner)) = tokio::try_join!(client, owner) {
                 tunnel(TokioIo::new(client), TokioIo::new(owner), stopping).await;

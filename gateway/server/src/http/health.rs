@@ -45,6 +45,9 @@ async fn ready(State(node): State<Arc<Node>>) -> Response {
             return super::shard_unavailable(&format!("shard {index} is unavailable: {reason}"));
         }
     }
+    if let Err(reason) = node.check_directory() {
+        return problem(StatusCode::SERVICE_UNAVAILABLE, "directory_stale", &reason);
+    }
     "ready\n".into_response()
 }
 

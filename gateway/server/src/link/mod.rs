@@ -1,6 +1,7 @@
 //! Links: authenticated connections from a node to the owner of a shard.
 
 pub(crate) mod call;
+mod departure;
 mod fingerprint;
 mod handshake;
 mod tls;
@@ -21,6 +22,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+pub(crate) use self::departure::{DEPARTURE_ACCEPTED, announce_departure};
 use self::fingerprint::Fingerprint;
 pub(crate) use self::handshake::{Responder, read_frame, read_json, write_frame, write_json};
 use self::tls::LinkTls;
@@ -51,7 +53,12 @@ pub(crate) enum Purpose {
     /// A client's bytes. On a stream listener, a frame with the input to replay precedes them.
     Client(Client),
     /// One byte per heartbeat, 1 if the owner holds its lease. The standby echoes it.
-    Heartbeat { standby: String },
+    Heartbeat {
+        standby: String,
+        /// The link only announces that the standby is stopping, and carries one byte: [`DEPARTURE_ACCEPTED`].
+        #[serde(default)]
+        is_stopping: bool,
+    },
     /// One frame with the owner's answer to a handover request.
     Handover { successor: String },
     /// No data. The owner emits the failed-login event for a client that was never forwarded to it.
@@ -69,6 +76,9 @@ pub(crate) struct Client {
     pub(crate) certified: Option<String>,
     /// The number of logins in the input to replay.
     pub(crate) logins: u32,
+    /// The name of the forwarding node. Release 0.1.1 sends none.
+    #[serde(default)]
+    pub(crate) standby: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -1,11 +1,13 @@
 //! Passes each connection of a TCP protocol to the shard of its vhost, on this node or another.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
-use framegate_adaptor_api::SessionContext;
 use framegate_adaptor_api::sharding::{Handshake, select_vhost};
-use framegate_broker::Name;
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, SessionContext};
+use framegate_broker::{BrokerError, Name, Principal};
+use futures_util::future::BoxFuture;
 
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
@@ -13,21 +15,18 @@ use crate::link::{Client, Purpose, tunnel, write_frame};
 use crate::node::{Listener, Node, Service, Upstream, connect};
 use crate::shutdown::until_signalled;
 
+/// How long a login waits for the newest users. It then uses the known ones, so that an election for shard 0 does
+/// not keep clients from the other shards.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) struct StreamDispatcher {
     node: Arc<Node>,
     listener: Arc<Listener>,
     open: OpenSession,
     /// A template; the peer is replaced for each connection.
     context: SessionContext,
-    /// `None` if a client's shard does not depend on its login.
-    selectable: Option<Mutex<VhostList>>,
-}
-
-/// The vhosts that a client can select, and the revision of the directory that they are from.
-#[derive(Default)]
-struct VhostList {
-    revision: Option<u64>,
-    names: Arc<[Name]>,
+    /// Whether a client's shard depends on its login.
+    selects_vhost: bool,
 }
 
 impl StreamDispatcher {
@@ -44,13 +43,16 @@ impl StreamDispatcher {
             settings: node.session_settings(protocol),
             message_bytes_max: config.limits.message_bytes_max,
         };
-        let selectable = (config.shards > 1 && open(&context).may_select_vhost()).then(Mutex::default);
-        Self { node: Arc::clone(node), listener: Arc::clone(listener), open, context, selectable }
+        let selects_vhost = config.shards > 1 && open(&context).may_select_vhost();
+        Self { node: Arc::clone(node), listener: Arc::clone(listener), open, context, selects_vhost }
     }
 
     /// Serves a connection until it closes or its shard moves.
     pub(crate) async fn serve(self: Arc<Self>, mut stream: AcceptedStream, peer: SocketAddr) {
         let (node, listener) = (&self.node, self.context.listener);
+        if let Err(reason) = node.wait_for_directory().await {
+            return tracing::debug!(listener, %peer, "connection closed: {reason}");
+        }
         let Some((vhost, handshake)) = Box::pin(self.select_vhost(&mut stream, peer)).await else { return };
         let certificate_name = stream.certificate_name();
         let purpose = Purpose::Client(Client {
@@ -58,10 +60,14 @@ impl StreamDispatcher {
             address: peer,
             certified: certificate_name.clone(),
             logins: handshake.logins,
+            standby: Some(node.name.clone()),
         });
-        match connect(node, node.config.shard_of(&vhost), &purpose).await {
+        let index = node.config.shard_of(&vhost);
+        match connect(node, index, &purpose).await {
             Ok(Upstream::Local(shard)) => {
-                if let Some(Service::Stream(server)) = shard.service(listener) {
+                if let Some(Service::Stream(server)) = shard.service(listener)
+                    && shard.admits_clients(node.owner_timeout()).await
+                {
                     shard.track(Box::pin(server.serve(stream, peer, certificate_name, handshake))).await;
                 }
             }
@@ -69,7 +75,7 @@ impl StreamDispatcher {
                 let forward = async {
                     if write_frame(&mut link.io, &handshake.input).await.is_ok() {
                         drop(handshake);
-                        tunnel(stream, &mut link.io, node.stopping.clone()).await;
+                        tunnel(stream, &mut link.io, node.input_ended(index)).await;
                     }
                 };
                 until_signalled(&mut replaced, Box::pin(forward)).await;
@@ -78,31 +84,21 @@ impl StreamDispatcher {
         }
     }
 
-    fn selectable_vhosts(&self) -> Option<Arc<[Name]>> {
-        let mut list = self.selectable.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
-        let directory = self.node.users.identity().directory();
-        if list.revision != Some(directory.revision()) {
-            let names = directory.vhosts().filter_map(|vhost| Name::declared(&vhost.name).ok()).collect();
-            *list = VhostList { revision: Some(directory.revision()), names };
-        }
-        Some(Arc::clone(&list.names))
-    }
-
     /// Runs the session without a broker until the client has named its vhost. Returns that vhost and the
     /// input that its shard must replay, or `None` if the connection ends first.
     async fn select_vhost(&self, stream: &mut AcceptedStream, peer: SocketAddr) -> Option<(Name, Handshake)> {
-        let Some(vhosts) = self.selectable_vhosts() else {
+        if !self.selects_vhost {
             return Some((self.context.vhost.clone(), Handshake::default()));
-        };
+        }
         let context =
             SessionContext { peer, anonymous: self.node.allows_anonymous(), ..self.context.clone() };
         let mut session = (self.open)(&context);
         if let Some(name) = stream.certificate_name() {
             session.certified(&name);
         }
-        let (users, stopping) = (Arc::clone(&self.node.users), self.node.stopping.clone());
+        let (users, stopping) = (Arc::new(CurrentLogins(Arc::clone(&self.node))), self.node.stopping.clone());
         let metrics = self.listener.stats.driver();
-        let selected = select_vhost(stream, session, &context, users, vhosts, stopping, metrics).await;
+        let selected = select_vhost(stream, session, &context, users, Arc::new([]), stopping, metrics).await;
         if let Err(Some(login)) = &selected {
             let (index, purpose) =
                 (self.node.config.shard_of(&login.vhost), Purpose::FailedLogin(login.clone()));
@@ -111,5 +107,27 @@ impl StreamDispatcher {
             }
         }
         selected.ok()
+    }
+}
+
+/// Checks a login against the current users and vhosts. A standby's own directory lags behind a change that has
+/// just succeeded, and the owner never sees a login that is refused here.
+struct CurrentLogins(Arc<Node>);
+
+impl Authenticator for CurrentLogins {
+    fn authenticate<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        anonymous: bool,
+    ) -> BoxFuture<'a, Result<Principal, LoginError>> {
+        Box::pin(async move {
+            self.0.update_directory(UPDATE_TIMEOUT).await;
+            self.0.wait_for_directory().await.map_err(|_| BrokerError::Stopping)?;
+            self.0.users.authenticate(credentials, anonymous).await
+        })
+    }
+
+    fn has_vhost(&self, vhost: &str) -> bool {
+        self.0.users.identity().directory().vhost(vhost).is_some()
     }
 }

@@ -4,16 +4,28 @@
 //! it. For a client that sends one message per packet, these wakeups cost more than the messages.
 
 use std::io::{self, IoSlice, Read as _, Write as _};
-use std::mem;
 use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::{fmt, mem};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use crate::shutdown::signalled;
 
 #[derive(Debug)]
-pub(crate) struct Tcp(State);
+pub(crate) struct Tcp(State, Option<Box<Cutoff>>);
+
+/// Fails a stream from outside, whichever task it has been passed to.
+struct Cutoff(Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>);
+
+impl fmt::Debug for Cutoff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cutoff").finish_non_exhaustive()
+    }
+}
 
 #[derive(Debug)]
 enum State {
@@ -30,7 +42,7 @@ fn failed() -> io::Error {
 
 impl From<TcpStream> for Tcp {
     fn from(stream: TcpStream) -> Self {
-        Self(State::Watched(stream))
+        Self(State::Watched(stream), None)
     }
 }
 
@@ -41,6 +53,25 @@ impl Tcp {
             State::Watched(stream) => stream.into_std().map_or(State::Failed, State::Unwatched),
             state => state,
         };
+    }
+
+    /// Makes every read or write that has to wait fail once `signal` is set.
+    pub(crate) fn cut_off_at(&mut self, mut signal: watch::Receiver<bool>) {
+        self.1 = Some(Box::new(Cutoff(Some(Box::pin(async move { signalled(&mut signal).await })))));
+    }
+
+    fn unless_cut_off<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let (Poll::Pending, Some(cutoff)) = (&result, &mut self.1) else { return result };
+        cutoff.0.take_if(|signal| signal.as_mut().poll(cx).is_ready());
+        if cutoff.0.is_some() {
+            Poll::Pending
+        } else {
+            Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
+        }
     }
 
     /// Returns the peer's address and the local one.
@@ -87,7 +118,10 @@ impl AsyncRead for Tcp {
     ) -> Poll<io::Result<()>> {
         match self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled())) {
             Some(read) => Poll::Ready(read.map(|bytes| buffer.advance(bytes))),
-            None => self.watched()?.poll_read(cx, buffer),
+            None => {
+                let read = self.watched()?.poll_read(cx, buffer);
+                self.unless_cut_off(cx, read)
+            }
         }
     }
 }
@@ -96,7 +130,10 @@ impl AsyncWrite for Tcp {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.try_direct(|mut stream| stream.write(bytes)) {
             Some(written) => Poll::Ready(written),
-            None => self.watched()?.poll_write(cx, bytes),
+            None => {
+                let written = self.watched()?.poll_write(cx, bytes);
+                self.unless_cut_off(cx, written)
+            }
         }
     }
 
@@ -107,7 +144,10 @@ impl AsyncWrite for Tcp {
     ) -> Poll<io::Result<usize>> {
         match self.try_direct(|mut stream| stream.write_vectored(slices)) {
             Some(written) => Poll::Ready(written),
-            None => self.watched()?.poll_write_vectored(cx, slices),
+            None => {
+                let written = self.watched()?.poll_write_vectored(cx, slices);
+                self.unless_cut_off(cx, written)
+            }
         }
     }
 

@@ -55,7 +55,14 @@ pub(crate) async fn serve_call(
     service: &str,
     request: Vec<u8>,
 ) -> Result<Vec<u8>, Error> {
-    let work = pin!(timeout(CALL_TIMEOUT, shard.management().serve(service, request)));
+    let fenced = async {
+        let (fence, moved) = (shard.broker().fence(), |_| interrupted(shard.index(), "moved"));
+        fence.opened().await.map_err(moved)?;
+        let result = shard.management().serve(service, request).await;
+        fence.opened().await.map_err(moved)?;
+        result
+    };
+    let work = pin!(timeout(CALL_TIMEOUT, fenced));
     // Not tracked as a connection, so that a long poll cannot delay a handover.
     match until_signalled(&mut shard.stopped(), work).await {
         Some(Ok(result)) => result,

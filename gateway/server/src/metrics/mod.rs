@@ -98,6 +98,10 @@ impl Exporter {
             // This is not a failed login.
             return None;
         }
+        if !self.node.shards.local().all(|shard| shard.broker().fence().is_open()) {
+            // The credentials may have been revoked on another node.
+            return None;
+        }
         self.authenticator.authenticate(credentials, allows_anonymous).await.ok()
     }
 }

@@ -13,16 +13,16 @@ use framegate_management::{Error, Management, ShardCall, ShardService};
 use framegate_storage::StoreError;
 use futures_util::future::{BoxFuture, join, join_all};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Mutex, Notify, watch};
-use tokio::time::timeout;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::Node;
+use super::{DIRECTORY_AGE_MAX, IdentityPolls, Node, freshness};
 use crate::config::Config;
 use crate::exit::FatalError;
 use crate::management::shards;
 use crate::shutdown::until_signalled;
 
-/// How long a change waits for the reachable shards to apply it. They catch up by themselves afterwards.
+/// How long a change waits for the shards to apply it, which may include deleting a large vhost.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The pause after a shard failed to add or remove a vhost.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -33,6 +33,7 @@ inventory::submit! { ShardService::of::<Apply>() }
 /// Connects a node's identity service to the cluster, and starts refreshing the JWT keys.
 pub(crate) fn start(node: &Arc<Node>) {
     node.users.identity().set_cluster(NodeCluster(Arc::downgrade(node)));
+    freshness::start(node);
     let (refresh, mut stopping) = (Box::pin(node.users.refresh_keys()), node.stopping.clone());
     task::spawn(async move { until_signalled(&mut stopping, refresh).await });
 }
@@ -61,7 +62,7 @@ pub(super) struct ShardIdentity {
     index: u16,
     identity: Arc<Identity>,
     placement: BTreeMap<String, u16>,
-    poll_now: Arc<Notify>,
+    poll_now: Arc<IdentityPolls>,
     connections: Arc<Connections>,
     vhosts: Mutex<ServedVhosts>,
 }
@@ -112,6 +113,22 @@ impl ShardIdentity {
         // Two loops, so that deleting a large vhost does not delay a revocation.
         let both = async move { join(self.follow_logins(), self.follow_vhosts()).await };
         task::spawn(async move { until_signalled(&mut stopped, Box::pin(both)).await });
+    }
+
+    /// Closes the fence of a shard other than 0 whenever the directory is stale. It stays closed until the next
+    /// read of shard 0, because a change may have been applied by the previous owner but not yet by this node.
+    pub(super) fn guard(&self, node: &Node, broker: &Broker) {
+        if self.index == 0 || !node.is_clustered() {
+            return;
+        }
+        let (polls, claimed_at) = (Arc::clone(&node.poll_identity), Instant::now());
+        broker.fence().require(Box::new(move || polls.is_fresh_since(claimed_at)));
+        let now = Instant::now();
+        if node.owns_directory() {
+            node.confirm_directory(now);
+        } else {
+            node.poll_identity.request();
+        }
     }
 
     /// Stops committing changes to this shard.
@@ -168,10 +185,10 @@ pub(crate) fn warn_of_mismatches(node: &Node) {
 }
 
 /// Waits until this node's directory contains `revision`.
-async fn wait_for_revision(identity: &Identity, poll_now: &Notify, revision: u64) {
+async fn wait_for_revision(identity: &Identity, poll_now: &IdentityPolls, revision: u64) {
     let mut changes = identity.subscribe();
     while identity.directory().revision() < revision {
-        poll_now.notify_one();
+        poll_now.request();
         if changes.changed().await.is_err() {
             return;
         }
@@ -212,6 +229,17 @@ fn installed(shard: &Management) -> Result<Arc<ShardIdentity>, Error> {
     shard.state().get::<Slot>().0.get().cloned().ok_or_else(|| Error::unavailable("the shard is starting"))
 }
 
+/// Has a shard apply a revision, and returns whether it did. Otherwise this waits until the revision has been stored
+/// for so long that the shard's owner has either caught up or stopped serving clients.
+async fn apply_on(node: &Arc<Node>, index: u16, revision: u64, stored_at: Instant) -> bool {
+    let limit = if node.shards.get(index).check_ready().is_ok() { APPLY_TIMEOUT } else { DIRECTORY_AGE_MAX };
+    let is_applied = matches!(timeout(limit, shards(node).call(index, Apply { revision })).await, Ok(Ok(())));
+    if !is_applied && node.is_clustered() {
+        sleep_until(stored_at + DIRECTORY_AGE_MAX).await;
+    }
+    is_applied
+}
+
 /// Weak, because the node holds the identity service.
 struct NodeCluster(Weak<Node>);
 
@@ -220,15 +248,15 @@ impl Cluster for NodeCluster {
         Box::pin(async move {
             let stopping = || IdentityError::Unavailable("the server is shutting down".to_owned());
             let node = self.0.upgrade().ok_or_else(stopping)?;
-            let shards = shards(&node);
-            let committed = shards.call(0, Commit(batch)).await;
+            let committed = shards(&node).call(0, Commit(batch)).await;
             let committed = committed.map_err(|error| IdentityError::Unavailable(error.to_string()))??;
 
-            let revision = committed.revision;
-            let reachable = node.shards.iter().filter(|(_, location)| location.check_ready().is_ok());
-            let calls: Vec<_> = reachable.map(|(index, _)| shards.call(index, Apply { revision })).collect();
+            let (revision, stored_at) = (committed.revision, Instant::now());
+            let calls: Vec<_> =
+                (0..node.config.shards).map(|index| apply_on(&node, index, revision, stored_at)).collect();
             let here = wait_for_revision(node.users.identity(), &node.poll_identity, revision);
-            if timeout(APPLY_TIMEOUT, join(join_all(calls), here)).await.is_err() {
+            let (applied, here) = join(join_all(calls), timeout(DIRECTORY_AGE_MAX, here)).await;
+            if applied.contains(&false) || here.is_err() {
                 tracing::warn!(
                     revision,
                     "a change of users or vhosts is stored, but not yet applied everywhere"

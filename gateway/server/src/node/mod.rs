@@ -1,6 +1,8 @@
 //! A node: the process-wide state, and the shards that the process currently owns.
 
 mod exclusive;
+mod fenced_routes;
+mod freshness;
 pub(crate) mod identity;
 mod shard;
 mod table;
@@ -11,9 +13,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::{Adaptors, UnfinishedBudget};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 pub(crate) use self::exclusive::ExclusiveShards;
+pub(crate) use self::freshness::{DIRECTORY_AGE_MAX, IdentityPolls};
 pub(crate) use self::shard::{LocalShard, Service};
 pub(crate) use self::table::{LinkStatus, Location, RemoteShard, ShardTable};
 pub(crate) use self::upstream::{Upstream, connect};
@@ -36,8 +39,8 @@ pub(crate) struct Node {
     /// The name and address of every bound socket.
     pub(crate) addresses: Vec<(String, String)>,
     pub(crate) users: Arc<Logins>,
-    /// Makes a standby of shard 0 read the log at once, because a change of users or vhosts is awaited.
-    pub(crate) poll_identity: Arc<Notify>,
+    /// The reads of shard 0 that keep `users` current.
+    pub(crate) poll_identity: Arc<IdentityPolls>,
     pub(crate) policy: Policy,
     /// The configuration section of each protocol.
     pub(crate) settings: BTreeMap<String, Arc<serde_json::Value>>,
@@ -79,6 +82,11 @@ impl Node {
     /// Returns a protocol's configuration section, or `Null` if it has none.
     pub(crate) fn settings(&self, protocol: &str) -> Arc<serde_json::Value> {
         self.settings.get(protocol).cloned().unwrap_or_default()
+    }
+
+    /// Returns the signal at which a tunnel to the owner of a shard stops forwarding input.
+    pub(crate) fn input_ended(&self, index: u16) -> watch::Receiver<bool> {
+        self.shards.input_ended(index).unwrap_or_else(|| self.stopping.clone())
     }
 
     pub(crate) fn lease(&self) -> Duration {

@@ -15,10 +15,10 @@ use framegate_management::Management;
 use framegate_storage::{ShardId, ShardStore, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::ShardIdentity;
-use super::{Node, collect_adaptors};
+use super::{Node, collect_adaptors, fenced_routes};
 use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
@@ -106,6 +106,8 @@ impl LocalShard {
                 return Err(error);
             }
         };
+        // Last, because the steps above wait for the fence.
+        identity.guard(node, &broker);
         let standbys = Standbys::default();
         Ok(Arc::new(Self {
             index,
@@ -158,6 +160,12 @@ impl LocalShard {
     /// Returns whether the store has recently confirmed the ownership. Always `true` for an unshared store.
     pub(crate) fn holds_lease(&self) -> bool {
         self.store.ownership().is_none_or(|ownership| ownership.holds_lease(ShardId(0)))
+    }
+
+    /// Waits up to `limit` until the shard may answer clients, and returns whether it may.
+    pub(crate) async fn admits_clients(&self, limit: Duration) -> bool {
+        let fence = self.broker.fence();
+        fence.is_open() || matches!(Box::pin(timeout(limit, fence.opened())).await, Ok(Ok(())))
     }
 
     pub(crate) fn report_failed_login(&self, login: &FailedLogin) {
@@ -260,7 +268,14 @@ fn start_services(
         let views = views.entry(&plan.vhost).or_default().clone();
         let context = HttpContext { vhost: plan.vhost.clone(), views, ..template.clone() };
         let service = match plan.kind {
-            ListenerKind::Http(_) => Service::Http(build_router(node, listener, &context, has_vhost)?),
+            ListenerKind::Http(_) => {
+                let mut router = build_router(node, listener, &context, has_vhost)?;
+                if node.is_clustered() {
+                    let fence = context.broker.fence().clone();
+                    router = fenced_routes::apply(router, index, fence, node.owner_timeout());
+                }
+                Service::Http(router)
+            }
             ListenerKind::Stream { protocol, open } => {
                 let context = HttpContext { settings: node.session_settings(protocol), ..context };
                 if has_vhost {

@@ -24,6 +24,7 @@ pub(crate) struct RemoteShard {
     pub(crate) index: u16,
     pub(crate) owner: Owner,
     replaced: watch::Sender<bool>,
+    input_ended: watch::Sender<bool>,
 }
 
 /// The state of the heartbeat link to a shard's owner.
@@ -41,12 +42,17 @@ pub(crate) enum LinkStatus {
 
 impl RemoteShard {
     pub(crate) fn new(index: u16, owner: Owner) -> Self {
-        Self { index, owner, replaced: watch::Sender::new(false) }
+        Self { index, owner, replaced: watch::Sender::new(false), input_ended: watch::Sender::new(false) }
     }
 
     /// Returns the signal that closes all links of this epoch, which a hung owner would leave open.
     pub(crate) fn replaced(&self) -> watch::Receiver<bool> {
         self.replaced.subscribe()
+    }
+
+    /// Stops forwarding the input of clients, because this node is stopping.
+    pub(crate) fn end_input(&self) {
+        self.input_ended.send_replace(true);
     }
 }
 
@@ -128,6 +134,14 @@ impl ShardTable {
     pub(crate) fn serving(&self, index: u16) -> Option<Arc<LocalShard>> {
         match self.get(index) {
             Location::Local(shard) if !shard.is_draining() => Some(shard),
+            _ => None,
+        }
+    }
+
+    /// Returns the signal at which a tunnel to the shard's owner stops forwarding input, if the shard is remote.
+    pub(crate) fn input_ended(&self, index: u16) -> Option<watch::Receiver<bool>> {
+        match &*self.entry(index).location.borrow() {
+            Location::Remote(shard, _) => Some(shard.input_ended.subscribe()),
             _ => None,
         }
     }

@@ -178,7 +178,8 @@ async fn open(state: Arc<HttpState>, request: RequestContext) -> HttpResult {
         return Ok(tracked.stream(sse::serve(&state, stream)));
     }
     let RequestContext { client, mut head, .. } = request;
-    let serve = move |socket| ws::serve(socket, state, client, stream, tracked);
+    let stopping = framegate_adaptor_api::sharding::client_stopping(&state.context.stopping);
+    let serve = move |socket| ws::serve(socket, state, client, stream, tracked, stopping);
     ServerSocket::accept(&mut head, WS_MESSAGE_BYTES_MAX, serve)
         .await
         .map_err(|error| HttpError::new(error.status(), error.body_text()))

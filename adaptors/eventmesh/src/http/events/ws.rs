@@ -17,6 +17,7 @@ use framegate_adaptor_api::{Client, ServerSocket};
 use framegate_broker::Outcome;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::http::shutdown;
@@ -55,8 +56,9 @@ pub(crate) async fn serve(
     client: Client,
     stream: Stream,
     tracked: Tracked,
+    stopping: watch::Receiver<bool>,
 ) {
-    match tracked.run(Box::pin(run(&mut socket, state, client, stream, &tracked))).await {
+    match tracked.run(Box::pin(run(&mut socket, state, client, stream, &tracked, stopping))).await {
         Ok(Ok(())) => {}
         Ok(Err(reason)) => tracked.fail(reason),
         Err(disconnect) => {
@@ -74,8 +76,8 @@ async fn run(
     client: Client,
     mut stream: Stream,
     tracked: &Tracked,
+    mut stopping: watch::Receiver<bool>,
 ) -> Result<(), &'static str> {
-    let mut stopping = state.context.stopping.clone();
     let mut last_seen = Instant::now();
     let mut ping = last_seen + KEEP_ALIVE;
     loop {

@@ -382,6 +382,7 @@ impl BodyCache {
                     alarm.raise(source, seq.0, vhost, name, &error);
                     outcome.failed = true;
                 }
+                BodyRead::Interrupted => outcome.failed = true,
                 BodyRead::Discarded => {
                     tracing::warn!(?vhost, ?name, %seq, "removing a message whose body a repair discarded");
                     outcome.discarded.push(seq);

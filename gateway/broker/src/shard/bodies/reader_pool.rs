@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::{io, mem};
 
 use framegate_frame::{Frame, Limits};
-use framegate_storage::{BodyRef, BodyStatus, Lsn, ShardId, ShardStore};
+use framegate_storage::{BodyRef, BodyStatus, Lsn, ShardId, ShardStore, StoreError};
 
 use super::read_ahead::ReadBatch;
 use super::shared_buffers::SharedBuffers;
@@ -86,6 +86,9 @@ pub(super) enum BodyRead {
     Discarded,
     /// The body may become readable again. Holds the cause.
     Failed(String),
+    /// The read failed while the shard was not owned for certain, which is no sign of damage: a new owner may
+    /// have moved the body.
+    Interrupted,
 }
 
 impl BodyRead {
@@ -99,6 +102,10 @@ impl BodyRead {
         let error = match fetched.map(|bytes| Frame::parse(bytes, &limits)) {
             Ok(Ok(frame)) => return Self::Frame(frame),
             Ok(Err(error)) => error.to_string(),
+            Err(StoreError::Fenced { .. }) => return Self::Interrupted,
+            Err(_) if store.ownership().is_some_and(|ownership| !ownership.holds_lease(shard)) => {
+                return Self::Interrupted;
+            }
             Err(error) => error.to_string(),
         };
         match store.body_status(shard, location) {
@@ -268,7 +275,7 @@ impl Reader {
                 BodyRead::Failed(error) => {
                     alarm.raise(source, origin.seq, &origin.vhost, &origin.name, &error);
                 }
-                BodyRead::Discarded => {}
+                BodyRead::Discarded | BodyRead::Interrupted => {}
             }
         }
         let messages = items.into_iter().filter_map(BrowseItem::into_browsed).collect();
@@ -286,6 +293,7 @@ impl Reader {
                     entries.push(KvEntry { key: key.key, value: frame.data_bytes() });
                 }
                 BodyRead::Discarded => {}
+                BodyRead::Interrupted => return Err(BrokerError::StorageFailed),
                 BodyRead::Failed(cause) => {
                     self.shared.read_alarm.raise_key(&key, &cause);
                     let key = format!("{}:{}", key.namespace, key.key);
@@ -336,6 +344,10 @@ impl Reader {
                     read.events.push(Arc::new(event));
                 }
                 BodyRead::Discarded => read.skipped = true,
+                BodyRead::Interrupted => {
+                    read.failed_at = Some((offset, cursor.position));
+                    break;
+                }
                 BodyRead::Failed(error) => {
                     alarm.raise(BodySource::Topic(topic), offset.0, &origin.vhost, &origin.name, &error);
                     read.failed_at = Some((offset, cursor.position));

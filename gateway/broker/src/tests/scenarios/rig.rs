@@ -183,7 +183,8 @@ impl Rig {
         let vhosts = vec![name("/")];
         let generation = claim.generation;
         durable_lsn.store(claim.next.0 - 1, Ordering::SeqCst);
-        let shared = Shared::new(limits, HeaderTable::default(), vhosts, Vec::new(), Vec::new(), generation);
+        let (headers, fence) = (HeaderTable::default(), crate::Fence::default());
+        let shared = Shared::new(limits, headers, vhosts, Vec::new(), Vec::new(), generation, fence);
         let shard = Shard::new(recovered, claim, store.shared(), Arc::clone(&shared), &sender, now)
             .expect("failed to start");
         Self { store, shard, claim, now, commands, shared, next_connection: 0, durable_lsn }
