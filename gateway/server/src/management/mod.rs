@@ -59,7 +59,10 @@ pub(crate) async fn serve_call(
         let (fence, moved) = (shard.broker().fence(), |_| interrupted(shard.index(), "moved"));
         fence.opened().await.map_err(moved)?;
         let result = shard.management().serve(service, request).await;
-        fence.opened().await.map_err(moved)?;
+        // "Unavailable" says nothing about the shard's state, so it need not wait.
+        if !result.as_ref().is_err_and(|error| error.status() == 503) {
+            fence.opened().await.map_err(moved)?;
+        }
         result
     };
     let work = pin!(timeout(CALL_TIMEOUT, fenced));

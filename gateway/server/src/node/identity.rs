@@ -220,7 +220,9 @@ impl ShardCall for Apply {
 
     async fn run(self, shard: Management) -> Result<(), Error> {
         let shard = installed(&shard)?;
-        wait_for_revision(&shard.identity, &shard.poll_now, self.revision).await;
+        timeout(DIRECTORY_AGE_MAX, wait_for_revision(&shard.identity, &shard.poll_now, self.revision))
+            .await
+            .map_err(|_| Error::unavailable("the shard's owner cannot read shard 0"))?;
         shard.update_vhosts().await.map_err(|error| Error::unavailable(error.to_string()))
     }
 }

@@ -1,0 +1,81 @@
+//! A TCP proxy in front of NATS that cuts a gateway off silently.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+
+use harness::Options;
+
+use crate::nats::Nats;
+
+/// The text at which a connection stalls, while the partition lasts.
+type Trigger = Arc<(Mutex<Option<&'static str>>, Condvar)>;
+
+pub(super) struct Partition {
+    address: SocketAddr,
+    trigger: Trigger,
+}
+
+impl Partition {
+    pub(super) fn new(nats: &Nats) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let this = Self { address: listener.local_addr().expect("an address"), trigger: Arc::default() };
+        let (target, trigger) = (nats.address(0).to_owned(), Arc::downgrade(&this.trigger));
+        thread::spawn(move || {
+            while let (Ok((client, _)), Some(trigger)) = (listener.accept(), trigger.upgrade()) {
+                let Ok(server) = TcpStream::connect(&target) else { return };
+                relay(&client, &server, Arc::clone(&trigger));
+                relay(&server, &client, trigger);
+            }
+        });
+        this
+    }
+
+    /// Returns `options` changed to reach NATS through this proxy.
+    pub(super) fn route(&self, options: Options) -> Options {
+        options.env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &format!("[\"nats://{}\"]", self.address))
+    }
+
+    pub(super) fn cut_all(&self) {
+        self.set(Some(""));
+    }
+
+    /// Stalls only the connections that read shard 0.
+    pub(super) fn cut_shard_0(&self) {
+        self.set(Some("FG_framegate_0"));
+    }
+
+    pub(super) fn heal(&self) {
+        self.set(None);
+    }
+
+    fn set(&self, text: Option<&'static str>) {
+        *self.trigger.0.lock().expect("lock") = text;
+        self.trigger.1.notify_all();
+    }
+}
+
+impl Drop for Partition {
+    fn drop(&mut self) {
+        self.heal();
+    }
+}
+
+fn relay(from: &TcpStream, to: &TcpStream, trigger: Trigger) {
+    let [mut from, mut to] = [from, to].map(|socket| socket.try_clone().expect("a socket"));
+    let _ = to.set_nodelay(true);
+    thread::spawn(move || {
+        let mut buffer = vec![0; 1 << 16];
+        while let Ok(len @ 1..) = from.read(&mut buffer) {
+            let is_stalled = |text: &mut Option<&str>| {
+                text.is_some_and(|text| String::from_utf8_lossy(&buffer[..len]).contains(text))
+            };
+            drop(trigger.1.wait_while(trigger.0.lock().expect("lock"), is_stalled));
+            if to.write_all(&buffer[..len]).is_err() {
+                break;
+            }
+        }
+        let _ = to.shutdown(Shutdown::Both);
+    });
+}
