@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::{
-    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin, inventory,
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, RetentionPlugin, Serve, ServerCounterPlugin,
+    inventory,
 };
 
 use crate::adaptor::{A2aAdaptor, NAME};
@@ -21,6 +22,10 @@ inventory::submit! {
 inventory::submit! {
     ServerCounterPlugin::new("a2a", |state| state.get::<Counters>().snapshot())
         .with_help(Counters::HELP)
+}
+
+inventory::submit! {
+    RetentionPlugin::new("a2a", |section| Settings::parse(section).unwrap_or_default().retention())
 }
 
 inventory::submit! {

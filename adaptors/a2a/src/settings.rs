@@ -137,6 +137,24 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Returns one user's share of the memory budget.
+    pub(crate) fn user_bytes_max(&self) -> usize {
+        self.tasks_bytes_per_user_max.unwrap_or(self.tasks_bytes_max / 2)
+    }
+
+    /// Returns the settings that end, evict or forget stored tasks, by key.
+    pub(crate) fn retention(&self) -> Vec<(&'static str, u64)> {
+        vec![
+            ("silence_s", self.silence.as_secs()),
+            ("pending_s", self.pending.as_secs()),
+            ("keep_s", self.keep.as_secs()),
+            ("dedup_s", self.dedup.as_secs()),
+            ("tasks_max", self.tasks_max as u64),
+            ("tasks_bytes_max", self.tasks_bytes_max as u64),
+            ("tasks_bytes_per_user_max", self.user_bytes_max() as u64),
+        ]
+    }
+
     /// Builds the SSRF filter for outgoing requests.
     pub(crate) fn address_filter(&self) -> AddressFilter {
         AddressFilter::new(self.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())

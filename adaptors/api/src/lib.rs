@@ -89,6 +89,7 @@ pub use plugin::registry::{
     AdaptorLayer, AdaptorPlugin, Adaptors, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin,
     RegistryError, Serve, TaskPlugin, WebSocketRequest, protocols, start_tasks,
 };
+pub use plugin::retention::RetentionPlugin;
 pub use plugin::section::{Setting, read_section};
 pub use plugin::state::ServerState;
 pub use plugin::views::Views;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::{
-    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin, Session,
-    SessionContext, inventory,
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, RetentionPlugin, Serve, ServerCounterPlugin,
+    Session, SessionContext, inventory,
 };
 
 use crate::adaptor::{self, MeshMessage};
@@ -30,6 +30,13 @@ inventory::submit! {
 inventory::submit! {
     ServerCounterPlugin::new("eventmesh", |state| state.get::<Counters>().snapshot())
         .with_help(Counters::HELP)
+}
+
+inventory::submit! {
+    RetentionPlugin::new("eventmesh", |section| {
+        let idle = Settings::parse(section).unwrap_or_default().subscription_idle;
+        vec![("subscription_idle_ms", idle.as_millis() as u64)]
+    })
 }
 
 inventory::submit! {

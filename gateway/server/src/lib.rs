@@ -33,6 +33,7 @@ mod migrate;
 mod node;
 mod offline;
 mod reload;
+mod rolling;
 mod serve;
 mod shutdown;
 mod startup;

@@ -1,28 +1,32 @@
 //! Applies a changed configuration to a running node: certificates, users, tokens and JWT keys.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use framegate_management::identity::Source::Stored;
 use serde_json::Value;
 
-use crate::auth::AuthSettings;
+use crate::auth::{AuthSettings, defines_logins};
 use crate::config::{AuthSection, Config, Origins, TlsSection};
 use crate::exit::FatalError;
 use crate::listeners::CLUSTER;
 use crate::node::{Node, identity};
+use crate::rolling;
 use crate::startup::{Components, Setup};
 
 /// Applies all reloadable settings or none, and returns the changed keys that need a restart. Blocks.
-pub(crate) fn reload(node: &Node, config: &Config, origins: &Origins) -> Result<Vec<String>, FatalError> {
+pub(crate) fn reload(
+    node: &Arc<Node>,
+    config: &Config,
+    origins: &Origins,
+) -> Result<Vec<String>, FatalError> {
     // A file that could not start the server is refused as a whole.
     let components = Components { default_listeners: true, ..Components::default() };
     let warnings = Setup::new(config.clone(), origins, components)?.warnings().to_vec();
 
     let applied = with_reloadable_settings(&node.config, config);
     let auth = AuthSettings::load(&applied.auth, &applied.vhosts, origins).map_err(FatalError::usage)?;
-    let AuthSection { users, tokens, jwt, .. } = &applied.auth;
-    let defines_logins = !users.is_empty() || !tokens.is_empty() || jwt.is_some();
-    if node.users.has_credentials() && !defines_logins && !has_stored_logins(node) {
+    if node.users.has_credentials() && !defines_logins(&auth.digests) && !has_stored_logins(node) {
         // This also catches a file that was truncated, or a pipe that can be read only once.
         return Err(FatalError::usage("it defines no user, token or JWT key, and none is stored"));
     }
@@ -46,6 +50,7 @@ pub(crate) fn reload(node: &Node, config: &Config, origins: &Origins) -> Result<
     }
     if let Some((links, credentials)) = links {
         links.replace_credentials(credentials);
+        rolling::announce_reload(node);
     }
     node.users.reconfigure(auth);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -78,7 +78,7 @@ pub(super) struct Usage {
 impl Usage {
     pub(super) fn new(settings: &Settings) -> Self {
         let max = settings.tasks_bytes_max;
-        let user_max = settings.tasks_bytes_per_user_max.unwrap_or(max / 2);
+        let user_max = settings.user_bytes_max();
         let meter = |factor| Meter {
             max: max.saturating_mul(factor),
             user_max: user_max.saturating_mul(factor),

@@ -10,6 +10,7 @@ pub(crate) mod per_vhost;
 pub(crate) mod preview;
 pub(crate) mod readable;
 pub(crate) mod registry;
+pub(crate) mod retention;
 pub(crate) mod section;
 pub(crate) mod state;
 pub(crate) mod views;

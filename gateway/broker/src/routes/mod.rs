@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use self::supervisor::{Command, Supervisor};
+use self::supervisor::{Command, Obsolete, Supervisor};
 use crate::handle::Broker;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
@@ -56,6 +56,7 @@ pub struct Routes {
     supervisors: Mutex<BTreeMap<Name, mpsc::Sender<Command>>>,
     /// The broker and the filter context. `None` in the default value, which has no vhosts.
     context: Option<(Broker, Arc<dyn Any + Send + Sync>)>,
+    obsolete: Obsolete,
 }
 
 impl fmt::Debug for Routes {
@@ -88,14 +89,57 @@ impl Routes {
         configured: &[RouteSpec],
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
+        Self::recover(broker, vhosts, configured, Obsolete::Remove, filter_context).await
+    }
+
+    /// Like [`Self::start_with`], but removes and replaces no stored route until [`Self::reconcile`] is called.
+    /// A configured route that conflicts with a stored one waits for that call too.
+    ///
+    /// # Errors
+    /// Fails if the stored routes cannot be read.
+    pub async fn start_keeping(
+        broker: &Broker,
+        vhosts: &[Name],
+        configured: &[RouteSpec],
+        filter_context: Arc<dyn Any + Send + Sync>,
+    ) -> Result<Self, RouteError> {
+        Self::recover(broker, vhosts, configured, Obsolete::Keep, filter_context).await
+    }
+
+    async fn recover(
+        broker: &Broker,
+        vhosts: &[Name],
+        configured: &[RouteSpec],
+        obsolete: Obsolete,
+        filter_context: Arc<dyn Any + Send + Sync>,
+    ) -> Result<Self, RouteError> {
         let mut supervisors = BTreeMap::new();
         for vhost in vhosts {
-            let specs = configured.iter().filter(|spec| *vhost == spec.vhost()).map(RouteSpec::normalized);
-            let supervisor =
-                Supervisor::recover(broker, vhost, specs.collect(), Arc::clone(&filter_context)).await?;
+            let (specs, context) = (specs_of(vhost, configured), Arc::clone(&filter_context));
+            let supervisor = Supervisor::recover(broker, vhost, specs, obsolete, context).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
-        Ok(Self { supervisors: Mutex::new(supervisors), context: Some((broker.clone(), filter_context)) })
+        let context = Some((broker.clone(), filter_context));
+        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete })
+    }
+
+    /// Makes the configured routes of every vhost equal to `configured`, which must have passed [`validate`].
+    /// An event that is published while its route is replaced may be forwarded by both versions.
+    ///
+    /// # Errors
+    /// Returns the first error of a route that cannot be added. That vhost keeps the routes that were not
+    /// replaced.
+    pub async fn reconcile(&self, configured: &[RouteSpec]) -> Result<(), RouteError> {
+        let supervisors = self.supervisors.lock().await.clone();
+        let mut result = Ok(());
+        for (vhost, supervisor) in supervisors {
+            let (reply, response) = oneshot::channel();
+            // A supervisor that does not answer belongs to a vhost that has been removed.
+            if supervisor.send(Command::Reconcile(specs_of(&vhost, configured), reply)).await.is_ok() {
+                result = result.and(response.await.unwrap_or(Ok(())));
+            }
+        }
+        result
     }
 
     /// Starts the stored routes of a vhost after [`Broker::add_vhost`]. This is idempotent.
@@ -107,8 +151,8 @@ impl Routes {
         let (broker, filter_context) = context.ok_or_else(|| vhost_not_found(vhost))?;
         let mut supervisors = self.supervisors.lock().await;
         if !supervisors.contains_key(vhost) {
-            let supervisor =
-                Supervisor::recover(broker, vhost, Vec::new(), Arc::clone(filter_context)).await?;
+            let context = Arc::clone(filter_context);
+            let supervisor = Supervisor::recover(broker, vhost, Vec::new(), self.obsolete, context).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         Ok(())
@@ -175,6 +219,10 @@ impl Routes {
         supervisor.send(command(reply)).await.map_err(|_| BrokerError::Stopping)?;
         response.await.map_err(|_| BrokerError::Stopping)?
     }
+}
+
+fn specs_of(vhost: &Name, configured: &[RouteSpec]) -> Vec<RouteSpec> {
+    configured.iter().filter(|spec| *vhost == spec.vhost()).map(RouteSpec::normalized).collect()
 }
 
 fn vhost_not_found(vhost: &Name) -> BrokerError {

@@ -34,8 +34,19 @@ pub(super) enum Command {
         reply: Responder<()>,
     },
     List(Responder<Vec<RouteInfo>>),
+    /// Makes the configured routes equal to these, which have been normalized.
+    Reconcile(Vec<RouteSpec>, Responder<()>),
     /// Stops the routes and keeps their definitions. The sender is dropped once they have stopped.
     Stop(oneshot::Sender<()>),
+}
+
+/// What happens at startup to a stored route that the configuration has removed or replaced.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Obsolete {
+    #[default]
+    Remove,
+    /// It runs until [`Command::Reconcile`].
+    Keep,
 }
 
 struct RunningRoute {
@@ -59,6 +70,7 @@ impl Supervisor {
         broker: &Broker,
         vhost: &Name,
         mut configured: Vec<RouteSpec>,
+        obsolete: Obsolete,
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
         let mut supervisor = Self {
@@ -83,8 +95,13 @@ impl Supervisor {
                     supervisor.resume(route).await?;
                 }
                 None if route.origin == RouteOrigin::Api => supervisor.resume(route).await?,
+                _ if obsolete == Obsolete::Keep => {
+                    let name = route.spec.name();
+                    tracing::info!(%vhost, route = name, "keeping a route that other nodes may have configured");
+                    supervisor.resume(route).await?;
+                }
                 _ => {
-                    tracing::info!(%vhost, route = route.spec.name(), "route removed or replaced by config");
+                    log_removal(&route);
                     removed.push(route);
                 }
             }
@@ -93,7 +110,14 @@ impl Supervisor {
             supervisor.drain(route).await?;
         }
         for spec in configured {
-            supervisor.add(spec, RouteOrigin::Config).await?;
+            let route = spec.name();
+            match supervisor.add(spec, RouteOrigin::Config).await {
+                // A route that was kept may have its name, or form a cycle with it.
+                Err(error) if obsolete == Obsolete::Keep => {
+                    tracing::warn!(%vhost, route, %error, "cannot add a configured route yet");
+                }
+                result => drop(result?),
+            }
         }
         Ok(supervisor)
     }
@@ -110,6 +134,7 @@ impl Supervisor {
                         drop(reply.send(self.delete(&principal, name, force).await));
                     }
                     Command::List(reply) => drop(reply.send(self.list().await)),
+                    Command::Reconcile(specs, reply) => drop(reply.send(self.reconcile(specs).await)),
                     Command::Stop(_stopped) => {
                         while let Some((_, route)) = self.routes.pop_first() {
                             route.forwarder.stop().await;
@@ -120,6 +145,40 @@ impl Supervisor {
             }
         });
         sender
+    }
+
+    /// Removes, replaces and adds routes to match the configuration, while clients publish.
+    ///
+    /// An old backlog stays bound until its replacement is, so an event may be forwarded twice but is never
+    /// missed. If a route cannot be added, the old routes that have no replacement go on.
+    async fn reconcile(&mut self, configured: Vec<RouteSpec>) -> Result<(), RouteError> {
+        let is_obsolete = |route: &StoredRoute| {
+            let is_named = configured.iter().any(|spec| spec.name == route.spec.name);
+            !route.draining
+                && !configured.contains(&route.spec)
+                && (is_named || route.origin == RouteOrigin::Config)
+        };
+        let obsolete: Vec<_> = self.routes.extract_if(.., |_, route| is_obsolete(&route.stored)).collect();
+        self.publish_active();
+        let mut stopped = Vec::new();
+        for (_, RunningRoute { stored, forwarder }) in obsolete {
+            forwarder.stop().await;
+            stopped.push(stored);
+        }
+        let mut result = Ok(());
+        for spec in configured {
+            result = result.and(self.add(spec, RouteOrigin::Config).await.map(drop));
+        }
+        for route in stopped {
+            let is_replaced = self.active.borrow().iter().any(|spec| spec.name == route.spec.name);
+            if result.is_ok() || is_replaced {
+                log_removal(&route);
+                self.drain(route).await?;
+            } else {
+                self.resume(route).await?;
+            }
+        }
+        result
     }
 
     /// Starts a stored route. If clients have changed its endpoints, the route may be blocked, but startup
@@ -252,4 +311,8 @@ impl Supervisor {
             pending,
         })
     }
+}
+
+fn log_removal(StoredRoute { spec, .. }: &StoredRoute) {
+    tracing::info!(vhost = %spec.vhost(), route = spec.name(), "route removed or replaced by config");
 }

@@ -15,7 +15,7 @@ use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::watch;
 
 use self::jwt::JwtLogins;
-pub(crate) use self::settings::{AuthDigests, AuthSettings};
+pub(crate) use self::settings::{AuthDigests, AuthSettings, defines_logins};
 
 /// Passes each login to the embedding program's authenticator, to the JWT verifier or to the directory.
 pub(crate) struct Logins {

@@ -90,6 +90,12 @@ impl AuthSettings {
     }
 }
 
+/// Returns whether the settings have a user, a token or `[auth.jwt]`.
+pub(crate) fn defines_logins(digests: &AuthDigests) -> bool {
+    let empty = digest(Vec::new());
+    digests.iter().any(|(_, digest)| *digest != empty)
+}
+
 /// Returns a digest that does not depend on the order of the entries.
 fn digest(mut entries: Vec<Value>) -> Vec<u8> {
     entries.sort_by_cached_key(Value::to_string);

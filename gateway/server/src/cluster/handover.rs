@@ -65,7 +65,7 @@ impl Standbys {
     }
 
     /// Starts a handover, unless `name` is not a standby or another one has been chosen.
-    pub(super) async fn nominate(&self, name: &str) -> Result<(), String> {
+    pub(super) async fn nominate(&self, node: &Node, name: &str) -> Result<(), String> {
         let mut names = self.names.subscribe();
         if timeout(REGISTRATION_TIMEOUT, names.wait_for(|names| names.iter().any(|n| n == name)))
             .await
@@ -76,6 +76,7 @@ impl Standbys {
                 *names.borrow()
             ));
         }
+        crate::rolling::check_successor(node, name)?;
         let mut chosen = String::new();
         self.successor
             .send_modify(|successor| chosen.clone_from(successor.get_or_insert_with(|| name.to_owned())));
@@ -113,7 +114,7 @@ pub(crate) async fn hand_over(node: &Node, index: u16, successor: &str) -> Resul
     }
     let purpose = Purpose::Handover { successor: successor.to_owned() };
     let answer = match connect(node, index, &purpose).await.map_err(HandoverError::Unavailable)? {
-        Upstream::Local(shard) => shard.standbys().nominate(successor).await,
+        Upstream::Local(shard) => shard.standbys().nominate(node, successor).await,
         Upstream::Remote(mut link, _) => {
             let answer =
                 async { Ok::<_, LinkError>(timeout(HANDSHAKE_TIMEOUT, read_json(&mut link.io)).await??) };

@@ -49,6 +49,10 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
         return Ok(responder.reply(&mut stream, Err(error)).await?);
     };
     responder.reply(&mut stream, Ok(())).await?;
+    let _peer = match &preamble.purpose {
+        Purpose::Heartbeat { standby } => Some(links.peers().register(standby, &preamble)),
+        _ => None,
+    };
     let result = match preamble.purpose {
         Purpose::Client(client) => shard.track(Box::pin(serve_client(node, &shard, stream, client))).await,
         Purpose::Heartbeat { standby, is_stopping: true } => {
@@ -70,7 +74,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(timeout(CALL_TIMEOUT, call::reply(&mut stream, outcome)).await??);
         }
         Purpose::Handover { successor } => {
-            let answer = shard.standbys().nominate(&successor).await;
+            let answer = shard.standbys().nominate(node, &successor).await;
             return Ok(write_json(&mut stream, &answer).await?);
         }
     };

@@ -95,6 +95,7 @@ impl<'a> Observer<'a> {
                 Location::Remote(_, status) => Some(status.clone()),
                 _ => None,
             };
+            self.node.shards.succession(self.index).observe(self.node, &owner, status.as_ref());
             let mut interval = self.node.lease() / POLLS_PER_LEASE;
             match status {
                 Some(LinkStatus::Up { .. }) => self.was_refused = false,

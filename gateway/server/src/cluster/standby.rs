@@ -131,10 +131,12 @@ impl Standby {
 
     /// Waits until the shard is vacant and this node's delay has passed. Cancel-safe.
     async fn claimable(&self, vacancies: &mut watch::Receiver<Option<Vacancy>>) -> (Owner, OwnedGuard) {
+        let succession = self.node.shards.succession(self.index);
         loop {
             let vacancy = vacancies.wait_for(Option::is_some).await.ok().and_then(|vacancy| vacancy.clone());
             if let Some(vacancy) = vacancy
                 && self.placement.allows_claim(self.index)
+                && succession.allows_claim(&self.node, self.index, &vacancy.previous, vacancy.since.elapsed())
                 && self.agrees_with_other_owners()
                 && let Some(guard) =
                     self.owned.add_if(|owned| vacancy.since.elapsed() >= self.delay(&vacancy, owned))

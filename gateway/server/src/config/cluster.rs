@@ -27,11 +27,20 @@ pub(crate) struct ClusterSection {
     pub(crate) secret_file: Option<PathBuf>,
     /// The `HOST:PORT` at which other nodes reach the cluster listener. Defaults to its bound address.
     pub(crate) advertise: Option<String>,
+    /// Lets this node join and take over although it would remove data that the owner keeps.
+    pub(crate) allow_lower_retention: bool,
 }
 
 impl Default for ClusterSection {
     fn default() -> Self {
-        Self { node: None, lease_ms: 2000, secret: SecretText::default(), secret_file: None, advertise: None }
+        Self {
+            node: None,
+            lease_ms: 2000,
+            secret: SecretText::default(),
+            secret_file: None,
+            advertise: None,
+            allow_lower_retention: false,
+        }
     }
 }
 

@@ -1,26 +1,69 @@
-//! Detects differences in the settings that must be equal on all nodes, without disclosing them.
+//! Detects differences between the settings of two nodes without disclosing secrets, and decides which of
+//! them prevent a link.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use aws_lc_rs::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::LinkError;
-use crate::auth::AuthDigests;
+use crate::auth::{AuthDigests, defines_logins};
 use crate::config::Config;
 use crate::listeners::{CLUSTER, ListenerPlan};
+use crate::rolling::{Retention, describe_engine};
 
 /// How many replaced digests a node remembers per setting.
 const EARLIER_MAX: usize = 16;
+/// The settings that cannot change one node at a time.
+const FIXED: [&str; 4] = ["shards", "placement", "engines", "auth.allow_anonymous"];
 
 /// A keyed digest of each setting, by its configuration key.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     current: BTreeMap<String, u64>,
-    /// The digests that reloads have replaced, oldest first. Nodes reload one after the other, and must stay
-    /// linked meanwhile.
+    /// The digests that reloads have replaced, oldest first. They keep a node linked to one of release 0.1.1
+    /// while both reload, one after the other.
     earlier: BTreeMap<String, Vec<u64>>,
+    /// `None` from release 0.1.1, whose nodes must have equal settings.
+    details: Option<Details>,
+}
+
+/// What decides whether nodes with different settings can work together.
+#[derive(Clone, Serialize, Deserialize)]
+struct Details {
+    node: String,
+    /// The number of times that the node has loaded its settings.
+    revision: u64,
+    /// Whether the node has been linked to another. It then stays in the cluster when a stricter node takes over.
+    has_joined: bool,
+    /// The digest of each listener, by name.
+    listeners: BTreeMap<String, u64>,
+    retention: Retention,
+    allows_lower_retention: bool,
+    /// Whether a client listener has an address other than loopback.
+    is_exposed: bool,
+    /// Whether `auth.allow_anonymous` or `auth.require_login` decides if anonymous clients are served.
+    has_login_rule: bool,
+    /// Whether the file has a user, a token or JWT settings.
+    has_logins: bool,
+}
+
+impl Details {
+    /// Returns whether the node serves anonymous clients only because its file has no credentials.
+    fn lacks_credentials(&self) -> bool {
+        !self.has_login_rule && !self.has_logins
+    }
+
+    /// Fails if linking a standby to this owner could give anonymous clients access that they lack now.
+    fn check_access(&self, standby: &Self) -> Result<(), String> {
+        if self.lacks_credentials() && standby.is_exposed {
+            return Err("the owner has no credentials, but the standby listens beyond loopback".to_owned());
+        }
+        if standby.lacks_credentials() && !self.lacks_credentials() && !standby.has_joined {
+            return Err("the standby has no credentials; add some, or set auth.require_login".to_owned());
+        }
+        Ok(())
+    }
 }
 
 impl Fingerprint {
@@ -30,35 +73,38 @@ impl Fingerprint {
         planned: &[ListenerPlan],
         auth: &AuthDigests,
     ) -> Self {
-        // Addresses and file paths are not compared, because they differ from node to node.
-        let listeners = planned.iter().filter(|listener| listener.name != CLUSTER).map(|listener| {
-            let tls = listener.tls.as_ref().map(|tls| (tls.client_authority_file.is_some(), tls.client_name));
-            let mounts: Vec<_> = listener.mounts().iter().map(|http| http.mount.name).collect();
-            json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls])
-        });
+        let for_clients = || planned.iter().filter(|listener| listener.name != CLUSTER);
         let placement = config.placement.iter().filter(|(_, shard)| **shard != 0);
-        // Routes must match, because a new owner deletes the configured routes that its own file lacks.
         let routes = config.routes.iter().map(|route| {
             json!([route.name(), route.vhost.as_deref().unwrap_or("/"), route.from, route.to, route.filter])
         });
-        // Servers and client options may differ from node to node.
-        let engines = config.engines.iter().map(|(name, engine)| {
-            let topics: BTreeSet<_> = engine.topics.iter().collect();
-            let reading = json!([engine.reader_group(), engine.from, engine.poison_topic]);
-            json!([name, engine.kind, engine.vhost, topics, engine.codec(config), reading])
-        });
+        let engines = config.engines.iter().map(|(name, engine)| describe_engine(config, name, engine));
         let settings: [(&str, Vec<Value>); 8] = [
             ("shards", vec![json!(config.shards)]),
             ("placement", placement.map(|entry| json!(entry)).collect()),
             ("vhosts", config.vhosts.iter().map(|vhost| json!(vhost)).collect()),
             ("routes", routes.collect()),
             ("engines", engines.collect()),
-            ("listeners", listeners.collect()),
+            ("listeners", for_clients().map(describe_listener).collect()),
             ("auth.allow_anonymous", vec![json!(config.auth.allow_anonymous)]),
             ("auth.require_login", vec![json!(config.auth.require_login)]),
         ];
         let current = settings.into_iter().map(|(name, entries)| (name.to_owned(), digest(key, entries)));
-        Self { current: current.collect(), earlier: BTreeMap::new() }.with_auth(key, auth)
+        let listeners =
+            for_clients().map(|plan| (plan.name.to_owned(), digest(key, vec![describe_listener(plan)])));
+        let details = Details {
+            node: config.cluster.node_name(),
+            revision: 0,
+            has_joined: false,
+            listeners: listeners.collect(),
+            retention: Retention::new(config),
+            allows_lower_retention: config.cluster.allow_lower_retention,
+            is_exposed: for_clients().any(|listener| !listener.addr.ip().is_loopback()),
+            has_login_rule: config.auth.allow_anonymous || config.auth.require_login,
+            has_logins: false,
+        };
+        Self { current: current.collect(), earlier: BTreeMap::new(), details: Some(details) }
+            .with_auth(key, auth)
     }
 
     /// Sets the digests of the settings that can be reloaded.
@@ -71,26 +117,100 @@ impl Fingerprint {
                 earlier.drain(..earlier.len().saturating_sub(EARLIER_MAX));
             }
         }
+        if let Some(details) = &mut self.details {
+            details.revision += 1;
+            // A running node goes on requiring a login after its last credential is removed.
+            details.has_logins |= defines_logins(auth);
+        }
         self
     }
 
-    fn has_had(&self, name: &str, digest: u64) -> bool {
-        self.earlier.get(name).is_some_and(|earlier| earlier.contains(&digest))
+    pub(super) fn has_joined(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.has_joined)
     }
 
-    /// Fails with the keys that differ. A key that only one version of framegate knows is ignored.
-    pub(super) fn compare(&self, other: &Self) -> Result<(), LinkError> {
-        let differing = self.current.iter().filter(|(name, ours)| {
-            other.current.get(*name).is_some_and(|theirs| {
-                theirs != *ours && !self.has_had(name, *theirs) && !other.has_had(name, **ours)
-            })
-        });
-        let names: Vec<&str> = differing.map(|(name, _)| name.as_str()).collect();
-        if names.is_empty() {
-            return Ok(());
+    pub(super) fn mark_joined(&mut self) {
+        if let Some(details) = &mut self.details {
+            details.has_joined = true;
         }
-        Err(LinkError::Refused(format!("the nodes' configurations differ in {}", names.join(", "))))
     }
+
+    /// Returns whether this is the fingerprint of the same node as `other`, after a reload.
+    pub(super) fn replaces(&self, other: &Self) -> bool {
+        self.details_with(other).is_some_and(|(new, old)| new.node == old.node && new.revision > old.revision)
+    }
+
+    pub(super) fn has_routes_of(&self, other: &Self) -> bool {
+        self.current.get("routes") == other.current.get("routes")
+    }
+
+    /// Returns the keys of all settings that differ.
+    pub(super) fn differences(&self, other: &Self) -> Vec<String> {
+        let mut keys: Vec<String> = self.differing_digests(other).map(str::to_owned).collect();
+        if let Some((ours, theirs)) = self.details_with(other) {
+            keys.extend(ours.retention.differences(&theirs.retention).map(|(key, ..)| key.to_owned()));
+        }
+        keys
+    }
+
+    /// Fails if `standby` would remove data that this node keeps.
+    pub(super) fn check_retention_of(&self, standby: &Self) -> Result<(), String> {
+        match self.details_with(standby) {
+            Some((ours, theirs)) if !theirs.allows_lower_retention => {
+                theirs.retention.check_covers(&ours.retention)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails with the reason if this node, as an owner, must refuse the links of `standby`.
+    pub(super) fn admit(&self, standby: &Self) -> Result<(), String> {
+        let differ_in = |keys: &[&str]| format!("the nodes' configurations differ in {}", keys.join(", "));
+        let mut keys: Vec<&str> = self.differing_digests(standby).collect();
+        let Some((ours, theirs)) = self.details_with(standby) else {
+            keys.retain(|key| !self.has_had_digest_of(standby, key) && !standby.has_had_digest_of(self, key));
+            return if keys.is_empty() { Ok(()) } else { Err(differ_in(&keys)) };
+        };
+        let mut fixed: Vec<String> =
+            FIXED.into_iter().filter(|key| keys.contains(key)).map(str::to_owned).collect();
+        // The owner would serve a forwarded client with another protocol, vhost or proof of identity.
+        fixed.extend(differing(&ours.listeners, &theirs.listeners).map(|name| format!("listeners.{name}")));
+        if !fixed.is_empty() {
+            return Err(format!("{}; {} must be equal on all nodes", differ_in(&keys), fixed.join(", ")));
+        }
+        ours.check_access(theirs).map_err(|reason| format!("{}; {reason}", differ_in(&keys)))?;
+        // While a limit is raised, the nodes that still have the old one go on forwarding their clients. They
+        // do not claim the shard.
+        if theirs.has_joined { Ok(()) } else { self.check_retention_of(standby) }
+    }
+
+    fn details_with<'a>(&'a self, other: &'a Self) -> Option<(&'a Details, &'a Details)> {
+        self.details.as_ref().zip(other.details.as_ref())
+    }
+
+    fn differing_digests<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+        differing(&self.current, &other.current)
+    }
+
+    fn has_had_digest_of(&self, other: &Self, key: &str) -> bool {
+        self.earlier.get(key).zip(other.current.get(key)).is_some_and(|(ours, theirs)| ours.contains(theirs))
+    }
+}
+
+/// Returns the keys that have different digests. A key that only one node has is ignored.
+fn differing<'a>(
+    ours: &'a BTreeMap<String, u64>,
+    theirs: &'a BTreeMap<String, u64>,
+) -> impl Iterator<Item = &'a str> {
+    let differs = |(key, digest): &(&String, &u64)| theirs.get(*key).is_some_and(|other| other != *digest);
+    ours.iter().filter(differs).map(|(key, _)| key.as_str())
+}
+
+/// Omits the address and file paths, which differ from node to node.
+fn describe_listener(listener: &ListenerPlan) -> Value {
+    let tls = listener.tls.as_ref().map(|tls| (tls.client_authority_file.is_some(), tls.client_name));
+    let mounts: Vec<_> = listener.mounts().iter().map(|http| http.mount.name).collect();
+    json!([listener.name, listener.kind_name, listener.vhost.as_str(), mounts, tls])
 }
 
 /// Returns a truncated HMAC of the entries, independent of their order.

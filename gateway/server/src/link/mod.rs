@@ -4,6 +4,7 @@ pub(crate) mod call;
 mod departure;
 mod fingerprint;
 mod handshake;
+mod peers;
 mod tls;
 mod tunnel;
 
@@ -25,6 +26,7 @@ use tokio::time::timeout;
 pub(crate) use self::departure::{DEPARTURE_ACCEPTED, announce_departure};
 use self::fingerprint::Fingerprint;
 pub(crate) use self::handshake::{Responder, read_frame, read_json, write_frame, write_json};
+use self::peers::Peers;
 use self::tls::LinkTls;
 pub(crate) use self::tunnel::tunnel;
 use crate::auth::AuthDigests;
@@ -148,6 +150,7 @@ fn load_tls(section: Option<&TlsSection>, origins: &Origins) -> Result<Option<Li
 /// Opens, accepts, limits and counts the links of a node.
 pub(crate) struct Links {
     credentials: ArcSwap<LinkCredentials>,
+    peers: Peers,
     client_links_max: usize,
     permits: Arc<Semaphore>,
     call_permits: Arc<Semaphore>,
@@ -158,8 +161,9 @@ impl Links {
     pub(crate) fn new(credentials: LinkCredentials, client_links_max: usize) -> Self {
         let permits = Arc::new(Semaphore::new(client_links_max));
         let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
+        let peers = Peers::new(credentials.fingerprint.clone());
         let credentials = ArcSwap::from_pointee(credentials);
-        Self { credentials, client_links_max, permits, call_permits, refused: AtomicU64::new(0) }
+        Self { credentials, peers, client_links_max, permits, call_permits, refused: AtomicU64::new(0) }
     }
 
     /// Returns the credentials for reloaded users and certificates. The secret stays the same.
@@ -176,7 +180,12 @@ impl Links {
 
     /// Uses `credentials` for new links.
     pub(crate) fn replace_credentials(&self, credentials: LinkCredentials) {
+        self.peers.reconfigure(credentials.fingerprint.clone());
         self.credentials.store(Arc::new(credentials));
+    }
+
+    pub(crate) fn peers(&self) -> &Peers {
+        &self.peers
     }
 
     /// Returns the number of links over which this node forwards clients.
@@ -200,11 +209,12 @@ impl Links {
             _ => None,
         };
         let credentials = self.credentials.load_full();
-        let fingerprint = credentials.fingerprint.clone();
+        let fingerprint = self.peers.own_fingerprint();
         let preamble = Preamble { shard, epoch: owner.epoch.0, purpose: purpose.clone(), fingerprint };
         let open = async {
             let mut io = self.connect(address).await?;
             handshake::initiate(&mut io, &credentials.key, &preamble).await?;
+            self.peers.mark_joined();
             Ok(Link { io, _permit: permit })
         };
         timeout(HANDSHAKE_TIMEOUT, open).await?.inspect_err(|error| self.count_refusal(error))
@@ -218,7 +228,7 @@ impl Links {
         let credentials = self.credentials.load_full();
         let accept = async {
             let (preamble, responder) = handshake::accept::<Preamble>(stream, &credentials.key).await?;
-            if let Err(error) = credentials.fingerprint.compare(&preamble.fingerprint) {
+            if let Err(error) = self.peers.admit(&preamble.fingerprint) {
                 responder.reply(stream, Err(error.clone())).await?;
                 return Err(error);
             }

@@ -163,6 +163,8 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
             "Links refused for their secret or configuration",
             links.refused(),
         );
+        let help = "Settings in which the standbys of this node's shards differ from it";
+        samples.gauge("cluster_settings_differing", help, links.peers().differing_settings() as u64);
     }
 }
 

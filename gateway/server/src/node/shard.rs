@@ -9,7 +9,6 @@ use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::sharding::FailedLogin;
 use framegate_adaptor_api::{HttpContext, ServerState, Views, start_tasks, task, webhook};
 use framegate_bridge::Bridges;
-use framegate_broker::routes::Routes;
 use framegate_broker::{Broker, Name};
 use framegate_management::Management;
 use framegate_storage::{ShardId, ShardStore, StoreError};
@@ -24,6 +23,7 @@ use crate::engines;
 use crate::exit::FatalError;
 use crate::http::build_router;
 use crate::listeners::{ListenerKind, StreamServer};
+use crate::rolling::start_routes;
 use crate::shutdown::{blocking, until_signalled};
 
 /// How a shard serves the clients of one listener.
@@ -73,9 +73,7 @@ impl LocalShard {
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());
         let converter = Arc::new(adaptors.converter().clone());
-        let routes = Routes::start_with(&broker, &config.vhosts_of(index), &config.routes, converter).await;
-        let routes = routes.map_err(|error| FatalError::usage(format!("cannot start routes: {error}")))?;
-        let routes = state.get_or_init(|| routes);
+        let routes = start_routes(node, index, &broker, &state, converter, draining.subscribe()).await?;
         let identity = ShardIdentity::start(node, index, &broker, routes, &state).await?;
         Arc::clone(&identity).follow(stopped.subscribe());
         // Start the bridges after the routes, whose bindings must exist before the first record is read.

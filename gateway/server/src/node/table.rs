@@ -7,6 +7,7 @@ use framegate_storage::{Epoch, Owner};
 use tokio::sync::watch;
 
 use super::shard::LocalShard;
+use crate::rolling::Succession;
 
 #[derive(Clone, Default)]
 pub(crate) enum Location {
@@ -106,6 +107,7 @@ pub(crate) struct ShardTable {
 struct Entry {
     location: watch::Sender<Location>,
     takeovers: AtomicU64,
+    succession: Succession,
 }
 
 impl ShardTable {
@@ -183,6 +185,10 @@ impl ShardTable {
     /// Returns how often this node has become the shard's owner.
     pub(crate) fn takeovers(&self, index: u16) -> u64 {
         self.entry(index).takeovers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn succession(&self, index: u16) -> &Succession {
+        &self.entry(index).succession
     }
 
     fn entry(&self, index: u16) -> &Entry {

@@ -213,6 +213,7 @@ fn jetstream_options(
     options.timeout = Duration::from_millis(section.timeout_ms);
     options.node = config.cluster.node_name();
     options.config_digest = config.placement_digest();
+    options.settings = crate::rolling::ClaimSettings::new(config, shard).encode();
     options.lease = Duration::from_millis(config.cluster.lease_ms);
     options.password = section.user.is_some().then_some(password);
     options.user = section.user;

@@ -66,7 +66,7 @@ impl JwtSettings {
         })
     }
 
-    /// Describes what must be equal on all nodes.
+    /// Describes what the nodes of a cluster compare.
     pub(super) fn describe(&self) -> Value {
         let mut keys: Vec<_> = self.keys.iter().map(|key| key.digest).collect();
         keys.shared_sort();

@@ -1,0 +1,62 @@
+//! Starts the routes of a shard, and decides when a new owner may remove or replace a configured one.
+//!
+//! A route that is removed misses the events that are published until it is added again. An owner therefore
+//! adds its own routes at once, but keeps the others until its standbys have the same routes as it has.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use framegate_adaptor_api::{ServerState, task};
+use framegate_broker::Broker;
+use framegate_broker::routes::{RouteError, Routes};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::exit::FatalError;
+use crate::node::Node;
+use crate::shutdown::until_signalled;
+
+/// The standbys must agree for one lease, within this range, so that all of them have had time to link.
+const AGREEMENT_MIN: Duration = Duration::from_secs(2);
+const AGREEMENT_MAX: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Starts the stored and configured routes of a shard, which this node serves until `draining` is set.
+pub(crate) async fn start_routes(
+    node: &Arc<Node>,
+    index: u16,
+    broker: &Broker,
+    state: &ServerState,
+    filter_context: Arc<dyn Any + Send + Sync>,
+    mut draining: watch::Receiver<bool>,
+) -> Result<Arc<Routes>, FatalError> {
+    let (vhosts, configured) = (node.config.vhosts_of(index), &node.config.routes);
+    let failed = |error: RouteError| FatalError::usage(format!("cannot start routes: {error}"));
+    if node.links.is_none() || node.shards.succession(index).is_cold_start() {
+        let routes = Routes::start_with(broker, &vhosts, configured, filter_context).await.map_err(failed)?;
+        return Ok(state.get_or_init(|| routes));
+    }
+    let routes = Routes::start_keeping(broker, &vhosts, configured, filter_context).await.map_err(failed)?;
+    let routes = state.get_or_init(|| routes);
+    let (node, kept) = (Arc::clone(node), Arc::clone(&routes));
+    let reconcile = async move {
+        wait_for_agreement(&node, index).await;
+        if let Err(error) = kept.reconcile(&node.config.routes).await {
+            tracing::error!(shard = index, "cannot apply the configured routes: {error}");
+        }
+    };
+    task::spawn(async move { until_signalled(&mut draining, Box::pin(reconcile)).await });
+    Ok(routes)
+}
+
+async fn wait_for_agreement(node: &Node, index: u16) {
+    let period = node.lease().clamp(AGREEMENT_MIN, AGREEMENT_MAX);
+    let mut since = Instant::now();
+    while since.elapsed() < period {
+        sleep(POLL_INTERVAL).await;
+        if !node.links.as_ref().is_some_and(|links| links.peers().agree_on_routes(index)) {
+            since = Instant::now();
+        }
+    }
+}
