@@ -1,0 +1,89 @@
+"""Upgrades a cluster one gateway at a time under load, and checks that nothing confirmed is lost."""
+
+import argparse
+import functools
+import math
+import sys
+from pathlib import Path
+
+from changes import DIRECTORY_KINDS, Directory, is_accepted
+from clients import VHOSTS, retry
+from cluster import Cluster
+from gateways import Gateway
+from harness import Report, check_history, cluster_under_load, run_suite
+from history import Resource
+from wait import until
+from workload import Workload
+
+
+def change_directory(directory: Directory, gateway: Gateway) -> None:
+    """Stores a token, a user and a vhost, and deletes those of the round before the last."""
+    for _ in DIRECTORY_KINDS:
+        retry(lambda: next(directory.change_directory(gateway)))
+
+
+def wait_until_applied(gateway: Gateway, vhost: str, resource: Resource) -> None:
+    """Waits, because a standby of the old release learns of a change only when it next reads the log."""
+    exists = math.isinf(resource.deleted)
+    # The outcome of an unconfirmed deletion is unknown.
+    if exists and math.isfinite(resource.deletion_started):
+        return
+    until(
+        f"{gateway.name} to {'accept' if exists else 'refuse'} the {resource.kind} {resource.name} in {vhost}",
+        lambda: retry(is_accepted, gateway, vhost, resource) == exists,
+    )
+
+
+def check_directory(directory: Directory, cluster: Cluster) -> None:
+    """Checks that every gateway accepts what is stored, and refuses what was deleted last."""
+    newest = {resource.name: resource for resource in directory.changes.log[-4 * len(DIRECTORY_KINDS) :]}
+    for index, gateway in enumerate(cluster.gateways):
+        for resource in newest.values():
+            wait_until_applied(gateway, VHOSTS[index % len(VHOSTS)], resource)
+
+
+def replace(cluster: Cluster, workload: Workload, directory: Directory, gateway: Gateway, binary: Path) -> None:
+    """Restarts a gateway with `binary`, and then runs it as a standby and as the owner of each shard."""
+    gateway.binary = binary
+    gateway.restart()
+    cluster.owners()
+    workload.wait_for_progress()
+    for shard in range(len(VHOSTS)):
+        cluster.hand_over(shard, gateway)
+        cluster.owners()
+        change_directory(directory, gateway)
+        workload.wait_for_progress()
+        check_directory(directory, cluster)
+
+
+def run_upgrade(old: Path, new: Path, report: Report) -> None:
+    # The clients that change the directory concurrently find faults of the old release itself.
+    with cluster_under_load(8, changes=False, binary=old) as (cluster, workload):
+        directory, (first, second, third) = Directory(), cluster.gateways
+        with report.check("the old release stores a token, a user and a vhost"):
+            change_directory(directory, first)
+            check_directory(directory, cluster)
+        for action, gateway, binary in [
+            ("upgrade", first, new),
+            ("upgrade", second, new),
+            ("roll back", second, old),
+            ("upgrade", third, new),
+            ("upgrade", second, new),
+        ]:
+            with report.check(f"{action} {gateway.name}"):
+                replace(cluster, workload, directory, gateway, binary)
+        with report.check("nothing confirmed is lost, no stream has a gap and no cron slot ran twice"):
+            check_history(cluster, workload)
+            check_directory(directory, cluster)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("old", type=Path, help="the binary of the old release")
+    parser.add_argument("new", type=Path, help="the binary to upgrade to")
+    options = parser.parse_args()
+    return run_suite(functools.partial(run_upgrade, options.old, options.new))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
