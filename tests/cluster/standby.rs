@@ -235,9 +235,8 @@ fn a_mismatched_node_names_the_cause_and_claims_nothing() {
     let node = |config| options(&nats, "g1", config);
     for (options, cause) in [
         (node("").env("FRAMEGATE_CLUSTER__SECRET", "another secret"), "cluster.secret differs"),
-        (node("[[auth.users]]\nname = 'a'\npassword = 'p'\ntags = ['monitoring']"), "differ in auth.users"),
-        (node("vhosts = ['/', 'b']\nlisteners.amqp.vhost = 'b'"), "differ in listeners, vhosts"),
-        (node("[[routes]]\nfrom = 'topic:t'\nto = 'queue:q'"), "differ in routes"),
+        (node("auth.allow_anonymous = true"), "auth.allow_anonymous must be equal"),
+        (node("vhosts = ['/', 'b']\nlisteners.amqp.vhost = 'b'"), "listeners.amqp must be equal"),
     ] {
         let standby = Gateway::spawn(options);
         wait_until_unready(&standby, cause);

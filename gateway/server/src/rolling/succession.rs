@@ -123,3 +123,25 @@ pub(crate) fn check_successor(node: &Node, successor: &str) -> Result<(), String
     let checked = node.links.as_ref().map_or(Ok(()), |links| links.peers().check_retention(successor));
     checked.map_err(|reason| format!("node {successor:?} cannot take the shard: {reason}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn takeover_needs_the_engines_of_that_shard_unless_the_claim_has_no_settings() {
+        let (without, mut with) = (Config::default(), Config::default());
+        with.engines.insert("main".to_owned(), EngineSection::default());
+        let claim = |config, shard| {
+            let mut owner = Owner::default();
+            owner.settings = json!(ClaimSettings::new(config, shard)).to_string();
+            owner
+        };
+        let refused = Err("the engines differ from the owner's".to_owned());
+        assert_eq!(check_takeover(&without, 0, &claim(&with, 0)), refused);
+        assert_eq!(check_takeover(&with, 0, &claim(&without, 0)), refused);
+        assert_eq!(check_takeover(&with, 0, &claim(&with, 0)), Ok(()));
+        assert_eq!(check_takeover(&without, 1, &claim(&with, 1)), Ok(()));
+        assert_eq!(check_takeover(&with, 0, &Owner::default()), Ok(()));
+    }
+}
