@@ -50,7 +50,9 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     };
     responder.reply(&mut stream, Ok(())).await?;
     let _peer = match &preamble.purpose {
-        Purpose::Heartbeat { standby } => Some(links.peers().register(standby, &preamble)),
+        Purpose::Heartbeat { standby, is_stopping: false } => {
+            Some(links.peers().register(standby, &preamble))
+        }
         _ => None,
     };
     let result = match preamble.purpose {
