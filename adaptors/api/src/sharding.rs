@@ -25,8 +25,8 @@ pub fn with_client_stopping<F: Future>(
     CLIENT_STOPPING.scope(stopping, request)
 }
 
-/// Returns the signal at which the stream or WebSocket of the current request must close. Call it in the request
-/// handler, with [`HttpContext::stopping`], which applies unless another node forwards the client.
+/// Returns the signal at which the stream or WebSocket of the current request must close. Call it in the
+/// request handler, with [`HttpContext::stopping`], which applies unless another node forwards the client.
 #[must_use]
 pub fn client_stopping(stopping: &watch::Receiver<bool>) -> watch::Receiver<bool> {
     CLIENT_STOPPING.try_with(Clone::clone).unwrap_or_else(|_| stopping.clone())

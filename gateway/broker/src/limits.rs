@@ -23,7 +23,8 @@ pub const SLICE_MESSAGES_MAX: usize = 1024;
 pub(crate) const WORK_BATCH_MAX: usize = SLICE_MESSAGES_MAX;
 /// Maximum number of batches that one connection may have waiting for the shard.
 pub const PENDING_BATCHES_MAX: usize = 4;
-/// The number of requests that a connection may submit while the lease has run out and their replies are held.
+/// The number of requests that a connection may submit while the lease has run out and their replies are
+/// held.
 pub(crate) const FENCED_REQUESTS_MAX: usize = 1024;
 /// Admission charge for each queue after the first that a message is routed to.
 pub(crate) const FANOUT_BYTES_PER_QUEUE: usize = 128;

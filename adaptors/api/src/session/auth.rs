@@ -26,8 +26,8 @@ pub trait Authenticator: Send + Sync + 'static {
         None
     }
 
-    /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after a
-    /// login, so that it finds a vhost that was created after the client connected.
+    /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after
+    /// a login, so that it finds a vhost that was created after the client connected.
     fn has_vhost(&self, _vhost: &str) -> bool {
         false
     }

@@ -149,8 +149,8 @@ impl Connection {
         self.submitter.clone().submit(requests, is_fenced)
     }
 
-    /// Counts requests against the limit for a closed fence. Below that limit the client is still read, so its
-    /// acknowledgements and pings take effect during an election.
+    /// Counts requests against the limit for a closed fence. Below that limit the client is still read, so
+    /// its acknowledgements and pings take effect during an election.
     fn must_wait_for_fence(&self, requests: usize) -> bool {
         let fence = &self.shared().fence;
         if fence.is_open() {

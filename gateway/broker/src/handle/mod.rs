@@ -232,8 +232,19 @@ impl Broker {
         let patterns = &request.request().patterns;
         let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);
-        let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await?;
-        Ok(Subscription::new(parts).with_counter(counter).with_fence(self.fence().clone()))
+        Ok(self.start_subscription(vhost, request).await?.with_counter(counter))
+    }
+
+    async fn start_subscription(
+        &self,
+        vhost: &Name,
+        request: AuthorizedSubscribe,
+    ) -> Result<Subscription, BrokerError> {
+        self.shared().pass_fence().await?;
+        let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await;
+        let subscription = parts.map(|parts| Subscription::new(parts).with_fence(self.fence().clone()));
+        self.shared().pass_fence().await?;
+        subscription
     }
 
     /// Creates a missing topic as a subscription would. Call it before defining a group on a reader's behalf.
@@ -249,8 +260,7 @@ impl Broker {
         self.check_vhost(principal, vhost)?;
         let request = Subscribe::new([Name::topic(topic)?], feed::From::Latest);
         let request = AuthorizedSubscribe::new(principal, vhost, request)?;
-        let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await?;
-        let _subscription = Subscription::new(parts);
+        let _subscription = self.start_subscription(vhost, request).await?;
         match self.shared().topology.load().topic(vhost, topic) {
             Some(_) => Ok(()),
             None => Err(principal.forbidden(Access::Configure, Kind::Topic, topic, vhost)),

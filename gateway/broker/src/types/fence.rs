@@ -1,13 +1,15 @@
 //! Holds back the output of a broker that may have been replaced.
 //!
-//! A shared store rejects the writes of a replaced owner, but many replies need no write: an unroutable publish,
-//! a passive declaration, a cached body. The handles therefore pass everything that the shard says through the
-//! fence. They check it after the shard has answered, so a lease that is valid then proves that the shard's state
-//! was current, however long the process was paused in between.
+//! A shared store rejects the writes of a replaced owner, but many replies need no write: an unroutable
+//! publish, a passive declaration, a cached body. The handles therefore pass everything that the shard says
+//! through the fence. They check it after the shard has answered, so a lease that is valid then proves that
+//! the shard's state was current, however long the process was paused in between.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::thread;
 use std::time::Duration;
 
 use framegate_storage::{ShardId, ShardStore};
@@ -18,8 +20,8 @@ use super::error::BrokerError;
 /// How often a closed fence is checked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Decides whether a broker may answer. It is closed while the lease on a shared store has run out, and always
-/// open if the store has no leases. Cheap to clone.
+/// Decides whether a broker may answer. It is closed while the lease on a shared store has run out, and
+/// always open if the store has no leases. Cheap to clone.
 ///
 /// The broker's handles wait for it by themselves. Code that answers from other state, such as a directory of
 /// users, must wait for it too.
@@ -34,7 +36,7 @@ struct Lease {
     condition: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Whether the broker is about to stop, and so no longer waits for the condition.
     is_draining: AtomicBool,
-    /// Whether a task is polling on behalf of all waiters.
+    /// Whether a thread is polling on behalf of all waiters.
     is_polled: AtomicBool,
     changed: Notify,
 }
@@ -107,8 +109,13 @@ impl Fence {
                     Status::Closed => {}
                 }
                 if !lease.is_polled.swap(true, Ordering::AcqRel) {
-                    let lease = Arc::clone(&lease);
-                    tokio::spawn(async move { lease.poll_while_closed().await });
+                    let polled = Arc::clone(&lease);
+                    let poller = thread::Builder::new().name("fence".to_owned());
+                    if let Err(error) = poller.spawn(move || polled.poll_while_closed()) {
+                        tracing::error!(%error, "cannot start the thread that waits for the lease");
+                        lease.stop_polling();
+                        return Err(BrokerError::Stopping);
+                    }
                 }
                 changed.await;
             }
@@ -136,7 +143,7 @@ impl Fence {
 }
 
 /// Completes when a fence opens, or fails when it has closed for good.
-pub(crate) type Wait = std::pin::Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
+pub(crate) type Wait = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 
 impl Lease {
     fn status(&self) -> Status {
@@ -156,10 +163,14 @@ impl Lease {
         self.condition.get().is_none_or(|condition| condition())
     }
 
-    async fn poll_while_closed(&self) {
+    fn poll_while_closed(&self) {
         while self.status() == Status::Closed {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            thread::park_timeout(POLL_INTERVAL);
         }
+        self.stop_polling();
+    }
+
+    fn stop_polling(&self) {
         self.is_polled.store(false, Ordering::Release);
         self.changed.notify_waiters();
     }

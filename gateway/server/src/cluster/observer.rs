@@ -126,8 +126,8 @@ impl<'a> Observer<'a> {
         Ok(owner)
     }
 
-    /// Restarts the lease while the owner waits for space, and once more afterwards. The owner counts each refused
-    /// write as a renewal, so it may answer clients for one lease after it was last seen waiting.
+    /// Restarts the lease while the owner waits for space, and once more afterwards. The owner counts each
+    /// refused write as a renewal, so it may answer clients for one lease after it was last seen waiting.
     async fn extend_lease_while_full(&mut self, owner: &Owner) {
         if !self.was_full && self.timer.observe(owner, Instant::now()) < owner.lease / 2 {
             return;

@@ -32,8 +32,8 @@ pub(crate) fn dispatching_router(node: &Arc<Node>, listener: &Arc<Listener>) -> 
     })
 }
 
-/// Updates the directory before an admin route that this node authorizes itself. A change of users waits only for
-/// the owners of shards, so a standby may not know of it yet.
+/// Updates the directory before an admin route that this node authorizes itself. A change of users waits only
+/// for the owners of shards, so a standby may not know of it yet.
 async fn update_users(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     if request.uri().path().starts_with("/admin/") && !node.update_directory(node.owner_timeout()).await {
         return shard_unavailable("shard 0 is unavailable: this node cannot read the current users");

@@ -1,4 +1,5 @@
-//! Tells an owner that this standby is stopping, so that the sessions of its clients close in their protocol's way.
+//! Tells an owner that this standby is stopping, so that the sessions of its clients close in their
+//! protocol's way.
 
 use std::time::Duration;
 

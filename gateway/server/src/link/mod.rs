@@ -57,7 +57,8 @@ pub(crate) enum Purpose {
     /// One byte per heartbeat, 1 if the owner holds its lease. The standby echoes it.
     Heartbeat {
         standby: String,
-        /// The link only announces that the standby is stopping, and carries one byte: [`DEPARTURE_ACCEPTED`].
+        /// The link only announces that the standby is stopping, and carries one byte:
+        /// [`DEPARTURE_ACCEPTED`].
         #[serde(default)]
         is_stopping: bool,
     },

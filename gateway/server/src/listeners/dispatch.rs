@@ -15,8 +15,8 @@ use crate::link::{Client, Purpose, tunnel, write_frame};
 use crate::node::{Listener, Node, Service, Upstream, connect};
 use crate::shutdown::until_signalled;
 
-/// How long a login waits for the newest users. It then uses the known ones, so that an election for shard 0 does
-/// not keep clients from the other shards.
+/// How long a login waits for the newest users. It then uses the known ones, so that an election for shard 0
+/// does not keep clients from the other shards.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct StreamDispatcher {
@@ -110,8 +110,8 @@ impl StreamDispatcher {
     }
 }
 
-/// Checks a login against the current users and vhosts. A standby's own directory lags behind a change that has
-/// just succeeded, and the owner never sees a login that is refused here.
+/// Checks a login against the current users and vhosts. A standby's own directory lags behind a change that
+/// has just succeeded, and the owner never sees a login that is refused here.
 struct CurrentLogins(Arc<Node>);
 
 impl Authenticator for CurrentLogins {

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use framegate_adaptor_api::http::sse::is_event_stream;
 use framegate_adaptor_api::problem;
 use framegate_broker::Fence;
+use futures_util::StreamExt as _;
 use tokio::time::timeout;
 
 #[derive(Clone)]
@@ -28,7 +31,22 @@ async fn enforce(State(shard): State<ShardFence>, request: Request, next: Next) 
         return shard.unavailable("");
     }
     let response = next.run(request).await;
-    if shard.opens().await { response } else { shard.unavailable("; the request may have taken effect") }
+    if !shard.opens().await {
+        return shard.unavailable("; the request may have taken effect");
+    }
+    // An event stream gets its events through the fence, and its heartbeats must continue.
+    if response.body().size_hint().exact().is_some() || is_event_stream(response.headers()) {
+        return response;
+    }
+    response.map(|body| fence_download(body, shard.fence))
+}
+
+/// Pauses a streamed body, such as a backup, while the fence is closed.
+fn fence_download(body: Body, fence: Fence) -> Body {
+    Body::from_stream(body.into_data_stream().then(move |chunk| {
+        let fence = fence.clone();
+        async move { fence.opened().await.map_err(axum::Error::new).and(chunk) }
+    }))
 }
 
 impl ShardFence {

@@ -1,8 +1,8 @@
 //! Tracks how recently this node's directory of users and vhosts was known to be current.
 //!
 //! A node that cannot follow shard 0 would miss revocations, so it stops serving clients after
-//! [`DIRECTORY_AGE_MAX`]. A change that has been stored for that long is therefore in effect on every node, whether
-//! or not the node can be reached.
+//! [`DIRECTORY_AGE_MAX`]. A change that has been stored for that long is therefore in effect on every node,
+//! whether or not the node can be reached.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -88,8 +88,8 @@ impl Node {
         ))
     }
 
-    /// Waits while the directory is stale, for as long as a client waits for an owner. The error is a message for
-    /// the client.
+    /// Waits while the directory is stale, for as long as a client waits for an owner. The error is a message
+    /// for the client.
     pub(crate) async fn wait_for_directory(&self) -> Result<(), String> {
         if self.check_directory().is_ok() {
             return Ok(());
@@ -106,8 +106,8 @@ impl Node {
         self.check_directory()
     }
 
-    /// Waits until the directory contains every change that is stored now. Returns `false` if that takes longer
-    /// than `limit`. Concurrent callers share one read.
+    /// Waits until the directory contains every change that is stored now. Returns `false` if that takes
+    /// longer than `limit`. Concurrent callers share one read.
     pub(crate) async fn update_directory(&self, limit: Duration) -> bool {
         if !self.is_clustered() || self.owns_directory() {
             return true;
@@ -124,8 +124,8 @@ impl Node {
     }
 }
 
-/// Confirms the directory while this node owns shard 0, and logs when it is stale. It continues during shutdown,
-/// when clients are still served.
+/// Confirms the directory while this node owns shard 0, and logs when it is stale. It continues during
+/// shutdown, when clients are still served.
 pub(super) fn start(node: &Arc<Node>) {
     if node.is_clustered() {
         task::spawn(supervise(Arc::downgrade(node), node.shards.watch(0)));

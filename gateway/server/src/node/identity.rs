@@ -115,8 +115,9 @@ impl ShardIdentity {
         task::spawn(async move { until_signalled(&mut stopped, Box::pin(both)).await });
     }
 
-    /// Closes the fence of a shard other than 0 whenever the directory is stale. It stays closed until the next
-    /// read of shard 0, because a change may have been applied by the previous owner but not yet by this node.
+    /// Closes the fence of a shard other than 0 whenever the directory is stale. It stays closed until the
+    /// next read of shard 0, because a change may have been applied by the previous owner but not yet by this
+    /// node.
     pub(super) fn guard(&self, node: &Node, broker: &Broker) {
         if self.index == 0 || !node.is_clustered() {
             return;
@@ -231,8 +232,8 @@ fn installed(shard: &Management) -> Result<Arc<ShardIdentity>, Error> {
     shard.state().get::<Slot>().0.get().cloned().ok_or_else(|| Error::unavailable("the shard is starting"))
 }
 
-/// Has a shard apply a revision, and returns whether it did. Otherwise this waits until the revision has been stored
-/// for so long that the shard's owner has either caught up or stopped serving clients.
+/// Has a shard apply a revision, and returns whether it did. Otherwise this waits until the revision has been
+/// stored for so long that the shard's owner has either caught up or stopped serving clients.
 async fn apply_on(node: &Arc<Node>, index: u16, revision: u64, stored_at: Instant) -> bool {
     let limit = if node.shards.get(index).check_ready().is_ok() { APPLY_TIMEOUT } else { DIRECTORY_AGE_MAX };
     let is_applied = matches!(timeout(limit, shards(node).call(index, Apply { revision })).await, Ok(Ok(())));

@@ -140,7 +140,8 @@ impl ShardTable {
         }
     }
 
-    /// Returns the signal at which a tunnel to the shard's owner stops forwarding input, if the shard is remote.
+    /// Returns the signal at which a tunnel to the shard's owner stops forwarding input, if the shard is
+    /// remote.
     pub(crate) fn input_ended(&self, index: u16) -> Option<watch::Receiver<bool>> {
         match &*self.entry(index).location.borrow() {
             Location::Remote(shard, _) => Some(shard.input_ended.subscribe()),
