@@ -10,11 +10,11 @@ use super::configured::Configured;
 use super::directory::Directory;
 use super::limits::{
     BATCH_CHANGES_MAX, BATCH_PASSWORDS_MAX, DESCRIPTION_BYTES_MAX, PASSWORD_BYTES_MAX, PERMISSIONS_MAX,
-    TAGS_MAX, TOKENS_MAX, USERS_MAX, VHOSTS_MAX,
+    TAGS_MAX, TOKENS_MAX, USERS_MAX, VHOST_DELETIONS_MAX, VHOSTS_MAX,
 };
 use super::model::{Permission, Source, Token, TopicPermission, User, Vhost};
 use super::password::PasswordHash;
-use super::records::{Records, TokenRecord, VhostRecord};
+use super::records::{Records, TokenRecord, VhostDeletion, VhostRecord};
 use super::totals::Totals;
 use super::{ADMINISTRATOR, ANY_VHOST, GUEST, JWT_USER_PREFIX};
 
@@ -35,6 +35,7 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
         configured: &directory.configured,
         records: directory.records.clone(),
         revision: directory.revision() + 1,
+        now_ms,
         valid_patterns: HashSet::new(),
     };
     if batch.actor == GUEST && !directory.has_credentials() && needs_stored_guest(batch) {
@@ -51,6 +52,7 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
     check_administrator(directory, &records, totals, &batch.actor)?;
     if records != directory.records {
         records.settings.revision = revision;
+        records.settings.deleted_vhosts.get_or_insert_default();
     }
     Ok((records, outcomes))
 }
@@ -77,6 +79,7 @@ struct Editor<'a> {
     records: Records,
     /// The revision that the batch will have.
     revision: u64,
+    now_ms: u64,
     valid_patterns: HashSet<String>,
 }
 
@@ -233,10 +236,14 @@ impl Editor<'_> {
     /// Returns a vhost's metadata for changing, and creates the vhost if necessary.
     fn vhost(&mut self, name: &str) -> &mut Vhost {
         let vhost = Vhost { name: name.to_owned(), ..Vhost::default() };
-        let new = || Arc::new(VhostRecord { vhost, created_in: None });
+        let new = || Arc::new(VhostRecord { vhost, created_in: None, created_at_ms: 0 });
         let record = Arc::make_mut(self.records.vhosts.entry(name.into(), new));
-        if !self.configured.vhosts.contains(name) {
-            record.created_in.get_or_insert(self.revision);
+        if !self.configured.vhosts.contains(name) && record.created_in.is_none() {
+            let mut deletions = self.records.settings.deleted_vhosts.iter().flatten();
+            let deleted_at_ms =
+                deletions.find(|deletion| deletion.name == name).map_or(0, |last| last.time_ms);
+            record.created_in = Some(self.revision);
+            record.created_at_ms = self.now_ms.max(deleted_at_ms + 1);
         }
         &mut record.vhost
     }
@@ -283,7 +290,14 @@ impl Editor<'_> {
             return Err(read_only("vhost", name));
         }
         self.check_vhost(name)?;
-        self.records.vhosts.remove(name);
+        let created_at_ms = self.records.vhosts.remove(name).map_or(0, |record| record.created_at_ms);
+        let deletions = self.records.settings.deleted_vhosts.get_or_insert_default();
+        deletions.retain(|deletion| deletion.name != name);
+        if deletions.len() >= VHOST_DELETIONS_MAX {
+            deletions.remove(0);
+        }
+        let time_ms = self.now_ms.max(created_at_ms + 1);
+        deletions.push(VhostDeletion { name: name.into(), revision: self.revision, time_ms });
         let mentions = |objects: &[Permission], keys: &[TopicPermission]| {
             objects.iter().any(|entry| entry.vhost == name) || keys.iter().any(|entry| entry.vhost == name)
         };

@@ -38,11 +38,23 @@ pub(super) struct Settings {
     /// Set with the first user or token and never cleared, so that deleting them opens nothing.
     pub(super) requires_login: bool,
     pub(super) cluster_name: Option<String>,
+    /// The last deletion of each vhost name, oldest first. `None` if the last writer was release 0.1.1, which
+    /// ignores and drops this field.
+    pub(super) deleted_vhosts: Option<Vec<VhostDeletion>>,
+}
+
+/// The only thing that makes a shard delete the data of a vhost.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct VhostDeletion {
+    pub(super) name: String,
+    pub(super) revision: u64,
+    /// Later than the creation of the vhost, and earlier than the next creation of its name.
+    pub(super) time_ms: u64,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { format: FORMAT, revision: 0, requires_login: false, cluster_name: None }
+        Self { format: FORMAT, revision: 0, requires_login: false, cluster_name: None, deleted_vhosts: None }
     }
 }
 
@@ -57,6 +69,10 @@ pub(super) struct VhostRecord {
     pub(super) vhost: Vhost,
     /// The revision that created the vhost. `None` if this is only the metadata of a configured vhost.
     pub(super) created_in: Option<u64>,
+    /// When the vhost was created, or 0 if release 0.1.1 wrote the record. Unlike a revision, this can be
+    /// compared with the entries of a shard 0 that has since been lost or restored.
+    #[serde(default)]
+    pub(super) created_at_ms: u64,
 }
 
 impl Records {

@@ -2,12 +2,15 @@
 //!
 //! The shard records each stored vhost before serving it, and forgets it only after deleting its data. A
 //! deletion therefore completes after a crash, and also if the shard had no owner at the time.
+//!
+//! Data is deleted only if the directory records a deletion that is later than the vhost's creation. A vhost
+//! that is merely absent keeps its data, because shard 0 may have been created again or restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use framegate_broker::routes::Routes;
-use framegate_broker::{Broker, KvStore, Name, Principal};
+use framegate_broker::{Broker, KvReplica, KvStore, Name, Principal};
 
 use super::change::IdentityError;
 use super::directory::Directory;
@@ -15,21 +18,52 @@ use super::records::{Table, VhostRecord, system_vhost};
 
 const NAMESPACE: &str = "vhosts";
 
+/// When a vhost was created, which tells it from a later one of the same name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Creation {
+    /// 0 if release 0.1.1 created the vhost.
+    time_ms: u64,
+    revision: u64,
+}
+
+impl Creation {
+    fn of(name: &str, directory: &Directory) -> Option<Self> {
+        let record = directory.records.vhosts.get(name)?;
+        Some(Self { time_ms: record.created_at_ms, revision: record.created_in? })
+    }
+
+    /// Returns the revision, followed by the time if there is one. Release 0.1.1 ignores the longer form.
+    fn encode(self) -> Vec<u8> {
+        let time = (self.time_ms > 0).then_some(self.time_ms);
+        [self.revision].into_iter().chain(time).flat_map(u64::to_be_bytes).collect()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (revision, time) = bytes.split_first_chunk()?;
+        let time_ms = time.first_chunk().map_or(0, |time| u64::from_be_bytes(*time));
+        Some(Self { time_ms, revision: u64::from_be_bytes(*revision) })
+    }
+}
+
 /// The stored vhosts of one shard.
 pub struct ServedVhosts {
     broker: Broker,
     routes: Option<Arc<Routes>>,
     store: KvStore,
-    /// The revision that created each recorded vhost, which tells it from a later one of the same name.
-    recorded: BTreeMap<Name, u64>,
-    served: BTreeSet<Name>,
-    /// The newest revision that any recorded vhost may have.
-    newest_revision: u64,
-    /// The entries of the last update, if it has brought every recorded vhost in line with them.
+    recorded: BTreeMap<Name, Creation>,
+    /// The revision that created each served vhost, according to the directory.
+    served: BTreeMap<Name, u64>,
+    /// The entries of the last update, if it succeeded.
     applied: Option<Table<VhostRecord>>,
 }
 
 impl ServedVhosts {
+    /// Creates a replica whose keys are the vhosts that a shard has recorded.
+    #[must_use]
+    pub fn replica() -> KvReplica {
+        KvReplica::new(system_vhost(), Name::from_static(NAMESPACE))
+    }
+
     /// Reads what the shard has recorded. None of those vhosts is served before [`update`](Self::update).
     ///
     /// # Errors
@@ -39,12 +73,10 @@ impl ServedVhosts {
         let mut recorded = BTreeMap::new();
         store
             .for_each("", |entry| {
-                let created_in = <[u8; 8]>::try_from(&entry.value[..]).map(u64::from_be_bytes);
-                recorded.extend(Name::new(&entry.key).ok().zip(created_in.ok()));
+                recorded.extend(Name::new(&entry.key).ok().zip(Creation::decode(&entry.value)));
             })
             .await?;
-        let newest_revision = recorded.values().copied().max().unwrap_or(0);
-        Ok(Self { broker, routes, store, recorded, served: BTreeSet::new(), newest_revision, applied: None })
+        Ok(Self { broker, routes, store, recorded, served: BTreeMap::new(), applied: None })
     }
 
     /// Adds and removes vhosts to match `directory`. `is_placed_here` selects those of this shard.
@@ -81,57 +113,71 @@ impl ServedVhosts {
                 names.extend(self.recorded.keys().cloned());
             }
         }
-        self.newest_revision = self.newest_revision.max(directory.revision());
-        let created_in = |name: &str| directory.records.vhosts.get(name).and_then(|record| record.created_in);
-        // A vhost that is newer than the directory was recorded by an owner who knew more than this node.
-        let is_deleted = |name: &Name, recorded: u64| {
-            recorded <= directory.revision() && created_in(name) != Some(recorded)
-        };
-        let is_gone = |(name, at): &(&Name, &u64)| is_deleted(name, **at) || !is_placed_here(name);
-        let gone: Vec<_> = names
-            .iter()
-            .filter_map(|name| self.recorded.get_key_value(name))
-            .filter(is_gone)
-            .map(|(name, at)| (name.clone(), *at))
-            .collect();
-        for (name, recorded) in gone {
+        // A vhost may have come and gone between two directories.
+        let deletions = directory.records.settings.deleted_vhosts.iter().flatten();
+        names.extend(deletions.filter_map(|deletion| Name::new(&deletion.name).ok()));
+        for name in &names {
+            let Some(recorded) = self.recorded.get(name) else { continue };
+            let is_deleted = self.is_deleted(name, *recorded, directory);
+            if !is_deleted && is_placed_here(name) {
+                continue;
+            }
             // A vhost that was migrated to another shard, or that the configuration now lists, is only
             // forgotten.
-            if is_deleted(&name, recorded) && !directory.configured.vhosts.contains(name.as_str()) {
-                self.remove(&name).await?;
+            if is_deleted && !directory.configured.vhosts.contains(name.as_str()) {
+                self.remove(name).await?;
             }
-            self.store.delete(&name).await?;
-            self.recorded.remove(&name);
+            self.store.delete(name).await?;
+            self.recorded.remove(name);
         }
 
-        let (mut added, mut writes) = (Vec::new(), self.store.batch());
+        let (mut present, mut writes) = (Vec::new(), self.store.batch());
         for name in names.into_iter().filter(|name| is_placed_here(name)) {
-            let Some(created_in) = created_in(&name) else { continue };
-            match self.recorded.get(&name) {
-                None => writes.put(&name, &created_in.to_be_bytes()),
-                Some(recorded) if *recorded == created_in && !self.served.contains(&name) => {}
-                Some(_) => continue,
+            let Some(created) = Creation::of(&name, directory) else { continue };
+            // An outdated directory must not date the data back to before a deletion.
+            let recorded = self.recorded.get(&name).copied();
+            let newest = recorded.map_or(created, |recorded| recorded.max(created));
+            if recorded != Some(newest) {
+                writes.put(&name, &newest.encode());
             }
-            added.push((name, created_in));
+            present.push((name, newest, created.revision));
         }
         if !writes.is_empty() {
             self.store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
         }
-        self.recorded.extend(added.iter().cloned());
-        for (name, _) in added {
-            self.add(name).await?;
+        for (name, newest, revision) in present {
+            self.recorded.insert(name.clone(), newest);
+            if !self.served.contains_key(&name) {
+                self.add(&name).await?;
+            }
+            self.served.insert(name, revision);
         }
-        self.applied = (self.newest_revision == directory.revision()).then(|| current.clone());
+        self.applied = Some(current.clone());
         Ok(())
     }
 
-    async fn add(&mut self, name: Name) -> Result<(), IdentityError> {
-        self.broker.add_vhost(&name).await?;
+    fn is_deleted(&self, name: &Name, recorded: Creation, directory: &Directory) -> bool {
+        let Some(deletions) = &directory.records.settings.deleted_vhosts else {
+            // Release 0.1.1 records no deletions. While it owns shard 0, a vhost counts as deleted if this
+            // process has seen it disappear.
+            let created_in = Creation::of(name, directory).map(|created| created.revision);
+            return self.served.get(name).is_some_and(|served| {
+                *served == recorded.revision && *served < directory.revision() && created_in != Some(*served)
+            });
+        };
+        deletions.iter().any(|deletion| {
+            deletion.name == name.as_str()
+                && deletion.time_ms > recorded.time_ms
+                && (recorded.time_ms > 0 || deletion.revision > recorded.revision)
+        })
+    }
+
+    async fn add(&self, name: &Name) -> Result<(), IdentityError> {
+        self.broker.add_vhost(name).await?;
         if let Some(routes) = &self.routes {
             let failed = |error| format!("cannot start the routes of vhost \"{name}\": {error}");
-            routes.add_vhost(&name).await.map_err(|error| IdentityError::Unavailable(failed(error)))?;
+            routes.add_vhost(name).await.map_err(|error| IdentityError::Unavailable(failed(error)))?;
         }
-        self.served.insert(name);
         Ok(())
     }
 

@@ -56,6 +56,56 @@ async fn shard_completes_a_missed_deletion_but_ignores_an_outdated_directory() {
     assert!(other.has_vhost(&name("shop")) && !has_queue(&other).await);
 }
 
+/// Updates `shard` as a new owner would.
+async fn take_over(shard: &Broker, primary: &Server) {
+    let mut vhosts = ServedVhosts::load(shard.clone(), None).await.expect("the recorded vhosts");
+    vhosts.update(&primary.identity.directory(), |_| true).await.expect("an update");
+}
+
+#[tokio::test]
+async fn shard_keeps_its_data_under_another_history_of_shard_0() {
+    let (older, lost) = (Server::secured().await, Server::secured().await);
+    older.apply(vec![put_vhost("shop")]).await;
+    older.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
+    let (shard, deleted_at_ms) = (Server::secured().await.broker, framegate_adaptor_api::now_ms());
+    while framegate_adaptor_api::now_ms() <= deleted_at_ms + 1 {
+        tokio::task::yield_now().await;
+    }
+    // The same revision creates the vhost in both histories.
+    lost.apply(vec![put_vhost("shop")]).await;
+    take_over(&shard, &lost).await;
+    declare(&shard).await;
+    take_over(&shard, &older).await;
+
+    let recreated = Server::secured().await;
+    for vhost in ["a", "b", "shop"] {
+        recreated.apply(vec![put_vhost(vhost)]).await;
+        take_over(&shard, &recreated).await;
+        assert!(has_queue(&shard).await, "after adding {vhost}");
+    }
+    recreated.apply(recreate()).await;
+    take_over(&shard, &recreated).await;
+    assert!(!has_queue(&shard).await);
+}
+
+#[tokio::test]
+async fn outdated_directory_does_not_expose_a_new_vhost_to_an_earlier_deletion() {
+    let (primary, shard) = (Server::secured().await, Server::secured().await.broker);
+    primary.apply(vec![put_vhost("shop")]).await;
+    let created = primary.identity.directory();
+    primary.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
+    let deleted = primary.identity.directory();
+    primary.apply(vec![put_vhost("shop")]).await;
+    take_over(&shard, &primary).await;
+    declare(&shard).await;
+
+    let mut vhosts = ServedVhosts::load(shard.clone(), None).await.unwrap();
+    for directory in [created, deleted, primary.identity.directory()] {
+        vhosts.update_changed(&directory, |_| true).await.unwrap();
+        assert!(has_queue(&shard).await, "{directory:?}");
+    }
+}
+
 #[tokio::test]
 async fn shard_deletes_a_vhost_that_came_and_went_between_two_directories() {
     let (primary, other) = (Server::secured().await, Server::secured().await.broker);
