@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::compat::client::Client;
 use crate::compat::data;
 use crate::compat::recordings::V0_1_0;
+use crate::lost_shards::shop;
 use crate::nats::Nats;
 
 /// The directory that a [`Gateway`] uses, relative to its home.
@@ -235,6 +236,51 @@ fn a_vhost_moves_to_a_shard_that_has_run_without_data() {
         assert_refused(serve(&gateway, &old), "a migration moved it");
         assert_two_vhosts(&gateway.kill_and_restart_with(config(&new)).restart());
     }
+}
+
+/// Returns a stopped server with the vhost `shop`, which was added at run time.
+fn stored_vhost(parts: &[&str]) -> Gateway {
+    let mut gateway = Gateway::start_with(config(parts));
+    shop::add_vhost(&gateway, "shop");
+    put(&gateway, "shop", &["q"], b"order");
+    stop(&mut gateway);
+    gateway
+}
+
+#[test]
+fn a_vhost_that_was_added_at_run_time_moves_to_another_shard() {
+    let nats = Nats::single();
+    for backend in [JOURNAL, &jetstream(&nats)] {
+        let (gateway, new) = (stored_vhost(&[backend]), [backend, shop::SHOP]);
+        assert_refused(serve(&gateway, &new), "--vhost shop");
+        assert_success(migrate(gateway.home(), &[backend], &new, &["--vhost", "shop"]));
+        assert_eq!(get(&gateway.kill_and_restart_with(config(&new)).restart(), "shop", "q"), b"order");
+    }
+}
+
+#[test]
+fn a_full_migration_places_vhosts_that_were_added_at_run_time() {
+    let (nats, gateway) = (Nats::single(), stored_vhost(&[JOURNAL]));
+    let (home, stream) = (gateway.home().to_owned(), jetstream(&nats));
+    let (split, moved) = ([&stream, shop::SHOP], [JOURNAL, "shards = 3\nplacement.shop = 2\n"]);
+    assert_success(migrate(&home, &[JOURNAL], &split, &[]));
+    fs::remove_dir_all(home.join("data")).expect("source directory");
+    let mut gateway = gateway.kill_and_restart_with(config(&split));
+    stop(&mut gateway);
+    assert_success(migrate(&home, &split, &moved, &[]));
+    assert_eq!(get(&gateway.kill_and_restart_with(config(&moved)), "shop", "q"), b"order");
+}
+
+#[test]
+fn a_result_that_would_not_start_is_not_reported_as_success() {
+    let old = [JOURNAL, TWO_VHOSTS];
+    let new = [JOURNAL, TWO_VHOSTS, "shards = 3\nplacement = { '/' = 1, tenant = 2 }\n"];
+    let gateway = two_vhosts(&old);
+    let (code, output, error) = migrate(gateway.home(), &old, &new, &["--vhost", "tenant"]);
+    assert!(!output.contains("migration complete") && error.contains("--vhost /"), "{output}{error}");
+    assert_refused((code, output, error), "would not start");
+    assert_success(migrate(gateway.home(), &old, &new, &["--vhost", "/"]));
+    assert_two_vhosts(&gateway.kill_and_restart_with(config(&new)));
 }
 
 #[test]

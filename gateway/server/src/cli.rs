@@ -34,6 +34,8 @@ pub(crate) enum Command {
     Inspect(InspectArgs),
     /// Copy the intact parts of a damaged data directory into a new one.
     Repair(RepairArgs),
+    /// Create a lost shard again, without its data.
+    RecreateShard(crate::storage::RecreateShardArgs),
     /// Copy all data to another storage backend, or one vhost to another shard, while framegate is stopped.
     Migrate(MigrateArgs),
     /// Import another server's database while framegate is stopped, or RabbitMQ's definitions while it runs.

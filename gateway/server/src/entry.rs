@@ -43,6 +43,7 @@ fn run(cli: &Cli) -> Result<Exit, FatalError> {
         Some(Command::Restore(args)) => crate::backup::restore(args),
         Some(Command::Inspect(args)) => offline::inspect(args),
         Some(Command::Repair(args)) => offline::repair(args),
+        Some(Command::RecreateShard(args)) => crate::storage::recreate_shard(args),
         Some(Command::Migrate(args)) => migrate::migrate(args),
         Some(Command::Import(args)) => run_import(args),
         Some(Command::HashPassword(args)) => client::hash_password(args),

@@ -13,6 +13,8 @@ pub(crate) enum Exit {
     Usage,
     /// Storage failed. Unconfirmed messages may be lost.
     Storage,
+    /// Remote storage did not answer in time. The code is that of `Storage`, but a retry may succeed.
+    Unavailable,
 }
 
 impl From<Exit> for ExitCode {
@@ -21,7 +23,7 @@ impl From<Exit> for ExitCode {
             Exit::Success => 0,
             Exit::Failed => 1,
             Exit::Usage => 2,
-            Exit::Storage => 70,
+            Exit::Storage | Exit::Unavailable => 70,
         })
     }
 }

@@ -10,7 +10,7 @@ use crate::exit::{Exit, FatalError};
 use crate::listeners::plan;
 use crate::offline::print_line;
 use crate::serve::configuration;
-use crate::storage::{self, Location, failure_message};
+use crate::storage::{self, Location, Surplus, failure_message};
 
 pub(crate) fn import(args: &ImportArgs) -> Result<Exit, FatalError> {
     let open = find(&imports(), &args.protocol)?;
@@ -56,16 +56,19 @@ fn with_broker<T>(
     action: impl FnOnce(&framegate_broker::Broker) -> T,
 ) -> Result<T, FatalError> {
     let adaptors = Adaptors::collect().map_err(FatalError::usage)?;
+    let mut config = config.clone();
+    storage::check_presence(&config)?;
     // Check that no shard is in use. A single journal needs no check, because opening it takes its lock.
     if config.shards > 1 || config.storage.backend == Backend::JetStream {
         for index in 0..config.shards {
-            if let Some(store) = Location::new(config, index)?.open_read_only(true)? {
-                storage::load_shard(config, index, store)?;
-            }
+            Location::new(&config, index)?.open_read_only(true)?;
         }
+        config = storage::check_startup(&config)?;
+        (0..config.shards).try_for_each(|index| storage::create_shard(&config, index))?;
     }
-    let follower = Follower::new(storage::open_shard(config, shard, "")?);
-    let broker = storage::start_broker(config, shard, follower, adaptors.headers().clone())?;
+    let follower = Follower::new(storage::open_shard(&config, shard, "")?);
+    storage::record_shards(&config, Surplus::Keep)?;
+    let broker = storage::start_broker(&config, shard, follower, adaptors.headers().clone())?;
     let outcome = action(&broker);
     let stopped = runtime.block_on(broker.stop());
     stopped.map_err(|error| FatalError::storage(failure_message(&error)))?;

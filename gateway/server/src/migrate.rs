@@ -13,10 +13,11 @@ use framegate_storage::{Epoch, LogStatus, ShardId, ShardStore, StoreError};
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 
 use crate::cli::MigrateArgs;
-use crate::config::{Backend, Config, Flags};
+use crate::config::{Backend, Config, Flags, Origins};
 use crate::exit::{Exit, FatalError};
 use crate::offline::print_line;
 use crate::serve::configuration;
+use crate::startup::{Components, Setup};
 use crate::storage::{self, Location};
 
 const PROGRESS_TEMPLATE: &str = "{prefix} {msg:9} [{wide_bar}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
@@ -40,7 +41,17 @@ struct Transfer<'a> {
 
 pub(crate) fn migrate(args: &MigrateArgs) -> Result<Exit, FatalError> {
     let vhost = args.vhost.as_deref();
-    let (from, to) = (load_config(&args.from, vhost)?, load_config(&args.to, vhost)?);
+    let ((from, _), (target, origins)) = (load_config(&args.from)?, load_config(&args.to)?);
+    storage::check_presence(&from)?;
+    let stored = storage::read_shard(&from, 0)?.map(|follower| storage::stored_vhosts(&follower));
+    let stored = stored.transpose()?.unwrap_or_default();
+    let [from, to] = [&from, &target].map(|config| storage::with_vhosts(config, &stored));
+    if let Some(vhost) = vhost {
+        check_vhost(vhost, &from, &args.from)?;
+        check_vhost(vhost, &to, &args.to)?;
+        // Only a full migration replaces lost shards.
+        storage::check_presence(&to)?;
+    }
     if vhost.is_none() {
         storage::check_shard_count(&from)?;
     }
@@ -52,14 +63,18 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Result<Exit, FatalError> {
     let mut targets = Vec::new();
     for shard in selected_shards(&to, vhost) {
         let location = Location::new(&to, shard)?;
-        let has_log = check_target(&location, &sources)?;
+        storage::erase_if_purged(&to, shard)?;
+        let has_log = check_target(&location, shard, &sources)?;
         targets.extend(transfers.get(&shard).map(|transfer| (shard, location, has_log, transfer)));
     }
 
-    // Create every stream, because the startup check for leftover shards stops at the first missing one.
-    if to.storage.backend == Backend::JetStream {
-        for shard in 0..to.shards {
-            Location::new(&to, shard)?.open("")?;
+    let is_target = |shard| vhost.is_none_or(|vhost| to.shard_of(vhost) == shard);
+    storage::expect_copies(&to, &is_target)?;
+    // Create the shards that receive nothing too, or they would look lost next to those that do. A journal's
+    // shard 0 is the data directory, in which the record is enough.
+    for shard in u16::from(to.storage.backend == Backend::Journal)..to.shards {
+        if !transfers.contains_key(&shard) {
+            storage::create_shard(&to, shard)?;
         }
     }
     let mut migrations = Vec::new();
@@ -81,21 +96,58 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Result<Exit, FatalError> {
         }
     }
     copies.into_iter().try_for_each(VerifiedCopy::commit).map_err(|error| failure(error.into()))?;
+    storage::forget_shards(&to, &is_target)?;
+    // A vhost that moves within its storage stays in the old shard until the first start, so the operator can
+    // still go back by deleting the copy.
+    if !Location::new(&from, 0)?.is_same(&Location::new(&to, 0)?) {
+        storage::record_copies(&target)?;
+    }
+    check_result(target, &origins, vhost, &args.to)?;
     print_line(&format!("migration complete; start with: framegate --config {}", args.to.display()));
     Ok(Exit::Success)
 }
 
-fn load_config(file: &Path, vhost: Option<&str>) -> Result<Config, FatalError> {
+fn load_config(file: &Path) -> Result<(Config, Origins), FatalError> {
     let (config, origins) = configuration(Some(file), &Flags::default())?;
     storage::check(&config, &origins).map_err(FatalError::usage)?;
-    if let Some(vhost) = vhost.filter(|vhost| !config.vhosts.iter().any(|known| known == vhost)) {
-        return Err(FatalError::usage(format!(
-            "invalid --vhost {vhost:?}: expected one of vhosts = {:?} in {}",
-            config.vhosts,
-            file.display()
-        )));
+    // Refuses a backend that cannot be accessed offline.
+    Location::new(&config, 0)?;
+    Ok((config, origins))
+}
+
+fn check_vhost(vhost: &str, config: &Config, file: &Path) -> Result<(), FatalError> {
+    if config.vhosts.iter().any(|known| known == vhost) {
+        return Ok(());
     }
-    Ok(config)
+    Err(FatalError::usage(format!(
+        "invalid --vhost {vhost:?}: expected one of the vhosts that are stored or listed in {}: {:?}",
+        file.display(),
+        config.vhosts
+    )))
+}
+
+/// Fails unless a server starts on the result.
+fn check_result(
+    config: Config,
+    origins: &Origins,
+    vhost: Option<&str>,
+    file: &Path,
+) -> Result<(), FatalError> {
+    let file = file.display();
+    let served = storage::check_startup(&config).map_err(|FatalError { exit, message }| FatalError {
+        exit,
+        message: format!("the data is copied, but a server would not start with {file} yet: {message}"),
+    })?;
+    if let Some(vhost) = vhost.filter(|vhost| !served.vhosts.iter().any(|known| known == vhost)) {
+        eprintln!(
+            "framegate: warning: the target does not have the vhost {vhost:?}; add it to reach the data"
+        );
+    }
+    // Only a warning, because the server may have secrets and certificates that this command cannot read.
+    if let Err(error) = Setup::new(config, origins, Components::default()) {
+        eprintln!("framegate: warning: {file} does not pass framegate --check here: {}", error.message);
+    }
+    Ok(())
 }
 
 fn selected_shards(config: &Config, vhost: Option<&str>) -> impl Iterator<Item = u16> {
@@ -131,13 +183,18 @@ fn plan<'a>(
     let mut transfers = BTreeMap::new();
     for source in sources {
         for vhost in source.vhosts.iter().filter(|vhost| only.is_none_or(|only| **vhost == only)) {
+            // Beyond shard 0, the empty name only lists the shard's vhosts, which the server does again.
+            if vhost.is_empty() && source.shard > 0 {
+                continue;
+            }
             let is_in = |config: &Config| config.vhosts.contains(&vhost.to_string());
             // Skip the stale data that an earlier migration of this vhost left behind.
             if is_in(from) && from.shard_of(vhost) != source.shard {
                 continue;
             }
             // Data of an unconfigured vhost is kept, as a server keeps it.
-            let shard = if is_in(to) { to.shard_of(vhost) } else { source.shard.min(to.shards - 1) };
+            let is_placed = is_in(to) || to.placement.contains_key(vhost.as_str());
+            let shard = if is_placed { to.shard_of(vhost) } else { source.shard.min(to.shards - 1) };
             let transfer = transfers.entry(shard).or_insert(Transfer { source, vhosts: Vec::new() });
             if transfer.source.shard != source.shard {
                 return Err(FatalError::usage(format!(
@@ -163,7 +220,7 @@ fn plan<'a>(
 
 /// Refuses a target that is in use or holds data. Returns whether it has a log to erase first: that of an
 /// interrupted migration, or of a shard without any vhost data.
-fn check_target(location: &Location, sources: &[Source]) -> Result<bool, FatalError> {
+fn check_target(location: &Location, shard: u16, sources: &[Source]) -> Result<bool, FatalError> {
     if sources.iter().any(|source| source.location.is_same(location)) {
         return Err(FatalError::usage(format!(
             "{location} is both the source and the target; to move a vhost, change its [placement] and pass \
@@ -172,7 +229,7 @@ fn check_target(location: &Location, sources: &[Source]) -> Result<bool, FatalEr
     }
     let Some(store) = location.open_read_only(true)? else { return Ok(false) };
     let has_log = store.status(ShardId(0))? != LogStatus::Empty;
-    match storage::replay(store)?.and_then(|follower| follower.stored_vhosts().pop()) {
+    match storage::replay(store)?.and_then(|follower| storage::vhosts_with_data(&follower, shard).pop()) {
         Some(vhost) => Err(FatalError::usage(format!(
             "{location} already holds data of vhost \"{vhost}\"; choose an empty target"
         ))),
@@ -210,7 +267,9 @@ impl CopyProgress {
 /// Copies and verifies one shard.
 fn copy(migration: Migration, shard: u16, transfer: &Transfer<'_>) -> Result<VerifiedCopy, FatalError> {
     let mut excluded = transfer.source.vhosts.clone();
-    excluded.retain(|vhost| !transfer.vhosts.contains(vhost));
+    // A shard that keeps its number also keeps its list of vhosts, from which it completes their deletions.
+    let keeps_list = shard > 0 && shard == transfer.source.shard;
+    excluded.retain(|vhost| !(transfer.vhosts.contains(vhost) || keeps_list && vhost.is_empty()));
     let mut bar = CopyProgress::new(shard);
     let copy = migration.copy(&excluded, &mut |progress| bar.update(progress)).map_err(failure)?;
     drop(bar);

@@ -15,7 +15,7 @@ use crate::cli::{InspectArgs, RepairArgs};
 use crate::config::{Config, Flags, SHARDS_MAX};
 use crate::exit::{Exit, FatalError};
 use crate::serve::configuration;
-use crate::storage::{Location, shard_directory, startup_error};
+use crate::storage::{self, Location, shard_directory, startup_error};
 
 /// A running broker may replace a file while it is being read, so inspection is retried.
 const ATTEMPTS_MAX: usize = 5;
@@ -33,7 +33,10 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, FatalError> {
             reports.push(report);
         }
     }
+    // The intact shards are reported even if another is lost.
+    let presence = storage::check_presence(&config);
     let Some((first, others)) = reports.split_first_mut() else {
+        presence?;
         return Err(FatalError::usage(format!("no journal found in {}", Location::new(&config, 0)?)));
     };
     if args.json {
@@ -43,7 +46,7 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, FatalError> {
         let sections: Vec<_> = reports.iter().map(|report| format_report(report).join("\n")).collect();
         print_line(&sections.join("\n\n"));
     }
-    Ok(Exit::Success)
+    presence.map(|()| Exit::Success)
 }
 
 fn inspect_shard(location: &Location) -> Result<Option<Value>, FatalError> {
@@ -85,7 +88,7 @@ pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, FatalError> {
         )),
         error => FatalError::usage(error),
     })?;
-    for shard in (1..SHARDS_MAX).filter(|shard| shard_directory(&args.dir, *shard).exists()) {
+    for shard in storage::record_repaired(&args.dir, &args.new_dir)? {
         let [from, to] = [&args.dir, &args.new_dir].map(|dir| shard_directory(dir, shard));
         eprintln!(
             "framegate: warning: shard {shard} was not copied; also run: framegate repair {} {}",

@@ -2,10 +2,12 @@
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 
 use crate::cli::ServeArgs;
 use crate::config::{Config, Flags, Origins, load};
@@ -67,7 +69,25 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
     let mut interrupt = install(SignalKind::interrupt())?;
     let mut hangup = install(SignalKind::hangup())?;
 
-    let gateway = builder.start().await?;
+    let (cancel, cancelled) = watch::channel(false);
+    let mut starting = pin!(builder.start_unless(cancelled));
+    let mut early_signal = None;
+    let started = loop {
+        let cause = tokio::select! {
+            started = &mut starting => break started,
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        };
+        early_signal = Some(cause);
+        cancel.send_replace(true);
+    };
+    let gateway = match started {
+        Err(FatalError { exit: Exit::Success, message }) => {
+            tracing::info!("{message}");
+            return Ok(Exit::Success);
+        }
+        started => started?,
+    };
     if let Err(error) = announce(&gateway, args.ports_file.as_deref()) {
         let _ = gateway.shutdown().await;
         return Err(error);
@@ -77,7 +97,11 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
     }
     tracing::info!("ready");
     notify_service_manager(&[NotifyState::Ready]);
-    let mut is_stopping = false;
+    let mut is_stopping = early_signal.is_some();
+    if let Some(cause) = early_signal {
+        notify_service_manager(&[NotifyState::Stopping]);
+        gateway.request_stop(cause);
+    }
     loop {
         let cause = tokio::select! {
             result = gateway.stopped() => return Ok(result.map(|()| Exit::Success)?),

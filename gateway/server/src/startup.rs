@@ -20,7 +20,8 @@ use crate::listeners::{
     effective, plan,
 };
 use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity};
-use crate::shutdown::{ShardTasks, Shutdown};
+use crate::shutdown::{ShardTasks, Shutdown, blocking};
+use crate::storage::Surplus;
 use crate::{cluster, listeners, storage};
 
 /// What an embedding program supplies instead of configuration.
@@ -91,13 +92,19 @@ impl Setup {
     }
 
     /// Starts the shards and the listeners. No client is served unless all of them start.
-    pub(crate) async fn start(self, open_files: OpenFileLimit) -> Result<Shutdown, FatalError> {
+    ///
+    /// Waits for a shared store until `cancelled` is set or closed, and then fails with `Exit::Success`.
+    pub(crate) async fn start(
+        self,
+        open_files: OpenFileLimit,
+        cancelled: watch::Receiver<bool>,
+    ) -> Result<Shutdown, FatalError> {
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         if self.config.auth.allow_anonymous {
             tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");
         }
         let mut exclusive = ExclusiveShards::default();
-        let started = Box::pin(start_node(self, open_files, &mut exclusive)).await;
+        let started = Box::pin(start_node(self, open_files, cancelled, &mut exclusive)).await;
         if started.is_err() {
             exclusive.stop().await;
         }
@@ -146,13 +153,22 @@ fn tls_acceptors(
 async fn start_node(
     setup: Setup,
     open_files: OpenFileLimit,
+    cancelled: watch::Receiver<bool>,
     exclusive: &mut ExclusiveShards,
 ) -> Result<Shutdown, FatalError> {
     let Setup { config, planned, tls, adaptors, engines, users, policy, credentials, store, .. } = setup;
     // A shared store is opened after binding, because a claim contains the cluster listener's address.
     let is_shared = config.storage.backend == Backend::JetStream;
     if !is_shared {
+        // A supplied store is not part of the configured storage.
+        let configured = store.is_none().then(|| Arc::new(config.clone()));
+        if let Some(config) = configured.clone() {
+            blocking(move || storage::check_presence(&config)).await?;
+        }
         exclusive.recover(&config, &adaptors, users.identity(), store).await?;
+        if let Some(config) = configured {
+            blocking(move || storage::record_shards(&config, Surplus::Forget)).await?;
+        }
     }
     let bound = planned.into_iter().map(bind).collect::<Result<Vec<BoundListener>, FatalError>>()?;
     let addresses: Vec<_> = bound.iter().map(BoundListener::addresses).collect();
@@ -201,8 +217,11 @@ async fn start_node(
         grace: Duration::from_millis(node.config.shutdown.grace_ms),
     };
     let tasks = &mut shutdown.tasks;
-    let started =
-        if is_shared { cluster::start(&node, tasks).await } else { exclusive.start(&node, tasks).await };
+    let started = if is_shared {
+        cluster::start(&node, tasks, cancelled).await
+    } else {
+        exclusive.start(&node, tasks).await
+    };
     if let Err(error) = started {
         shutdown.stop_now().await;
         return Err(error);

@@ -151,6 +151,21 @@ impl Journal {
         Self::assemble(files, options, manifest, true, None)
     }
 
+    /// Returns the generation of the journal in `dir`, or `None` if there is none. Reads only the manifest.
+    ///
+    /// # Errors
+    /// See [`Journal::open`].
+    pub fn generation(dir: &Path) -> Result<Option<Generation>, StoreError> {
+        if !dir.is_dir() {
+            return Ok(None);
+        }
+        let manifest = Manifest::load(&DiskFiles, dir)?;
+        if manifest.is_none() {
+            integrity::check_unused(dir, &DiskFiles.list(dir).unwrap_or_default())?;
+        }
+        Ok(manifest.map(|manifest| manifest.generation))
+    }
+
     /// Deletes the journal in `dir`, if there is one, and leaves other files alone. If it is interrupted, the
     /// journal counts as the target of an unfinished migration.
     ///

@@ -15,9 +15,10 @@ use framegate_storage_journal::{Journal, Options};
 
 use super::archive::{Archive, ShardReport};
 use crate::client::print_line;
+use crate::config::Config;
 use crate::exit::{Exit, FatalError};
 use crate::migrate::CopyProgress;
-use crate::storage::shard_directory;
+use crate::storage::{Surplus, record_shards, shard_directory};
 
 /// The only entry of a new file system, which therefore still counts as empty.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -48,6 +49,8 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<Exit, FatalError> {
             _ => FatalError::failed(message),
         }
     })?;
+    let restored = Config { data_dir: data_dir.clone(), shards: reports.len() as u16, ..Config::default() };
+    record_shards(&restored, Surplus::Keep)?;
     for report in &reports {
         print_line(&report.describe("restored"))?;
     }

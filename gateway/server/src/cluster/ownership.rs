@@ -1,6 +1,7 @@
 //! The ownership loop of a shard, which alternates between standing by and serving.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use framegate_adaptor_api::task;
@@ -14,11 +15,11 @@ use super::FAILOVER_INTERVAL;
 use super::observer::{Observer, read_owner};
 use super::placement::PlacementGuard;
 use super::standby::{OwnedShards, Standby, is_recoverable};
-use crate::exit::FatalError;
+use crate::exit::{Exit, FatalError};
 use crate::listeners::CLUSTER;
 use crate::node::{LocalShard, Location, Node};
 use crate::shutdown::{ShardTasks, blocking, signalled};
-use crate::storage;
+use crate::storage::{self, Surplus};
 
 /// How long clients may finish their work before a shard is released to a standby. No node accepts new
 /// clients meanwhile, so this replaces the much longer grace period.
@@ -27,15 +28,72 @@ const RELEASE_DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// How long connections may take to close after their shard has stopped, or while a standby shuts down.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two attempts to load the shards, each of which retries for `timeout_ms` itself.
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Loads every shard, and then spawns their loops. No shard is claimed if the placement of any is invalid.
-pub(crate) async fn start(node: &Arc<Node>, tasks: &mut ShardTasks) -> Result<(), FatalError> {
+/// The shards of a starting node.
+struct Loaded {
+    shards: Vec<(Standby, Box<Follower>)>,
+    /// Whether the record of the shards is complete. Otherwise a claim has to update it.
+    is_recorded: bool,
+}
+
+/// Loads every shard, and then spawns their loops. No shard is claimed if any is lost or has an invalid
+/// placement. Waits for the store until `cancelled` is set or closed.
+pub(crate) async fn start(
+    node: &Arc<Node>,
+    tasks: &mut ShardTasks,
+    mut cancelled: watch::Receiver<bool>,
+) -> Result<(), FatalError> {
     crate::management::report_status(node);
     let bound = node.addresses.iter().find(|(name, _)| name == CLUSTER);
     let address = bound.map(|(_, bound)| node.config.cluster.advertise.as_ref().unwrap_or(bound).clone());
+    let load_when_available = async {
+        loop {
+            match load(node, address.as_deref().unwrap_or_default()).await {
+                Err(FatalError { exit: Exit::Unavailable, message }) => {
+                    tracing::warn!("waiting for NATS: {message}");
+                }
+                result => return result,
+            }
+            sleep(LOAD_RETRY_DELAY).await;
+        }
+    };
+    let loaded = tokio::select! {
+        loaded = Box::pin(load_when_available) => loaded?,
+        () = signalled(&mut cancelled) => {
+            return Err(FatalError { exit: Exit::Success, message: "stopped before the shards were loaded".to_owned() });
+        }
+    };
+    let is_recorded = Arc::new(AtomicBool::new(loaded.is_recorded));
+    for (standby, follower) in loaded.shards {
+        let (address, is_recorded) = (address.clone(), Arc::clone(&is_recorded));
+        tasks.spawn(async move {
+            let result = run(&standby, follower, address.as_deref(), &is_recorded).await;
+            let Standby { node, index, store, .. } = standby;
+            // Releases a claim that was interrupted or whose broker did not start.
+            let _ = timeout(CLOSE_TIMEOUT, blocking(move || store.shutdown())).await;
+            if result.is_ok() {
+                let _ = timeout(CLOSE_TIMEOUT, signalled(&mut node.abort.clone())).await;
+            }
+            node.shards.set(index, Location::Vacant(node.shards.get(index).epoch()));
+            result
+        });
+    }
+    Ok(())
+}
+
+/// Makes one attempt to open, replay and record all shards. It claims none, so it can be cancelled.
+async fn load(node: &Arc<Node>, address: &str) -> Result<Loaded, FatalError> {
+    let config = Arc::new(node.config.clone());
+    blocking({
+        let config = Arc::clone(&config);
+        move || storage::check_presence(&config)
+    })
+    .await?;
     let mut stores = Vec::new();
     for index in 0..node.config.shards {
-        let (node, address) = (Arc::clone(node), address.clone().unwrap_or_default());
+        let (node, address) = (Arc::clone(node), address.to_owned());
         stores.push(blocking(move || storage::open_shard(&node.config, index, &address)).await?);
     }
     let initial = initial_owner(node, &stores[0]).await?;
@@ -54,19 +112,23 @@ pub(crate) async fn start(node: &Arc<Node>, tasks: &mut ShardTasks) -> Result<()
         };
         loaded.push(blocking(load).await?);
     }
-    for (standby, follower) in loaded {
-        let address = address.clone();
-        tasks.spawn(async move {
-            let result = run(&standby, follower, address.as_deref()).await;
-            let Standby { node, index, store, .. } = standby;
-            // Releases a claim that was interrupted or whose broker did not start.
-            let _ = timeout(CLOSE_TIMEOUT, blocking(move || store.shutdown())).await;
-            if result.is_ok() {
-                let _ = timeout(CLOSE_TIMEOUT, signalled(&mut node.abort.clone())).await;
-            }
-            node.shards.set(index, Location::Vacant(node.shards.get(index).epoch()));
-            result
-        });
+    let is_recorded = blocking(move || storage::record_shards(&config, Surplus::Keep)).await?;
+    Ok(Loaded { shards: loaded, is_recorded })
+}
+
+/// Completes the record of the shards after a claim, which gives a new shard its generation and puts this
+/// node's number of shards in force.
+async fn record_claim(node: &Arc<Node>, is_recorded: &AtomicBool) -> Result<(), FatalError> {
+    if is_recorded.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let node = Arc::clone(node);
+    match blocking(move || storage::record_shards(&node.config, Surplus::Forget)).await {
+        Ok(is_complete) => _ = is_recorded.fetch_or(is_complete, Ordering::Relaxed),
+        Err(FatalError { exit: Exit::Unavailable, message }) => {
+            tracing::warn!("cannot record the shards before the next claim or start: {message}");
+        }
+        Err(error) => return Err(error),
     }
     Ok(())
 }
@@ -89,6 +151,7 @@ async fn run(
     standby: &Standby,
     mut follower: Box<Follower>,
     address: Option<&str>,
+    is_recorded: &AtomicBool,
 ) -> Result<(), FatalError> {
     let Standby { node, index, store, .. } = standby;
     let mut stopping = node.stopping.clone();
@@ -102,6 +165,10 @@ async fn run(
             claimed = standby.take_over(follower, vacancies) => claimed?,
         };
         standby.placement.claimed();
+        if let Err(error) = record_claim(node, is_recorded).await {
+            let _ = broker.stop().await;
+            return Err(error);
+        }
         let outcome = match LocalShard::start(node, *index, broker.clone(), Arc::clone(store)).await {
             Ok(shard) => serve(node, shard).await,
             // A storage failure takes precedence, because it may have caused the error.

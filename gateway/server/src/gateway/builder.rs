@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::{Authenticator, task};
 use framegate_storage::ShardStore;
+use tokio::sync::watch;
 
 use super::{Error, Gateway};
 use crate::config::{Config, Flags, Origins, load, load_text};
@@ -92,14 +93,24 @@ impl Builder {
     /// Recovers the stored data, binds the listeners and serves them on the current Tokio runtime, which must
     /// have I/O and timers enabled. If the future is dropped, the gateway finishes starting and shuts down.
     ///
+    /// With JetStream, this waits until NATS is available. Dropping the future ends that wait.
+    ///
     /// # Errors
     /// Fails if the configuration is invalid, an address or the data directory is in use, or recovery fails.
     pub async fn start(self) -> Result<Gateway, Error> {
+        let (_waiting, cancelled) = watch::channel(false);
+        Ok(self.start_unless(cancelled).await?)
+    }
+
+    /// Like [`start`](Self::start), but stops waiting for NATS once `cancelled` is set or closed. The error
+    /// then has `Exit::Success`.
+    pub(crate) async fn start_unless(self, cancelled: watch::Receiver<bool>) -> Result<Gateway, FatalError> {
         let setup = blocking(move || self.prepare()).await?;
         // A separate task, because a half-started node has no handle that could stop it.
-        let starting =
-            task::run(async { setup.start(OpenFileLimit::current()).await.map(Gateway::supervise) });
-        Ok(starting.await.map_err(|error| FatalError::failed(format!("cannot start: {error}")))??)
+        let starting = task::run(async {
+            setup.start(OpenFileLimit::current(), cancelled).await.map(Gateway::supervise)
+        });
+        starting.await.map_err(|error| FatalError::failed(format!("cannot start: {error}")))?
     }
 
     /// Loads and validates the configuration without opening any socket or store. Blocks.

@@ -42,7 +42,7 @@ impl From<FatalError> for Error {
     fn from(error: FatalError) -> Self {
         let kind = match error.exit {
             Exit::Usage => ErrorKind::Configuration,
-            Exit::Storage => ErrorKind::Storage,
+            Exit::Storage | Exit::Unavailable => ErrorKind::Storage,
             _ => ErrorKind::Other,
         };
         Self { kind, message: error.message }

@@ -5,7 +5,7 @@ use std::path::Path;
 use framegate_broker::StartError;
 use framegate_storage::StoreError;
 
-use crate::exit::FatalError;
+use crate::exit::{Exit, FatalError};
 
 impl From<StoreError> for FatalError {
     fn from(error: StoreError) -> Self {
@@ -35,6 +35,9 @@ fn is_stream(path: &Path) -> bool {
 pub(crate) fn startup_error(error: &StoreError) -> FatalError {
     match error {
         StoreError::Misconfigured { .. } => FatalError::usage(format!("{error}; check [storage.jetstream]")),
+        StoreError::Unavailable { .. } => {
+            FatalError { exit: Exit::Unavailable, message: failure_message(error) }
+        }
         StoreError::NotEmpty { .. } => FatalError::usage(error),
         StoreError::Unfinished { .. } => FatalError::usage(format!(
             "{error}; run framegate migrate again, or empty the directory and run framegate restore again"
@@ -102,7 +105,6 @@ mod tests {
     use framegate_storage::Resource;
 
     use super::*;
-    use crate::exit::Exit;
 
     #[test]
     fn startup_errors_suggest_a_fix() {

@@ -6,6 +6,9 @@ mod faults;
 mod location;
 mod placement;
 mod plugin;
+mod presence;
+mod record;
+mod recreate;
 
 use std::sync::Arc;
 
@@ -15,13 +18,21 @@ use framegate_storage_memory::MemoryStore;
 
 pub(crate) use errors::{failure_message, startup_error};
 pub(crate) use location::{Location, check, shard_directory};
-pub(crate) use placement::{check_placement, check_shard_count, replay};
+pub(crate) use placement::{
+    check_placement, check_shard_count, read_shard, replay, stored_vhosts, vhosts_with_data, with_vhosts,
+};
+pub(crate) use presence::{
+    Surplus, check_presence, create_shard, erase_if_purged, expect_copies, forget_shards, record_copies,
+    record_repaired, record_shards,
+};
+pub(crate) use recreate::{RecreateShardArgs, recreate_shard};
 
 use crate::config::{Backend, Config};
 use crate::engines;
 use crate::exit::FatalError;
 
-/// Opens or creates the store of a shard. `address` is where other nodes reach this one, or empty. Blocks.
+/// Opens or creates the store of a shard. `address` is where other nodes reach this one, or empty.
+/// [`check_presence`] must have passed. Blocks.
 pub(crate) fn open_shard(
     config: &Config,
     shard: u16,
@@ -86,6 +97,30 @@ pub(crate) fn promote(
 ) -> Result<Broker, StartError> {
     follower.set_external_topics(engines::external_topics(config, shard));
     follower.promote(config.shard_limits(), headers, config.vhosts_of(shard))
+}
+
+/// Runs the checks of a server's startup on the stored data, without changing it. Returns `config` with the
+/// stored vhosts. Blocks.
+pub(crate) fn check_startup(config: &Config) -> Result<Config, FatalError> {
+    check_presence(config)?;
+    check_shard_count(config)?;
+    let mut config = config.clone();
+    for shard in 0..config.shards {
+        let location = Location::new(&config, shard)?;
+        if config.storage.backend == Backend::JetStream {
+            check_migrated(&Location::journal(&config, shard), &location)?;
+        }
+        let Some(store) = location.open_read_only(false)? else { continue };
+        if store.status(ShardId(0))? == LogStatus::Unfinished {
+            return Err(location.unfinished());
+        }
+        let Some(mut follower) = replay(store)? else { continue };
+        if shard == 0 {
+            config = with_vhosts(&config, &stored_vhosts(&follower)?);
+        }
+        check_placement(&config, shard, &mut follower)?;
+    }
+    Ok(config)
 }
 
 /// Refuses to start on an empty stream while the data is still in a journal.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use framegate_broker::Follower;
+use framegate_broker::{Follower, Name};
+use framegate_management::identity::{Configured, Identity};
 use framegate_storage::{LogStatus, ShardId, ShardStore};
 
 use super::Location;
@@ -22,8 +23,7 @@ pub(crate) fn check_placement(
     moved.retain(|vhost| config.vhosts.contains(&vhost.to_string()) && config.shard_of(vhost) != shard);
     for vhost in &moved {
         let target = config.shard_of(vhost);
-        let location = Location::new(config, target)?;
-        let advice = match location.open_read_only(false)?.map(replay).transpose()?.flatten() {
+        let advice = match read_shard(config, target)? {
             Some(copy) if follower.is_copied_to(&copy, vhost)? => continue,
             Some(original) if original.is_copied_to(follower, vhost)? => {
                 "a migration moved it; start with the configuration that was passed to --to".to_owned()
@@ -58,15 +58,44 @@ pub(crate) fn check_shard_count(config: &Config) -> Result<(), FatalError> {
             None if config.storage.backend == Backend::JetStream => break,
             None => continue,
         };
-        if let Some(vhost) = replay(store)?.and_then(|follower| follower.stored_vhosts().pop()) {
+        if let Some(vhost) = replay(store)?.and_then(|follower| vhosts_with_data(&follower, shard).pop()) {
             return Err(FatalError::usage(format!(
                 "shards = {}, but vhost \"{vhost}\" has data in shard {shard} ({location}); restore shards and \
-                 [placement], or remove that shard if its data is no longer needed",
+                 [placement], or, if its data is no longer needed, remove that shard and run: framegate \
+                 recreate-shard {shard}",
                 config.shards
             )));
         }
     }
     Ok(())
+}
+
+/// Returns the vhosts that have data in a shard. The empty name holds the stored users on shard 0. On other
+/// shards it is left out, because it only lists the vhosts that the shard has served.
+pub(crate) fn vhosts_with_data(follower: &Follower, shard: u16) -> Vec<Name> {
+    let mut vhosts = follower.stored_vhosts();
+    vhosts.retain(|vhost| shard == 0 || !vhost.is_empty());
+    vhosts
+}
+
+/// Returns the vhosts that were added at run time, from a follower of shard 0.
+pub(crate) fn stored_vhosts(follower: &Follower) -> Result<Vec<String>, FatalError> {
+    let (identity, mut replica) = (Identity::new(Configured::default()), Identity::replica());
+    follower.update_replica(&mut replica)?;
+    identity.follow(&replica).map_err(FatalError::usage)?;
+    Ok(identity.directory().vhosts().map(|vhost| vhost.name.clone()).collect())
+}
+
+/// Returns a copy of `config` that also lists `vhosts`.
+pub(crate) fn with_vhosts(config: &Config, vhosts: &[String]) -> Config {
+    let mut extended = config.clone();
+    extended.vhosts.extend(vhosts.iter().filter(|vhost| !config.vhosts.contains(vhost)).cloned());
+    extended
+}
+
+/// Replays a shard without locking or claiming it. Returns `None` if it holds no complete log.
+pub(crate) fn read_shard(config: &Config, shard: u16) -> Result<Option<Follower>, FatalError> {
+    Ok(Location::new(config, shard)?.open_read_only(false)?.map(replay).transpose()?.flatten())
 }
 
 /// Replays a store without claiming it. Returns `None` if it holds no complete log.

@@ -1,0 +1,70 @@
+//! `framegate recreate-shard`: gives up the data of a lost shard, so that the server starts again.
+
+use std::path::PathBuf;
+
+use super::presence::{Loss, Survey, change_record, create_shard};
+use super::record::{Content, Deployment};
+use super::{Location, check};
+use crate::config::Flags;
+use crate::exit::{Exit, FatalError};
+use crate::offline::print_line;
+use crate::serve::configuration;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecreateShardArgs {
+    /// The number of the lost shard.
+    shard: u16,
+    /// Configuration file (TOML) [default: FRAMEGATE_CONFIG].
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Directory of the journal.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Accept the log that has taken the shard's place, instead of creating an empty one.
+    #[arg(long)]
+    keep_replacement: bool,
+}
+
+pub(crate) fn recreate_shard(args: &RecreateShardArgs) -> Result<Exit, FatalError> {
+    let flags = Flags { data_dir: args.data_dir.clone(), ..Flags::default() };
+    let (config, origins) = configuration(args.config.as_deref(), &flags)?;
+    check(&config, &origins).map_err(FatalError::usage)?;
+    let (shard, deployment) = (args.shard, Deployment::open(&config)?);
+    let (survey, location) = (Survey::take(&config, &deployment)?, Location::new(&config, shard)?);
+    let refuse = |reason: String| Err(FatalError::usage(format!("cannot recreate shard {shard}: {reason}")));
+    match (survey.loss(&config, shard)?, args.keep_replacement) {
+        (None, _) if matches!(survey.contents.get(usize::from(shard)), Some(Content::Log(..))) => {
+            return refuse(format!("it exists in {location}"));
+        }
+        (None, _) => return refuse(format!("{deployment} does not record that it has existed")),
+        (Some(Loss::Replaced), true) | (Some(Loss::Absent), false) => {}
+        (Some(Loss::Replaced), false) => {
+            return refuse(format!("{location} holds another log; delete it, or pass --keep-replacement"));
+        }
+        (Some(_), true) => return refuse(format!("{location} holds no log; omit --keep-replacement")),
+        (Some(Loss::Purged(0)), false) => location.erase()?,
+        (Some(Loss::Purged(messages)), false) => {
+            return refuse(format!("{location} was purged, but has {messages} messages; delete it first"));
+        }
+    }
+    create_shard(&config, shard)?;
+    let Content::Log(generation, _) = deployment.content(shard)? else {
+        return Err(FatalError::storage(format!("{location} was lost again; check the storage")));
+    };
+    // Starting a record here would hide the traces of other lost shards.
+    change_record(&deployment, &|shards| {
+        if !shards.is_empty() {
+            shards.insert(shard, generation);
+        }
+    })?;
+    let result = if args.keep_replacement { "continues with the log" } else { "is empty again" };
+    print_line(&format!("shard {shard} {result} in {location}"));
+    if shard == 0 {
+        eprintln!(
+            "framegate: warning: the stored users, tokens and vhosts are gone with shard 0. Unless the \
+             configuration has credentials or sets auth.require_login, clients on loopback need no login and are \
+             administrators. Add a vhost of another shard again to reach its data."
+        );
+    }
+    Ok(Exit::Success)
+}
