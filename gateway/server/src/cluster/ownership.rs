@@ -74,6 +74,7 @@ pub(crate) async fn start(
             // Releases a claim that was interrupted or whose broker did not start.
             let _ = timeout(CLOSE_TIMEOUT, blocking(move || store.shutdown())).await;
             if result.is_ok() {
+                crate::link::announce_departure(&node, index).await;
                 let _ = timeout(CLOSE_TIMEOUT, signalled(&mut node.abort.clone())).await;
             }
             node.shards.set(index, Location::Vacant(node.shards.get(index).epoch()));
