@@ -99,8 +99,8 @@ class Deployment:
             config = config.replace(f"bind :{port}", f"bind fd@{self.frontends[name].fileno()}")
             config = config.replace(f"10.0.0.11:{port}", f"127.0.0.1:{self.ports[name]}")
         # Another common health check only connects to the AMQP port.
-        config += f"backend connect\n    no option httpchk\n    server g0 127.0.0.1:{self.ports['amqp']}"
-        config += f" port {self.ports['amqp']} {option} source {PROXY_IP}\n"
+        config += "defaults\n    timeout connect 30s\n    timeout server 30s\nbackend connect\n"
+        config += f"    server g0 127.0.0.1:{self.ports['amqp']} check inter 100ms {option} source {PROXY_IP}\n"
         (self.home / "haproxy.cfg").write_text(f"global\n    maxconn 100\n    stats socket {self.home}/stats\n{config}")
         descriptors = tuple(frontend.fileno() for frontend in self.frontends.values())
         self.spawn("haproxy", "haproxy", "-db", "-f", "haproxy.cfg", descriptors=descriptors)
@@ -154,7 +154,7 @@ class Deployment:
 
 def check_deployment(name: str, deployment: Deployment) -> None:
     assert until(lambda: re.search(r"INFO.* ready\n", deployment.log())), deployment.log()
-    healthy = {"amqp": "UP L7OK", "http": "UP L7OK", "connect": "UP L6OK" if deployment.tls else "UP L4OK"}
+    healthy = {"amqp": "UP L7OK", "http": "UP L7OK", "connect": "UP L4OK"}
     passed = until(lambda: deployment.health() == healthy)
     check(f"{name}: health checks pass", passed, (deployment.health(), deployment.log("haproxy")))
 
