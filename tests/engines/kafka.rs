@@ -1,4 +1,4 @@
-//! The Kafka engine against a real broker. Only the outage test has a broker of its own.
+//! The Kafka engine against a real broker. The tests that stop their broker have their own.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use harness::wait_until;
 
 use crate::kafka_broker::{Broker, PASSWORD, USER};
 
-static BROKER: LazyLock<Broker> = LazyLock::new(Broker::start);
+pub(crate) static BROKER: LazyLock<Broker> = LazyLock::new(Broker::start);
 
 const POLL_WAIT: Duration = Duration::from_millis(50);
 
@@ -63,12 +63,56 @@ fn first_partition_at(topic: &str, offset: u64) -> BTreeMap<Partition, u64> {
     BTreeMap::from([(Partition::new(topic, 0), offset)])
 }
 
-fn admin() -> AdminClient<DefaultClientContext> {
+pub(crate) fn admin() -> AdminClient<DefaultClientContext> {
     BROKER.client_config().create().expect("admin client")
 }
 
-fn block_on<F: Future>(future: F) -> F::Output {
+pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     tokio::runtime::Builder::new_current_thread().build().expect("runtime").block_on(future)
+}
+
+/// Creates a topic with one partition, as another client would, and waits for its leader.
+pub(crate) fn create_topic(broker: &Broker, topic: &str, settings: &[(&str, &str)]) {
+    let new_topic = NewTopic::new(topic, 1, TopicReplication::Fixed(1));
+    let new_topic = settings.iter().fold(new_topic, |topic, (name, value)| topic.set(name, value));
+    let admin: AdminClient<DefaultClientContext> = broker.client_config().create().expect("admin client");
+    block_on(admin.create_topics([&new_topic], &AdminOptions::new()))
+        .expect("answer")
+        .remove(0)
+        .expect("created");
+    let engine = open(broker.settings(), &[]);
+    wait_until("the topic's leader", || {
+        engine.topics(&|name| name == topic).ok()?.pop()?.partitions.pop()?.offsets
+    });
+}
+
+/// Sends the records without waiting in between. Checks that those which Kafka accepted are stored once and in
+/// order, and returns the indices and errors of the others.
+fn send_together(engine: &dyn TopicEngine, topic: &str, records: &[Record]) -> Vec<(usize, EngineError)> {
+    let start = |record: &Record| {
+        let (sender, receiver) = mpsc::channel();
+        engine.send(topic, record.clone(), Box::new(move |result| _ = sender.send(result)));
+        receiver
+    };
+    let receivers: Vec<mpsc::Receiver<SendResult>> = records.iter().map(start).collect();
+    let (mut offsets, mut errors) = (Vec::new(), Vec::new());
+    for (index, receiver) in receivers.iter().enumerate() {
+        match receiver.recv_timeout(2 * WAIT_MAX).expect("the send is answered") {
+            Ok(position) => offsets.push((&records[index].key, position.offset)),
+            Err(error) => errors.push((index, error)),
+        }
+    }
+    assert_eq!(offset_range(engine, topic), Some(0..offsets.len() as u64), "{errors:?}");
+    offsets.sort_by_key(|(key, _)| *key);
+    assert!(offsets.is_sorted(), "records of one key were reordered: {offsets:?}");
+    errors
+}
+
+/// Returns 300 records of 100 bytes, with 7 keys.
+fn keyed_records() -> Vec<Record> {
+    let record =
+        |n: u32| Record::new(Some((n % 7).to_string().into()), Vec::new(), Some(vec![0; 100].into()));
+    (0..300).map(record).collect()
 }
 
 /// A reader and all events that it has returned.
@@ -199,6 +243,31 @@ fn limit_of_the_topic_refuses_a_record() {
     );
     send(&*engine, topic, "after").unwrap();
     Reader::new(&*engine, None, topic).expect_values(&["before", "after"]);
+}
+
+#[test]
+fn record_without_a_key_fails_alone_in_a_compacted_topic() {
+    let (engine, topic) = (open(BROKER.settings(), &[("linger.ms", "5")]), "compacted");
+    create_topic(&BROKER, topic, &[("cleanup.policy", "compact")]);
+    let (mut records, keyless) = (keyed_records(), [3, 100, 101, 250]);
+    for index in keyless {
+        records[index].key = None;
+    }
+    let errors = send_together(&*engine, topic, &records);
+    assert!(errors.iter().all(|(_, error)| matches!(error, EngineError::Invalid(_))), "{errors:?}");
+    assert_eq!(errors.iter().map(|(index, _)| *index).collect::<Vec<_>>(), keyless);
+}
+
+#[test]
+fn batches_adapt_to_the_limit_of_the_topic() {
+    let (engine, topic) = (open(BROKER.settings(), &[("linger.ms", "5")]), "small-batches");
+    create_topic(&BROKER, topic, &[("max.message.bytes", "3000")]);
+    let mut records = keyed_records();
+    for index in [2, 200] {
+        records[index].value = Some(vec![0; 5000].into());
+    }
+    let too_large = [2, 200].map(|index| (index, EngineError::TooLarge { bytes: 5001, max: None }));
+    assert_eq!(send_together(&*engine, topic, &records), too_large);
 }
 
 #[test]

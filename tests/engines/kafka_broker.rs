@@ -103,6 +103,10 @@ impl Broker {
         }
     }
 
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
     /// Returns the configuration of a client that is independent of the engine.
     pub(crate) fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();

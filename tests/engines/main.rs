@@ -1,10 +1,12 @@
 //! Tests the topic engines against real Kafka and RocketMQ brokers.
 
+mod gateway;
 mod kafka;
 mod kafka_broker;
 mod kafka_configuration;
 #[path = "../wire/engines.rs"]
 mod kafka_down;
+mod kafka_gateway;
 mod rocketmq;
 #[allow(dead_code, reason = "the wire tests use the rest")]
 #[path = "../wire/tls_authority.rs"]

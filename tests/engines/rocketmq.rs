@@ -2,6 +2,8 @@
 
 #[path = "rocketmq_broker.rs"]
 mod broker;
+#[path = "rocketmq_gateway.rs"]
+mod gateway;
 
 use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
@@ -42,6 +44,7 @@ fn check_all(broker: &mut Broker) {
     backlog_larger_than_the_buffer_is_read_in_order(&*engine);
     compressed_messages_from_java_are_read(&*engine, broker);
     one_working_name_server_is_enough();
+    gateway::check_all(&*engine, broker);
     sending_and_reading_resume_after_an_outage(broker);
     acl_refuses_a_wrong_or_missing_key();
 }

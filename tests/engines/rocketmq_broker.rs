@@ -1,7 +1,8 @@
 //! Runs RocketMQ, and the test that uses it, in a network namespace that has only `lo`.
 
-use std::io::{BufRead, BufReader};
-use std::os::unix::fs::MetadataExt;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -57,7 +58,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    fn start(&mut self, settings: &str) {
+    pub(crate) fn start(&mut self, settings: &str) {
         let settings = format!("maxMessageSize={MESSAGE_BYTES_MAX}\n{settings}");
         fs::write(self.dir.path().join("broker.extra"), settings).expect("settings");
         let mut command = Command::new(format!("{SCRIPTS}/rocketmq"));
@@ -90,6 +91,41 @@ impl Broker {
             let _ = Command::new("sh").args(["-c", &format!("kill {}", launcher.id())]).status();
             let _ = launcher.wait();
         }
+    }
+
+    /// Deletes a topic from the broker and the name server, as RocketMQ's admin tool does.
+    pub(crate) fn delete_topic(&self, topic: &str) {
+        for (address, code) in [("127.0.0.1:10911", 215), (NAME_SERVER, 216)] {
+            let header = serde_json::json!({"code": code, "extFields": {"topic": topic}}).to_string();
+            let lengths = [header.len() as u32 + 4, header.len() as u32].map(u32::to_be_bytes);
+            let mut stream = TcpStream::connect(address).expect("connection");
+            stream.set_read_timeout(Some(START_TIMEOUT)).expect("timeout");
+            stream.write_all(&[lengths.as_flattened(), header.as_bytes()].concat()).expect("request");
+            let mut len = [0; 4];
+            stream.read_exact(&mut len).expect("length");
+            let mut response = vec![0; u32::from_be_bytes(len) as usize];
+            stream.read_exact(&mut response).expect("response");
+            let response: serde_json::Value = serde_json::from_slice(&response[4..]).expect("JSON");
+            assert_eq!(response["code"], 0, "version {}: {response}", self.version);
+        }
+    }
+
+    /// Erases the stopped broker's log from the message that contains `text`, as a power failure can.
+    pub(crate) fn cut_log(&self, text: &str) {
+        let path = self.dir.path().join("store/commitlog/00000000000000000000");
+        let log = fs::read(&path).expect("commit log");
+        // Each message starts with its size.
+        let mut start = 0;
+        loop {
+            let len = u32::from_be_bytes(*log[start..].first_chunk().expect("size")) as usize;
+            assert!(len > 0, "no message contains {text:?}");
+            if len < 1000 && log[start..start + len].windows(text.len()).any(|part| part == text.as_bytes()) {
+                break;
+            }
+            start += len;
+        }
+        let file = fs::OpenOptions::new().write(true).open(path).expect("commit log");
+        file.write_all_at(&vec![0; 64 << 10], start as u64).expect("zeros");
     }
 
     /// Runs `rocketmq_producer.java`.

@@ -5,7 +5,7 @@
 
 use bytes::BytesMut;
 use framegate_adaptor_api::Egress;
-use framegate_adaptor_api::metadata::{context_headers, visit_unmapped_headers};
+use framegate_adaptor_api::metadata::{RECORD_TIMESTAMP, context_headers, visit_unmapped_headers};
 use framegate_frame::{names, unescape_into};
 
 use crate::codec::{Properties, Short, Table, TableWriter};
@@ -67,8 +67,8 @@ fn put_native(message: Egress<'_>, changes: Changes<'_>, original: &Properties<'
     deaths::put(&mut writer, deaths, original);
     // A dead-letter routing key replaces the message's CC keys.
     let keys_replaced = !deaths.is_empty() && message.envelope.keys.len() == 1;
-    let position =
-        [names::EMMQPARTITION, names::EMMQOFFSET].map(|name| Some((name, message.frame.attr(name)?)));
+    let position = [names::EMMQPARTITION, names::EMMQOFFSET, RECORD_TIMESTAMP]
+        .map(|name| Some((name, message.frame.attr(name)?)));
     for entry in original.headers.iter().flat_map(|table| table.iter()) {
         let is_death_header = !deaths.is_empty() && deaths::is_header(entry.key);
         let is_stale_cc = keys_replaced && entry.key == b"CC";

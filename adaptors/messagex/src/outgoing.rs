@@ -140,10 +140,11 @@ impl<'a> Outgoing<'a> {
         let Egress { envelope, frame, headers, .. } = self.message;
         let deaths = if with_deaths { envelope.deaths.as_slice() } else { &[] };
         let hidden = |name: &str| !envelope.deaths.is_empty() && is_death_header(name);
-        // The message's partition and offset in a topic engine replace any headers of the same names.
-        let position = [names::EMMQPARTITION, names::EMMQOFFSET].map(|name| Some((name, frame.attr(name)?)));
+        // The message's partition, offset and timestamp in a topic engine replace any headers of the same names.
+        let position = [names::EMMQPARTITION, names::EMMQOFFSET, metadata::RECORD_TIMESTAMP]
+            .map(|name| Some((name, frame.attr(name)?)));
         if envelope.deaths.is_empty()
-            && position == [None, None]
+            && position == [None; 3]
             && let Some(raw_headers) = self.raw_headers
         {
             return buffer.put_slice(raw_headers.as_bytes());

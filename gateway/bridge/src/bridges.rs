@@ -60,8 +60,8 @@ impl Bridges {
             Bridge::start(Arc::new(Context {
                 broker: broker.clone(),
                 principal: Principal::internal(Name::from_static("engines")),
+                format: format.with_scope(&settings.topics.vhost).with_binary(engine.stores_binary_records()),
                 engine,
-                format: format.with_scope(&settings.topics.vhost),
                 stats: Arc::new(Stats::new(&settings)),
                 settings,
             }))
@@ -102,7 +102,7 @@ impl Bridge {
     fn start(context: Arc<Context>) -> Result<Self, BridgeError> {
         let (discovery, handle) = Discovery::new(Arc::clone(&context));
         let (announcer, new_partitions) = mpsc::channel(NEW_TOPICS_QUEUED_MAX);
-        let reader = Reader::new(Arc::clone(&context), handle.catalog.clone(), new_partitions)
+        let reader = Reader::new(Arc::clone(&context), handle.clone(), new_partitions)
             .map_err(|error| BridgeError::Reader(context.name().clone(), error))?;
         let sender = Sender::new(Arc::clone(&context), handle, announcer);
         let sink: Arc<dyn TopicSink> = Arc::new(sender.clone());

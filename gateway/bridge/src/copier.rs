@@ -12,6 +12,7 @@ use framegate_engine::{Partition, Record, RecordPosition};
 
 use crate::context::{Context, is_permanent, is_shutdown};
 use crate::format::RecordFormat;
+use crate::history::{History, Mark};
 use crate::offsets::OffsetStore;
 
 /// The records that one poll returned for a partition.
@@ -24,16 +25,16 @@ pub(crate) struct PartitionBatch {
 
 /// How far a batch was copied.
 pub(crate) struct CopyOutcome {
-    /// The first offset that is not durable in the broker.
-    pub(crate) next: u64,
+    /// The history, up to the first offset that is not durable in the broker.
+    pub(crate) history: History,
     /// Whether some records were copied.
     pub(crate) has_progress: bool,
-    /// Why the broker refused the record at `next`.
+    /// Why the broker refused the next record.
     pub(crate) refusal: Option<BrokerError>,
 }
 
 enum Content {
-    /// A record with a null value. It only advances the offset.
+    /// A tombstone that is not delivered. It only advances the offset.
     Tombstone,
     Event(ExternalMessage),
     Poison(ExternalMessage),
@@ -44,6 +45,7 @@ struct Entry {
     position: RecordPosition,
     value: Bytes,
     size: usize,
+    mark: Mark,
     content: Content,
 }
 
@@ -58,7 +60,12 @@ impl Copier {
     }
 
     /// Copies as many records as the broker accepts, in order.
-    pub(crate) async fn copy(&self, partition: &Partition, batch: PartitionBatch) -> CopyOutcome {
+    pub(crate) async fn copy(
+        &self,
+        partition: &Partition,
+        mut history: History,
+        batch: PartitionBatch,
+    ) -> CopyOutcome {
         let mut entries: Vec<_> =
             batch.records.into_iter().map(|(at, record)| self.decode(at, record)).collect();
         let offset_at = |entries: &[Entry], index| {
@@ -67,9 +74,10 @@ impl Copier {
         let (mut start, mut len) = (0, entries.len());
         loop {
             let end = entries.len().min(start + len);
-            let error = match self.commit(partition, &entries[start..end], offset_at(&entries, end)).await {
+            let next = offset_at(&entries, end);
+            let error = match self.commit(partition, &mut history, &entries[start..end], next).await {
                 Ok(()) if end == entries.len() => {
-                    return CopyOutcome { next: batch.next, has_progress: true, refusal: None };
+                    return CopyOutcome { history, has_progress: true, refusal: None };
                 }
                 Ok(()) => {
                     (start, len) = (end, (end - start) * 2);
@@ -84,24 +92,25 @@ impl Copier {
                 && is_permanent(&error)
                 && self.replace_refused(&mut entries[start], &error))
             {
-                return CopyOutcome {
-                    next: offset_at(&entries, start),
-                    has_progress: start > 0,
-                    refusal: Some(error),
-                };
+                return CopyOutcome { history, has_progress: start > 0, refusal: Some(error) };
             }
         }
     }
 
     fn decode(&self, position: RecordPosition, record: Record) -> Entry {
-        let content = match &record.value {
-            None => Content::Tombstone,
-            Some(value) => match self.context.format.decode(&position, &record) {
-                Ok(message) => Content::Event(message),
-                Err(error) => self.poison(&position, value, &error.to_string()),
-            },
-        };
-        Entry { position, size: record.size(), value: record.value.unwrap_or_default(), content }
+        let value = record.value.clone().unwrap_or_default();
+        let content =
+            if !self.context.settings.delivers_tombstones && RecordFormat::is_bare_tombstone(&record) {
+                let hint = "set tombstones = \"deliver\" to receive them";
+                self.context.stats.warn("skipping records with a null value", &position.partition, &hint);
+                Content::Tombstone
+            } else {
+                match self.context.format.decode(&position, &record) {
+                    Ok(message) => Content::Event(message),
+                    Err(error) => self.poison(&position, &value, &error.to_string()),
+                }
+            };
+        Entry { mark: Mark::new(position.offset, &record), position, size: record.size(), value, content }
     }
 
     /// Turns an event that can never be stored into a poison event, and then into one without its value.
@@ -125,20 +134,31 @@ impl Copier {
         Content::Poison(ExternalMessage::new(self.context.settings.poison_topic.clone(), frame))
     }
 
-    /// Stores the entries' events and the offset `next` atomically, and updates the partition's counters.
-    async fn commit(&self, partition: &Partition, entries: &[Entry], next: u64) -> Result<(), BrokerError> {
-        let mut batch = self.offsets.batch(partition, next);
+    /// Stores the entries' events and the offset `next` atomically, and then updates the history and the
+    /// partition's counters.
+    async fn commit(
+        &self,
+        partition: &Partition,
+        history: &mut History,
+        entries: &[Entry],
+        next: u64,
+    ) -> Result<(), BrokerError> {
+        let mut extended = history.clone();
+        extended.extend(entries.iter().map(|entry| entry.mark), next);
+        let mut batch = self.offsets.batch(partition, &extended);
         for entry in entries {
             if let Content::Event(message) | Content::Poison(message) = &entry.content {
                 batch.push_external(message.clone());
             }
         }
         self.offsets.commit(&self.context, batch).await?;
+        *history = extended;
         self.context.stats.update_partition(partition, |status| {
             status.next_offset = Some(next);
             for entry in entries {
                 status.records_read += 1;
                 status.bytes_read += entry.size as u64;
+                status.skipped += u64::from(matches!(entry.content, Content::Tombstone));
                 status.poisoned += u64::from(matches!(entry.content, Content::Poison(_)));
             }
         });

@@ -4,8 +4,9 @@
 //! reaches the engine, when no offsets are stored yet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use framegate_broker::{BrokerError, Define, Request, TopicSpec};
 use framegate_engine::{Partition, TopicInfo};
@@ -25,6 +26,10 @@ pub(crate) struct Catalog {
     pub(crate) topics: BTreeSet<Arc<str>>,
     /// The offset at which this bridge starts each partition.
     pub(crate) starts: BTreeMap<Partition, u64>,
+    /// The offsets that each partition holds.
+    pub(crate) offsets: BTreeMap<Partition, Range<u64>>,
+    /// When the search began.
+    pub(crate) searched_at: Option<Instant>,
 }
 
 /// Observes the discovery task.
@@ -82,6 +87,7 @@ impl Discovery {
     /// Lists the topics and publishes a new catalog. Returns whether the offsets of every partition are
     /// known.
     async fn search(&mut self) -> Result<bool, BrokerError> {
+        let searched_at = Some(Instant::now());
         let wanted = self.context.settings.topics.clone();
         let listing = self.context.with_engine(move |engine| engine.topics(&|name| wanted.contains(name)));
         let topics = match listing.await {
@@ -97,7 +103,7 @@ impl Discovery {
         }
         let Some(starts) = &mut self.starts else { return Ok(false) };
 
-        let mut catalog = Catalog { is_initialized: true, ..Catalog::default() };
+        let mut catalog = Catalog { is_initialized: true, searched_at, ..Catalog::default() };
         let mut is_complete = true;
         for topic in topics {
             for info in topic.partitions {
@@ -106,7 +112,8 @@ impl Discovery {
                     continue;
                 };
                 let start = *starts.entry(info.partition.clone()).or_insert(offsets.start);
-                catalog.starts.insert(info.partition, start);
+                catalog.starts.insert(info.partition.clone(), start);
+                catalog.offsets.insert(info.partition, offsets);
             }
             catalog.topics.insert(topic.name);
         }

@@ -9,11 +9,14 @@ use framegate_broker::BrokerError;
 use framegate_engine::{EngineError, Partition, ReadEvent, TopicReader};
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::context::{Context, is_shutdown};
 use crate::copier::{Copier, CopyOutcome, PartitionBatch};
-use crate::discovery::Catalog;
+use crate::discovery::DiscoveryHandle;
+use crate::history::Mark;
+use crate::offsets::OffsetStore;
+use crate::position::{Conclusion, Finding, Position, Step};
 
 const POLL_RECORDS_MAX: usize = 2048;
 const POLL_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -33,7 +36,6 @@ pub(crate) struct NewPartitions {
 
 /// A partition whose next record the broker has refused.
 struct Backoff {
-    offset: u64,
     delay: Duration,
     /// `None` once the partition has been resumed for another attempt.
     resume_at: Option<Instant>,
@@ -43,37 +45,36 @@ pub(crate) struct Reader {
     context: Arc<Context>,
     reader: Box<dyn TopicReader>,
     copier: Copier,
-    catalog: watch::Receiver<Catalog>,
+    discovery: DiscoveryHandle,
     new_partitions: mpsc::Receiver<NewPartitions>,
     /// The partitions that were given to `reader`.
     added: BTreeSet<Partition>,
+    positions: BTreeMap<Partition, Position>,
+    /// The partitions whose position may have a step or a conclusion.
+    changed: BTreeSet<Partition>,
     backoffs: BTreeMap<Partition, Backoff>,
 }
 
 impl Reader {
     pub(crate) fn new(
         context: Arc<Context>,
-        catalog: watch::Receiver<Catalog>,
+        discovery: DiscoveryHandle,
         new_partitions: mpsc::Receiver<NewPartitions>,
     ) -> Result<Self, EngineError> {
         let reader = context.engine.reader(context.settings.group.as_deref())?;
         let copier = Copier::new(Arc::clone(&context));
-        Ok(Self {
-            context,
-            reader,
-            copier,
-            catalog,
-            new_partitions,
-            added: BTreeSet::new(),
-            backoffs: BTreeMap::new(),
-        })
+        let (added, positions, changed, backoffs) = Default::default();
+        Ok(Self { context, reader, copier, discovery, new_partitions, added, positions, changed, backoffs })
     }
 
     /// Blocks until the discovery task has ended or the broker stops.
     pub(crate) fn run(mut self, runtime: &Handle) {
-        while let Ok(has_changed) = self.catalog.has_changed() {
+        if runtime.block_on(self.load_histories()).is_break() {
+            return;
+        }
+        while let Ok(has_changed) = self.discovery.catalog.has_changed() {
             if has_changed {
-                self.add_partitions();
+                self.on_catalog();
             }
             while let Ok(NewPartitions { starts, done }) = self.new_partitions.try_recv() {
                 if runtime.block_on(self.restart(&starts)) {
@@ -81,27 +82,65 @@ impl Reader {
                 }
             }
             self.resume_due();
-            let batches = self.poll();
-            let copier = &self.copier;
-            let copies = batches.into_iter().map(|(partition, batch)| async move {
-                let outcome = copier.copy(&partition, batch).await;
-                (partition, outcome)
-            });
-            let outcomes = runtime.block_on(join_all(copies));
+            let moved = self.take_steps();
+            let mut batches = self.poll();
+            for partition in moved {
+                if let Some(position) =
+                    self.positions.get(&partition).filter(|position| position.is_assigned())
+                {
+                    let next = position.history.next();
+                    batches.entry(partition).or_insert(PartitionBatch { records: Vec::new(), next });
+                }
+            }
+            let outcomes = runtime.block_on(self.copy(batches));
             if self.apply(outcomes).is_break() {
                 return;
             }
         }
     }
 
-    /// Starts reading the partitions that discovery has newly found. A failure is retried at its next update.
-    fn add_partitions(&mut self) {
-        let starts = self.catalog.borrow_and_update().starts.clone();
-        if starts.keys().all(|partition| self.added.contains(partition)) {
+    /// Loads the histories, and retries while they are unreadable. Returns `Break` if the bridge stops first.
+    async fn load_histories(&mut self) -> ControlFlow<()> {
+        while self.discovery.catalog.has_changed().is_ok() {
+            match OffsetStore::new(&self.context).load_histories().await {
+                Ok(histories) => {
+                    let positions = histories.into_iter().map(|(at, history)| (at, Position::new(history)));
+                    self.positions.extend(positions);
+                    return ControlFlow::Continue(());
+                }
+                Err(error) if is_shutdown(&error) => break,
+                Err(error) => {
+                    self.context.stats.warn("cannot load the read offsets", self.context.name(), &error);
+                }
+            }
+            // The runtime may be shutting down, in which case its timers panic.
+            std::thread::park_timeout(RETRY_DELAY_MAX);
+        }
+        ControlFlow::Break(())
+    }
+
+    /// Continues the searches that wait for a listing, and starts reading the partitions that discovery has
+    /// newly found. A failure is retried at its next update.
+    fn on_catalog(&mut self) {
+        let catalog = self.discovery.catalog.borrow_and_update();
+        let now = Instant::now();
+        for (partition, position) in &mut self.positions {
+            position.expire(now);
+            if let Some((offsets, listed_at)) = catalog.offsets.get(partition).zip(catalog.searched_at) {
+                position.on_listed(offsets, listed_at);
+            }
+            if !position.is_reading() {
+                self.changed.insert(partition.clone());
+            }
+        }
+        let mut starts = catalog.starts.clone();
+        drop(catalog);
+        starts.retain(|partition, _| !self.added.contains(partition));
+        if starts.is_empty() {
             return;
         }
         if let Err(error) = self.reader.assign(&starts) {
-            return self.on_error(None, &error);
+            return self.context.stats.on_read_error(None, &error);
         }
         for (partition, start) in starts {
             // In a consumer group, the position is set by `ReadEvent::Assigned` instead.
@@ -114,58 +153,98 @@ impl Reader {
     /// Moves partitions to their first offsets, and stores those. Returns whether it succeeded.
     async fn restart(&mut self, starts: &BTreeMap<Partition, u64>) -> bool {
         if let Err(error) = self.reader.assign(starts) {
-            self.on_error(None, &error);
+            self.context.stats.on_read_error(None, &error);
             return false;
         }
-        let is_in_group = self.context.settings.group.is_some();
-        for (partition, &offset) in starts {
-            // A group has no offsets for a new topic.
-            if !self.added.insert(partition.clone()) && !is_in_group {
-                self.reader.pause(partition);
-                let backoff = Backoff { offset, delay: RETRY_DELAY_MIN, resume_at: Some(Instant::now()) };
-                self.backoffs.insert(partition.clone(), backoff);
+        let mut batches = BTreeMap::new();
+        for (partition, &next) in starts {
+            self.added.insert(partition.clone());
+            self.position(partition).restart(next);
+            if self.context.settings.group.is_none() && !self.position(partition).is_assigned() {
+                self.position(partition).assign(next);
+            }
+            self.end_backoff(partition);
+            if self.position(partition).is_assigned() {
+                batches.insert(partition.clone(), PartitionBatch { records: Vec::new(), next });
             }
         }
-        if !is_in_group {
-            let commits = starts.iter().map(|(partition, &next)| {
-                self.copier.copy(partition, PartitionBatch { records: Vec::new(), next })
-            });
-            return join_all(commits).await.iter().all(|outcome| outcome.refusal.is_none());
-        }
-        true
+        let outcomes = self.copy(batches).await;
+        let is_stored = outcomes.iter().all(|(_, outcome)| outcome.refusal.is_none());
+        self.apply(outcomes).is_continue() && is_stored
     }
 
     /// Resumes the paused partitions whose backoff has elapsed.
     fn resume_due(&mut self) {
         let now = Instant::now();
         for (partition, backoff) in &mut self.backoffs {
-            if backoff.resume_at.is_some_and(|at| at <= now) {
-                let result = self.reader.resume(partition, backoff.offset);
-                backoff.resume_at = result.is_err().then(|| now + RETRY_DELAY_MAX);
+            if backoff.resume_at.take_if(|at| *at <= now).is_some() {
+                self.changed.insert(partition.clone());
             }
         }
+    }
+
+    /// Seeks or pauses the partitions whose positions ask for it. Returns those whose history is to be stored.
+    fn take_steps(&mut self) -> Vec<Partition> {
+        let mut moved = Vec::new();
+        for partition in std::mem::take(&mut self.changed) {
+            let Some(position) = self.positions.get_mut(&partition) else { continue };
+            if let Some(conclusion) = position.take_conclusion() {
+                report(&self.context, &partition, &conclusion, position.history.next());
+                moved.push(partition.clone());
+            }
+            if self.backoffs.get(&partition).is_some_and(|backoff| backoff.resume_at.is_some()) {
+                continue;
+            }
+            let Some(step) = position.take_step() else { continue };
+            self.reader.pause(&partition);
+            match step {
+                Step::List => self.discovery.refresh(),
+                Step::Seek(offset) => {
+                    if let Err(error) = self.reader.resume(&partition, offset) {
+                        position.retry(offset);
+                        self.context.stats.on_read_error(Some(&partition), &error);
+                        let resume_at = Some(Instant::now() + RETRY_DELAY_MAX);
+                        self.backoffs.insert(partition, Backoff { delay: RETRY_DELAY_MAX, resume_at });
+                    }
+                }
+            }
+        }
+        moved
     }
 
     fn poll(&mut self) -> BTreeMap<Partition, PartitionBatch> {
         let mut batches = BTreeMap::<Partition, PartitionBatch>::new();
         for event in self.reader.poll(POLL_RECORDS_MAX, POLL_BYTES_MAX, POLL_WAIT) {
             match event {
-                ReadEvent::Record(position, record) => {
-                    let batch = batches.entry(position.partition.clone()).or_default();
-                    batch.next = position.offset.saturating_add(1);
-                    batch.records.push((position, record));
+                ReadEvent::Record(at, record) => {
+                    let Some(position) = self.positions.get_mut(&at.partition) else { continue };
+                    if !batches.contains_key(&at.partition) {
+                        self.context.stats.on_read(&at.partition);
+                    }
+                    let was_reading = position.is_reading();
+                    if position.on_record(at.offset, || Mark::new(at.offset, &record)) {
+                        let batch = batches.entry(at.partition.clone()).or_default();
+                        batch.next = at.offset.saturating_add(1);
+                        batch.records.push((at, record));
+                    } else if was_reading {
+                        // The record was read only for its mark, which is to be stored.
+                        batches.entry(at.partition).or_default().next = position.history.next();
+                    } else {
+                        self.changed.insert(at.partition);
+                    }
                 }
-                // A paused partition has records before this position that are not copied yet.
-                ReadEvent::Advanced(position) if !self.is_paused(&position.partition) => {
-                    batches.entry(position.partition).or_default().next = position.offset;
+                ReadEvent::Advanced(at) if self.position(&at.partition).on_advanced(at.offset) => {
+                    batches.entry(at.partition).or_default().next = at.offset;
                 }
-                ReadEvent::OutOfRange(partition) => {
-                    tracing::error!(
-                        engine = %self.context.name(),
-                        %partition,
-                        "the engine no longer has the next offset; reading resumes at the earliest record"
-                    );
-                    self.context.stats.update_partition(&partition, |status| status.out_of_range += 1);
+                ReadEvent::OutOfRange(partition) => self.position(&partition).search(),
+                ReadEvent::Interrupted(partition) => {
+                    // These records are read again, once the earlier ones are confirmed to be unchanged.
+                    let had_records = batches.remove(&partition).is_some();
+                    let position = self.position(&partition);
+                    position.on_interrupted();
+                    if had_records && position.is_reading() {
+                        position.resume();
+                    }
                 }
                 // The next owner, which may be this reader, starts at the committed offset.
                 ReadEvent::Assigned(position) => {
@@ -176,11 +255,25 @@ impl Reader {
                     batches.remove(&partition);
                     self.set_position(&partition, None);
                 }
-                ReadEvent::Error(partition, error) => self.on_error(partition.as_ref(), &error),
+                ReadEvent::Error(partition, error) => {
+                    self.context.stats.on_read_error(partition.as_ref(), &error);
+                }
                 _ => {}
             }
         }
         batches
+    }
+
+    async fn copy(&mut self, batches: BTreeMap<Partition, PartitionBatch>) -> Vec<(Partition, CopyOutcome)> {
+        let (copier, positions) = (&self.copier, &mut self.positions);
+        let copies = batches.into_iter().map(|(partition, batch)| {
+            let history = std::mem::take(&mut positions.entry(partition.clone()).or_default().history);
+            async move {
+                let outcome = copier.copy(&partition, history, batch).await;
+                (partition, outcome)
+            }
+        });
+        join_all(copies).await
     }
 
     /// Pauses the refused partitions, and commits the durable offsets to the engine's consumer group. Returns
@@ -188,16 +281,15 @@ impl Reader {
     fn apply(&mut self, outcomes: Vec<(Partition, CopyOutcome)>) -> ControlFlow<()> {
         let mut flow = ControlFlow::Continue(());
         let mut durable = BTreeMap::new();
-        for (partition, CopyOutcome { next, has_progress, refusal }) in outcomes {
+        for (partition, CopyOutcome { history, has_progress, refusal }) in outcomes {
             if has_progress {
-                if self.backoffs.remove(&partition).is_some() {
-                    self.context.stats.update_partition(&partition, |status| status.paused = None);
-                }
-                durable.insert(partition.clone(), next);
+                self.end_backoff(&partition);
+                durable.insert(partition.clone(), history.next());
             }
+            self.position(&partition).history = history;
             match refusal {
                 Some(error) if is_shutdown(&error) => flow = ControlFlow::Break(()),
-                Some(error) => self.pause(partition, next, &error),
+                Some(error) => self.pause(partition, &error),
                 None => {}
             }
         }
@@ -205,41 +297,65 @@ impl Reader {
             && !durable.is_empty()
             && let Err(error) = self.reader.commit(&durable)
         {
-            self.on_error(None, &error);
+            self.context.stats.on_read_error(None, &error);
         }
         flow
     }
 
-    fn pause(&mut self, partition: Partition, offset: u64, reason: &BrokerError) {
+    fn pause(&mut self, partition: Partition, reason: &BrokerError) {
         self.reader.pause(&partition);
+        let position = self.position(&partition);
+        if position.is_reading() {
+            position.resume();
+        }
         self.context.stats.warn("pausing a partition", &partition, reason);
         self.context.stats.update_partition(&partition, |status| status.paused = Some(reason.to_string()));
         let previous = self.backoffs.get(&partition);
         let delay = previous.map_or(RETRY_DELAY_MIN, |backoff| (backoff.delay * 2).min(RETRY_DELAY_MAX));
-        self.backoffs.insert(partition, Backoff { offset, delay, resume_at: Some(Instant::now() + delay) });
+        self.backoffs.insert(partition, Backoff { delay, resume_at: Some(Instant::now() + delay) });
     }
 
-    fn is_paused(&self, partition: &Partition) -> bool {
-        self.backoffs.get(partition).is_some_and(|backoff| backoff.resume_at.is_some())
+    fn end_backoff(&mut self, partition: &Partition) {
+        if self.backoffs.remove(partition).is_some() {
+            self.context.stats.update_partition(partition, |status| status.paused = None);
+        }
+    }
+
+    /// Returns a partition's position in order to change it.
+    fn position(&mut self, partition: &Partition) -> &mut Position {
+        self.changed.insert(partition.clone());
+        self.positions.entry(partition.clone()).or_default()
     }
 
     /// Records that a partition starts at an offset or, with `None`, is no longer read.
     fn set_position(&mut self, partition: &Partition, next: Option<u64>) {
-        self.backoffs.remove(partition);
-        self.context
-            .stats
-            .update_partition(partition, |status| (status.next_offset, status.paused) = (next, None));
-    }
-
-    fn on_error(&self, partition: Option<&Partition>, error: &EngineError) {
-        let stats = &self.context.stats;
-        stats.update_engine(|status| status.read_errors += 1);
-        match partition {
-            Some(partition) => {
-                stats.update_partition(partition, |status| status.errors += 1);
-                stats.warn("cannot read a partition", partition, error);
-            }
-            None => stats.warn("cannot read from the engine", self.context.name(), error),
+        match next {
+            Some(next) => self.position(partition).assign(next),
+            None => self.position(partition).revoke(),
         }
+        self.end_backoff(partition);
+        self.context.stats.update_partition(partition, |status| status.next_offset = next);
     }
+}
+
+/// Logs and counts what a search found.
+fn report(context: &Context, partition: &Partition, conclusion: &Conclusion, next: u64) {
+    let Conclusion { finding: Some(finding), previous, was_out_of_range } = *conclusion else { return };
+    let text = match finding {
+        Finding::Expired => {
+            "the engine no longer has the next offset; reading resumes at the earliest record"
+        }
+        Finding::Truncated => {
+            "the engine has lost records that were read; reading resumes after the last one it has"
+        }
+        Finding::Recreated => {
+            "the topic was created again, or has lost all records that were read; reading resumes at the earliest record"
+        }
+    };
+    tracing::error!(engine = %context.name(), %partition, previous, next, "{text}");
+    context.stats.update_partition(partition, |status| {
+        status.out_of_range += u64::from(was_out_of_range);
+        status.truncations += u64::from(finding == Finding::Truncated);
+        status.recreations += u64::from(finding == Finding::Recreated);
+    });
 }

@@ -17,6 +17,8 @@ pub struct BridgeSettings {
     pub group: Option<String>,
     /// Whether to skip the records that exist at the first start.
     pub from_latest: bool,
+    /// Whether a record with a null value becomes an empty message even if it is not a CloudEvent.
+    pub delivers_tombstones: bool,
     /// Whether publishing creates a missing topic.
     pub create: bool,
     /// The number of partitions of a new topic.
@@ -40,6 +42,7 @@ impl BridgeSettings {
             kind,
             group: None,
             from_latest: false,
+            delivers_tombstones: false,
             create: true,
             partitions: 3,
             send_timeout: Duration::from_secs(10),

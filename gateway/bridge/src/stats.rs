@@ -13,6 +13,25 @@ use crate::status::{EngineStatus, PartitionStatus};
 /// The shortest time between two warnings with the same text.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
+/// How long reading must fail before the status shows it.
+const FAILURE_TIME_MIN: Duration = Duration::from_secs(2);
+/// How long after its last error a failure ends, unless records are waiting.
+const FAILURE_QUIET_TIME: Duration = Duration::from_secs(5);
+
+/// Read errors with no successful read between them.
+struct ReadFailure {
+    first_at: Instant,
+    last_at: Instant,
+    error: String,
+}
+
+impl ReadFailure {
+    /// Returns whether the error recurs, or still blocks records. Some clients report a lasting error once.
+    fn is_lasting(&self, has_lag: bool, now: Instant) -> bool {
+        (if has_lag { now } else { self.last_at }) - self.first_at >= FAILURE_TIME_MIN
+    }
+}
+
 #[derive(Default)]
 struct PartitionStats {
     status: PartitionStatus,
@@ -23,6 +42,8 @@ struct PartitionStats {
 struct State {
     engine: EngineStatus,
     partitions: BTreeMap<Partition, PartitionStats>,
+    /// The failures of partitions and, under `None`, of the whole engine.
+    failures: BTreeMap<Option<Partition>, ReadFailure>,
     sampled_at: Instant,
     warned_at: BTreeMap<&'static str, Instant>,
 }
@@ -30,6 +51,35 @@ struct State {
 impl State {
     fn partition(&mut self, partition: &Partition) -> &mut PartitionStatus {
         &mut self.partitions.entry(partition.clone()).or_default().status
+    }
+
+    /// Returns whether a partition, or with `None` any partition, has records that the reader is waiting for.
+    fn has_lag(&self, partition: Option<&Partition>) -> bool {
+        let lags = |PartitionStats { status, .. }: &PartitionStats| {
+            status.paused.is_none() && status.next_offset.is_some() && status.end_offset > status.next_offset
+        };
+        match partition {
+            Some(partition) => self.partitions.get(partition).is_some_and(lags),
+            None => self.partitions.values().any(lags),
+        }
+    }
+
+    /// Returns the engine's status, with the read failures that have lasted.
+    fn engine_status(&self) -> EngineStatus {
+        let (mut status, now) = (self.engine.clone(), Instant::now());
+        let failures = self.failures.iter();
+        let lasting: Vec<_> =
+            failures.filter(|(at, failure)| failure.is_lasting(self.has_lag(at.as_ref()), now)).collect();
+        if let Some((partition, ReadFailure { error, .. })) = lasting.first() {
+            let assigned =
+                self.partitions.values().filter(|stats| stats.status.next_offset.is_some()).count();
+            status.available &= partition.is_some() && lasting.len() < assigned;
+            status.error.get_or_insert_with(|| match partition {
+                Some(partition) => format!("cannot read {partition}: {error}"),
+                None => error.clone(),
+            });
+        }
+        status
     }
 }
 
@@ -44,8 +94,8 @@ impl Stats {
             read: if settings.group.is_some() { "shared" } else { "all" },
             ..EngineStatus::default()
         };
-        let (partitions, warned_at) = Default::default();
-        Self(Mutex::new(State { engine, partitions, sampled_at: Instant::now(), warned_at }))
+        let (partitions, failures, warned_at) = Default::default();
+        Self(Mutex::new(State { engine, partitions, failures, sampled_at: Instant::now(), warned_at }))
     }
 
     pub(crate) fn update_engine(&self, change: impl FnOnce(&mut EngineStatus)) {
@@ -83,6 +133,36 @@ impl Stats {
         }
     }
 
+    /// Counts and logs a failed read of a partition, or of the whole engine.
+    pub(crate) fn on_read_error(&self, partition: Option<&Partition>, error: &EngineError) {
+        let (mut state, now) = (self.lock(), Instant::now());
+        state.engine.read_errors += 1;
+        if let Some(partition) = partition {
+            state.partition(partition).errors += 1;
+        }
+        // A deleted topic has nothing to read.
+        if !matches!(error, EngineError::UnknownTopic(_)) {
+            let first_at = state.failures.get(&partition.cloned()).map_or(now, |failure| failure.first_at);
+            state
+                .failures
+                .insert(partition.cloned(), ReadFailure { first_at, last_at: now, error: error.to_string() });
+        }
+        drop(state);
+        match partition {
+            Some(partition) => self.warn("cannot read a partition", partition, error),
+            None => self.warn("cannot read from the engine", &"all partitions", error),
+        }
+    }
+
+    /// Ends the failures that a successful read of a partition disproves.
+    pub(crate) fn on_read(&self, partition: &Partition) {
+        let failures = &mut self.lock().failures;
+        if !failures.is_empty() {
+            failures.remove(&None);
+            failures.remove(&Some(partition.clone()));
+        }
+    }
+
     pub(crate) fn is_available(&self) -> bool {
         self.lock().engine.available
     }
@@ -96,9 +176,13 @@ impl Stats {
         }
     }
 
-    /// Computes the rates since the last call.
+    /// Computes the rates since the last call, and ends the read failures that have passed.
     pub(crate) fn sample_rates(&self) {
         let (mut state, now) = (self.lock(), Instant::now());
+        let mut failures = std::mem::take(&mut state.failures);
+        failures
+            .retain(|at, failure| now - failure.last_at < FAILURE_QUIET_TIME || state.has_lag(at.as_ref()));
+        state.failures = failures;
         let seconds = (now - std::mem::replace(&mut state.sampled_at, now)).as_secs_f64().max(0.001);
         for PartitionStats { status, sampled } in state.partitions.values_mut() {
             let (read, sent) = std::mem::replace(sampled, (status.records_read, status.records_sent));
@@ -122,7 +206,7 @@ impl Stats {
                 ..status.clone()
             }
         });
-        EngineStatus { partitions: partitions.collect(), ..state.engine.clone() }
+        EngineStatus { partitions: partitions.collect(), ..state.engine_status() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -14,9 +14,9 @@ pub struct EngineStatus {
     pub vhost: String,
     /// The read mode: `all` partitions, or `shared` with other gateways through a consumer group.
     pub read: &'static str,
-    /// Whether the last search for topics succeeded.
+    /// Whether the last search for topics succeeded, and reading does not keep failing everywhere.
     pub available: bool,
-    /// Why that search failed.
+    /// Why that search failed, or why reading keeps failing in at least one partition.
     pub error: Option<String>,
     /// Dead letters, delayed messages and routed messages that are due to be sent.
     pub outbound_messages: u64,
@@ -58,6 +58,12 @@ pub struct PartitionStatus {
     pub bytes_sent: u64,
     /// Records that went to the poison topic.
     pub poisoned: u64,
+    /// Tombstones that were not delivered.
+    pub skipped: u64,
+    /// How often the engine had lost records that were already read.
+    pub truncations: u64,
+    /// How often the topic was found to be deleted and created again.
+    pub recreations: u64,
     /// How often the engine no longer had the next offset.
     pub out_of_range: u64,
     /// Failed reads.

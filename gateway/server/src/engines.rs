@@ -51,6 +51,7 @@ fn bridge_settings(
     let mut settings = BridgeSettings::new(section.external_topics(name)?, plugin.name);
     settings.group = section.reader_group().map(str::to_owned);
     settings.from_latest = section.from == StartOffset::Latest;
+    settings.delivers_tombstones = section.delivers_tombstones();
     settings.create = section.create;
     settings.partitions = section.partitions;
     settings.send_timeout = Duration::from_millis(section.send_timeout_ms);

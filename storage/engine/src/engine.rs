@@ -38,6 +38,12 @@ pub trait TopicEngine: Send + Sync {
     /// order of the calls.
     fn send(&self, topic: &str, record: Record, done: SentFn);
 
+    /// Returns whether keys and header values may be any bytes, and values may be null. Otherwise the gateway
+    /// sends such keys and headers as base64, and a tombstone as an empty value with a header.
+    fn stores_binary_records(&self) -> bool {
+        false
+    }
+
     /// Creates a reader without contacting the engine. Readers with the same `group` divide the partitions.
     ///
     /// # Errors
@@ -93,6 +99,9 @@ pub enum ReadEvent {
     Advanced(RecordPosition),
     /// The engine does not have the next offset. Reading continues at the earliest record.
     OutOfRange(Partition),
+    /// The partition may have been truncated or created again, for example during an outage. Reading continues
+    /// at the next offset, so the caller should check that the records it has read are still there.
+    Interrupted(Partition),
     /// The group gave a partition to this reader, which starts at this position. It is not paused.
     Assigned(RecordPosition),
     /// The group took a partition from this reader. Its next reader repeats the records that were not

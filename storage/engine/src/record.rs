@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// One entry of a topic.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// One entry of a topic. Equality ignores the timestamp, which the engine may assign.
+#[derive(Debug, Clone, Default, Eq)]
 #[non_exhaustive]
 pub struct Record {
     /// The partitioning key. Records with equal keys go to the same partition.
@@ -15,13 +15,22 @@ pub struct Record {
     pub headers: Vec<(String, Bytes)>,
     /// The payload. `None` is a tombstone.
     pub value: Option<Bytes>,
+    /// When the record was written, in Unix milliseconds. An engine stamps a sent record that has none with
+    /// the current time. An engine without timestamps ignores the field.
+    pub timestamp_ms: Option<u64>,
+}
+
+impl PartialEq for Record {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key && self.headers == other.headers && self.value == other.value
+    }
 }
 
 impl Record {
     /// Creates a record.
     #[must_use]
     pub fn new(key: Option<Bytes>, headers: Vec<(String, Bytes)>, value: Option<Bytes>) -> Self {
-        Self { key, headers, value }
+        Self { key, headers, value, timestamp_ms: None }
     }
 
     /// Returns the value of the last header with this name.

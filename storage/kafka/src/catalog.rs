@@ -9,10 +9,12 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use framegate_engine::{EngineError, EngineSettings, Partition, PartitionInfo, TopicInfo};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, NewTopic, OwnedResourceSpecifier, ResourceSpecifier, TopicReplication,
+};
 use rdkafka::client::{Client, DefaultClientContext};
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 
 use crate::config::{self, creation_error};
@@ -150,6 +152,27 @@ impl Catalog {
                 return Err(fail(Code::LeaderNotAvailable));
             }
         }
+    }
+
+    /// Returns `max.message.bytes` of the topics whose configuration the user may read, or `None` if Kafka
+    /// does not answer.
+    pub(crate) fn batch_limits(&self, topics: &[String]) -> Option<BTreeMap<String, usize>> {
+        let admin: BoundedDrop<AdminClient<DefaultClientContext>> =
+            BoundedDrop::new(self.admin_config.create().ok()?);
+        let resources: Vec<_> = topics.iter().map(|topic| ResourceSpecifier::Topic(topic)).collect();
+        let options = AdminOptions::new().request_timeout(Some(self.timeout));
+        let configs =
+            match block_on(admin.describe_configs(&resources, &options), Instant::now() + self.timeout)? {
+                Ok(configs) => configs,
+                Err(KafkaError::AdminOp(Code::UnsupportedFeature | Code::UnsupportedVersion)) => Vec::new(),
+                Err(_) => return None,
+            };
+        let limits = configs.into_iter().flatten().filter_map(|config| {
+            let bytes = config.get("max.message.bytes")?.value.as_ref()?.parse().ok()?;
+            let OwnedResourceSpecifier::Topic(topic) = config.specifier else { return None };
+            Some((topic, bytes))
+        });
+        Some(limits.collect())
     }
 
     fn request_creation(

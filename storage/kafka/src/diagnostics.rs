@@ -87,7 +87,7 @@ impl Diagnostics {
         }
     }
 
-    fn should_warn(&self, facility: &str) -> bool {
+    pub(crate) fn should_warn(&self, facility: &str) -> bool {
         let warned_at = &mut lock(&self.state).warned_at;
         let is_due = warned_at.get(facility).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
         if is_due {

@@ -29,8 +29,7 @@ struct KafkaEngine {
 pub(crate) fn open(settings: &EngineSettings) -> Result<Arc<dyn TopicEngine>, EngineError> {
     let diagnostics = Diagnostics::default();
     let catalog = Arc::new(Catalog::new(settings, &diagnostics)?);
-    let served = Arc::clone(&catalog);
-    let producer = Producer::start(settings, &diagnostics, move || served.serve_events())?;
+    let producer = Producer::start(settings, &diagnostics, &catalog)?;
     Ok(Arc::new(KafkaEngine { catalog, producer, consumer_config: consumer_config(settings)?, diagnostics }))
 }
 
@@ -66,9 +65,13 @@ impl TopicEngine for KafkaEngine {
 
     fn send(&self, topic: &str, record: Record, done: SentFn) {
         match check_name(topic) {
-            Ok(()) => self.producer.send(topic, &record, done),
+            Ok(()) => self.producer.send(topic, record, done),
             Err(error) => done(Err(error)),
         }
+    }
+
+    fn stores_binary_records(&self) -> bool {
+        true
     }
 
     fn reader(&self, group: Option<&str>) -> Result<Box<dyn TopicReader>, EngineError> {

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, HashSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use framegate_engine::{EngineError, Partition, ReadEvent, Record, RecordPosition, TopicReader};
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use rdkafka::message::{BorrowedMessage, Headers};
-use rdkafka::{ClientConfig, Message, Offset};
+use rdkafka::{ClientConfig, ClientContext, Message, Offset};
 
 use crate::catalog::{Catalog, kafka_offset, offsets, partition_list};
 use crate::config::creation_error;
@@ -34,8 +36,36 @@ struct Cursor {
     is_paused: bool,
 }
 
+/// Notices that a topic was deleted and created again.
+///
+/// librdkafka goes on fetching such a topic at the old offset, and only its debug log shows the new topic id.
+/// Log lines and records share one queue, so the line precedes the records of the new topic.
+struct TopicWatcher {
+    diagnostics: Diagnostics,
+    has_new_id: AtomicBool,
+}
+
+impl ClientContext for TopicWatcher {
+    fn log(&self, level: RDKafkaLogLevel, facility: &str, line: &str) {
+        // A topic has the id zero until its first metadata arrives.
+        if line
+            .split_once(" changed id from ")
+            .is_some_and(|(_, ids)| !ids.starts_with("AAAAAAAAAAAAAAAAAAAAAA"))
+        {
+            self.has_new_id.store(true, Ordering::Relaxed);
+        }
+        self.diagnostics.log(level, facility, line);
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        self.diagnostics.error(error, reason);
+    }
+}
+
+impl ConsumerContext for TopicWatcher {}
+
 pub(crate) struct Fetcher {
-    consumer: BoundedDrop<BaseConsumer<Diagnostics>>,
+    consumer: BoundedDrop<BaseConsumer<TopicWatcher>>,
     catalog: Arc<Catalog>,
     cursors: BTreeMap<Partition, Cursor>,
     /// Lets the records of a topic share its name.
@@ -52,7 +82,11 @@ impl Fetcher {
         catalog: &Arc<Catalog>,
         diagnostics: &Diagnostics,
     ) -> Result<Self, EngineError> {
-        let consumer = config.clone().set("group.id", UNUSED_GROUP).create_with_context(diagnostics.clone());
+        let debug =
+            config.get("debug").map_or_else(|| "topic".to_owned(), |others| format!("{others},topic"));
+        let watcher = TopicWatcher { diagnostics: diagnostics.clone(), has_new_id: AtomicBool::new(false) };
+        let consumer =
+            config.clone().set("group.id", UNUSED_GROUP).set("debug", debug).create_with_context(watcher);
         Ok(Self {
             consumer: BoundedDrop::new(consumer.map_err(creation_error)?),
             catalog: Arc::clone(catalog),
@@ -78,7 +112,7 @@ impl Fetcher {
     fn start(&mut self, starts: BTreeMap<Partition, u64>) -> Result<(), EngineError> {
         let list = partition_list(starts.iter().map(|(partition, next)| (partition, kafka_offset(*next))));
         let assigned = self.consumer.incremental_assign(&list);
-        assigned.map_err(|error| self.consumer.context().convert("assign partitions", &error))?;
+        assigned.map_err(|error| self.consumer.context().diagnostics.convert("assign partitions", &error))?;
         for (partition, next) in starts {
             self.topics.insert(Arc::clone(&partition.topic));
             self.cursors.insert(partition, Cursor { next, is_paused: false });
@@ -106,7 +140,7 @@ impl Fetcher {
         let list = partition_list(active.map(|(partition, cursor)| (partition, kafka_offset(cursor.next))));
         self.consumer
             .assign(&list)
-            .map_err(|error| self.consumer.context().convert("assign partitions", &error))
+            .map_err(|error| self.consumer.context().diagnostics.convert("assign partitions", &error))
     }
 
     /// Reports the partitions in which librdkafka has skipped transaction markers or aborted records.
@@ -158,7 +192,15 @@ impl TopicReader for Fetcher {
             }
             let timeout =
                 if events.is_empty() { wait.saturating_sub(started.elapsed()) } else { Duration::ZERO };
-            match self.consumer.poll(timeout.min(CHECK_INTERVAL)) {
+            let polled = self.consumer.poll(timeout.min(CHECK_INTERVAL));
+            if self.consumer.context().has_new_id.swap(false, Ordering::Relaxed)
+                || matches!(&polled, Some(Err(error)) if may_hide_a_change(error))
+            {
+                // rdkafka does not say which partition an error concerns.
+                let active = self.cursors.iter().filter(|(_, cursor)| !cursor.is_paused);
+                events.extend(active.map(|(partition, _)| ReadEvent::Interrupted(partition.clone())));
+            }
+            match polled {
                 Some(Ok(message)) => {
                     let Some(topic) = self.topics.get(message.topic()) else { continue };
                     let partition = Partition::new(Arc::clone(topic), message.partition().cast_unsigned());
@@ -173,13 +215,16 @@ impl TopicReader for Fetcher {
                     events.push(ReadEvent::Record(RecordPosition::new(partition, offset), record));
                 }
                 Some(Err(error)) => match error.rdkafka_error_code() {
-                    Some(Code::AutoOffsetReset) => self.has_stopped_partition = true,
+                    Some(Code::AutoOffsetReset | Code::LogTruncation) => self.has_stopped_partition = true,
                     // Reading needs no right to the unused group.
                     Some(Code::GroupAuthorizationFailed) => {}
                     _ if Instant::now() < self.next_error => {}
                     _ => {
                         self.next_error = Instant::now() + ERROR_INTERVAL;
-                        events.push(ReadEvent::Error(None, self.consumer.context().convert("read", &error)));
+                        events.push(ReadEvent::Error(
+                            None,
+                            self.consumer.context().diagnostics.convert("read", &error),
+                        ));
                     }
                 },
                 None if timeout.is_zero() => break,
@@ -208,6 +253,16 @@ impl TopicReader for Fetcher {
     }
 }
 
+/// Returns whether a log may have been truncated or replaced around the time of this error.
+fn may_hide_a_change(error: &KafkaError) -> bool {
+    matches!(
+        error.rdkafka_error_code(),
+        Some(
+            Code::AutoOffsetReset | Code::LogTruncation | Code::BrokerTransportFailure | Code::AllBrokersDown
+        )
+    )
+}
+
 /// Copies a record, so that it does not keep the whole fetch response in memory.
 fn copy_record(message: &BorrowedMessage<'_>) -> Record {
     let mut copied = Vec::new();
@@ -220,9 +275,11 @@ fn copy_record(message: &BorrowedMessage<'_>) -> Record {
             }
         }
     }
-    Record::new(
+    let mut record = Record::new(
         message.key().map(Bytes::copy_from_slice),
         copied,
         message.payload().map(Bytes::copy_from_slice),
-    )
+    );
+    record.timestamp_ms = message.timestamp().to_millis().and_then(|ms| u64::try_from(ms).ok());
+    record
 }

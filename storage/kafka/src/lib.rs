@@ -10,6 +10,7 @@ mod diagnostics;
 mod engine;
 mod fetcher;
 mod group;
+mod lane;
 mod membership;
 mod options;
 mod producer;

@@ -37,8 +37,9 @@ pub(crate) enum Change {
 
 #[derive(Default)]
 struct State {
-    /// The offsets to use for partitions that have no committed offset.
-    starts: BTreeMap<Partition, u64>,
+    /// The offsets to use for partitions that have no committed offset. Each is used once: if the committed
+    /// offset disappears later, the topic was deleted, and its successor is read from the earliest record.
+    starts: BTreeMap<Partition, Option<u64>>,
     has_new_partitions: bool,
     /// The partitions of this member that the reader has not been given yet.
     unstarted: BTreeSet<Partition>,
@@ -91,9 +92,13 @@ impl Membership {
         starts.keys().try_for_each(|partition| check_name(&partition.topic))?;
         let mut state = lock(&self.state);
         for (partition, start) in starts {
-            if !state.starts.contains_key(partition) {
-                state.starts.insert(partition.clone(), *start);
-                state.has_new_partitions = true;
+            match state.starts.get_mut(partition) {
+                // A topic that was created again starts lower.
+                Some(known) => *known = known.map(|known| known.min(*start)),
+                None => {
+                    state.starts.insert(partition.clone(), Some(*start));
+                    state.has_new_partitions = true;
+                }
             }
         }
         Ok(())
@@ -210,6 +215,9 @@ impl Member {
 
         let mut state = lock(&self.state);
         state.unstarted.retain(|partition| !ready.contains_key(partition));
+        for partition in ready.keys() {
+            state.starts.entry(partition.clone()).and_modify(|start| *start = None);
+        }
         state.started.extend(ready.keys().cloned());
         if !ready.is_empty() {
             let _ = self.changes.send(Change::Assigned(ready));
@@ -221,8 +229,8 @@ impl Member {
     fn first_offsets(&self, partitions: impl Iterator<Item = Partition>) -> BTreeMap<Partition, u64> {
         let (mut first, mut unlisted) = (BTreeMap::new(), BTreeSet::new());
         for partition in partitions {
-            match lock(&self.state).starts.get(&partition) {
-                Some(start) => _ = first.insert(partition, *start),
+            match lock(&self.state).starts.get(&partition).copied().flatten() {
+                Some(start) => _ = first.insert(partition, start),
                 None => _ = unlisted.insert(partition),
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use framegate_engine::{EngineError, Partition, ReadEvent, RecordPosition};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
 use crate::command::{COMMAND_BYTES_MAX, Malformed, Request, RequestCode, Response, status};
@@ -29,6 +29,8 @@ const FLAG_SUBSCRIPTION: u32 = 4;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const EMPTY_RESPONSE_DELAY: Duration = Duration::from_millis(50);
+/// Messages that follow a longer silence may belong to a queue that was truncated or created again.
+const SILENCE_MAX: Duration = Duration::from_millis(100);
 
 /// The result of one pull.
 pub(crate) struct Chunk {
@@ -50,6 +52,14 @@ pub(crate) struct Fetcher {
     pub(crate) output: mpsc::Sender<Chunk>,
 }
 
+/// The last message before the fetcher's offset.
+struct Anchor {
+    offset: u64,
+    /// `None` if the broker no longer had the message.
+    identity: Option<(u64, u64)>,
+    seen_at: Instant,
+}
+
 impl Fetcher {
     /// Runs until the reader aborts it.
     ///
@@ -58,9 +68,10 @@ impl Fetcher {
     pub(crate) async fn run(mut self) -> Option<()> {
         let mut expected_bytes = 0;
         let mut was_past_end = false;
+        let mut anchor = None;
         loop {
             let mut permit = self.reserve(expected_bytes).await?;
-            let response = self.pull(expected_bytes == 0).await;
+            let response = self.pull_next(expected_bytes == 0, &mut anchor).await;
             let bytes = response.as_ref().map_or(0, |response| response.body.len()) + CHUNK_OVERHEAD_BYTES;
             if !self.resize(&mut permit, bytes) {
                 expected_bytes = bytes;
@@ -75,6 +86,11 @@ impl Fetcher {
                 chunk.event = Some(ReadEvent::Error(Some(self.queue.clone()), error));
                 Step::Failed
             });
+            if let Some(Message { offset, identity, .. }) = chunk.messages.back() {
+                anchor = Some(Anchor { offset: *offset, identity: Some(*identity), seen_at: Instant::now() });
+            } else if matches!(chunk.event, Some(ReadEvent::OutOfRange(_))) {
+                anchor = None;
+            }
             if chunk.messages.is_empty() && chunk.event.is_none() {
                 drop(chunk);
             } else {
@@ -101,11 +117,57 @@ impl Fetcher {
         self.budget.clone().try_acquire_many_owned(missing).map(|more| permit.merge(more)).is_ok()
     }
 
-    async fn pull(&self, is_long_poll: bool) -> Result<Response, EngineError> {
+    /// Pulls at the fetcher's offset. Reports an interruption first if the message before it has changed,
+    /// because the broker answers a held pull from whichever queue has the name by then.
+    async fn pull_next(
+        &self,
+        is_long_poll: bool,
+        anchor: &mut Option<Anchor>,
+    ) -> Result<Response, EngineError> {
+        if anchor.is_none()
+            && let Some(offset) = self.offset.checked_sub(1)
+        {
+            *anchor =
+                Some(Anchor { offset, identity: self.identify(offset).await?, seen_at: Instant::now() });
+        }
+        let response = self.pull(self.offset, PULL_MESSAGES_MAX, is_long_poll).await?;
+        if let Some(anchor) = anchor
+            && response.code == status::SUCCESS
+            && anchor.seen_at.elapsed() > SILENCE_MAX
+        {
+            let identity = self.identify(anchor.offset).await?;
+            if identity.is_some() && identity != anchor.identity {
+                let (queue, event) = (self.queue.clone(), Some(ReadEvent::Interrupted(self.queue.clone())));
+                if let Some(_permit) = self.reserve(0).await {
+                    let messages = VecDeque::new();
+                    let _ = self.output.send(Chunk { queue, fetcher_id: self.id, messages, event, _permit });
+                }
+            }
+            (anchor.identity, anchor.seen_at) = (identity, Instant::now());
+        }
+        Ok(response)
+    }
+
+    /// Returns the identity of the message at an offset, if the broker has one.
+    async fn identify(&self, offset: u64) -> Result<Option<(u64, u64)>, EngineError> {
+        let response = self.pull(offset, 1, false).await?;
+        if response.code != status::SUCCESS {
+            return Ok(None);
+        }
+        let messages = Message::decode_all(response.body)?;
+        Ok(messages.iter().find(|message| message.offset == offset).map(|message| message.identity))
+    }
+
+    async fn pull(
+        &self,
+        offset: u64,
+        messages_max: u32,
+        is_long_poll: bool,
+    ) -> Result<Response, EngineError> {
         let request = Request::new(RequestCode::Pull)
             .field("consumerGroup", &self.cluster.consumer_group)
-            .field("queueOffset", self.offset.min(i64::MAX.unsigned_abs()))
-            .field("maxMsgNums", PULL_MESSAGES_MAX)
+            .field("queueOffset", offset.min(i64::MAX.unsigned_abs()))
+            .field("maxMsgNums", messages_max)
             .field("maxMsgBytes", PULL_BYTES_MAX)
             .field("sysFlag", FLAG_SUBSCRIPTION | if is_long_poll { FLAG_LONG_POLL } else { 0 })
             .field("commitOffset", 0)

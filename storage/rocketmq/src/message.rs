@@ -51,6 +51,11 @@ pub(crate) fn encode_entry(record: &Record) -> Result<Vec<u8>, EngineError> {
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) offset: u64,
+    /// The position in the broker's commit log, and the time at which the broker stored the message. They tell
+    /// it from another message at the same offset.
+    pub(crate) identity: (u64, u64),
+    /// The producer's time of sending.
+    born_ms: u64,
     flags: u32,
     body: Bytes,
     properties: Bytes,
@@ -82,16 +87,19 @@ impl Message {
         let _crc_queue_and_user_flag = take(&mut input, 12)?;
         let offset = input.try_get_i64()?;
         let offset = u64::try_from(offset).map_err(|_| Malformed(format!("negative offset {offset}")))?;
-        let _log_offset = input.try_get_u64()?;
+        let log_offset = input.try_get_u64()?;
         let flags = input.try_get_u32()?;
-        for flag in [FLAG_BORN_HOST_V6, FLAG_STORE_HOST_V6] {
-            let _time_address_and_port = take(&mut input, 8 + if flags & flag == 0 { 4 } else { 16 } + 4)?;
-        }
+        let mut take_time = |flag: u32| -> Result<u64, Malformed> {
+            let time_ms = input.try_get_u64()?;
+            let _address_and_port = take(&mut input, if flags & flag == 0 { 4 } else { 16 } + 4)?;
+            Ok(time_ms)
+        };
+        let (born_ms, stored_ms) = (take_time(FLAG_BORN_HOST_V6)?, take_time(FLAG_STORE_HOST_V6)?);
         let _retries_and_transaction_offset = take(&mut input, 12)?;
         let body = take_prefixed(&mut input, 4)?;
         let _topic = take_prefixed(&mut input, topic_len_width)?;
         let properties = take_prefixed(&mut input, 2)?;
-        Ok(Self { offset, flags, body, properties })
+        Ok(Self { offset, identity: (log_offset, stored_ms), born_ms, flags, body, properties })
     }
 
     fn unwrap_batch(&self) -> Result<Vec<Self>, Malformed> {
@@ -100,7 +108,13 @@ impl Message {
         while !input.is_empty() {
             let _size_magic_crc_and_flag = take(&mut input, 16)?;
             let (body, properties) = (take_prefixed(&mut input, 4)?, take_prefixed(&mut input, 2)?);
-            entries.push(Self { offset: self.offset + entries.len() as u64, flags: 0, body, properties });
+            entries.push(Self {
+                offset: self.offset + entries.len() as u64,
+                flags: 0,
+                body,
+                properties,
+                ..*self
+            });
         }
         Ok(entries)
     }
@@ -118,6 +132,7 @@ impl Message {
             }
         }
         record.value = Some(value);
+        record.timestamp_ms.get_or_insert(self.born_ms);
         record
     }
 }

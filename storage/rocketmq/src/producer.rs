@@ -218,6 +218,8 @@ enum Failure {
     Retry(EngineError),
     /// The batch exceeds the broker's `maxMessageSize`.
     TooLarge,
+    /// The broker refused the batch, possibly because of only one of its records.
+    Illegal(EngineError),
     /// A retry would fail too, or could store the records twice.
     Final(EngineError),
 }
@@ -232,16 +234,17 @@ struct QueueSender {
 impl QueueSender {
     async fn run(mut self) {
         let timed_out = EngineError::Unavailable(format!("timed out waiting to send to {}", self.queue));
-        let mut bytes_max = BATCH_BYTES_MAX;
+        let (mut bytes_max, mut records_max) = (BATCH_BYTES_MAX, BATCH_RECORDS_MAX);
         while let Some(deadline) = self.backlog.fill().await {
             if deadline <= Instant::now() {
                 self.backlog.fail_expired(&timed_out);
                 continue;
             }
-            let (count, batch) = self.next_batch(bytes_max);
+            let (count, batch) = self.next_batch(records_max, bytes_max);
             let bytes = batch.len();
             match self.send_batch(batch, deadline).await {
                 Ok(first) => {
+                    records_max = BATCH_RECORDS_MAX.min(records_max * 2);
                     for (send, offset) in self.backlog.sends.drain(..count).zip(first..) {
                         send.finish(Ok(RecordPosition::new(self.queue.clone(), offset)));
                     }
@@ -250,6 +253,8 @@ impl QueueSender {
                 Err(Failure::TooLarge) => {
                     self.backlog.fail(1, &EngineError::TooLarge { bytes: bytes as u64, max: None });
                 }
+                Err(Failure::Illegal(_)) if count > 1 => records_max = count / 2,
+                Err(Failure::Illegal(error)) => self.backlog.fail(1, &error),
                 Err(Failure::Retry(error)) => {
                     self.cluster.refresh_route(&self.queue.topic);
                     sleep(RETRY_DELAY).await;
@@ -264,9 +269,9 @@ impl QueueSender {
     }
 
     /// Returns the number of records in the next batch, which is at least one, and its body.
-    fn next_batch(&self, bytes_max: usize) -> (usize, Vec<u8>) {
+    fn next_batch(&self, records_max: usize, bytes_max: usize) -> (usize, Vec<u8>) {
         let (mut count, mut batch) = (0, Vec::new());
-        for send in self.backlog.sends.iter().take(BATCH_RECORDS_MAX) {
+        for send in self.backlog.sends.iter().take(records_max) {
             if count > 0 && batch.len() + send.entry.len() > bytes_max {
                 break;
             }
@@ -308,6 +313,7 @@ impl QueueSender {
             _ if TOO_LARGE_REMARKS.iter().any(|text| response.remark().contains(text)) => {
                 Err(Failure::TooLarge)
             }
+            status::MESSAGE_ILLEGAL => Err(Failure::Illegal(response.error())),
             // This includes a batch that was written, but not synced or replicated in time.
             _ => Err(Failure::Final(response.error())),
         }

@@ -13,6 +13,8 @@ pub(crate) const PROPERTIES_BYTES_MAX: usize = 32_000;
 const NAME_END: u8 = 1;
 const VALUE_END: u8 = 2;
 const KEYS: &str = "KEYS";
+/// Holds a timestamp that the sender chose. RocketMQ's own is shared by all messages of a batch.
+const TIMESTAMP: &str = "framegate-timestamp";
 
 /// The properties that RocketMQ sets or acts on, except `TAGS`, which is an ordinary header.
 #[rustfmt::skip]
@@ -55,8 +57,11 @@ pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, EngineError> {
         }
         put(KEYS, key);
     }
+    if let Some(timestamp_ms) = record.timestamp_ms {
+        put(TIMESTAMP, timestamp_ms.to_string().as_bytes());
+    }
     for (name, value) in &record.headers {
-        if name.is_empty() || is_system(name) {
+        if name.is_empty() || name == TIMESTAMP || is_system(name) {
             return invalid(format!("invalid header name {name:?}: it is empty or reserved by RocketMQ"));
         }
         if !is_encodable(name.as_bytes()) || !is_encodable(value) {
@@ -82,6 +87,8 @@ pub(crate) fn decode(properties: &Bytes) -> Record {
         let (name, value) = (String::from_utf8_lossy(&property[..end]), &property[end + 1..]);
         if name == KEYS {
             record.key = Some(properties.slice_ref(value));
+        } else if name == TIMESTAMP {
+            record.timestamp_ms = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
         } else if !name.is_empty() && !is_system(&name) {
             record.headers.push((name.into_owned(), properties.slice_ref(value)));
         }

@@ -20,6 +20,8 @@ use crate::Egress;
 
 /// The extension attribute that names the topic or routing key of a delivered event.
 pub const TOPIC: &str = "framegatetopic";
+/// The extension attribute that holds the timestamp of a topic engine's record, in Unix milliseconds.
+pub const RECORD_TIMESTAMP: &str = "framegatetimestamp";
 /// The event type of a message that was published without one.
 pub const DEFAULT_TYPE: &str = "framegate.message";
 /// The name of the CloudEvents adaptor. A frame's attributes are CloudEvents attributes.

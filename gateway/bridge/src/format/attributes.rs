@@ -6,6 +6,8 @@ use framegate_frame::{
     Event, Frame, FrameBuilder, FrameError, FrameHead, Limits, Private, is_reserved_from_clients, names,
 };
 
+use super::binary::{BASE64, BinaryNames};
+
 /// The limits on a frame that is made from a record.
 pub(super) const LIMITS: Limits = Limits::GATEWAY.public();
 
@@ -15,28 +17,41 @@ pub(super) fn is_portable(name: &str) -> bool {
 }
 
 /// Attributes with unique names, in insertion order.
-pub(super) struct Attributes<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+pub(super) struct Attributes<'a> {
+    pairs: Vec<(Cow<'a, str>, Cow<'a, str>)>,
+    /// The attributes that were converted from binary headers or keys.
+    pub(super) binary: BinaryNames,
+}
 
 impl<'a> Attributes<'a> {
     pub(super) fn new() -> Self {
-        Self(Vec::with_capacity(16))
+        Self { pairs: Vec::with_capacity(16), binary: BinaryNames::default() }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(existing, _)| existing == name).map(|(_, value)| &**value)
+        self.pairs.iter().find(|(existing, _)| existing == name).map(|(_, value)| &**value)
     }
 
     /// Adds an attribute, or replaces its value.
     pub(super) fn set(&mut self, name: impl Into<Cow<'a, str>>, value: impl Into<Cow<'a, str>>) {
         let (name, value) = (name.into(), value.into());
-        match self.0.iter_mut().find(|(existing, _)| *existing == name) {
+        match self.pairs.iter_mut().find(|(existing, _)| *existing == name) {
             Some((_, existing)) => *existing = value,
-            None => self.0.push((name, value)),
+            None => self.pairs.push((name, value)),
         }
     }
 
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&str, &str) -> bool) {
-        self.0.retain(|(name, value)| keep(name, value));
+        self.pairs.retain(|(name, value)| keep(name, value));
+    }
+
+    /// Adds the attribute that lists the binary ones, if there are any.
+    pub(super) fn list_binary(&mut self) {
+        if let Some(list) =
+            self.binary.add_to(self.get(BASE64)).filter(|list| list.len() <= LIMITS.value_bytes_max)
+        {
+            self.set(BASE64, list);
+        }
     }
 
     /// Builds an event in canonical order.
@@ -65,6 +80,6 @@ impl<'a> Attributes<'a> {
     }
 
     fn pairs(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
-        self.0.iter().map(|(name, value)| (&**name, &**value))
+        self.pairs.iter().map(|(name, value)| (&**name, &**value))
     }
 }

@@ -3,6 +3,9 @@
 //! In *raw mode* there is no codec: the value is the data and the headers are the attributes. A *lite topic*
 //! `parent/lite` is stored in the engine's topic `parent`, with `lite` in a header.
 
+use std::borrow::Cow;
+
+use framegate_adaptor_api::metadata::RECORD_TIMESTAMP;
 use framegate_broker::external::ExternalMessage;
 use framegate_broker::{Dedup, Name};
 use framegate_engine::{Record, RecordPosition};
@@ -11,9 +14,10 @@ use framegate_frame::{Frame, FrameHead, FrameKind};
 use sha2::{Digest, Sha256};
 
 use super::attributes::{Attributes, is_portable};
-use super::envelope::Envelope;
+use super::binary::to_text;
+use super::envelope::{Envelope, TIME_MS_MAX};
 use super::private::Filtered;
-use super::{FormatError, RecordFormat, headers};
+use super::{FormatError, KEY, RecordFormat, TOMBSTONE, headers};
 
 /// The parts of a frame, as read by a codec, from CloudEvents binary mode or in raw mode.
 struct Content<'a> {
@@ -25,7 +29,14 @@ struct Content<'a> {
 }
 
 impl RecordFormat {
-    /// Returns the message in a record. A null value is read as an empty one.
+    /// Returns whether a record has a null value and does not claim to be a CloudEvent without data.
+    pub(crate) fn is_bare_tombstone(record: &Record) -> bool {
+        record.value.is_none()
+            && !headers::has_event_prefixes(record)
+            && headers::read_binary_mode(record).is_err()
+    }
+
+    /// Returns the message in a record. A null value is read as an empty one, and marked with an attribute.
     pub(crate) fn decode(
         &self,
         position: &RecordPosition,
@@ -35,8 +46,10 @@ impl RecordFormat {
         let envelope = record.header(headers::ENVELOPE).map(|text| Envelope::parse(text)).unwrap_or_default();
         let (value, kind) =
             (record.value.clone().unwrap_or_default(), envelope.kind.unwrap_or(FrameKind::Event));
-        let decoded = self.codecs.as_ref().and_then(|codecs| codecs.decode(&value, kind));
-        let mut content = match (&self.codecs, &decoded) {
+        let codecs = self.codecs.as_ref().filter(|_| !Self::is_bare_tombstone(record));
+        let decoded =
+            codecs.filter(|_| record.value.is_some()).and_then(|codecs| codecs.decode(&value, kind));
+        let mut content = match (codecs, &decoded) {
             (None, _) => Content::raw(record, &envelope, &value),
             (Some(_), Some(frame)) => Content::decoded(record, frame),
             (Some(codecs), None) => {
@@ -45,6 +58,9 @@ impl RecordFormat {
                 Content { kind: FrameKind::Event, seq: 0, done: false, attributes, data: &value }
             }
         };
+        if content.kind == FrameKind::Event {
+            content.add_key(record, if codecs.is_some() { KEY } else { PARTITIONKEY });
+        }
 
         let private = record.header(headers::PRIVATE).and_then(|header| Filtered::from_header(header));
         if private.is_some() && !envelope.copies.is_empty() {
@@ -56,6 +72,10 @@ impl RecordFormat {
         let origin = envelope.origin.as_deref().or_else(|| decoded.as_ref()?.attr(EMORIGIN));
         if let Some(origin) = origin.filter(|origin| self.adaptor_names.iter().any(|name| name == origin)) {
             content.attributes.set(EMORIGIN, origin);
+        }
+
+        if content.kind == FrameKind::Event {
+            content.describe_record(record);
         }
 
         let mut message = ExternalMessage::new(topic, content.into_frame(position, private.as_ref())?);
@@ -93,21 +113,9 @@ impl RecordFormat {
 
 impl<'a> Content<'a> {
     fn raw(record: &'a Record, envelope: &Envelope<'_>, data: &'a [u8]) -> Self {
-        let mut attributes = headers::read_raw(record);
+        let attributes = headers::read_raw(record);
         let is_stream = |_: &FrameKind| attributes.get(SID).is_some() && str::from_utf8(data).is_ok();
         let kind = envelope.kind.filter(is_stream).unwrap_or(FrameKind::Event);
-        if let Some(key) = record.key.as_ref().filter(|_| kind == FrameKind::Event) {
-            let text = headers::to_text(key);
-            // A key that equals the lite name, event id or stream id was derived from the message, so it is
-            // not a partition key.
-            let is_derived = record.header(headers::LITE) == Some(key)
-                || [ID, SID]
-                    .iter()
-                    .any(|name| attributes.get(name).is_some_and(|value| value.as_bytes() == key));
-            if !is_derived && attributes.get(PARTITIONKEY).is_none() && headers::fits(PARTITIONKEY, &text) {
-                attributes.set(PARTITIONKEY, text);
-            }
-        }
         let is_chunk = kind == FrameKind::StreamChunk;
         Self {
             kind,
@@ -133,6 +141,32 @@ impl<'a> Content<'a> {
             attributes,
             data: frame.data(),
         }
+    }
+
+    /// Stores the record's key as the attribute `name`, unless writing the message would give it a key of its
+    /// own.
+    fn add_key(&mut self, record: &'a Record, name: &'static str) {
+        let Some(key) = &record.key else { return };
+        let text = to_text(key);
+        let is_derived = record.header(headers::LITE) == Some(key)
+            || [ID, SID].iter().any(|name| self.attributes.get(name).is_some_and(|id| id.as_bytes() == key))
+            || self.attributes.get(KEY) == Some(&*text);
+        if !is_derived && self.attributes.get(PARTITIONKEY).is_none() && headers::fits(name, &text) {
+            self.attributes.binary.set(name, matches!(text, Cow::Owned(_)));
+            self.attributes.set(name, text);
+        }
+    }
+
+    /// Adds the attributes that let a later write restore the record's timestamp, null value and binary parts.
+    fn describe_record(&mut self, record: &Record) {
+        match record.timestamp_ms.filter(|ms| (1..=TIME_MS_MAX).contains(ms)) {
+            Some(ms) => self.attributes.set(RECORD_TIMESTAMP, ms.to_string()),
+            None => self.attributes.retain(|name, _| name != RECORD_TIMESTAMP),
+        }
+        if record.value.is_none() {
+            self.attributes.set(TOMBSTONE, "true");
+        }
+        self.attributes.list_binary();
     }
 
     /// Builds the frame, which copies the data. Events get their position, and an id if they have none.

@@ -8,26 +8,28 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use framegate_adaptor_api::Egress;
-use framegate_adaptor_api::metadata::{self, DEFAULT_TYPE};
+use framegate_adaptor_api::metadata::{self, DEFAULT_TYPE, RECORD_TIMESTAMP};
 use framegate_broker::external::{ExternalMessage, parent_topic};
 use framegate_broker::{AMQ_TOPIC, HeaderTable, HeaderValue, Name, Origin};
 use framegate_engine::Record;
 use framegate_frame::names::{
-    CONTEXT, CONV, EMORIGIN, ERR, ETYPE, ID, JOBID, META, MODEL, PARTITIONKEY, SID, STREAM_REPLY_TO,
+    CONTEXT, CONV, EMORIGIN, ERR, ETYPE, ID, JOBID, META, MODEL, PARTITIONKEY, SID, SOURCE, SPECVERSION,
+    STREAM_REPLY_TO, TYPE,
 };
 use framegate_frame::{Event, Frame, FrameError, FrameKind, StreamChunk, StreamRequest, WireCodec};
 use uuid::Uuid;
 
 use super::attributes::{LIMITS, is_portable};
+use super::binary::{BASE64, BinaryNames};
 use super::decode::lite_topic;
-use super::envelope::Envelope;
+use super::envelope::{Envelope, TIME_MS_MAX};
 use super::headers::{self, Headers};
-use super::{FormatError, RecordFormat, private};
+use super::{FormatError, KEY, RecordFormat, TOMBSTONE, private};
 
 type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
 impl RecordFormat {
-    /// Returns the record to send to the parent of the message's topic. Its value is never null.
+    /// Returns the record to send to the parent of the message's topic.
     pub(crate) fn encode(&self, message: &ExternalMessage) -> Result<Record, FormatError> {
         let frame = &message.frame;
         let parent = parent_topic(&message.topic);
@@ -43,23 +45,55 @@ impl RecordFormat {
 
         let copies = self.copy_headers(frame);
         let mut attributes: Pairs<'_> = frame.attrs().filter(|(name, _)| is_portable(name)).collect();
-        let own_count = attributes.len();
-        attributes.extend(copies.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let mut copied: Pairs<'_> =
+            copies.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let find = |wanted: &str| {
+            attributes.iter().chain(&copied).rfind(|(name, _)| *name == wanted).map(|(_, value)| *value)
+        };
+        let is_event = frame.kind() == FrameKind::Event;
+        let timestamp_ms = find(RECORD_TIMESTAMP).filter(|_| is_event).map(parse_timestamp).transpose()?;
+        let is_tombstone = is_event && find(TOMBSTONE) == Some("true") && frame.data().is_empty();
+        let is_null = is_tombstone && self.is_binary;
+        let binary = BinaryNames::parse(find(BASE64).filter(|_| self.is_binary)).with_adapted_names();
 
         let mut buffer = Uuid::encode_buffer();
         let id = self.id(frame, &mut buffer);
-        let partition_key =
-            attributes.iter().rfind(|(name, _)| *name == PARTITIONKEY).map(|(_, value)| *value);
-        let key =
-            [lite, partition_key, id, frame.attr(SID)].into_iter().flatten().find(|key| !key.is_empty());
+        let keys = [
+            ("", lite),
+            (PARTITIONKEY, find(PARTITIONKEY)),
+            (KEY, find(KEY)),
+            ("", id),
+            ("", frame.attr(SID)),
+        ];
+        let key = keys
+            .into_iter()
+            .find_map(|(name, key)| Some(binary.to_bytes(name, key.filter(|key| !key.is_empty())?)));
 
-        let value = match self.encode_value(frame, id, &attributes, &mut headers) {
-            // The copies are a convenience for other readers, so they must not make a message too large.
-            Err(error) if error.is_too_large() && has_private && !copies.is_empty() => {
-                attributes.truncate(own_count);
-                self.encode_value(frame, id, &attributes, &mut headers)?
-            }
-            result => result?,
+        // The record itself expresses these attributes, and reading it restores them.
+        let has_binary_headers = self.is_binary && (is_null || self.codecs.is_none());
+        let is_written = |(name, _): &(&str, &str)| match *name {
+            RECORD_TIMESTAMP => !is_event,
+            TOMBSTONE => !is_event || (is_tombstone && !is_null),
+            BASE64 => !is_event || !has_binary_headers,
+            _ => true,
+        };
+        attributes.retain(is_written);
+        copied.retain(is_written);
+        let own_count = attributes.len();
+        attributes.extend(copied);
+
+        let value = if is_null {
+            self.write_null_headers(id, &attributes, &binary, &mut headers)?;
+            None
+        } else {
+            Some(match self.encode_value(frame, id, &attributes, &binary, &mut headers) {
+                // The copies are a convenience for other readers, so they must not make a message too large.
+                Err(error) if error.is_too_large() && has_private && !copies.is_empty() => {
+                    attributes.truncate(own_count);
+                    self.encode_value(frame, id, &attributes, &binary, &mut headers)?
+                }
+                result => result?,
+            })
         };
 
         let is_raw_chunk = self.codecs.is_none() && frame.kind() == FrameKind::StreamChunk;
@@ -77,10 +111,43 @@ impl RecordFormat {
             copies: copied.map(|(name, _)| Cow::Borrowed(*name)).collect(),
         };
         headers.extend(envelope.to_header().map(|value| (headers::ENVELOPE.to_owned(), value)));
-        if let Some(content_type) = self.codecs.as_ref().and_then(|codecs| codecs.plugin().content_type()) {
+        let codecs = self.codecs.as_ref().filter(|_| !is_null);
+        if let Some(content_type) = codecs.and_then(|codecs| codecs.plugin().content_type()) {
             headers.push((headers::CONTENT_TYPE.to_owned(), content_type.into()));
         }
-        Ok(Record::new(key.map(|key| Bytes::copy_from_slice(key.as_bytes())), headers, Some(value)))
+        let mut record = Record::new(key, headers, value);
+        record.timestamp_ms = timestamp_ms;
+        Ok(record)
+    }
+
+    /// Writes the attributes of a record with a null value. An event is written in CloudEvents' binary mode.
+    fn write_null_headers(
+        &self,
+        id: Option<&str>,
+        attributes: &[(&str, &str)],
+        binary: &BinaryNames,
+        headers: &mut Headers,
+    ) -> Result<(), FormatError> {
+        let required = [
+            (SPECVERSION, "1.0"),
+            (ID, id.unwrap_or_default()),
+            (SOURCE, &*self.source),
+            (TYPE, DEFAULT_TYPE),
+        ];
+        let mut attributes = attributes.to_vec();
+        let mut is_event = true;
+        for (required, default) in required {
+            if attributes.iter().any(|(name, value)| *name == required && !value.is_empty()) {
+                continue;
+            }
+            if self.codecs.is_some() {
+                attributes.retain(|(name, _)| *name != required);
+                attributes.push((required, default));
+            } else {
+                is_event = false;
+            }
+        }
+        headers::write(&attributes, binary, is_event, headers)
     }
 
     /// Returns the event id that the publisher set. If there is none, generates one unless in raw mode.
@@ -126,9 +193,10 @@ impl RecordFormat {
         frame: &Frame,
         id: Option<&str>,
         attributes: &[(&str, &str)],
+        binary: &BinaryNames,
         headers: &mut Headers,
     ) -> Result<Bytes, FormatError> {
-        let Some(codecs) = &self.codecs else { return encode_raw(frame, attributes, headers) };
+        let Some(codecs) = &self.codecs else { return encode_raw(frame, attributes, binary, headers) };
         let codec = codecs.writer();
         let (value, fields) = match frame.kind() {
             FrameKind::Event => return Ok(self.encode_event(codec, frame, id, attributes)?),
@@ -168,9 +236,17 @@ impl RecordFormat {
     }
 }
 
+fn parse_timestamp(text: &str) -> Result<u64, FormatError> {
+    text.parse().ok().filter(|ms| (1..=TIME_MS_MAX).contains(ms)).ok_or_else(|| {
+        let expected = format!("Unix milliseconds from 1 to {TIME_MS_MAX}");
+        FormatError::new(format!("invalid {RECORD_TIMESTAMP} \"{text:.32}\": expected {expected}"), false)
+    })
+}
+
 fn encode_raw(
     frame: &Frame,
     attributes: &[(&str, &str)],
+    binary: &BinaryNames,
     headers: &mut Headers,
 ) -> Result<Bytes, FormatError> {
     if frame.data().len() > LIMITS.data_bytes_max {
@@ -181,7 +257,7 @@ fn encode_raw(
         FrameKind::StreamRequest => _ = StreamRequest::from_frame(frame)?,
         FrameKind::StreamChunk => _ = StreamChunk::from_frame(frame)?,
     }
-    headers::write(attributes, headers)?;
+    headers::write(attributes, binary, false, headers)?;
     Ok(frame.data_bytes())
 }
 

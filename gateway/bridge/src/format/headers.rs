@@ -3,8 +3,6 @@
 
 use std::borrow::Cow;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use framegate_adaptor_api::metadata::{attribute_name, strip_event_prefix};
 use framegate_engine::Record;
@@ -12,6 +10,7 @@ use framegate_frame::names::{CONTEXT, DATACONTENTTYPE, DATASCHEMA, ID, SOURCE, S
 
 use super::FormatError;
 use super::attributes::{Attributes, LIMITS, is_portable};
+use super::binary::{BinaryNames, is_printable, to_text};
 
 pub(super) const CONTENT_TYPE: &str = "content-type";
 pub(super) const ENVELOPE: &str = "framegate-envelope";
@@ -32,25 +31,18 @@ pub(super) fn fits(name: &str, value: &str) -> bool {
     name.len() <= LIMITS.name_bytes_max && value.len() <= LIMITS.value_bytes_max
 }
 
-/// Returns printable UTF-8 unchanged, and anything else in base64.
-pub(super) fn to_text(bytes: &[u8]) -> Cow<'_, str> {
-    match str::from_utf8(bytes) {
-        Ok(text) if is_printable(text) => text.into(),
-        _ => STANDARD.encode(bytes).into(),
-    }
-}
-
-/// Returns whether `text` has no control characters, which RocketMQ uses to separate properties.
-fn is_printable(text: &str) -> bool {
-    !text.chars().any(char::is_control)
-}
-
 fn is_own_header(name: &str) -> bool {
     matches!(name, ENVELOPE | LITE | PRIVATE | ATTRIBUTES)
 }
 
 /// Writes each attribute as a header if it would be read back unchanged, and the rest in one escaped header.
-pub(super) fn write(attributes: &[(&str, &str)], headers: &mut Headers) -> Result<(), FormatError> {
+/// With `has_prefixes`, the headers are those of a CloudEvent in binary mode.
+pub(super) fn write(
+    attributes: &[(&str, &str)],
+    binary: &BinaryNames,
+    has_prefixes: bool,
+    headers: &mut Headers,
+) -> Result<(), FormatError> {
     check_limits(attributes)?;
     let mut escaped = Vec::new();
     for &(name, value) in attributes {
@@ -58,11 +50,19 @@ pub(super) fn write(attributes: &[(&str, &str)], headers: &mut Headers) -> Resul
         if is_special || !is_printable(name) || !is_printable(value) {
             escaped.push((name, value));
         } else {
-            let name = if name == DATACONTENTTYPE { CONTENT_TYPE } else { name };
-            headers.push((name.to_owned(), Bytes::copy_from_slice(value.as_bytes())));
+            let header = match name {
+                DATACONTENTTYPE => CONTENT_TYPE.to_owned(),
+                _ if has_prefixes && is_event_attribute(name) => format!("ce_{name}"),
+                _ => name.to_owned(),
+            };
+            headers.push((header, binary.to_bytes(name, value)));
         }
     }
     write_escaped(&escaped, headers)
+}
+
+fn is_event_attribute(name: &str) -> bool {
+    CONTEXT.contains(&name) || attribute_name(name).is_some_and(|legal| legal == name)
 }
 
 /// Writes the attributes as the header `framegate-attributes`.
@@ -96,7 +96,7 @@ impl<'a, 'b> Reader<'a, 'b> {
         Self { attributes, count: 0, bytes: 0 }
     }
 
-    fn add(&mut self, name: Cow<'a, str>, value: Cow<'a, str>) {
+    fn add(&mut self, name: Cow<'a, str>, value: Cow<'a, str>, is_binary: bool) {
         let bytes = self.bytes + name.len() + value.len();
         if is_portable(&name)
             && fits(&name, &value)
@@ -104,8 +104,15 @@ impl<'a, 'b> Reader<'a, 'b> {
             && bytes <= ATTRIBUTE_BYTES_MAX
         {
             (self.count, self.bytes) = (self.count + 1, bytes);
+            self.attributes.binary.set(&name, is_binary);
             self.attributes.set(name, value);
         }
+    }
+
+    fn add_header(&mut self, name: &'a str, value: &'a [u8]) {
+        let text = to_text(value);
+        let is_binary = matches!(text, Cow::Owned(_));
+        self.add(name.into(), text, is_binary);
     }
 
     /// Adds the headers under their own names. With `has_prefixes`, the prefixed headers of an event win.
@@ -114,14 +121,14 @@ impl<'a, 'b> Reader<'a, 'b> {
         for (name, value) in headers().filter(|(name, _)| !has_prefixes || strip_event_prefix(name).is_none())
         {
             let name = if name.eq_ignore_ascii_case(CONTENT_TYPE) { DATACONTENTTYPE } else { name };
-            self.add(name.into(), to_text(value));
+            self.add_header(name, value);
         }
         for (name, value) in headers().filter(|_| has_prefixes) {
             // The RocketMQ binding has its own name for the content type.
             let name = strip_event_prefix(name)
                 .map(|name| if name == "contenttype" { DATACONTENTTYPE } else { name });
             if let Some(name) = name {
-                self.add(name.into(), to_text(value));
+                self.add_header(name, value);
             }
         }
     }
@@ -130,12 +137,12 @@ impl<'a, 'b> Reader<'a, 'b> {
         for (name, value) in
             record.header(ATTRIBUTES).into_iter().flat_map(|query| form_urlencoded::parse(query))
         {
-            self.add(name, value);
+            self.add(name, value, false);
         }
     }
 }
 
-fn has_event_prefixes(record: &Record) -> bool {
+pub(super) fn has_event_prefixes(record: &Record) -> bool {
     record.headers.iter().any(|(name, _)| strip_event_prefix(name) == Some(SPECVERSION))
 }
 
@@ -160,10 +167,9 @@ pub(super) fn read_binary_mode(record: &Record) -> Result<Attributes<'_>, String
     Reader::new(&mut attributes).add_headers(record, has_prefixes);
     if !has_prefixes {
         // Only their upper-case names distinguish RocketMQ's system properties from extensions.
-        attributes.retain(|name, _| {
-            CONTEXT.contains(&name) || attribute_name(name).is_some_and(|legal| legal == name)
-        });
+        attributes.retain(|name, _| is_event_attribute(name));
     }
+    read_escaped(record, &mut attributes);
     let required = [SPECVERSION, ID, SOURCE, TYPE];
     if let Some(name) = required.into_iter().find(|name| attributes.get(name).is_none_or(str::is_empty)) {
         return Err(format!("binary mode: no header for the attribute {name}"));

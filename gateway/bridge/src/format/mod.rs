@@ -1,6 +1,7 @@
 //! The mapping between the broker's messages and an engine's records. See `docs/records.md`.
 
 mod attributes;
+mod binary;
 mod codec;
 mod deaths;
 mod decode;
@@ -26,6 +27,11 @@ use framegate_frame::Frame;
 
 use self::codec::Codecs;
 
+/// The attribute that marks a message whose record has a null value.
+const TOMBSTONE: &str = "framegatetombstone";
+/// The attribute that holds the key of an event's record, if no other attribute does.
+const KEY: &str = "framegatekey";
+
 /// Converts messages to records and back, with one `wire_codec` setting. Cheap to clone.
 #[derive(Clone)]
 pub struct RecordFormat {
@@ -35,6 +41,8 @@ pub struct RecordFormat {
     adaptor_names: Arc<[&'static str]>,
     headers: HeaderTable,
     prefers_json: bool,
+    /// Whether the engine stores binary keys and headers, and null values.
+    is_binary: bool,
     /// The vhost, which is hashed into deduplication keys.
     scope: Arc<str>,
     /// The `source` of an event that has none.
@@ -57,6 +65,7 @@ impl RecordFormat {
             adaptor_names: adaptors.iter().map(|adaptor| adaptor.name()).collect(),
             headers: adaptors.headers().clone(),
             prefers_json: adaptors.converter().wants_json(Accept::Default),
+            is_binary: true,
             scope: Arc::default(),
             source: Arc::default(),
         };
@@ -67,6 +76,11 @@ impl RecordFormat {
     #[must_use]
     pub(crate) fn with_scope(self, scope: &str) -> Self {
         Self { scope: scope.into(), source: encode::default_source(scope).into(), ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn with_binary(self, is_binary: bool) -> Self {
+        Self { is_binary, ..self }
     }
 
     /// Returns the event that reports an undecodable record.

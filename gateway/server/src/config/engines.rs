@@ -52,6 +52,8 @@ pub(crate) struct EngineSection {
     pub(crate) poison_topic: String,
     /// The encoding of the engine's records. Defaults to `storage.wire_codec`.
     pub(crate) wire_codec: Option<String>,
+    /// What happens to a record with a null value that is not a CloudEvent.
+    pub(crate) tombstones: Tombstones,
     pub(crate) client: ClientOptions,
 }
 
@@ -72,6 +74,7 @@ impl Default for EngineSection {
             discover_ms: 5000,
             poison_topic: "framegate.poison".to_owned(),
             wire_codec: None,
+            tombstones: Tombstones::Skip,
             client: ClientOptions::default(),
         }
     }
@@ -93,7 +96,18 @@ pub(crate) enum StartOffset {
     Latest,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Tombstones {
+    Skip,
+    Deliver,
+}
+
 impl EngineSection {
+    pub(crate) fn delivers_tombstones(&self) -> bool {
+        self.tombstones == Tombstones::Deliver
+    }
+
     /// Returns the consumer group, or `None` if the engine is read without one.
     pub(crate) fn reader_group(&self) -> Option<&str> {
         (self.read == ReadMode::Shared).then(|| self.group.as_deref().unwrap_or(DEFAULT_GROUP))

@@ -9,7 +9,7 @@ const PARTITION_SERIES_MAX: usize = 1000;
 
 pub(super) fn collect(samples: &mut Samples, engine: &EngineStatus) {
     let partitions = &engine.partitions;
-    samples.gauge("engine_up", "1 if the engine is reachable", engine.available.into());
+    samples.gauge("engine_up", "1 if the engine is reachable and can be read", engine.available.into());
     let help = "Dead letters, delayed messages and output of routes that wait for the engine";
     samples.gauge("engine_outbound_messages", help, engine.outbound_messages);
     samples.counter("engine_send_errors", "Messages that the engine did not acknowledge", engine.send_errors);
@@ -47,6 +47,9 @@ fn collect_partition(samples: &mut Samples, partition: &PartitionStatus) {
         ("sent_records", "Records that the engine acknowledged", partition.records_sent),
         ("sent_bytes", "Bytes of records that the engine acknowledged", partition.bytes_sent),
         ("poisoned_records", "Records sent to the poison topic", partition.poisoned),
+        ("skipped_records", "Tombstones that were not delivered", partition.skipped),
+        ("truncations", "Times that the engine lost records that had been read", partition.truncations),
+        ("recreations", "Times that the topic was deleted and created again", partition.recreations),
         ("out_of_range", "Times that the engine did not have the next offset", partition.out_of_range),
         ("errors", "Errors of the partition", partition.errors),
     ] {

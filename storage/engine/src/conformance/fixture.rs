@@ -135,7 +135,7 @@ impl Reader {
         for event in self.inner.poll(records_max, bytes_max, POLL_WAIT) {
             match event {
                 ReadEvent::Record(position, record) => self.records.push((position, record)),
-                ReadEvent::Advanced(_) => {}
+                ReadEvent::Advanced(_) | ReadEvent::Interrupted(_) => {}
                 ReadEvent::OutOfRange(partition) => self.out_of_range.push(partition),
                 ReadEvent::Assigned(start) => _ = self.assigned.insert(start.partition, start.offset),
                 ReadEvent::Revoked(partition) => _ = self.assigned.remove(&partition),

@@ -137,6 +137,10 @@ impl TopicEngine for MemoryEngine {
         done(self.append(topic, record));
     }
 
+    fn stores_binary_records(&self) -> bool {
+        true
+    }
+
     fn reader(&self, group: Option<&str>) -> Result<Box<dyn TopicReader>, EngineError> {
         Ok(Box::new(MemoryReader::new(Arc::clone(&self.shared), group)))
     }

@@ -19,7 +19,7 @@ fn headers_become_attributes() {
     let cases: [(&[(&str, &str)], &str); 5] = [
         (&[("Content-Type", "a/b"), ("a b.é", "1")], "id=orders/2/17 datacontenttype=a/b a b.é=1"),
         (&[("a", "1"), ("a", "2")], "id=orders/2/17 a=2"),
-        (&[("n", "\0\0\0\x01")], "id=orders/2/17 n=AAAAAQ=="),
+        (&[("n", "\0\0\0\x01")], "id=orders/2/17 n=AAAAAQ== framegatebase64=n"),
         (
             &[("", "1"), (&long, "1"), ("framegate-lite", "#"), ("framegate-envelope", "kind=chunk")],
             "id=orders/2/17",
