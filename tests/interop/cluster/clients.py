@@ -88,9 +88,13 @@ def amqp_channel(gateway: Gateway, vhost: str) -> Iterator[Any]:
         yield connection.channel()
 
 
-def job_connection(gateway: Gateway) -> contextlib.closing[Any]:
-    port = gateway.port("bunqueue")
-    return contextlib.closing(bunqueue.Connection("127.0.0.1", port, ADMIN_TOKEN, command_timeout=TIMEOUT_S))
+@contextlib.contextmanager
+def job_connection(gateway: Gateway) -> Iterator[Any]:
+    connection = bunqueue.Connection("127.0.0.1", gateway.port("bunqueue"), command_timeout=TIMEOUT_S)
+    with contextlib.closing(connection):
+        # With its `token` option, the client waits for the whole timeout if the connection closes during the login.
+        connection.call({"cmd": "Auth", "token": ADMIN_TOKEN})
+        yield connection
 
 
 def declare(gateway: Gateway) -> None:
@@ -148,16 +152,13 @@ def read_queue(gateway: Gateway, vhost: str, queue: str) -> list[str]:
 
 
 def flood(gateway: Gateway, vhost: str) -> Session:
-    """Publishes large messages, and completes an operation only when the gateway has blocked the connection."""
-    try:
-        with amqp_connection(gateway, vhost, blocked_connection_timeout=0.5) as connection:
-            channel = connection.channel()
-            channel.confirm_delivery()
-            while True:
-                channel.basic_publish("", "flood", bytes(FLOOD_MESSAGE_BYTES), PERSISTENT)
-                yield False
-    except pika.exceptions.ConnectionBlockedTimeout:
-        yield True
+    """Publishes large messages. Fails with `ConnectionBlockedTimeout` when the gateway blocks the connection."""
+    with amqp_connection(gateway, vhost, blocked_connection_timeout=0.5) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        while True:
+            channel.basic_publish("", "flood", bytes(FLOOD_MESSAGE_BYTES), PERSISTENT)
+            yield True
 
 
 def consume_flood(gateway: Gateway, vhost: str) -> Session:

@@ -7,14 +7,18 @@ from pathlib import Path
 # A record of the NATS file store begins with its length, sequence, time and the length of its subject.
 RECORD_HEADER = struct.Struct("<IQQH")
 LENGTH_MASK = (1 << 31) - 1
-# The damage is this many log records before the end of the stream, where a starting gateway is likely to read.
+# The damage is this many log records before the end, where a starting gateway is likely to read.
 RECORDS_FROM_END = 4
 
 
-def recent_log_record(stream: Path) -> tuple[Path, int]:
-    """Returns the block and the offset of one of the last log records."""
+def blocks(stream: Path) -> list[Path]:
+    return sorted(stream.glob("msgs/*.blk"), key=lambda block: int(block.stem))
+
+
+def recent_log_record(candidates: list[Path]) -> tuple[Path, int]:
+    """Returns the block and the offset of one of the last log records in some blocks."""
     records = []
-    for block in sorted(stream.glob("msgs/*.blk"), key=lambda block: int(block.stem)):
+    for block in candidates:
         data, offset = block.read_bytes(), 0
         while offset + RECORD_HEADER.size <= len(data):
             length, _, _, subject_length = RECORD_HEADER.unpack_from(data, offset)
@@ -23,18 +27,19 @@ def recent_log_record(stream: Path) -> tuple[Path, int]:
             if b".log." in data[subject : subject + subject_length]:
                 records.append((block, offset))
             offset += length & LENGTH_MASK
-    assert records, f"{stream} has no log record"
+    assert records, f"{candidates} have no log record"
     return records[-RECORDS_FROM_END:][0]
 
 
 def truncate_block(stream: Path) -> None:
-    block, offset = recent_log_record(stream)
+    """Leaves a hole in the stream, by truncating a block other than the last."""
+    block, offset = recent_log_record(blocks(stream)[:-1])
     os.truncate(block, offset + RECORD_HEADER.size // 2)
 
 
 def flip_bit(stream: Path) -> None:
     """Changes the time in a record's header, which invalidates its checksum."""
-    block, offset = recent_log_record(stream)
+    block, offset = recent_log_record(blocks(stream))
     data = bytearray(block.read_bytes())
     data[offset + 12] ^= 1
     block.write_bytes(data)

@@ -1,14 +1,16 @@
 """The faults. Each function injects one, waits for its documented effect and repairs it."""
 
+import contextlib
 import time
-from collections.abc import Callable, Sequence
-from pathlib import Path
+from collections.abc import Callable, Iterator, Sequence
 from random import Random
 
 import clients
 import damage
+import pika
 from cluster import Cluster
 from gateways import LEASE_S, Gateway
+from jetstream import Node
 from wait import until
 from workload import Client, Workload
 
@@ -42,6 +44,14 @@ def wait_until_unready(gateways: Sequence[Gateway]) -> None:
 def wait_until_blocked(workload: Workload) -> None:
     # Longer than the lease, so that the standbys try to claim the shards.
     until("confirms to stop", lambda: time.monotonic() - workload.last_confirmed_at() > 1.5 * LEASE_S)
+
+
+@contextlib.contextmanager
+def flood_consumed(cluster: Cluster, vhost: str) -> Iterator[None]:
+    """Empties the flood queue, and keeps it empty in case a last publish arrives late."""
+    with Client(clients.consume_flood, cluster.gateways, vhost, interval_s=0.5).running() as consumer:
+        until(lambda: f"the flood to be consumed: {consumer.last_error!r}", lambda: consumer.progress_at)
+        yield
 
 
 def kill_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
@@ -129,32 +139,44 @@ def freeze_nats_follower(cluster: Cluster, workload: Workload, _rng: Random) -> 
     raise AssertionError(f"a hung NATS follower caused a takeover {HUNG_FOLLOWER_ATTEMPTS} times in a row")
 
 
-def damage_replica(cluster: Cluster, rng: Random, corrupt: Callable[[Path], None]) -> None:
+def pick_follower(cluster: Cluster, rng: Random) -> Node:
+    """Returns a NATS node that leads no stream, and can therefore stop without an election."""
+    leaders = [cluster.jetstream.stream_leader(shard) for shard in SHARDS]
+    return rng.choice([node for node in cluster.jetstream.nodes if node not in leaders])
+
+
+def restart_on_damage(cluster: Cluster, rng: Random, node: Node, corrupt: Callable[[], None]) -> None:
     """Restarts a gateway while one replica is damaged, and then replaces that replica."""
-    shard = rng.choice(SHARDS)
-    # A node that leads no stream can stop without an election.
-    leaders = [cluster.jetstream.stream_leader(index) for index in SHARDS]
-    node = rng.choice([node for node in cluster.jetstream.nodes if node not in leaders])
+    standby = pick_standby(cluster, rng)
     # After a clean stop, NATS trusts its index and does not verify the blocks.
     node.stop()
-    corrupt(node.stream_directory(shard))
+    corrupt()
     node.start()
-    until(f"{node.name} to load the streams", node.streams)
-    standby = pick_standby(cluster, rng)
-    # Each read goes to any replica, so one start might miss the damaged one.
-    for _ in range(3):
+    # The node that a client is connected to answers its reads, as soon as that node has caught up.
+    cluster.jetstream.wait_replicated()
+    with standby.reaching_only(node):
         standby.kill()
         standby.start()
-        cluster.owners()
+        until(f"{standby.name} to load the shards", standby.claims)
+    cluster.owners()
     node.replace_disk()
 
 
 def truncate_replica(cluster: Cluster, _workload: Workload, rng: Random) -> None:
-    damage_replica(cluster, rng, damage.truncate_block)
+    """Fills a block first, because NATS repairs a truncated block only if it is the last one."""
+    shard, node = rng.choice(SHARDS), pick_follower(cluster, rng)
+    stream, vhost = node.stream_directory(shard), clients.VHOSTS[shard]
+    block = damage.blocks(stream)[-1]
+    with Client(clients.flood, cluster.gateways, vhost).running():
+        until("a new block", lambda: damage.blocks(stream)[-1] != block)
+    restart_on_damage(cluster, rng, node, lambda: damage.truncate_block(stream))
+    with flood_consumed(cluster, vhost):
+        pass
 
 
 def corrupt_replica(cluster: Cluster, _workload: Workload, rng: Random) -> None:
-    damage_replica(cluster, rng, damage.flip_bit)
+    shard, node = rng.choice(SHARDS), pick_follower(cluster, rng)
+    restart_on_damage(cluster, rng, node, lambda: damage.flip_bit(node.stream_directory(shard)))
 
 
 def lose_quorum(cluster: Cluster, workload: Workload, rng: Random) -> None:
@@ -170,9 +192,9 @@ def fill_stream(cluster: Cluster, workload: Workload, rng: Random) -> None:
     shard = rng.choice(SHARDS)
     vhost = clients.VHOSTS[shard]
     with cluster.jetstream.limited(shard, STREAM_FREE_BYTES):
-        with Client(clients.flood, cluster.gateways, vhost).running():
-            pass
-        with Client(clients.consume_flood, cluster.gateways, vhost, interval_s=0.5).running():
+        with Client(clients.flood, cluster.gateways, vhost).running() as flood:
+            until("a blocked publisher", lambda: isinstance(flood.last_error, pika.exceptions.ConnectionBlockedTimeout))
+        with flood_consumed(cluster, vhost):
             workload.wait_for_progress()
 
 

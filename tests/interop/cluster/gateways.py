@@ -1,13 +1,14 @@
 """Gateways, each with its own network paths to JetStream and from its peers."""
 
+import contextlib
 import functools
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import urllib3
-from jetstream import PASSWORD, JetStream
+from jetstream import PASSWORD, JetStream, Node
 from network import Network
 from process import Process
 from tls import Certificate
@@ -38,7 +39,8 @@ class Gateway(Process):
         environment: Mapping[str, str] | None,
     ) -> None:
         self._ports_file = home / f"{name}.ports"
-        self.nats_network = Network([functools.partial(int, node.port) for node in jetstream.nodes])
+        self._only_node: Node | None = None
+        self.nats_network = Network([functools.partial(self._nats_port, node) for node in jetstream.nodes])
         self.peer_network = Network([functools.partial(self.port, "cluster")])
         everything = 'permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]'
         tls = ""
@@ -113,6 +115,18 @@ class Gateway(Process):
     def check_running(self) -> None:
         if (code := self.exit_code()) is not None:
             raise GatewayExited(f"{self.name} exited with code {code}")
+
+    @contextlib.contextmanager
+    def reaching_only(self, node: Node) -> Iterator[None]:
+        """Refuses new connections to the other NATS nodes."""
+        self._only_node = node
+        yield
+        self._only_node = None
+
+    def _nats_port(self, node: Node) -> int:
+        if self._only_node not in (None, node):
+            raise ConnectionRefusedError
+        return node.port
 
     def _get(self, path: str) -> Any:
         self.check_running()

@@ -1,6 +1,7 @@
 """Starts a cluster under load, checks its history and reports the results."""
 
 import contextlib
+import re
 import shutil
 import signal
 import sys
@@ -17,6 +18,8 @@ from cluster import Cluster
 from workload import Workload
 
 LOG_TAIL_LINES = 30
+# The workload causes so many of these that they would crowd out everything else.
+ROUTINE_LINE = re.compile("login failed|connection (opened|closed)|RESOURCE_LOCKED|administrative change")
 
 
 class Report:
@@ -64,8 +67,7 @@ def cluster_under_load(fault_count: int, changes: bool = True, **options: Any) -
             yield cluster, workload
     except Exception:
         for log in sorted(home.glob("*.log")):
-            # The probes of deleted users and vhosts would crowd out everything else.
-            lines = [line for line in log.read_text(errors="replace").splitlines() if "login failed" not in line]
+            lines = [line for line in log.read_text(errors="replace").splitlines() if not ROUTINE_LINE.search(line)]
             print(f"--- {log}", *lines[-LOG_TAIL_LINES:], sep="\n")
         print(describe(early_violations(workload.history)))
         raise

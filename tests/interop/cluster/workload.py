@@ -68,12 +68,10 @@ class Client(threading.Thread):
                 return
 
     @contextlib.contextmanager
-    def running(self) -> Iterator[None]:
-        """Starts the client and waits for its first completed operation."""
+    def running(self) -> Iterator["Client"]:
         self.start()
         try:
-            until(lambda: f"progress of {self.name}: {self.last_error!r}", lambda: self.progress_at)
-            yield
+            yield self
         finally:
             self.stop()
 
