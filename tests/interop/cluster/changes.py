@@ -15,7 +15,7 @@ from gateways import HTTP, Gateway
 from history import History, Kind, Resource, Use
 
 EXCHANGE = "amq.direct"
-TENANTS_ON_SHARD_1 = [f"tenant-{number}" for number in range(1, 1000, 2)]
+TENANTS_ON_SHARD_1 = [f"tenant-{number}" for number in range(1, 400, 2)]
 DIRECTORY_KINDS: list[Kind] = ["token", "user", "vhost"]
 READ_ACCESS = {"tags": ["monitoring"], "permissions": [{"vhost": "*", "configure": "", "write": "", "read": ".*"}]}
 PASSWORD = "secret"

@@ -3,6 +3,7 @@
 import contextlib
 import time
 from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 from random import Random
 
 import clients
@@ -17,6 +18,8 @@ from workload import Client, Workload
 SHARDS = [0, 1]
 # A busy machine can cause a takeover at any time, so only this many in a row are blamed on a hung NATS follower.
 HUNG_FOLLOWER_ATTEMPTS = 4
+# NATS sends each read to a random replica, so one start of a gateway may miss the damage.
+STARTS_ON_DAMAGE = 3
 # More than `limits.disk_free_min_bytes`.
 STREAM_FREE_BYTES = 6 << 20
 
@@ -145,16 +148,15 @@ def pick_follower(cluster: Cluster, rng: Random) -> Node:
     return rng.choice([node for node in cluster.jetstream.nodes if node not in leaders])
 
 
-def restart_on_damage(cluster: Cluster, rng: Random, node: Node, corrupt: Callable[[], None]) -> None:
+def restart_on_damage(cluster: Cluster, rng: Random, node: Node, shard: int, corrupt: Callable[[Path], None]) -> None:
     """Restarts a gateway while one replica is damaged, and then replaces that replica."""
     standby = pick_standby(cluster, rng)
     # After a clean stop, NATS trusts its index and does not verify the blocks.
     node.stop()
-    corrupt()
+    corrupt(node.stream_directory(shard))
     node.start()
-    # The node that a client is connected to answers its reads, as soon as that node has caught up.
-    cluster.jetstream.wait_replicated()
-    with standby.reaching_only(node):
+    until(f"{node.name} to serve reads", lambda: node.serves_reads(shard))
+    for _ in range(STARTS_ON_DAMAGE):
         standby.kill()
         standby.start()
         until(f"{standby.name} to load the shards", standby.claims)
@@ -169,14 +171,13 @@ def truncate_replica(cluster: Cluster, _workload: Workload, rng: Random) -> None
     block = damage.blocks(stream)[-1]
     with Client(clients.flood, cluster.gateways, vhost).running():
         until("a new block", lambda: damage.blocks(stream)[-1] != block)
-    restart_on_damage(cluster, rng, node, lambda: damage.truncate_block(stream))
+    restart_on_damage(cluster, rng, node, shard, damage.truncate_block)
     with flood_consumed(cluster, vhost):
         pass
 
 
 def corrupt_replica(cluster: Cluster, _workload: Workload, rng: Random) -> None:
-    shard, node = rng.choice(SHARDS), pick_follower(cluster, rng)
-    restart_on_damage(cluster, rng, node, lambda: damage.flip_bit(node.stream_directory(shard)))
+    restart_on_damage(cluster, rng, pick_follower(cluster, rng), rng.choice(SHARDS), damage.flip_bit)
 
 
 def lose_quorum(cluster: Cluster, workload: Workload, rng: Random) -> None:

@@ -1,14 +1,13 @@
 """Gateways, each with its own network paths to JetStream and from its peers."""
 
-import contextlib
 import functools
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import urllib3
-from jetstream import PASSWORD, JetStream, Node
+from jetstream import PASSWORD, JetStream
 from network import Network
 from process import Process
 from tls import Certificate
@@ -39,8 +38,7 @@ class Gateway(Process):
         environment: Mapping[str, str] | None,
     ) -> None:
         self._ports_file = home / f"{name}.ports"
-        self._only_node: Node | None = None
-        self.nats_network = Network([functools.partial(self._nats_port, node) for node in jetstream.nodes])
+        self.nats_network = Network([functools.partial(int, node.port) for node in jetstream.nodes])
         self.peer_network = Network([functools.partial(self.port, "cluster")])
         everything = 'permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]'
         tls = ""
@@ -67,8 +65,8 @@ class Gateway(Process):
             secret = "the secret of the fault injection suite"
             lease_ms = {LEASE_S * 1000}
             [limits]
-            # Frequent snapshots, so that restarted gateways load them and faults can interrupt them.
-            snapshot_every_ms = 10000
+            # Often enough for faults to interrupt snapshots, and rarely enough for a restart to replay damaged log.
+            snapshot_every_ms = 30000
             # The stores are small, so that they fill quickly.
             disk_free_min_bytes = "2MiB"
             [[auth.users]]
@@ -115,18 +113,6 @@ class Gateway(Process):
     def check_running(self) -> None:
         if (code := self.exit_code()) is not None:
             raise GatewayExited(f"{self.name} exited with code {code}")
-
-    @contextlib.contextmanager
-    def reaching_only(self, node: Node) -> Iterator[None]:
-        """Refuses new connections to the other NATS nodes."""
-        self._only_node = node
-        yield
-        self._only_node = None
-
-    def _nats_port(self, node: Node) -> int:
-        if self._only_node not in (None, node):
-            raise ConnectionRefusedError
-        return node.port
 
     def _get(self, path: str) -> Any:
         self.check_running()

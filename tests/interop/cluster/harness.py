@@ -19,7 +19,7 @@ from workload import Workload
 
 LOG_TAIL_LINES = 30
 # The workload causes so many of these that they would crowd out everything else.
-ROUTINE_LINE = re.compile("login failed|connection (opened|closed)|RESOURCE_LOCKED|administrative change")
+ROUTINE_LINE = re.compile("login failed|connection (opened|closed)|RESOURCE_LOCKED|administrative change|not exist yet")
 
 
 class Report:

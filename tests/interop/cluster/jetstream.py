@@ -77,6 +77,11 @@ class Node(Process):
         prefix = f"{gateway} {stream_name(shard)}"
         return sum(connection["in_msgs"] for connection in connections if connection.get("name", "").startswith(prefix))
 
+    def serves_reads(self, shard: int) -> bool:
+        """A follower answers direct reads only some time after it has caught up."""
+        subscriptions = self.monitor(f"/subsz?subs=1&acc=gateways&test=$JS.API.DIRECT.GET.{stream_name(shard)}")
+        return bool(subscriptions.get("subscriptions_list"))
+
     def stream_directory(self, shard: int) -> Path:
         return self._store / "jetstream" / "gateways" / "streams" / stream_name(shard)
 
