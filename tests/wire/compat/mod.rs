@@ -25,6 +25,7 @@ pub(crate) mod data;
 mod metric_names;
 mod metrics;
 mod migration;
+mod namespaces;
 pub(crate) mod recordings;
 mod released_data;
 mod routes;
