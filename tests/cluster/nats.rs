@@ -93,6 +93,52 @@ impl Nats {
         options
     }
 
+    pub(crate) fn pid(&self, index: usize) -> u32 {
+        self.nodes[index].process.as_ref().expect("running").id()
+    }
+
+    /// Restarts a server after destroying the oldest file of its copy of the default stream, and half of the
+    /// second. The stream must have a third file, so that its end stays intact.
+    pub(crate) fn damage(&mut self, index: usize) {
+        self.wait_until_replicated();
+        self.kill(index);
+        let dir = format!("n{index}/jetstream/$G/streams/{}/msgs", self.options().stream_name());
+        let file = |number: u32| self.dir.path().join(&dir).join(format!("{number}.blk"));
+        assert!(file(3).exists(), "the stream is too short");
+        for (number, divisor) in [(1, 1 << 20), (2, 2)] {
+            let file = fs::File::options().write(true).open(file(number)).expect("a block file");
+            file.set_len(file.metadata().expect("its size").len() / divisor).expect("truncated");
+        }
+        self.restart(index);
+        self.wait_until_replicated();
+    }
+
+    /// Waits until every follower of the default stream is current.
+    fn wait_until_replicated(&self) {
+        let subject = format!("$JS.API.STREAM.INFO.{}", self.options().stream_name());
+        let replicated = wait_until("the followers are current", || {
+            let info = self.poll(&subject, b"").unwrap_or_default();
+            let followers = info["cluster"]["replicas"].as_array();
+            info["cluster"]["leader"].is_string()
+                && followers.is_some_and(|all| all.iter().all(|follower| follower["current"] == true))
+        });
+        assert!(replicated.is_ok(), "a follower stays behind");
+    }
+
+    /// Makes a server the leader of the default stream.
+    pub(crate) fn elect(&self, index: usize) {
+        let stream = self.options().stream_name();
+        let request = json!({ "placement": { "preferred": format!("n{index}") } }).to_string();
+        let elected = wait_until("the server leads the stream", || {
+            let is_leader = self.leader(&stream) == index;
+            if !is_leader {
+                self.poll(&format!("$JS.API.STREAM.LEADER.STEPDOWN.{stream}"), request.as_bytes());
+            }
+            is_leader
+        });
+        assert!(elected.is_ok(), "n{index} was not elected");
+    }
+
     pub(crate) fn kill(&mut self, index: usize) {
         if let Some(mut process) = self.nodes[index].process.take() {
             let _ = process.kill();
@@ -157,7 +203,7 @@ impl Nats {
     pub(crate) fn leader(&self, stream: &str) -> usize {
         let mut leader = None;
         let elected = wait_until("the stream has a leader", || {
-            let info = self.request(&format!("$JS.API.STREAM.INFO.{stream}"), b"");
+            let info = self.poll(&format!("$JS.API.STREAM.INFO.{stream}"), b"");
             leader =
                 info.and_then(|info| info["cluster"]["leader"].as_str()?.strip_prefix('n')?.parse().ok());
             leader.is_some()
@@ -185,11 +231,20 @@ impl Nats {
         self.request_with_headers(subject, "", payload)
     }
 
+    /// Like [`Self::request`], but gives up sooner, because NATS drops requests during an election.
+    fn poll(&self, subject: &str, payload: &[u8]) -> Option<Value> {
+        self.exchange(subject, "", payload, Duration::from_secs(2))
+    }
+
     /// Does the same as [`Self::request`] with a header block in NATS's wire format, unless it is empty.
     pub(crate) fn request_with_headers(&self, subject: &str, headers: &str, payload: &[u8]) -> Option<Value> {
+        self.exchange(subject, headers, payload, Duration::from_secs(20))
+    }
+
+    fn exchange(&self, subject: &str, headers: &str, payload: &[u8], wait: Duration) -> Option<Value> {
         let index = self.nodes.iter().position(|node| node.process.is_some())?;
         let mut socket = TcpStream::connect(self.address(index)).ok()?;
-        socket.set_read_timeout(Some(Duration::from_secs(20))).ok()?;
+        socket.set_read_timeout(Some(wait)).ok()?;
         let inbox = format!("_INBOX.test.{}", socket.local_addr().ok()?.port());
         let (header_len, len) = (headers.len(), headers.len() + payload.len());
         let (options, publish) = match headers {

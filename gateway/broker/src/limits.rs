@@ -139,7 +139,7 @@ pub struct Limits {
     /// How long a clean shutdown waits for space on a full disk.
     pub stop_full_ms: u64,
     /// Free disk space below which publishers are blocked. They resume at 125% of this value. Zero disables
-    /// the check.
+    /// the check. A quota can [lower it](Self::disk_free_min_bytes_within).
     pub disk_free_min_bytes: u64,
     /// Index size above which publishers are blocked. They resume at 90% of this value.
     pub index_bytes_max: usize,
@@ -152,6 +152,14 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Returns the free space below which publishers are blocked, for a store with this
+    /// [capacity](framegate_storage::ShardStore::capacity_bytes). Half of a small quota stays usable.
+    #[must_use]
+    pub fn disk_free_min_bytes_within(&self, capacity_bytes: Option<u64>) -> u64 {
+        // Even a quota that others have used up must block publishers.
+        self.disk_free_min_bytes.min(capacity_bytes.map_or(u64::MAX, |bytes| (bytes / 2).max(1)))
+    }
+
     /// The part of the index that exchanges, bindings and queue arguments may use. No consumer can drain
     /// them, so they alone must never block publishers.
     pub(crate) fn definition_bytes_max(&self) -> u64 {

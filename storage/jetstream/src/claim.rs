@@ -11,29 +11,54 @@ use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 
 use crate::Result;
-use crate::format::{ClaimBody, Header, HeartbeatBody, subject, to_json};
+use crate::format::{ClaimBody, Header, HeartbeatBody, Message, subject, to_json};
 use crate::publish::Publish;
+use crate::replicas::{Answer, Query};
 use crate::stream::{POLL_TIMEOUT, Stream};
 
-/// Reads the current owner from the stream's NATS leader, without retrying.
+/// Reads the current owner, without retrying. The stream's NATS leader answers, unless its copy is damaged.
 pub(crate) fn owner(stream: &Stream) -> Result<Owner> {
     let mut owner = Owner::default();
     owner.tail = stream.tail(POLL_TIMEOUT)?;
-    let heartbeat = stream.last::<HeartbeatBody>(subject::HEARTBEAT)?;
-    // The claim is read last, so that a release is never paired with the tail of a later owner.
-    let Some((header, claim)) = stream.last::<ClaimBody>(subject::CLAIM)? else {
+    let heartbeat = match stream.ask_leader(Query::Last(subject::HEARTBEAT))? {
+        Answer::Intact(message) => Some((message.header, stream.parse::<HeartbeatBody>(&message)?)),
+        // At worst, this hides a release, and the lease has to expire.
+        Answer::Missing | Answer::Damaged(..) => None,
+    };
+    if owner.tail == 0 {
         owner.released = true;
+        return Ok(owner);
+    }
+    // The claim is read last, so that a release is never paired with the tail of a later owner.
+    let Some((header, claim)) = newest(stream)? else {
+        // Every replica has lost the claim, but its owner may be alive. The next claim repairs this.
+        (owner.epoch, owner.lease) = (stream.known_epoch(), stream.options.lease);
         return Ok(owner);
     };
     (owner.node, owner.address, owner.epoch) = (claim.node, claim.address, header.epoch);
     (owner.config_digest, owner.settings) = (claim.config_digest, claim.settings);
     owner.lease = Duration::from_millis(claim.lease_ms);
     owner.tail = owner.tail.max(header.sequence);
-    if let Some((header, heartbeat)) = heartbeat.filter(|(header, _)| header.epoch == owner.epoch) {
-        owner.tail = owner.tail.max(header.sequence);
+    // A release is the last message of its owner, so one that precedes the tail has been superseded.
+    if let Some((header, heartbeat)) = heartbeat
+        && header.epoch == owner.epoch
+        && header.sequence >= owner.tail
+    {
+        owner.tail = header.sequence;
         (owner.released, owner.successor) = (heartbeat.released, heartbeat.successor);
     }
     Ok(owner)
+}
+
+/// Reads the newest claim. One that is older than any message that was read comes from a damaged replica.
+pub(crate) fn newest(stream: &Stream) -> Result<Option<(Header, ClaimBody)>> {
+    let epoch = stream.known_epoch();
+    let is_newest = |message: &Message| message.header.epoch >= epoch;
+    let found = stream.find(Query::Last(subject::CLAIM), &is_newest)?;
+    match found.message.as_ref().filter(|message| is_newest(message)) {
+        Some(message) => Ok(Some((message.header, stream.parse(message)?))),
+        None => found.check_complete(stream).map(|()| None),
+    }
 }
 
 /// Returns whether the owner is alive but waiting for space. A takeover would not help: the small claim might
@@ -44,18 +69,9 @@ pub(crate) fn is_owner_waiting_for_space(stream: &Stream) -> bool {
 
 /// Returns the header of the last message, or that of a new log if the stream is unused.
 pub(crate) fn read_tail(stream: &Stream) -> Result<Header> {
-    stream.retry().run(|| {
-        let sequence = stream.tail(POLL_TIMEOUT)?;
-        if sequence == 0 {
-            return Ok(new_log(Generation(random()), Lsn(1)));
-        }
-        match stream.get(sequence)? {
-            Some(message) => Ok(message.header),
-            None if stream.tail(POLL_TIMEOUT)? == sequence => {
-                Err(stream.corrupt(format_args!("message {sequence}, the last one, was deleted")))
-            }
-            None => Err(stream.unavailable("the last message was replaced while it was read")),
-        }
+    stream.retry().run(|| match stream.tail(POLL_TIMEOUT)? {
+        0 => Ok(new_log(Generation(random()), Lsn(1))),
+        tail => stream.last_header(tail),
     })
 }
 

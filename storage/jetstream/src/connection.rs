@@ -1,28 +1,34 @@
-//! A blocking interface to a NATS client that runs on its own thread.
+//! A blocking interface to NATS clients that run on their own thread.
+//!
+//! There is one client for each server. Pings take longer than a lease to detect a server that hangs, so a
+//! request that stays unanswered is repeated through the next server. The one that answers is used from then on.
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
-use async_nats::connection::State;
-use async_nats::{
-    Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, Message, Request, RequestErrorKind,
-};
+use async_nats::{Client, HeaderMap, Message, Request, RequestErrorKind};
 use bytes::Bytes;
 use framegate_storage::StoreError;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
+use serde_json::Value;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use crate::Result;
+use crate::link::{CONNECT_TIMEOUT, Link, RECONNECT_DELAY_MAX};
 use crate::options::Options;
-use crate::retry::Retry;
-use crate::{Result, lock};
 
-/// The client reconnects after three intervals without a reply.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const RECONNECT_DELAY_MS_MAX: u64 = 250;
+/// A request is repeated after this fraction of the lease. An idle owner writes after a quarter of it, which
+/// leaves time to try three servers.
+const RESENDS_PER_LEASE: u32 = 5;
+const RESEND_DELAY_MIN: Duration = Duration::from_millis(50);
+const RESEND_DELAY_MAX: Duration = Duration::from_millis(500);
+/// How long a direct get waits for its first reply. NATS may have passed it to a replica that hangs.
+const DIRECT_GET_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A reply, or the reason why there is none.
 pub(crate) type Reply = Result<Message, String>;
@@ -56,50 +62,89 @@ impl Drop for IoThread {
     }
 }
 
+/// The reply to a request that any one of several servers may answer.
+pub(crate) struct TracedReply {
+    /// The name of the server that answered, unless its trace was lost.
+    pub(crate) server: Option<String>,
+    pub(crate) message: Message,
+}
+
 pub(crate) struct Connection {
-    client: Client,
+    links: Vec<Arc<Link>>,
+    /// The index of the link that is tried first.
+    preferred: Arc<AtomicUsize>,
+    /// The client that connected first.
+    first: Client,
     servers: String,
-    /// The last permission or reconnection error. NATS reports these asynchronously, so a request only sees a
-    /// timeout.
-    last_error: Arc<Mutex<Option<String>>>,
+    /// The time without a reply after which the next server is tried.
+    resend_delay: Duration,
     io: IoThread,
 }
 
 impl Connection {
-    /// Connects, retrying unreachable servers for `options.timeout`.
+    /// Waits until one server is connected, for up to `options.timeout`. The others follow in the background.
     pub(crate) fn open(options: &Options) -> Result<Self> {
         let servers = options.servers.join(", ");
-        let start_error =
-            |detail| StoreError::Io { action: "start a client for", path: (&servers).into(), detail };
-        let io = IoThread::start().map_err(|error| start_error(error.to_string()))?;
-        let last_error = Arc::default();
-        let mut warned = false;
-        let client = Retry::For(options.timeout).run(|| {
-            let connect = client_options(options, Arc::clone(&last_error))?.connect(options.servers.clone());
-            let result =
-                io.run(Box::pin(connect)).ok_or_else(|| start_error("the client panicked".to_owned()))?;
-            result.map_err(|error| connect_error(&servers, &error)).inspect_err(|error| {
-                if matches!(error, StoreError::Unavailable { .. }) && !std::mem::replace(&mut warned, true) {
-                    tracing::warn!("{error}; retrying for {:?}", options.timeout);
-                }
-            })
+        let io = IoThread::start().map_err(|error| StoreError::Io {
+            action: "start a client for",
+            path: (&servers).into(),
+            detail: error.to_string(),
         })?;
-        Ok(Self { client, servers, last_error, io })
+        let links: Vec<_> = options.servers.iter().map(|url| Arc::new(Link::new(url))).collect();
+        let (sender, attempts) = mpsc::channel();
+        for (index, link) in links.iter().enumerate() {
+            let (link, options, sender) = (Arc::clone(link), options.clone(), sender.clone());
+            io.handle.spawn(async move {
+                while link.client().is_none() {
+                    drop(sender.send((index, link.connect(&options).await)));
+                    sleep(RECONNECT_DELAY_MAX).await;
+                }
+            });
+        }
+        let (index, first) = wait_for_first(&attempts, options)?;
+        let resend_delay = match links.len() {
+            1 => RESEND_DELAY_MAX,
+            _ => (options.lease / RESENDS_PER_LEASE).clamp(RESEND_DELAY_MIN, RESEND_DELAY_MAX),
+        };
+        Ok(Self { links, preferred: Arc::new(index.into()), first, servers, resend_delay, io })
     }
 
+    /// Returns the client that connected first, which describes its server.
     pub(crate) fn client(&self) -> &Client {
-        &self.client
+        &self.first
     }
 
     pub(crate) fn unavailable(&self, cause: impl Display) -> StoreError {
         let mut detail = format!("NATS at {}: {cause}", self.servers);
-        if let Some(error) = &*lock(&self.last_error) {
+        if let Some(error) = self.in_order().find_map(|(_, link)| link.last_error()) {
             detail += &format!(" (last connection error: {error})");
         }
         StoreError::Unavailable { detail }
     }
 
-    /// Sends a request without blocking. Its outcome arrives on `replies` within `wait`.
+    /// Returns whether a server has refused to report the account's limits since the last call.
+    pub(crate) fn take_account_info_denial(&self) -> bool {
+        self.links.iter().filter(|link| link.take_account_info_denial()).count() > 0
+    }
+
+    /// Prefers the next server, because this one may be cut off from the rest of its cluster.
+    pub(crate) fn switch_server(&self) {
+        if let Some((index, _)) = self.connected().nth(1) {
+            self.preferred.store(index, Ordering::Relaxed);
+        }
+    }
+
+    fn in_order(&self) -> impl Iterator<Item = (usize, &Arc<Link>)> {
+        let preferred = self.preferred.load(Ordering::Relaxed);
+        self.links.iter().enumerate().cycle().skip(preferred).take(self.links.len())
+    }
+
+    fn connected(&self) -> impl Iterator<Item = (usize, &Client)> {
+        self.in_order().filter_map(|(index, link)| Some((index, link.connected()?)))
+    }
+
+    /// Sends a request through the preferred server without blocking. Its outcome arrives on `replies` within
+    /// `wait`.
     pub(crate) fn send(
         &self,
         subject: String,
@@ -107,32 +152,77 @@ impl Connection {
         wait: Duration,
         replies: mpsc::Sender<Reply>,
     ) {
-        // Fail immediately. A disconnected NATS client would buffer the request and send it after the caller
-        // has given up.
-        if !self.is_connected() {
-            return drop(replies.send(Err("not connected".to_owned())));
+        match self.connected().next() {
+            Some((_, client)) => self.send_with(client, None, subject, request, wait, replies),
+            None => drop(replies.send(Err("not connected".to_owned()))),
         }
-        let client = self.client.clone();
+    }
+
+    /// Sends a request that is safe to repeat through one server after another, until an outcome arrives on
+    /// `replies`. Returns `None` if there is none after `patience`; it may then arrive until `wait` has passed.
+    pub(crate) fn send_until_answered(
+        &self,
+        subject: &str,
+        request: &dyn Fn() -> Request,
+        (patience, wait): (Duration, Duration),
+        replies: &(mpsc::Sender<Reply>, mpsc::Receiver<Reply>),
+    ) -> Option<Reply> {
+        let (start, mut is_sent) = (Instant::now(), false);
+        for (index, client) in self.connected() {
+            let prefer = std::mem::replace(&mut is_sent, true).then_some(index);
+            self.send_with(client, prefer, subject.to_owned(), request(), wait, replies.0.clone());
+            if let Ok(reply) = replies.1.recv_timeout(self.resend_delay) {
+                return Some(reply);
+            }
+        }
+        if !is_sent {
+            return Some(Err("not connected".to_owned()));
+        }
+        replies.1.recv_timeout(patience.saturating_sub(start.elapsed())).ok()
+    }
+
+    /// If a reply arrives, the link `prefer` becomes the preferred one.
+    fn send_with(
+        &self,
+        client: &Client,
+        prefer: Option<usize>,
+        subject: String,
+        request: Request,
+        wait: Duration,
+        replies: mpsc::Sender<Reply>,
+    ) {
+        let (client, preferred) = (client.clone(), Arc::clone(&self.preferred));
         self.io.handle.spawn(async move {
-            let reply = match timeout(wait, client.send_request(subject, request)).await {
+            let outcome = timeout(wait, client.send_request(subject, request)).await;
+            if let Some(index) = prefer.filter(|_| outcome.is_ok()) {
+                preferred.store(index, Ordering::Relaxed);
+            }
+            drop(replies.send(match outcome {
                 Ok(Ok(message)) => Ok(message),
                 Ok(Err(error)) if error.kind() == RequestErrorKind::NoResponders => {
                     Err("JetStream is not running or has no leader".to_owned())
                 }
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(_) => Err(format!("no reply within {wait:?}")),
-            };
-            drop(replies.send(reply));
+            }));
         });
     }
 
+    /// Sends a request that is safe to repeat, and returns its first outcome.
     pub(crate) fn request(&self, subject: String, payload: Bytes, wait: Duration) -> Reply {
+        let request = move || Request::new().payload(payload.clone());
+        self.send_until_answered(&subject, &request, (wait, wait), &mpsc::channel())
+            .unwrap_or_else(|| Err(format!("no reply within {wait:?}")))
+    }
+
+    /// Sends a request through one server only.
+    pub(crate) fn request_once(&self, subject: String, payload: Bytes, wait: Duration) -> Reply {
         let (sender, receiver) = mpsc::channel();
         self.send(subject, Request::new().payload(payload), wait, sender);
         receiver.recv().map_err(|error| error.to_string())?
     }
 
-    /// Sends a request and collects up to `count` replies, stopping at a status message or a pause of `wait`.
+    /// Sends a direct get and collects up to `count` replies, stopping at a status message or a pause of `wait`.
     pub(crate) fn request_many(
         &self,
         subject: String,
@@ -140,103 +230,114 @@ impl Connection {
         count: usize,
         wait: Duration,
     ) -> Vec<Message> {
-        if !self.is_connected() {
+        let Some(client) = self.connected().next().map(|(_, client)| client.clone()) else {
             return Vec::new();
-        }
-        let client = self.client.clone();
+        };
         let collect = async move {
-            let inbox = client.new_inbox();
-            let mut replies = timeout(wait, client.subscribe(inbox.clone())).await.ok()?.ok()?;
-            timeout(wait, client.publish_with_reply(subject, inbox, payload)).await.ok()?.ok()?;
+            let (inbox, mut pause) = (client.new_inbox(), DIRECT_GET_TIMEOUT);
+            let mut replies = timeout(pause, client.subscribe(inbox.clone())).await.ok()?.ok()?;
+            timeout(pause, client.publish_with_reply(subject, inbox, payload)).await.ok()?.ok()?;
             let mut messages = Vec::new();
             while messages.len() < count
-                && let Ok(Some(message)) = timeout(wait, replies.next()).await
+                && let Ok(Some(message)) = timeout(pause, replies.next()).await
                 && message.status.is_none()
             {
                 messages.push(message);
+                pause = wait;
             }
             Some(messages)
         };
         self.io.run(collect).flatten().unwrap_or_default()
     }
 
+    /// Sends `count` copies of a direct get at once, and returns the replies that arrive within `wait`.
+    pub(crate) fn request_traced(
+        &self,
+        subject: &str,
+        payload: &Bytes,
+        count: usize,
+        wait: Duration,
+    ) -> Vec<TracedReply> {
+        let Some((_, client)) = self.connected().next() else { return Vec::new() };
+        let copies = (0..count).map(|_| trace(client.clone(), subject.to_owned(), payload.clone(), wait));
+        self.io.run(join_all(copies)).into_iter().flatten().flatten().collect()
+    }
+
     /// Answers requests on `subject` with an empty reply until the result is dropped.
-    pub(crate) fn respond(&self, subject: String) -> JoinSet<()> {
-        let client = self.client.clone();
-        let respond = async move {
-            let Ok(mut requests) = client.subscribe(subject).await else { return };
-            while let Some(request) = requests.next().await {
-                if let Some(inbox) = request.reply {
-                    drop(client.publish(inbox, Bytes::new()).await);
+    pub(crate) fn respond(&self, subject: &str) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        for client in self.links.iter().filter_map(|link| link.client().cloned()) {
+            let subject = subject.to_owned();
+            let respond = async move {
+                let Ok(mut requests) = client.subscribe(subject).await else { return };
+                while let Some(request) = requests.next().await {
+                    if let Some(inbox) = request.reply {
+                        drop(client.publish(inbox, Bytes::new()).await);
+                    }
                 }
-            }
-        };
-        let mut task = JoinSet::new();
-        task.spawn_on(respond, &self.io.handle);
-        task
-    }
-
-    fn is_connected(&self) -> bool {
-        self.client.connection_state() == State::Connected
-    }
-}
-
-fn client_options(options: &Options, last_error: Arc<Mutex<Option<String>>>) -> Result<ConnectOptions> {
-    let mut client = ConnectOptions::new()
-        .name(format!("{} {}", options.node, options.stream_name()))
-        .ignore_discovered_servers()
-        .ping_interval(PING_INTERVAL)
-        .connection_timeout(CONNECT_TIMEOUT)
-        .request_timeout(None)
-        .reconnect_delay_callback(|attempts| {
-            Duration::from_millis((attempts.saturating_sub(1) as u64 * 10).min(RECONNECT_DELAY_MS_MAX))
-        })
-        .event_callback(move |event| {
-            match event {
-                Event::Connected => *lock(&last_error) = None,
-                Event::ServerError(error) => *lock(&last_error) = Some(error.to_string()),
-                Event::ClientError(error) => *lock(&last_error) = Some(error.to_string()),
-                _ => {}
-            }
-            std::future::ready(())
-        });
-    if let (Some(user), Some(password)) = (&options.user, &options.password) {
-        client = client.user_and_password(user.clone(), password.clone());
-    }
-    if let Some(path) = &options.credentials_file {
-        client =
-            std::fs::read_to_string(path).and_then(|text| client.credentials(&text)).map_err(|error| {
-                StoreError::Misconfigured {
-                    detail: format!("invalid credentials_file {}: {error}", path.display()),
-                }
-            })?;
-    }
-    if let Some(path) = &options.authority_file {
-        client = client.add_root_certificates(path.clone()).require_tls(true);
-    }
-    if let (Some(certificate), Some(key)) = (&options.certificate_file, &options.key_file) {
-        client = client.add_client_certificate(certificate.clone(), key.clone()).require_tls(true);
-    }
-    Ok(client)
-}
-
-fn connect_error(servers: &str, error: &ConnectError) -> StoreError {
-    // rustls reports a failed handshake as an I/O error with invalid data.
-    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<std::io::Error>());
-    let is_handshake =
-        source.and_then(std::io::Error::get_ref).is_some_and(|inner| inner.is::<async_nats::rustls::Error>());
-    let detail = match error.kind() {
-        ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-            format!("NATS at {servers} rejected the credentials: {}", error.kind())
-        }
-        kind if kind == ConnectErrorKind::Tls || is_handshake => {
-            format!("TLS to NATS at {servers} failed: {error}")
-        }
-        _ => {
-            return StoreError::Unavailable {
-                detail: format!("cannot connect to NATS at {servers}: {error}"),
             };
+            tasks.spawn_on(respond, &self.io.handle);
         }
+        tasks
+    }
+}
+
+/// Returns the first client that connects. Gives up early if every server has failed and one of them objects
+/// to the configuration.
+fn wait_for_first(
+    attempts: &mpsc::Receiver<(usize, Result<Client>)>,
+    options: &Options,
+) -> Result<(usize, Client)> {
+    let (start, mut is_logged) = (Instant::now(), false);
+    let mut errors = vec![None; options.servers.len()];
+    while let Ok((index, attempt)) = attempts.recv_timeout(options.timeout + CONNECT_TIMEOUT) {
+        match attempt {
+            Ok(client) => return Ok((index, client)),
+            Err(error) => errors[index] = Some(error),
+        }
+        let is_late = start.elapsed() >= options.timeout;
+        if errors.iter().any(Option::is_none) && !is_late {
+            continue;
+        }
+        let mut details = Vec::new();
+        for error in errors.iter().flatten() {
+            let StoreError::Unavailable { detail } = error else { return Err(error.clone()) };
+            details.push(detail.as_str());
+        }
+        let error = StoreError::Unavailable { detail: details.join("; ") };
+        if is_late {
+            return Err(error);
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::warn!("{error}; retrying for {:?}", options.timeout);
+        }
+    }
+    let detail = format!("cannot connect to NATS at {}: timed out", options.servers.join(", "));
+    Err(StoreError::Unavailable { detail })
+}
+
+/// Sends a request with message tracing, because the reply to a direct get does not name its server. Every
+/// server on the request's path reports an event, and the one that did not pass it on has answered it.
+async fn trace(client: Client, subject: String, payload: Bytes, wait: Duration) -> Option<TracedReply> {
+    let (mut server, mut message) = (None, None);
+    let exchange = async {
+        let inbox = client.new_inbox();
+        let mut arrivals = client.subscribe(format!("{inbox}.*")).await.ok()?;
+        let (reply_to, mut headers) = (format!("{inbox}.reply"), HeaderMap::new());
+        headers.insert("Nats-Trace-Dest", format!("{inbox}.trace"));
+        client.publish_with_reply_and_headers(subject, reply_to.clone(), headers, payload).await.ok()?;
+        while server.is_none() || message.is_none() {
+            let arrival = arrivals.next().await?;
+            if arrival.subject.as_str() == reply_to {
+                message = Some(arrival);
+            } else if let Ok(event) = serde_json::from_slice::<Value>(&arrival.payload)
+                && event["hops"].is_null()
+            {
+                server = event["server"]["name"].as_str().map(str::to_owned);
+            }
+        }
+        Some(())
     };
-    StoreError::Misconfigured { detail }
+    let _ = timeout(wait, exchange).await;
+    Some(TracedReply { server, message: message? })
 }

@@ -24,7 +24,7 @@ pub(crate) const VERSION: u16 = 1;
 const MAGIC: &[u8] = b"FG";
 /// The low bits of a position hold the offset in a message, and the high bits hold its sequence.
 const OFFSET_BITS: u32 = 19;
-const HEADER_BYTES: usize = 64;
+pub(crate) const HEADER_BYTES: usize = 64;
 pub(crate) const BLOCK_HEADER_BYTES: usize = 25;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << OFFSET_BITS;
 pub(crate) const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - HEADER_BYTES;
@@ -184,6 +184,11 @@ pub(crate) fn encode_block_header(block: &Block) -> Bytes {
     out.put_u64_le(block.time_ms);
     out.put_u8(u8::from(block.flags.clean_shutdown));
     out.freeze()
+}
+
+/// Returns the first LSN of the block with which `body` starts.
+pub(crate) fn first_lsn(body: &[u8]) -> Option<Lsn> {
+    body.get(8..16).map(|mut field| Lsn(field.get_u64_le()))
 }
 
 /// A message of the log, with an index of the blocks that start in it.

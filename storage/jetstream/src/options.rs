@@ -142,7 +142,10 @@ impl Options {
             }
         }
         if self.settings.len() > 16 * 1024 {
-            return Err(format!("invalid settings of {} bytes: expected at most 16 KiB", self.settings.len()));
+            return Err(format!(
+                "invalid settings of {} bytes: expected at most 16 KiB",
+                self.settings.len()
+            ));
         }
         for (key, len) in [
             ("node", self.node.len()),

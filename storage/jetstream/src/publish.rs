@@ -7,10 +7,10 @@ use async_nats::{HeaderMap, Request};
 use bytes::Bytes;
 use framegate_storage::{Resource, StoreError};
 
-use crate::Result;
 use crate::connection::Reply;
-use crate::format::{ClaimBody, Header, subject};
+use crate::format::{Header, subject};
 use crate::stream::{ApiError, POLL_TIMEOUT, Stream, parse_reply};
+use crate::{Result, claim};
 
 const RESEND_DELAY_MIN: Duration = Duration::from_millis(500);
 const RESEND_DELAY_MAX: Duration = Duration::from_secs(2);
@@ -22,7 +22,8 @@ const RESOURCE_ERRORS: [u32; 3] = [10002, 10023, 10047];
 /// The JetStream error code for both a limit of the stream and an I/O error.
 const STORE_FAILED: u32 = 10077;
 
-/// One conditional write. Attempts are identical, so at most one of them is stored.
+/// One conditional write. Its copies are identical and expect the same sequence, so at most one of them is
+/// stored, through whichever server and however late they arrive.
 pub(crate) struct Publish<'a> {
     stream: &'a Stream,
     suffix: &'a str,
@@ -50,11 +51,10 @@ impl<'a> Publish<'a> {
         }
     }
 
-    /// Sends the message once. `Unavailable` and `Full` call for another attempt.
+    /// Sends the message, through each server in turn while there is no reply. `Unavailable` and `Full` call for another attempt.
     pub(crate) fn attempt(&mut self) -> Result<()> {
         let stream = self.stream;
-        self.send();
-        let Ok(reply) = self.replies.1.recv_timeout(self.resend_delay) else {
+        let Some(reply) = self.send() else {
             // After an election, the write must be repeated before a standby sees the lease expire.
             let limit = (stream.options.lease / 2).clamp(RESEND_DELAY_MIN, RESEND_DELAY_MAX);
             self.resend_delay = limit.min(self.resend_delay * 2);
@@ -72,7 +72,10 @@ impl<'a> Publish<'a> {
             Err(error) => self.resolve(&error)?,
         }
         // A rollup message replaces the previous one on its subject, so the stream does not grow.
-        stream.record_write(self.header.sequence, if self.is_rollup() { 0 } else { self.payload.len() });
+        if !self.is_rollup() {
+            stream.quota.record_write(self.payload.len());
+        }
+        stream.record_write(self.header.sequence);
         Ok(())
     }
 
@@ -80,7 +83,7 @@ impl<'a> Publish<'a> {
         matches!(self.suffix, subject::CLAIM | subject::HEARTBEAT)
     }
 
-    fn send(&self) {
+    fn send(&self) -> Option<Reply> {
         let Stream { connection, options, .. } = self.stream;
         let mut headers = HeaderMap::new();
         if self.is_conditional {
@@ -89,8 +92,9 @@ impl<'a> Publish<'a> {
         if self.is_rollup() {
             headers.insert("Nats-Rollup", "sub");
         }
-        let request = Request::new().headers(headers).payload(self.payload.clone());
-        connection.send(options.subject(self.suffix), request, options.timeout, self.replies.0.clone());
+        let request = || Request::new().headers(headers.clone()).payload(self.payload.clone());
+        let timeouts = (self.resend_delay, options.timeout);
+        connection.send_until_answered(&options.subject(self.suffix), &request, timeouts, &self.replies)
     }
 
     /// Finds out why an attempt was rejected. Succeeds if an earlier attempt was already stored.
@@ -122,9 +126,9 @@ impl<'a> Publish<'a> {
             self.is_conditional = false;
             return Err(stream.unavailable("another writer took the sequence"));
         }
-        let claim = stream.last::<ClaimBody>(subject::CLAIM)?.map(|(header, _)| header).unwrap_or_default();
-        if self.suffix == subject::CLAIM || claim.epoch > self.header.epoch {
-            return Err(StoreError::Fenced { current: claim.epoch });
+        let current = claim::newest(stream)?.map_or_else(|| stream.known_epoch(), |(header, _)| header.epoch);
+        if self.suffix == subject::CLAIM || current > self.header.epoch {
+            return Err(StoreError::Fenced { current });
         }
         Err(stream.unavailable(format_args!("message {sequence} is neither this owner's nor a claim")))
     }

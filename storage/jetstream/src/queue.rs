@@ -8,7 +8,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use framegate_storage::{Block, BodyRef, Lsn, Pos};
 
-use crate::format::{BLOCK_HEADER_BYTES, BODY_BYTES_MAX, Header, encode_block_header, position, subject};
+use crate::format::{
+    BLOCK_HEADER_BYTES, BODY_BYTES_MAX, HEADER_BYTES, Header, encode_block_header, position, subject,
+};
+use crate::quota::MESSAGE_OVERHEAD_BYTES;
 
 /// A message that has not been sent.
 pub(crate) struct Outgoing {
@@ -54,9 +57,14 @@ impl SendQueue {
         self.pending.len()
     }
 
-    /// Queues a block, splitting it across messages if necessary, and returns its position.
-    pub(crate) fn push_block(&mut self, block: Block) -> Pos {
-        let starts_extent = self.tail.extent == 0 || self.tail.extent_bytes >= self.extent_bytes_max;
+    /// Queues a block, splitting it across messages if necessary, and returns its position. An extent also
+    /// ends once it occupies `stored_bytes_max` in NATS, where small writes consist mostly of overhead.
+    pub(crate) fn push_block(&mut self, block: Block, stored_bytes_max: u64) -> Pos {
+        let Header { sequence, extent, extent_bytes, .. } = self.tail;
+        let overhead = sequence.saturating_sub(extent) * (HEADER_BYTES as u64 + MESSAGE_OVERHEAD_BYTES);
+        let starts_extent = extent == 0
+            || extent_bytes >= self.extent_bytes_max
+            || extent_bytes + overhead >= stored_bytes_max;
         if starts_extent || self.open.is_empty() || self.open_bytes + BLOCK_HEADER_BYTES > BODY_BYTES_MAX {
             self.start_message(0);
         }

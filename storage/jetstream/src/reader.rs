@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
-use framegate_storage::{BodyRef, Epoch, Pos, StoreError, StoredBlock};
+use framegate_storage::{BodyRef, Epoch, Lsn, Pos, StoreError, StoredBlock};
 
 use crate::cache::Cache;
-use crate::format::{BlockHeader, LogMessage, Message, locate, sequence_of, subject};
+use crate::format::{BlockHeader, Header, LogMessage, Message, first_lsn, locate, sequence_of, subject};
+use crate::replicas::{Answer, Found, Query};
 use crate::retry::Retry;
-use crate::stream::{BATCH_MESSAGES_MAX, Stream};
-use crate::{Result, lock};
+use crate::stream::{BATCH_MESSAGES_MAX, POLL_TIMEOUT, Stream};
+use crate::{Result, lock, snapshots};
 
 /// Messages that are at most this far apart are fetched in one batch.
 const READ_AHEAD_GAP_MAX: u64 = 4;
@@ -40,6 +41,25 @@ impl ReadAhead {
     }
 }
 
+/// Where a sequential read continues.
+#[derive(Clone, Copy)]
+struct Cursor {
+    sequence: u64,
+    /// The LSN after the last complete block before `sequence`.
+    next: Lsn,
+}
+
+impl Cursor {
+    /// Returns whether no part of the log lies between the cursor and this log message. Sequences alone do not
+    /// tell, because heartbeats, claims and snapshots use them too.
+    fn is_at(self, header: &Header, body: &[u8]) -> bool {
+        header.sequence == self.sequence
+            || (header.sequence > self.sequence
+                && header.continued == 0
+                && first_lsn(body) == Some(self.next))
+    }
+}
+
 pub(crate) struct Reader {
     stream: Arc<Stream>,
     cache: Mutex<Cache>,
@@ -64,24 +84,39 @@ impl Reader {
     /// Returns the complete blocks at or after `from`. Purged extents after the first block are skipped.
     pub(crate) fn read(&self, from: Pos, bytes_max: usize, retry: Retry<'_>) -> Result<Vec<StoredBlock>> {
         let start = from.max(Pos(self.trimmed.load(Ordering::Relaxed)));
-        let mut sequence = sequence_of(start);
+        let mut cursor = Cursor { sequence: sequence_of(start), next: Lsn(1) };
         if from != Pos(0) {
             let message = self.first_message(from, || BATCH_MESSAGES_MAX, retry)?;
             // If `from` points just after the start of a block, that block has been read. Skip the messages
             // that continue it.
             if let Some(previous) = message.block(Pos(from.0 - 1)) {
-                sequence = locate(previous.pos, previous.len).0;
+                let next = message.header.next.max(Lsn(previous.first.0 + u64::from(previous.count)));
+                cursor = Cursor { sequence: locate(previous.pos, previous.len).0, next };
             }
         }
         let mut blocks = Assembler { from: start, bytes_max, ..Assembler::default() };
         let mut batch = VecDeque::new();
         while !blocks.is_full() {
             if batch.is_empty() {
-                batch = self.scan(sequence, BATCH_MESSAGES_MAX, retry)?;
+                batch = self.scan(cursor.sequence, BATCH_MESSAGES_MAX);
             }
-            let Some(message) = batch.pop_front() else { break };
+            let message = match batch.pop_front() {
+                Some(message) if cursor.is_at(&message.header, &message.body) => message,
+                later => {
+                    let Some(message) = retry.run(|| self.confirm_next(cursor))? else { break };
+                    self.stream.report_hole(message.header.sequence);
+                    // The rest of the batch is still useful, if its replica only has a hole.
+                    if let Some(later) = later {
+                        batch.push_front(later);
+                    }
+                    while batch.front().is_some_and(|next| next.header.sequence <= message.header.sequence) {
+                        batch.pop_front();
+                    }
+                    self.insert(message)
+                }
+            };
             blocks.push(&message);
-            sequence = message.header.sequence + 1;
+            cursor = Cursor { sequence: message.header.sequence + 1, next: message.header.next };
         }
         Ok(blocks.complete)
     }
@@ -130,23 +165,66 @@ impl Reader {
         if let Some(cached) = lock(&self.cache).get(sequence) {
             return Ok(Some(cached));
         }
-        match self.scan(sequence, batch(), retry)?.pop_front() {
-            // A replica skipped the message, but the leader may have it.
-            Some(later) if later.header.sequence != sequence => {
-                let next = retry.run(|| self.stream.next(subject::LOGS, sequence))?;
-                Ok(next.filter(|next| next.header.sequence == sequence).map(|message| self.insert(message)))
+        let first = self.scan(sequence, batch()).pop_front();
+        if let Some(message) = first.filter(|message| message.header.sequence == sequence) {
+            return Ok(Some(message));
+        }
+        let found = retry.run(|| {
+            if self.stream.tail(POLL_TIMEOUT)? < sequence {
+                return Ok(None);
             }
-            found => Ok(found),
+            let is_wanted = |message: &Message| message.header.sequence == sequence;
+            let found = self.stream.find(Query::Next(subject::LOGS, sequence), &is_wanted)?;
+            if found.message.as_ref().is_some_and(is_wanted) {
+                return Ok(found.message);
+            }
+            self.check_absence(sequence, &found).map(|()| None)
+        })?;
+        if found.is_some() {
+            self.stream.report_hole(sequence);
+        }
+        Ok(found.map(|message| self.insert(message)))
+    }
+
+    /// Returns the next log message after one replica has skipped it or had none. The result skips messages only
+    /// if the other replicas lack them too.
+    fn confirm_next(&self, cursor: Cursor) -> Result<Option<Message>> {
+        let tail = self.stream.tail(POLL_TIMEOUT)?;
+        if tail < cursor.sequence.max(1) {
+            return Ok(None);
+        }
+        let query = Query::Next(subject::LOGS, cursor.sequence);
+        let is_next = |message: &Message| cursor.is_at(&message.header, &message.body);
+        match self.stream.ask_leader(query)? {
+            Answer::Intact(message) if is_next(&message) => return Ok(Some(message)),
+            // Every header says how long the log is.
+            _ if self.stream.last_header(tail)?.next <= cursor.next => return Ok(None),
+            _ => {}
+        }
+        let found = self.stream.find(query, &is_next)?;
+        if !found.message.as_ref().is_some_and(is_next) {
+            self.check_absence(cursor.sequence, &found)?;
+        }
+        Ok(found.message)
+    }
+
+    /// Fails with `Unavailable` if a replica that could not be asked may have the message at `sequence`. Below
+    /// the newest snapshot, messages are purged routinely, so the word of a majority is enough.
+    fn check_absence(&self, sequence: u64, found: &Found) -> Result<()> {
+        let Err(outage) = found.check_complete(&self.stream) else { return Ok(()) };
+        match snapshots::retained(&self.stream)?.last() {
+            Some(newest) if sequence < sequence_of(Pos(newest.replay_from)) => Ok(()),
+            _ => Err(outage),
         }
     }
 
-    /// Returns up to `count` log messages starting at sequence `from`, or only that message if it is cached.
-    fn scan(&self, from: u64, count: usize, retry: Retry<'_>) -> Result<VecDeque<Arc<LogMessage>>> {
+    /// Returns up to `count` log messages of any one replica, starting at sequence `from`, or only that message
+    /// if it is cached.
+    fn scan(&self, from: u64, count: usize) -> VecDeque<Arc<LogMessage>> {
         if let Some(cached) = lock(&self.cache).get(from) {
-            return Ok([cached].into());
+            return [cached].into();
         }
-        let messages = retry.run(|| self.stream.scan(subject::LOGS, from, count))?;
-        Ok(messages.into_iter().map(|message| self.insert(message)).collect())
+        self.stream.scan(subject::LOGS, from, count).into_iter().map(|message| self.insert(message)).collect()
     }
 
     fn insert(&self, message: Message) -> Arc<LogMessage> {

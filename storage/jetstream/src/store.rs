@@ -99,6 +99,19 @@ impl JetStreamStore {
         lock(&self.writer).clone()
     }
 
+    /// Returns the writer while its claim lasts.
+    fn open_writer(&self) -> Option<Arc<Writer>> {
+        self.writer().filter(|writer| writer.check().is_ok())
+    }
+
+    /// Like [`Self::with_retry`], for the reads with which a follower learns the positions of bodies.
+    fn follow<T>(&self, read: impl FnOnce(Retry<'_>) -> Result<T>) -> Result<T> {
+        if let Some(writer) = self.writer() {
+            writer.mark_followed();
+        }
+        self.with_retry(read)
+    }
+
     fn writer_of(&self, claim: &Claim) -> Result<Arc<Writer>> {
         match self.writer() {
             Some(writer) if writer.epoch() == claim.epoch => Ok(writer),
@@ -108,7 +121,7 @@ impl JetStreamStore {
 
     /// Runs a read. An owner retries for as long as its claim lasts, and loses it if the stream is damaged.
     fn with_retry<T>(&self, read: impl FnOnce(Retry<'_>) -> Result<T>) -> Result<T> {
-        let Some(writer) = self.writer().filter(|writer| writer.check().is_ok()) else {
+        let Some(writer) = self.open_writer() else {
             return read(self.stream.retry());
         };
         read(Retry::While(&|| writer.check())).inspect_err(|error| {
@@ -130,15 +143,16 @@ impl JetStreamStore {
         }
         let (stream, start) = (&self.stream, Instant::now());
         let mut last_epoch = lock(&self.last_epoch);
-        let header = loop {
+        let (header, claimed_at) = loop {
             let tail = claim::read_tail(stream)?;
             if tail.adopting && tail.epoch != *last_epoch {
                 return Err(StoreError::Unfinished { path: stream.path() });
             }
+            let claimed_at = Instant::now();
             if expected_tail.is_none_or(|expected| expected == tail.sequence)
                 && let Some(header) = claim::write(stream, tail)?
             {
-                break header;
+                break (header, claimed_at);
             }
             if expected_tail.is_some() || start.elapsed() >= stream.options.timeout {
                 return Ok(None);
@@ -146,9 +160,11 @@ impl JetStreamStore {
         };
         let Header { epoch, generation, next, clean, .. } = header;
         *last_epoch = epoch;
-        let extents =
-            Extents::new(&stream.retry().run(|| stream.extents())?, stream.options.extent_bytes, &header);
-        let writer = Writer::start(Arc::clone(stream), header, extents, report)?;
+        let stored = stream.retry().run(|| stream.extents())?;
+        // Extents are smaller under a quota. If their size were overestimated, compaction would copy them.
+        let extent_bytes = stream.options.extent_bytes.min(stream.quota.bytes() / stored.len().max(1) as u64);
+        let extents = Extents::new(&stored, extent_bytes, &header);
+        let writer = Writer::start(Arc::clone(stream), header, claimed_at, extents, report)?;
         if let Some(previous) = lock(&self.writer).replace(writer) {
             previous.fail(StoreError::Fenced { current: epoch });
         }
@@ -197,7 +213,7 @@ impl Ownership for JetStreamStore {
     }
 
     fn holds_lease(&self, _shard: ShardId) -> bool {
-        self.writer().is_some_and(|writer| writer.holds_lease())
+        lock(&self.writer).as_ref().is_some_and(|writer| writer.holds_lease())
     }
 }
 
@@ -225,7 +241,7 @@ impl ShardStore for JetStreamStore {
     }
 
     fn read(&self, _shard: ShardId, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>> {
-        self.with_retry(|retry| self.reader.read(from, bytes_max, retry))
+        self.follow(|retry| self.reader.read(from, bytes_max, retry))
     }
 
     fn next_pos(&self, _shard: ShardId, pos: Pos) -> Result<Pos> {
@@ -283,7 +299,7 @@ impl ShardStore for JetStreamStore {
     ) -> Result<()> {
         let _guard = lock(&self.snapshot_lock);
         let writer = self.writer_of(claim)?;
-        snapshots::write(&writer, upto, replay_from, parts)?;
+        snapshots::write(&self.stream, &writer, upto, replay_from, parts)?;
         if let Err(error) = snapshots::prune(&self.stream, &writer, Retry::While(&|| writer.check())) {
             tracing::warn!(%error, "failed to purge obsolete data; will retry after the next snapshot");
         }
@@ -291,12 +307,19 @@ impl ShardStore for JetStreamStore {
     }
 
     fn snapshot(&self, _shard: ShardId) -> Result<Option<Snapshot>> {
-        self.with_retry(|retry| snapshots::newest(&self.stream, retry))
+        self.follow(|retry| snapshots::newest(&self.stream, retry))
     }
 
     fn usage(&self, _shard: ShardId) -> Usage {
         let usage = self.writer().map(|writer| writer.usage()).unwrap_or_default();
-        Usage { disk_bytes: self.stream.bytes(), bytes_read: self.reader.bytes_read(), ..usage }
+        let quota = &self.stream.quota;
+        quota.refresh(&self.stream);
+        let (disk_bytes, free_bytes) = (quota.bytes(), quota.free_bytes());
+        Usage { disk_bytes, free_bytes, bytes_read: self.reader.bytes_read(), ..usage }
+    }
+
+    fn capacity_bytes(&self, _shard: ShardId) -> Option<u64> {
+        self.stream.quota.capacity_bytes()
     }
 
     fn ownership(&self) -> Option<&dyn Ownership> {

@@ -1,8 +1,8 @@
 //! The JetStream API of one stream. Each method makes one attempt, and fails with `Unavailable` if a retry
 //! may succeed.
 //!
-//! Messages never change, so any replica may serve them. A replica may lag, so a message counts as missing
-//! only if the leader says so.
+//! Messages never change, so any replica may serve them. A replica may lag or be damaged, so its word that a
+//! message is missing is never enough; see `replicas`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,7 +12,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use framegate_storage::{Generation, LogStatus, StoreError};
+use framegate_storage::{Epoch, Generation, LogStatus, StoreError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -20,6 +20,8 @@ use serde_json::{Value, json};
 use crate::connection::{Connection, Reply};
 use crate::format::{DecodeError, Header, Message, VERSION, subject, to_json};
 use crate::options::Options;
+use crate::quota::Quota;
+use crate::replicas::{Answer, DamageLog, Query, Replica};
 use crate::retry::Retry;
 use crate::{Result, lock};
 
@@ -31,6 +33,7 @@ pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const BATCH_MESSAGES_MAX: usize = 2048;
 const BATCH_BYTES_MAX: usize = 2 << 20;
 
+const CLUSTER_UNAVAILABLE: u32 = 10008;
 const MESSAGE_NOT_FOUND: u32 = 10037;
 pub(crate) const STREAM_NOT_FOUND: u32 = 10059;
 
@@ -48,7 +51,6 @@ struct StreamState {
     /// Message counts by subject, if they were requested.
     #[serde(default)]
     subjects: BTreeMap<String, u64>,
-    bytes: u64,
 }
 
 pub(crate) struct Stream {
@@ -56,8 +58,10 @@ pub(crate) struct Stream {
     pub(crate) options: Options,
     /// The highest sequence that is known to be stored.
     known_tail: AtomicU64,
-    /// The size of the stream as last reported, plus later writes.
-    bytes: AtomicU64,
+    /// The highest epoch of the messages that were read.
+    known_epoch: AtomicU64,
+    pub(crate) quota: Quota,
+    pub(crate) damage_log: DamageLog,
     /// When the leader first and last reported less data than was stored.
     suspected_loss: Mutex<Option<(Instant, Instant)>>,
     /// The generation of the first message that was read. Cached data and a follower's state are only valid
@@ -73,7 +77,9 @@ impl Stream {
             connection,
             options,
             known_tail: 0.into(),
-            bytes: 0.into(),
+            known_epoch: 0.into(),
+            quota: Quota::default(),
+            damage_log: DamageLog::default(),
             suspected_loss: Mutex::default(),
             generation: OnceLock::new(),
         })
@@ -96,28 +102,47 @@ impl Stream {
         self.connection.unavailable(format_args!("{}: {cause}", self.path().display()))
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+    pub(crate) fn known_tail(&self) -> u64 {
+        self.known_tail.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn record_write(&self, sequence: u64, bytes: usize) {
+    pub(crate) fn known_epoch(&self) -> Epoch {
+        Epoch(self.known_epoch.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn record_write(&self, sequence: u64) {
         self.known_tail.fetch_max(sequence, Ordering::Relaxed);
-        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         *lock(&self.suspected_loss) = None;
     }
 
     /// Calls an endpoint such as `STREAM.INFO`.
     pub(crate) fn call(&self, endpoint: &str, request: &Value, wait: Duration) -> Result<Value, ApiError> {
-        parse_reply(self.connection.request(self.api_subject(endpoint), to_json(request), wait))
+        let (subject, payload) = (self.api_subject(endpoint), to_json(request));
+        let reply = match endpoint {
+            // A copy that arrives late could undo a later request.
+            "STREAM.CREATE" | "STREAM.DELETE" => self.connection.request_once(subject, payload, wait),
+            _ => self.connection.request(subject, payload, wait),
+        };
+        parse_reply(reply).inspect_err(|error| {
+            if matches!(error.err_code, 0 | CLUSTER_UNAVAILABLE) {
+                self.connection.switch_server();
+            }
+        })
     }
 
-    fn api_subject(&self, endpoint: &str) -> String {
+    pub(crate) fn api_subject(&self, endpoint: &str) -> String {
         format!("$JS.API.{endpoint}.{}", self.options.stream_name())
     }
 
     /// Returns the last sequence according to the leader.
     pub(crate) fn tail(&self, wait: Duration) -> Result<u64> {
-        Ok(self.state(&json!({}), wait)?.last_seq)
+        Ok(self.state(&json!({}), wait)?.0.last_seq)
+    }
+
+    /// Lists the servers that hold a copy of the stream, starting with the leader. The list is empty outside a
+    /// cluster.
+    pub(crate) fn replicas(&self) -> Result<Vec<Replica>> {
+        Ok(Replica::list(&self.state(&json!({}), POLL_TIMEOUT)?.1["cluster"]))
     }
 
     /// Lists the first sequence of each stored extent, a run of log messages that share a subject.
@@ -126,7 +151,7 @@ impl Stream {
         let mut subjects = Vec::new();
         loop {
             let request = json!({ "subjects_filter": filter, "offset": subjects.len() });
-            let page = self.state(&request, TRANSFER_TIMEOUT)?.subjects;
+            let page = self.state(&request, TRANSFER_TIMEOUT)?.0.subjects;
             if page.is_empty() {
                 break;
             }
@@ -135,8 +160,9 @@ impl Stream {
         Ok(subjects.iter().filter_map(|subject| subject.rsplit('.').next()?.parse().ok()).collect())
     }
 
-    fn state(&self, request: &Value, wait: Duration) -> Result<StreamState> {
-        let known_tail = self.known_tail.load(Ordering::Relaxed);
+    /// Returns the leader's state of the stream, and its whole reply.
+    fn state(&self, request: &Value, wait: Duration) -> Result<(StreamState, Value)> {
+        let (known_tail, written) = (self.known_tail(), self.quota.written());
         let loss = match self.call("STREAM.INFO", request, wait) {
             Err(error) if error.err_code == STREAM_NOT_FOUND => "the stream no longer exists".to_owned(),
             Err(error) => return Err(self.unavailable(error.description)),
@@ -145,6 +171,7 @@ impl Stream {
                 if info["cluster"].is_object()
                     && info["cluster"]["leader"].as_str().is_none_or(str::is_empty) =>
             {
+                self.connection.switch_server();
                 return Err(self.unavailable("the stream has no leader"));
             }
             Ok(info) => {
@@ -152,9 +179,9 @@ impl Stream {
                     StreamState::deserialize(&info["state"]).map_err(|error| self.unavailable(error))?;
                 if state.last_seq >= known_tail {
                     self.known_tail.fetch_max(state.last_seq, Ordering::Relaxed);
-                    self.bytes.store(state.bytes, Ordering::Relaxed);
+                    self.quota.record_stream(&info, written);
                     *lock(&self.suspected_loss) = None;
-                    return Ok(state);
+                    return Ok((state, info));
                 }
                 format!("the stream ends at message {}, but message {known_tail} was stored", state.last_seq)
             }
@@ -172,16 +199,24 @@ impl Stream {
         now - first >= grace
     }
 
-    /// Reads a message from the leader.
+    /// Reads a message from the leader, or from another replica if the leader lacks it.
     pub(crate) fn get(&self, sequence: u64) -> Result<Option<Message>> {
-        self.get_from_leader(&json!({ "seq": sequence }), TRANSFER_TIMEOUT)
+        Ok(self.find(Query::At(sequence), &|_| true)?.message)
     }
 
-    /// Reads the last message of a subject from the leader, and parses its JSON body.
-    pub(crate) fn last<T: DeserializeOwned>(&self, suffix: &str) -> Result<Option<(Header, T)>> {
-        let message =
-            self.get_from_leader(&json!({ "last_by_subj": self.options.subject(suffix) }), POLL_TIMEOUT)?;
-        message.map(|message| Ok((message.header, self.parse(&message)?))).transpose()
+    /// Returns the header of the last message of a stream that has reached `tail`.
+    pub(crate) fn last_header(&self, tail: u64) -> Result<Header> {
+        let found = self.find(Query::Newest, &|message| message.header.sequence >= tail)?;
+        match &found.message {
+            Some(message) if message.header.sequence >= tail => Ok(message.header),
+            _ if self.tail(POLL_TIMEOUT)? != tail => {
+                Err(self.unavailable("the last message was replaced while it was read"))
+            }
+            _ => {
+                found.check_complete(self)?;
+                Err(self.corrupt(format_args!("message {tail}, the last one, was deleted")))
+            }
+        }
     }
 
     pub(crate) fn parse<T: DeserializeOwned>(&self, message: &Message) -> Result<T> {
@@ -189,24 +224,10 @@ impl Stream {
             .map_err(|error| self.corrupt(format_args!("message {}: {error}", message.header.sequence)))
     }
 
-    /// Reads up to `count` messages that match `filter`, starting at `from`. The result is empty only if the
-    /// leader has no such message.
-    pub(crate) fn scan(&self, filter: &str, from: u64, count: usize) -> Result<Vec<Message>> {
-        let messages = self.scan_replica(filter, from, count.min(BATCH_MESSAGES_MAX));
-        if messages.is_empty() { Ok(self.next(filter, from)?.into_iter().collect()) } else { Ok(messages) }
-    }
-
-    /// Reads the first message at or after `from` that matches `filter`, from an up-to-date leader.
-    pub(crate) fn next(&self, filter: &str, from: u64) -> Result<Option<Message>> {
-        if self.tail(POLL_TIMEOUT)? < from {
-            return Ok(None);
-        }
-        let request = json!({ "seq": from.max(1), "next_by_subj": self.options.subject(filter) });
-        self.get_from_leader(&request, TRANSFER_TIMEOUT)
-    }
-
-    /// Reads a batch from any replica, up to the first reply that is damaged or follows a lost one.
-    fn scan_replica(&self, filter: &str, from: u64, count: usize) -> Vec<Message> {
+    /// Reads up to `count` messages that match `filter` from any one replica, starting at `from`. The batch ends
+    /// before the first reply that is damaged or follows a lost one, but it skips what that replica lacks.
+    pub(crate) fn scan(&self, filter: &str, from: u64, count: usize) -> Vec<Message> {
+        let count = count.min(BATCH_MESSAGES_MAX);
         let request = json!({
             "seq": from.max(1),
             "next_by_subj": self.options.subject(filter),
@@ -228,39 +249,55 @@ impl Stream {
             {
                 return None;
             }
-            self.decode(sequence, &reply.payload).ok()
+            self.decode(sequence, &reply.payload).ok().filter(|message| self.accept(message).is_ok())
         };
         replies.into_iter().map_while(decode).collect()
     }
 
-    fn get_from_leader(&self, request: &Value, wait: Duration) -> Result<Option<Message>> {
-        let reply = match self.call("STREAM.MSG.GET", request, wait) {
+    /// Returns the leader's answer, which may be that of a damaged replica.
+    pub(crate) fn ask_leader(&self, query: Query<'_>) -> Result<Answer> {
+        let wait = if let Query::Last(_) = query { POLL_TIMEOUT } else { TRANSFER_TIMEOUT };
+        let reply = match self.call("STREAM.MSG.GET", &query.request(&self.options), wait) {
             Ok(reply) => reply,
-            Err(error) if error.err_code == MESSAGE_NOT_FOUND => return Ok(None),
+            Err(error) if error.err_code == MESSAGE_NOT_FOUND => return Ok(Answer::Missing),
             Err(error) => return Err(self.unavailable(error.description)),
         };
         let data = BASE64_STANDARD.decode(reply["message"]["data"].as_str().unwrap_or_default());
         let (Some(sequence), Ok(payload)) = (reply["message"]["seq"].as_u64(), data) else {
             return Err(self.unavailable("invalid reply to a message request"));
         };
-        self.decode(sequence, &payload).map(Some)
+        self.answer(sequence, &payload)
+    }
+
+    /// Verifies the payload that a replica has at `sequence`.
+    pub(crate) fn answer(&self, sequence: u64, payload: &[u8]) -> Result<Answer> {
+        match self.decode(sequence, payload) {
+            Ok(message) => self.accept(&message).map(|()| Answer::Intact(message)),
+            Err(error) => Ok(Answer::Damaged(sequence, error)),
+        }
     }
 
     fn decode(&self, sequence: u64, payload: &[u8]) -> Result<Message> {
-        let message = Message::decode(sequence, payload).map_err(|error| match error {
+        Message::decode(sequence, payload).map_err(|error| match error {
             DecodeError::Version(found) => {
                 StoreError::Version { path: self.path(), found, supported: VERSION }
             }
             DecodeError::Corrupt(detail) => self.corrupt(format_args!("message {sequence}: {detail}")),
-        })?;
-        if let LogStatus::Ready(generation) = message.header.status()
+        })
+    }
+
+    /// Checks that an intact message belongs to this log, and notes its epoch.
+    fn accept(&self, Message { header, .. }: &Message) -> Result<()> {
+        if let LogStatus::Ready(generation) = header.status()
             && generation != *self.generation.get_or_init(|| generation)
         {
             return Err(self.corrupt(format_args!(
-                "message {sequence} belongs to another log: the stream was replaced"
+                "message {} belongs to another log: the stream was replaced",
+                header.sequence
             )));
         }
-        Ok(message)
+        self.known_epoch.fetch_max(header.epoch.0, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Deletes the messages below `before` that match `filter`. Purges are not fenced, so the caller must
@@ -273,7 +310,7 @@ impl Stream {
         let request = json!({ "filter": self.options.subject(filter), "seq": before });
         self.call("STREAM.PURGE", &request, TRANSFER_TIMEOUT)
             .map_err(|error| self.unavailable(error.description))?;
-        // Refreshes `bytes`.
+        // Refreshes the size of the stream.
         let _ = self.tail(POLL_TIMEOUT);
         Ok(())
     }

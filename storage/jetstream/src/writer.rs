@@ -8,7 +8,8 @@ use bytes::Bytes;
 use framegate_storage::{Block, BodyRef, Epoch, Lsn, Pos, Report, ReportFn, Resource, StoreError, Usage};
 
 use crate::extents::Extents;
-use crate::format::{Header, HeartbeatBody, sequence_of, subject, to_json};
+use crate::format::{Header, HeartbeatBody, locate, sequence_of, subject, to_json};
+use crate::lease::Lease;
 use crate::publish::Publish;
 use crate::queue::{Outgoing, SendQueue};
 use crate::retry::pause;
@@ -31,8 +32,8 @@ struct State {
     queue: SendQueue,
     /// The sequence of the last acknowledged message.
     stored_sequence: u64,
-    /// When NATS last confirmed that there is no newer claim.
-    confirmed_at: Instant,
+    /// Whether the log was read after the claim failed; see [`Writer::pending_body`].
+    is_followed: bool,
     is_full: bool,
     /// Whether the thread waits for a message to send.
     is_idle: bool,
@@ -44,6 +45,7 @@ struct State {
 pub(crate) struct Writer {
     stream: Arc<Stream>,
     epoch: Epoch,
+    lease: Lease,
     state: Mutex<State>,
     extents: Mutex<Extents>,
     /// Wakes the thread.
@@ -53,10 +55,11 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Starts writing after the stored `claim`.
+    /// Starts writing after the stored `claim`, which was first sent at `claimed_at`.
     pub(crate) fn start(
         stream: Arc<Stream>,
         claim: Header,
+        claimed_at: Instant,
         extents: Extents,
         report: ReportFn,
     ) -> Result<Arc<Self>> {
@@ -64,7 +67,7 @@ impl Writer {
             phase: Phase::Open,
             queue: SendQueue::new(claim, stream.options.extent_bytes),
             stored_sequence: claim.sequence,
-            confirmed_at: Instant::now(),
+            is_followed: false,
             is_full: false,
             is_idle: false,
             successor: None,
@@ -72,6 +75,7 @@ impl Writer {
             bytes_written: 0,
         };
         let writer = Arc::new(Self {
+            lease: Lease::new(claimed_at, stream.options.lease),
             stream,
             epoch: claim.epoch,
             state: Mutex::new(state),
@@ -101,7 +105,7 @@ impl Writer {
     }
 
     pub(crate) fn holds_lease(&self) -> bool {
-        self.lock_open().is_ok_and(|state| state.confirmed_at.elapsed() < self.stream.options.lease)
+        self.lease.is_held()
     }
 
     pub(crate) fn set_successor(&self, node: &str) {
@@ -120,7 +124,7 @@ impl Writer {
                 self.error(format!("block of {count} records starts at LSN {first}, expected {next}"))
             );
         }
-        let pos = state.queue.push_block(block);
+        let pos = state.queue.push_block(block, self.stream.quota.extent_bytes_max());
         let is_idle = std::mem::take(&mut state.is_idle);
         drop(state);
         if is_idle {
@@ -162,11 +166,26 @@ impl Writer {
         self.write(subject::HEARTBEAT, to_json(&HeartbeatBody::default())).map(drop)
     }
 
-    /// Returns a body that is not yet durable. Fails after the claim has failed, because the positions of its
-    /// lost blocks may then hold the data of another owner.
+    /// Returns a body that is not yet durable.
+    ///
+    /// After the claim has failed, the positions of its lost blocks may hold the data of another owner. They
+    /// are refused until the log is [followed](Self::mark_followed), when references come from the log again.
     pub(crate) fn pending_body(&self, at: BodyRef) -> Result<Option<Bytes>> {
-        let chunks = self.lock_unfailed()?.queue.pending_body(at);
+        let state = lock(&self.state);
+        if let Phase::Failed(error) = &state.phase {
+            let last = locate(at.block, (at.offset as usize + at.len as usize).saturating_sub(1)).0;
+            let may_be_lost = last > state.stored_sequence && !state.is_followed;
+            return if may_be_lost { Err(error.clone()) } else { Ok(None) };
+        }
+        let chunks = state.queue.pending_body(at);
+        drop(state);
         Ok(chunks.map(|chunks| chunks.concat().into()))
+    }
+
+    /// Notes that the store is reading the log, which matters once the claim has failed.
+    pub(crate) fn mark_followed(&self) {
+        let mut state = lock(&self.state);
+        state.is_followed = matches!(state.phase, Phase::Failed(_));
     }
 
     /// Purges the extents (runs of log messages that share a subject) that are no longer needed.
@@ -200,6 +219,7 @@ impl Writer {
             let heartbeat = HeartbeatBody { released: true, successor: state.successor.take() };
             state.queue.push_message(subject::HEARTBEAT.to_owned(), to_json(&heartbeat));
             state.phase = Phase::Releasing;
+            self.lease.end();
             self.queued.notify_one();
         }
         self.wait(state, |state| matches!(state.phase, Phase::Released)).map(drop)
@@ -210,6 +230,7 @@ impl Writer {
         let mut state = lock(&self.state);
         if let Phase::Open | Phase::Releasing = state.phase {
             state.phase = Phase::Failed(error);
+            self.lease.end();
             state.queue.clear();
             self.queued.notify_one();
             self.progress.notify_all();
@@ -247,7 +268,10 @@ impl Writer {
     fn run(&self, mut report: ReportFn) {
         let result = catch_unwind(AssertUnwindSafe(|| {
             while let Some(message) = self.next_message()? {
+                // The copy that is stored may be the first one, however late it is acknowledged.
+                let sent_at = Instant::now();
                 self.send(&message, &mut report)?;
+                self.lease.renew(sent_at);
                 if self.complete(&message) {
                     report(Report::Durable { upto: Lsn(message.header.next.0 - 1) });
                 }
@@ -266,7 +290,8 @@ impl Writer {
             state.is_idle = state.queue.is_empty() && matches!(state.phase, Phase::Open);
             state.is_idle
         };
-        let interval = self.stream.options.lease / HEARTBEATS_PER_LEASE;
+        // After a slow write, little or nothing is left of the lease, so the heartbeat follows at once.
+        let interval = (self.stream.options.lease / HEARTBEATS_PER_LEASE).saturating_sub(self.lease.age());
         let waited = self.queued.wait_timeout_while(lock(&self.state), interval, is_idle);
         let mut state = unless_failed(waited.unwrap_or_else(PoisonError::into_inner).0)?;
         if std::mem::take(&mut state.is_idle) {
@@ -286,8 +311,10 @@ impl Writer {
         let mut publish = Publish::new(stream, &message.subject, message.header, &message.body);
         let mut responder = None;
         loop {
+            let mut sent_at = Instant::now();
             let result = stream.retry().run(|| {
                 drop(self.lock_unfailed()?);
+                sent_at = Instant::now();
                 publish.attempt()
             });
             let error = match result {
@@ -296,16 +323,15 @@ impl Writer {
                 Err(error) => return Err(error),
             };
             // A shutdown does not wait for space.
-            let mut state = self.lock_open().map_err(|_| error.clone())?;
-            (state.is_full, state.confirmed_at) = (true, Instant::now());
-            drop(state);
+            self.lock_open().map_err(|_| error.clone())?.is_full = true;
+            self.lease.renew(sent_at);
             self.progress.notify_all();
             if responder.is_none() {
                 tracing::warn!(
                     stream = stream.options.stream_name(),
                     "JetStream is full; raise the storage limit of the stream, account or server"
                 );
-                responder = Some(stream.connection.respond(stream.options.subject(subject::FULL)));
+                responder = Some(stream.connection.respond(&stream.options.subject(subject::FULL)));
                 report(Report::Full(error));
             }
             pause(FULL_RETRY_DELAY.min(stream.options.lease / HEARTBEATS_PER_LEASE));
@@ -321,7 +347,7 @@ impl Writer {
     fn complete(&self, message: &Outgoing) -> bool {
         self.extents().record(&message.header);
         let mut state = lock(&self.state);
-        (state.stored_sequence, state.confirmed_at) = (message.header.sequence, Instant::now());
+        state.stored_sequence = message.header.sequence;
         if message.subject != subject::HEARTBEAT {
             state.writes += 1;
             state.bytes_written += message.body.iter().map(|chunk| chunk.len() as u64).sum::<u64>();

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use framegate_storage::StoreError;
+use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_jetstream::{JetStreamStore, Options};
 use serde_json::{Value, json};
 
-use super::{Log, without_heartbeats};
+use super::{Log, SHARD, without_heartbeats};
 use crate::nats::Nats;
 use crate::tls_authority::Authority;
 
@@ -52,7 +52,14 @@ fn a_password_is_checked_and_minimal_permissions_suffice() {
     (options.user, options.password) = (Some("gateway".into()), Some("wrong".into()));
     assert_refused(&options, "rejected the credentials");
     options.password = Some("secret".into());
-    assert_accepted(options);
+    assert_accepted(options.clone());
+
+    // The account's limits cannot be read with these permissions, which must not hold up anything else.
+    let mut log = Log::open(options);
+    assert_eq!(log.store.usage(SHARD).free_bytes, None);
+    log.write(100);
+    log.snapshot(0, &["state".into()]);
+    assert!(log.store.snapshot(SHARD).expect("read failed").is_some());
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod format;
 mod outages;
 mod ownership;
 mod proxy;
+mod replicas;
 mod space;
 
 use bytes::Bytes;

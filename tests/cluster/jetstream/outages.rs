@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use framegate_storage::{Lsn, Ownership, ShardStore, StoreError};
+use framegate_storage::conformance::Sample;
+use framegate_storage::{Lsn, Ownership, Pos, ShardStore, StoreError};
 use harness::wait_until;
 use serde_json::json;
 
@@ -26,6 +27,59 @@ fn a_write_whose_acknowledgement_is_lost_is_stored_once() {
     log.flush();
     assert_eq!(last_sequence(&nats), 3, "the waiting blocks share one message");
     log.verify(&nats);
+}
+
+#[test]
+fn a_silent_server_is_bypassed_and_its_late_copy_is_rejected() {
+    let nats = Nats::single();
+    let (silent, spare) = (Proxy::start(&nats), Proxy::start(&nats));
+    let mut options = nats.options();
+    options.servers = [&silent, &spare].map(|proxy| proxy.route(nats.options()).servers.remove(0)).into();
+    // A store starts with the server that connects first.
+    spare.set(Mode::DelayRequests);
+    let (mut log, reader, standby) = (Log::open(options.clone()), open(options.clone()), open(options));
+    log.write(100);
+    silent.set(Mode::Stall);
+    log.append(100);
+    silent.wait_for_request(".log.");
+    spare.set(Mode::Forward);
+    log.flush();
+    log.sample.check(&reader, Pos(0), 0, 1).expect("equal log");
+    assert_eq!(owner(&standby).epoch, log.claim.epoch);
+    wait_until("the lease", || log.store.holds_lease(SHARD).then_some(()));
+
+    log.write(100);
+    silent.set(Mode::Forward);
+    log.write(100);
+    log.verify(&nats);
+}
+
+#[test]
+fn a_late_acknowledgement_does_not_renew_the_lease() {
+    let nats = Nats::single();
+    let proxy = Proxy::start(&nats);
+    let mut options = proxy.route(nats.options());
+    options.lease = Duration::from_secs(1);
+    let store = std::sync::Arc::new(open(options));
+    let (weak, (sender, leases)) = (std::sync::Arc::downgrade(&store), std::sync::mpsc::channel());
+    let report = move |_| {
+        let _ = sender.send(weak.upgrade().is_some_and(|store| store.holds_lease(SHARD)));
+    };
+    let claim = store.claim(SHARD, Box::new(report)).expect("claimed");
+    let mut sample = Sample::new(1, claim.next);
+    // Retries if the write that is delayed happens to be a heartbeat.
+    wait_until("a delayed block", || {
+        let block = sample.block_of(vec!["record".into()], true);
+        proxy.set(Mode::Stall);
+        sample.append(&*store, &claim, block).expect("appended");
+        // The second resend follows the first copy by more than the lease.
+        wait_until("three copies", || (proxy.count_requests("Nats-Expected") >= 3).then_some(()));
+        let is_block = proxy.count_requests(".log.") >= 3;
+        proxy.set(Mode::Forward);
+        let held_lease = leases.recv().expect("a report");
+        is_block.then(|| assert!(!held_lease, "the lease was counted from the acknowledgement"))
+    });
+    wait_until("the next heartbeat", || store.holds_lease(SHARD).then_some(()));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_storage::{Epoch, Generation, LogStatus, Lsn, Ownership, Pos, ShardStore, StoreError};
+use framegate_storage::{BodyRef, Epoch, Generation, LogStatus, Lsn, Ownership, Pos, ShardStore, StoreError};
 use harness::wait_until;
 
 use super::proxy::{Mode, Proxy};
@@ -33,6 +33,23 @@ fn delayed_writes_of_a_replaced_owner_are_not_stored() {
     assert_eq!(again.claim.next.0, new.sample.last().0 + 1);
     again.write(100);
     again.fetch(0).expect("fetch failed");
+}
+
+#[test]
+fn a_replaced_owner_reads_bodies_as_a_follower() {
+    let nats = Nats::single();
+    let mut old = Log::open(without_heartbeats(&nats));
+    old.write(100);
+    let mut new = Log::open(without_heartbeats(&nats));
+    let pos = new.write(100);
+    old.append(100);
+    assert!(matches!(old.wait_for_failure(), StoreError::Fenced { .. }));
+    old.fetch(0).expect("a stored body stays readable");
+    assert!(matches!(old.fetch(1), Err(StoreError::Fenced { .. })), "a lost body is refused");
+
+    let block = old.store.read(SHARD, pos, 1).expect("read failed").remove(0);
+    let body = old.store.fetch(SHARD, &[BodyRef { block: pos, offset: 0, len: 100 }]).remove(0);
+    assert_eq!(body.expect("the new owner's body"), block.records);
 }
 
 #[test]

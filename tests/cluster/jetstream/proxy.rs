@@ -15,6 +15,8 @@ pub(super) enum Mode {
     Forward,
     LoseReplies,
     DelayRequests,
+    /// Delays requests but not pings, so that the client never notices the fault by itself.
+    Stall,
 }
 
 #[derive(Default)]
@@ -61,12 +63,15 @@ impl Proxy {
         state.delayed.drain(..).for_each(|(mut socket, bytes)| drop(socket.write_all(&bytes)));
     }
 
+    /// Returns how often `text` occurs in the delayed requests.
+    pub(super) fn count_requests(&self, text: &str) -> usize {
+        let state = self.state.lock().expect("lock");
+        state.delayed.iter().map(|(_, bytes)| String::from_utf8_lossy(bytes).matches(text).count()).sum()
+    }
+
     /// Waits until a delayed request contains `text`.
     pub(super) fn wait_for_request(&self, text: &str) {
-        harness::wait_until(text, || {
-            let state = self.state.lock().expect("lock");
-            state.delayed.iter().any(|(_, bytes)| String::from_utf8_lossy(bytes).contains(text)).then_some(())
-        });
+        harness::wait_until(text, || (self.count_requests(text) > 0).then_some(()));
     }
 }
 
@@ -80,7 +85,11 @@ fn relay(mut from: TcpStream, mut to: TcpStream, fault: Mode, state: Arc<Mutex<S
         let mut buffer = vec![0; 1 << 20];
         while let Ok(len @ 1..) = from.read(&mut buffer) {
             let mut state = state.lock().expect("lock");
-            if state.mode != fault {
+            let mode = match state.mode {
+                Mode::Stall if &buffer[..len] != b"PING\r\n" => Mode::DelayRequests,
+                mode => mode,
+            };
+            if mode != fault {
                 drop(state);
                 drop(to.write_all(&buffer[..len]));
             } else if fault == Mode::DelayRequests {

@@ -7,11 +7,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use framegate_storage::{ShardId, ShardStore};
+use framegate_storage::{ShardId, ShardStore, Usage};
 
 use super::executor::Executor;
 use crate::shard::command::Command;
 use crate::shard::log::ShardLog;
+use crate::shared::Measurement;
 
 /// Checks become more frequent once free space is below this multiple of the minimum, because messages
 /// that were already accepted still have to be written.
@@ -47,17 +48,27 @@ impl Drop for DiskMonitor {
 
 fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Receiver<()>) {
     let shared = executor.shared();
-    let free_min = shared.limits.disk_free_min_bytes;
-    let mut last_records = None;
+    let (mut last_records, mut last_usage) = (None, None::<Usage>);
     loop {
-        let free = store.usage(shard).free_bytes;
+        let mut free = None;
+        shared.space.measure(&shared.limits, &shared.admission, &mut || {
+            let usage = store.usage(shard);
+            let last = last_usage.replace(usage).unwrap_or(usage);
+            // A quota that was removed must not leave publishers blocked.
+            free = usage.free_bytes.or(last.free_bytes.map(|_| u64::MAX));
+            let grown = usage.disk_bytes.saturating_sub(last.disk_bytes);
+            Measurement { capacity: store.capacity_bytes(shard), free: usage.free_bytes, grown }
+        });
+        let free_min = shared.space.free_min_bytes();
         let records = shared.metrics.records.load(Ordering::Relaxed);
         let has_written = last_records.replace(records) != Some(records);
         // An idle shard with enough space is not woken.
         if has_written || free.is_some_and(|free| free < free_min) || shared.gate.blocked_reason().is_some() {
             executor.send(Command::DiskChecked { free });
         }
-        let is_near_limit = free.is_some_and(|free| free / NEAR_LIMIT_FACTOR < free_min);
+        // A shared store can be given a small quota at any time.
+        let is_near_limit =
+            store.caps().shared || free.is_some_and(|free| free / NEAR_LIMIT_FACTOR < free_min);
         let interval_ms = shared.limits.look_every_ms / if is_near_limit { NEAR_LIMIT_SPEEDUP } else { 1 };
         if stopped.recv_timeout(Duration::from_millis(interval_ms.max(1))) != Err(RecvTimeoutError::Timeout) {
             return;

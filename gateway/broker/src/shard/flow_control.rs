@@ -57,7 +57,7 @@ impl FlowControl {
     }
 
     pub(crate) fn check_disk(&mut self, free_bytes: u64, shared: &Shared) -> Option<FlowChange> {
-        let limit = shared.limits.disk_free_min_bytes;
+        let limit = shared.space.free_min_bytes();
         let threshold = if self.reasons.contains(BlockedReason::DiskLow) {
             limit.saturating_add(limit / 4)
         } else {

@@ -6,6 +6,7 @@ mod meter;
 mod policies;
 mod read_alarm;
 mod sinks;
+mod space;
 mod unread;
 mod vhosts;
 mod window;
@@ -18,6 +19,7 @@ use arc_swap::ArcSwap;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
+use self::space::Space;
 use self::vhosts::ServedVhosts;
 use crate::feed::Hub;
 use crate::histogram::Latencies;
@@ -39,8 +41,12 @@ pub(crate) use meter::{Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
 pub(crate) use sinks::{SinkSlot, Sinks};
+pub(crate) use space::Measurement;
 pub(crate) use unread::{LARGE_BYTES_MIN, UnreadBudget};
 pub(crate) use window::Window;
+
+/// The largest write that may use the reserve of a quota while publishers are blocked.
+const RESERVE_WRITE_BYTES_MAX: usize = 16 * 1024;
 
 /// The thread-safe state of one broker.
 pub(crate) struct Shared {
@@ -62,6 +68,7 @@ pub(crate) struct Shared {
     /// Set once the broker rejects new publishes.
     pub(crate) stopping: AtomicBool,
     pub(crate) admission: Admission,
+    pub(crate) space: Space,
     pub(crate) unread: Arc<UnreadBudget>,
     /// The memory of exchanges, bindings and queue arguments at the last check of resources.
     pub(crate) definition_bytes: AtomicU64,
@@ -108,6 +115,7 @@ impl Shared {
         Arc::new(Self {
             topology: ArcSwap::new(TopologyEditor::new(&vhosts).publish().unwrap_or_default()),
             admission: Admission::new(&limits),
+            space: Space::new(&limits),
             limits,
             headers,
             vhosts,
@@ -135,14 +143,23 @@ impl Shared {
         })
     }
 
-    /// Waits until `bytes` fit into the admission budget. Zero bytes need no permit.
+    /// Waits until `bytes` fit into the admission budget and the store's quota. Zero bytes need no permit.
     pub(crate) async fn admit(&self, bytes: usize) -> Result<Option<Permit>, BrokerError> {
         if bytes == 0 {
             return Ok(None);
         }
         let requested_at = Instant::now();
-        let reserved = self.admission.reserve(bytes).await.map_err(|_| self.closed_error())?;
-        Ok(Some(Permit { requested_at, _reserved: reserved }))
+        // Only a plugin's own writes start while publishers are blocked, and they may be what frees space.
+        let may_use_reserve = bytes <= RESERVE_WRITE_BYTES_MAX && self.gate.blocked_reason().is_some();
+        loop {
+            let reserved = self.admission.reserve(bytes).await.map_err(|_| self.closed_error())?;
+            if may_use_reserve || self.space.try_take(bytes as u64)? {
+                return Ok(Some(Permit { requested_at, _reserved: reserved }));
+            }
+            drop(reserved);
+            // Boxed, so that the future of a connection stays small.
+            Box::pin(self.space.wait_for(bytes as u64)).await;
+        }
     }
 
     /// Waits while the fence is closed. Fails if the broker stops meanwhile.
@@ -153,6 +170,7 @@ impl Shared {
     /// Wakes all waiting publishers, so that they notice that the shard has stopped.
     pub(crate) fn close(&self) {
         self.admission.close();
+        self.space.close();
         self.gate.open_permanently();
     }
 

@@ -16,12 +16,19 @@ pub(super) fn read(node: &Node) -> NodeStatus {
         status.add_refusals(listener.stats.refusals());
     }
     status.add_refusals(node.budget.refusals());
+    let mut free_min_bytes = None;
     for shard in node.shards.local() {
         status.add_shard(shard.index(), shard.broker());
         let usage = shard.store().usage(ShardId(0));
+        let capacity = shard.store().capacity_bytes(ShardId(0));
+        // The node shows the figures of the shard with the least space.
+        if usage.free_bytes.is_some_and(|free| status.disk_free_bytes.is_none_or(|least| free < least)) {
+            free_min_bytes = Some(shard.broker().limits().disk_free_min_bytes_within(capacity));
+        }
         status.disk_used_bytes += usage.disk_bytes;
         status.disk_free_bytes = status.disk_free_bytes.into_iter().chain(usage.free_bytes).min();
     }
+    status.disk_free_min_bytes = free_min_bytes.or(status.disk_free_min_bytes);
     status
 }
 

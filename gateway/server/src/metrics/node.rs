@@ -104,8 +104,6 @@ fn collect_broker(samples: &mut Samples, broker: &Broker) {
         "Bytes of deliveries that consumers have not read",
         broker.unread_bytes() as u64,
     );
-    let help = "Free bytes of the file system below which publishers are blocked";
-    samples.gauge("storage_free_min_bytes", help, limits.disk_free_min_bytes);
     let latencies = broker.latencies();
     let help = "Time from receiving a batch of persistent messages until it is durable";
     samples.histogram("publish_confirm_seconds", help, &latencies.confirm);
@@ -120,8 +118,11 @@ fn collect_storage(samples: &mut Samples, shard: &LocalShard) {
     samples.gauge("storage_log_bytes", "Bytes of blocks that can be read", usage.log_bytes);
     samples.gauge("storage_segments", "Segments of the log", usage.segments);
     if let Some(free) = usage.free_bytes {
-        samples.gauge("storage_free_bytes", "Free bytes of the file system", free);
+        samples.gauge("storage_free_bytes", "Free bytes of the file system or quota", free);
     }
+    let free_min =
+        shard.broker().limits().disk_free_min_bytes_within(shard.store().capacity_bytes(ShardId(0)));
+    samples.gauge("storage_free_min_bytes", "Free bytes below which publishers are blocked", free_min);
     samples.gauge("storage_blocks_in_flight", "Blocks not yet durable", usage.blocks_in_flight);
     samples.counter("storage_syncs", "Times that the log was synced to stable storage", usage.syncs);
     samples.counter("storage_writes", "Writes to the log, each of one or more blocks", usage.writes);

@@ -34,6 +34,8 @@ const SHUTDOWN_LOG_DIVISOR: u64 = 64;
 const SHUTDOWN_ENTRIES_MAX: u64 = 200_000;
 /// The longest time between snapshots while disk space is low.
 const LOW_DISK_INTERVAL_MS: u64 = 5000;
+/// The time until a follow-up snapshot while a quota blocks publishers.
+const QUOTA_FOLLOW_UP_MS: u64 = 500;
 /// The number of records that an idle shard writes after a snapshot.
 const IDLE_RECORDS: u64 = 2;
 /// The pause between relocation batches. It limits compaction to 8 MiB/s.
@@ -53,6 +55,8 @@ pub(crate) struct Compactor {
     bytes_since_snapshot: u64,
     /// The first record that the newest snapshot does not cover.
     snapshot_end: Lsn,
+    /// The number of queued messages in the newest snapshot.
+    snapshot_messages: u64,
     deadline: Deadline,
     snapshot_requested: bool,
     snapshot_running: bool,
@@ -83,6 +87,7 @@ impl Compactor {
             last_block: None,
             bytes_since_snapshot: 0,
             snapshot_end: Lsn(0),
+            snapshot_messages: 0,
             deadline: Deadline::default(),
             snapshot_requested: false,
             snapshot_running: false,
@@ -106,7 +111,10 @@ impl Compactor {
 
     /// Starts a snapshot if one is due. All appended records must have been applied in full.
     pub(crate) fn snapshot_if_due(&mut self, log: &ShardLog, ctx: &Context) {
-        if self.snapshot_requested || self.bytes_since_snapshot >= ctx.shared.limits.snapshot_log_bytes {
+        if self.snapshot_requested
+            || self.bytes_since_snapshot >= ctx.shared.limits.snapshot_log_bytes
+            || ctx.shared.space.is_snapshot_due()
+        {
             self.start_snapshot(log, ctx);
         }
     }
@@ -141,6 +149,7 @@ impl Compactor {
         ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
         self.snapshot_running = self.worker.send(Task::Snapshot(Box::new(snapshot)));
         self.snapshot_end = log.open_lsn();
+        self.snapshot_messages = queued_messages(log);
         self.bytes_since_snapshot = 0;
     }
 
@@ -162,7 +171,10 @@ impl Compactor {
 
     /// Schedules an early snapshot, so that consumed messages free their disk space soon.
     pub(crate) fn on_low_disk(&mut self, log: &ShardLog, ctx: &mut Context) {
-        if log.open_lsn().0 > self.snapshot_end.0 + IDLE_RECORDS {
+        // A single record can remove a whole backlog.
+        if log.open_lsn().0 > self.snapshot_end.0 + IDLE_RECORDS
+            || queued_messages(log) < self.snapshot_messages
+        {
             self.schedule_follow_up(ctx);
             self.schedule_within(LOW_DISK_INTERVAL_MS, ctx);
         }
@@ -190,6 +202,7 @@ impl Compactor {
         ctx: &mut Context,
     ) {
         self.snapshot_running = false;
+        ctx.shared.space.restart_snapshot_interval();
         let metrics = &ctx.shared.metrics;
         let report = match result {
             Ok(report) => report,
@@ -209,6 +222,11 @@ impl Compactor {
         Metrics::add(&metrics.release_failures, report.release_failures);
         if report.needs_follow_up && !log.is_closing() {
             self.schedule_follow_up(ctx);
+        }
+        // Under a quota, the next snapshot frees what this one has released, and publishers are waiting for it.
+        let is_awaited = ctx.shared.space.has_quota() && ctx.shared.gate.blocked_reason().is_some();
+        if is_awaited && report.released_segments > 0 && !log.is_closing() {
+            self.schedule_within(QUOTA_FOLLOW_UP_MS, ctx);
         }
         self.relocate(report.to_relocate, ctx);
     }
@@ -250,7 +268,12 @@ impl Compactor {
         if !log.is_writable() {
             return;
         }
-        relocation::rewrite(batch, log, &ctx.shared.metrics);
+        if ctx.shared.space.is_reserve_low() {
+            // Acknowledgements need the rest. The next snapshot selects the bodies again.
+            self.to_relocate.clear();
+        } else {
+            relocation::rewrite(batch, log, &ctx.shared.metrics);
+        }
         if self.to_relocate.is_empty() {
             self.schedule_follow_up(ctx);
         }
@@ -266,4 +289,8 @@ impl Compactor {
     pub(crate) fn is_relocating(&self) -> bool {
         self.batch_pending || !self.to_relocate.is_empty()
     }
+}
+
+fn queued_messages(log: &ShardLog) -> u64 {
+    log.logged().queues().map(|queue| queue.count).sum()
 }

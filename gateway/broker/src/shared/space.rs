@@ -1,0 +1,140 @@
+//! Keeps publishers within the quota of a store.
+//!
+//! Blocks are stored in order, so one that does not fit holds up the acknowledgements and snapshots that would
+//! free space. The low-disk alarm alone cannot prevent that, because a small quota can be used up between two
+//! measurements. Each measurement therefore grants credit, and a publish that exceeds it waits for the next.
+
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use tokio::sync::Notify;
+
+use super::Admission;
+use crate::limits::Limits;
+use crate::types::error::BrokerError;
+
+const UNLIMITED: u64 = u64::MAX;
+/// Space is freed two snapshots after it was released, so a quota must hold many snapshot intervals.
+const SNAPSHOTS_PER_QUOTA: u64 = 16;
+const SNAPSHOT_INTERVAL_BYTES_MIN: u64 = 32 * 1024;
+/// A publish is charged this multiple of its size, which covers its record and its share of snapshots.
+const CHARGE_FACTOR: u64 = 2;
+/// A smaller publish always waits, because other users of the quota may have left little of it for a while.
+const REFUSED_BYTES_MIN: u64 = 1024 * 1024;
+
+/// What the store reports.
+pub(crate) struct Measurement {
+    pub(crate) capacity: Option<u64>,
+    pub(crate) free: Option<u64>,
+    /// How much the store has grown since the previous measurement.
+    pub(crate) grown: u64,
+}
+
+pub(crate) struct Space {
+    capacity: AtomicU64,
+    free_min_bytes: AtomicU64,
+    /// All charges so far, and the total that they may reach.
+    charged: AtomicU64,
+    credit: AtomicU64,
+    /// The largest publish that has waited since the last measurement.
+    wanted: AtomicU64,
+    grown_since_snapshot: AtomicU64,
+    is_reserve_low: AtomicBool,
+    is_closed: AtomicBool,
+    measured: Notify,
+}
+
+impl Space {
+    pub(super) fn new(limits: &Limits) -> Self {
+        Self {
+            capacity: UNLIMITED.into(),
+            free_min_bytes: limits.disk_free_min_bytes.into(),
+            charged: 0.into(),
+            credit: UNLIMITED.into(),
+            wanted: 0.into(),
+            grown_since_snapshot: 0.into(),
+            is_reserve_low: false.into(),
+            is_closed: false.into(),
+            measured: Notify::new(),
+        }
+    }
+
+    /// Calls `read` once, and renews the credit.
+    pub(crate) fn measure(
+        &self,
+        limits: &Limits,
+        admission: &Admission,
+        read: &mut dyn FnMut() -> Measurement,
+    ) {
+        // In this order, every charged publish is counted: it is either still in flight or already stored.
+        let (charged, in_flight) = (self.charged.load(Acquire), admission.reserved_bytes());
+        let Measurement { capacity, free, grown } = read();
+        let mut free_min = limits.disk_free_min_bytes_within(capacity);
+        let (mut credit, wanted) = (UNLIMITED, self.wanted.swap(0, Relaxed));
+        let free = free.filter(|_| capacity.is_some() && free_min > 0);
+        self.is_reserve_low.store(free.is_some_and(|free| free < free_min / 2), Relaxed);
+        if let Some(free) = free {
+            // Publishes that passed the alarm before it was raised may use a quarter of the reserve.
+            let floor = free_min - free_min / 4;
+            credit = charged.saturating_add(free.saturating_sub(floor + in_flight * CHARGE_FACTOR));
+            // A publish that does not fit raises the alarm, which also starts to free space.
+            free_min = free_min.max(floor + wanted);
+        }
+        self.capacity.store(capacity.unwrap_or(UNLIMITED), Relaxed);
+        self.free_min_bytes.store(free_min, Relaxed);
+        self.grown_since_snapshot.fetch_add(grown, Relaxed);
+        self.credit.store(credit, Release);
+        self.measured.notify_waiters();
+    }
+
+    /// Charges for a publish that holds its share of the admission budget, unless it has to wait.
+    ///
+    /// # Errors
+    /// `TooLarge` if waiting might never end.
+    pub(super) fn try_take(&self, bytes: u64) -> Result<bool, BrokerError> {
+        let credit = self.credit.load(Acquire);
+        let take = |charged: u64| (charged + bytes <= credit).then_some(charged + bytes * CHARGE_FACTOR);
+        if credit == UNLIMITED || self.charged.fetch_update(AcqRel, Acquire, take).is_ok() {
+            return Ok(true);
+        }
+        let max = (self.capacity.load(Relaxed) / 2).max(REFUSED_BYTES_MIN);
+        if bytes > max { Err(BrokerError::TooLarge { bytes, max }) } else { Ok(false) }
+    }
+
+    /// Waits for the next measurement, which takes a publish of `bytes` into account.
+    pub(super) async fn wait_for(&self, bytes: u64) {
+        let measured = self.measured.notified();
+        self.wanted.fetch_max(bytes, Relaxed);
+        if !self.is_closed.load(Acquire) {
+            measured.await;
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Release);
+        self.measured.notify_waiters();
+    }
+
+    /// Returns the free space below which publishers are blocked.
+    pub(crate) fn free_min_bytes(&self) -> u64 {
+        self.free_min_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn has_quota(&self) -> bool {
+        self.capacity.load(Relaxed) != UNLIMITED
+    }
+
+    /// Returns whether more than half of a quota's reserve is used.
+    pub(crate) fn is_reserve_low(&self) -> bool {
+        self.is_reserve_low.load(Relaxed)
+    }
+
+    pub(crate) fn is_snapshot_due(&self) -> bool {
+        let interval = (self.capacity.load(Relaxed) / SNAPSHOTS_PER_QUOTA).max(SNAPSHOT_INTERVAL_BYTES_MIN);
+        self.grown_since_snapshot.load(Relaxed) >= interval
+    }
+
+    pub(crate) fn restart_snapshot_interval(&self) {
+        self.grown_since_snapshot.store(0, Relaxed);
+    }
+}
