@@ -46,7 +46,7 @@ class Changes:
         self.log.append(created)
         live = self._newest[kind]
         live.append(created)
-        # A gateway that is cut off knows only the oldest resources, so their deletion shows whether it is stale.
+        # Deleting the oldest makes it likely that a gateway which has been cut off since still knows the resource.
         if len(live) > 2:
             oldest = live.pop(0)
             oldest.deletion_started = time.monotonic()

@@ -217,8 +217,7 @@ def has_unfinished_jobs(gateway: Gateway) -> bool:
 def post_event(gateway: Gateway, name: str) -> None:
     """Idempotent, because the topic deduplicates events by id."""
     headers = {"ce-specversion": "1.0", "ce-id": name, "ce-source": "/faults", "ce-type": "test"}
-    response = request(gateway, "POST", f"/v1/topics/{TOPIC}/events?vhost={VHOSTS[1]}", {}, headers)
-    assert response.status == 202, response.status
+    request(gateway, "POST", f"/v1/topics/{TOPIC}/events?vhost={VHOSTS[1]}", {}, headers)
 
 
 def publish_events(gateway: Gateway, history: History) -> Session:

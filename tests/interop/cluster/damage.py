@@ -15,8 +15,8 @@ def blocks(stream: Path) -> list[Path]:
     return sorted(stream.glob("msgs/*.blk"), key=lambda block: int(block.stem))
 
 
-def recent_log_record(candidates: list[Path]) -> tuple[Path, int]:
-    """Returns the block and the offset of one of the last log records in some blocks."""
+def recent_log_records(candidates: list[Path]) -> list[tuple[Path, int]]:
+    """Returns the block and the offset of each of the last log records in some blocks."""
     records = []
     for block in candidates:
         data, offset = block.read_bytes(), 0
@@ -27,19 +27,18 @@ def recent_log_record(candidates: list[Path]) -> tuple[Path, int]:
             if b".log." in data[subject : subject + subject_length]:
                 records.append((block, offset))
             offset += length & LENGTH_MASK
-    assert records, f"{candidates} have no log record"
-    return records[-RECORDS_FROM_END:][0]
+    return records[-RECORDS_FROM_END:]
 
 
 def truncate_block(stream: Path) -> None:
-    """Leaves a hole in the stream, by truncating a block other than the last."""
-    block, offset = recent_log_record(blocks(stream)[:-1])
+    """Leaves a hole by truncating a block before the last, unless a snapshot has just made those obsolete."""
+    block, offset = (recent_log_records(blocks(stream)[:-1]) or recent_log_records(blocks(stream)))[0]
     os.truncate(block, offset + RECORD_HEADER.size // 2)
 
 
 def flip_bit(stream: Path) -> None:
     """Changes the time in a record's header, which invalidates its checksum."""
-    block, offset = recent_log_record(blocks(stream))
+    block, offset = recent_log_records(blocks(stream))[0]
     data = bytearray(block.read_bytes())
     data[offset + 12] ^= 1
     block.write_bytes(data)

@@ -30,6 +30,7 @@ def run_faults(report: Report, names: list[str], seed: int, tls: bool) -> None:
                 # Progress ends just after a cron slot. The delay spreads the faults across the slot.
                 time.sleep(rng.random())
                 FAULTS[name](cluster, workload, rng)
+                cluster.owners()
                 workload.wait_for_progress()
                 cluster.jetstream.wait_replicated()
             # The final check fails on these. Printing them now shows which fault caused them.

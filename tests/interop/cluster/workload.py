@@ -18,9 +18,10 @@ from wait import until
 
 # Each client has one request in flight and pauses after it, unless the suite is waiting for its progress.
 PUBLISH_INTERVAL_S = 0.4
-CHANGE_INTERVAL_S = 5
+CHANGE_INTERVAL_S = 6
 HOLD_INTERVAL_S = 0.4
 CONTEND_INTERVAL_S = 1
+ONLY_WHEN_HURRIED = threading.TIMEOUT_MAX
 RECONNECT_DELAY_S = 0.4
 # The number of the latest changes of the directory that are probed again after the final restart.
 FINAL_PROBES = 60
@@ -84,12 +85,14 @@ class Workload:
         self._publishers: list[Client] = []
         self._consumers: list[Client] = []
         self._changers: list[Client] = []
+        # A change of the directory during a failover may wait out the old owner, so nothing waits for these.
+        self._background: list[Client] = []
         self._probers: list[tuple[Gateway, Prober]] = []
         self._directory = Directory()
         self._add_traffic()
         if changes:
             self._add_changes()
-        self._clients = self._publishers + self._consumers + self._changers
+        self._clients = self._publishers + self._consumers + self._changers + self._background
 
     def _add_traffic(self) -> None:
         publisher = functools.partial(Client, interval_s=PUBLISH_INTERVAL_S)
@@ -107,7 +110,8 @@ class Workload:
         history, bindings = self.history, {vhost: Changes() for vhost in VHOSTS}
         for index, gateway in enumerate(self._gateways):
             here, previous = [gateway], self._gateways[index - 1]
-            self._changers.append(Client(self._directory.change_directory, here, interval_s=CHANGE_INTERVAL_S))
+            self._background.append(Client(self._directory.change_directory, here, interval_s=CHANGE_INTERVAL_S))
+            self._changers.append(Client(self._directory.change_directory, here, interval_s=ONLY_WHEN_HURRIED))
             for vhost in VHOSTS:
                 publisher, visitor = Prober(bindings[vhost]), Prober(self._directory.changes)
                 self._probers += [(gateway, publisher), (gateway, visitor)]
@@ -131,7 +135,8 @@ class Workload:
     def wait_for_progress(self, gateways: Sequence[Gateway] | None = None) -> None:
         """Waits until each client of `gateways` has begun and completed an operation, and the schedule has run."""
         selected = set(gateways or self._gateways)
-        awaited = [client for client in self._clients if selected.issuperset(client.gateways)]
+        awaited = self._publishers + self._consumers + self._changers
+        awaited = [client for client in awaited if selected.issuperset(client.gateways)]
         since, cron_jobs = time.monotonic(), len(self.history.cron_jobs)
 
         def stalled() -> dict[str, BaseException | None]:
@@ -159,7 +164,7 @@ class Workload:
 
     def stop_publishers(self) -> None:
         """Stops all clients but the consumers."""
-        writers = self._publishers + self._changers
+        writers = self._publishers + self._changers + self._background
         for client in writers:
             client.stop()
 
