@@ -235,7 +235,7 @@ fn a_read_that_fails_with_the_lease_raises_no_alarm() {
     client.publish("q", &json!("stored"));
     // More than the store caches, so that a read of the first message needs NATS after the restart.
     for _ in 0..10 {
-        client.publish("q", &json!("x".repeat(1 << 20)));
+        client.publish("q", &json!("x".repeat(1_000_000)));
     }
     drop(client);
     let owner = owner.restart();
@@ -341,8 +341,10 @@ fn the_clients_of_a_hung_standby_lose_their_messages_and_locks() {
     let mut socket = Ws::connect(&hung.address("http"));
     socket.subscribe("s", "t");
     let _stream = Sse::open(&hung.address("http"), "topic=t", &[]);
-    let connections =
-        || get(&owner, "/admin/v1/connections").json()["connections"].as_array().expect("a list").len();
+    let connections = || {
+        let list = get(&owner, "/admin/v1/connections").json()["connections"].take();
+        list.as_array().expect("a list").iter().filter(|row| row["peer"].is_string()).count()
+    };
     assert_eq!(connections(), 4);
 
     hung.signal(Signal::SIGSTOP);

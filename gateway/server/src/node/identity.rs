@@ -14,7 +14,7 @@ use framegate_storage::StoreError;
 use futures_util::future::{BoxFuture, join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{DIRECTORY_AGE_MAX, IdentityPolls, Node, freshness};
 use crate::config::Config;
@@ -24,6 +24,8 @@ use crate::shutdown::until_signalled;
 
 /// How long a change waits for the shards to apply it, which may include deleting a large vhost.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause before a shard is asked again, which may have a new owner by then.
+const APPLY_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The pause after a shard failed to add or remove a vhost.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -232,15 +234,18 @@ fn installed(shard: &Management) -> Result<Arc<ShardIdentity>, Error> {
     shard.state().get::<Slot>().0.get().cloned().ok_or_else(|| Error::unavailable("the shard is starting"))
 }
 
-/// Has a shard apply a revision, and returns whether it did. Otherwise this waits until the revision has been
+/// Has a shard apply a revision, and returns whether it did. It tries again until the revision has been
 /// stored for so long that the shard's owner has either caught up or stopped serving clients.
 async fn apply_on(node: &Arc<Node>, index: u16, revision: u64, stored_at: Instant) -> bool {
     let limit = if node.shards.get(index).check_ready().is_ok() { APPLY_TIMEOUT } else { DIRECTORY_AGE_MAX };
-    let is_applied = matches!(timeout(limit, shards(node).call(index, Apply { revision })).await, Ok(Ok(())));
-    if !is_applied && node.is_clustered() {
-        sleep_until(stored_at + DIRECTORY_AGE_MAX).await;
+    loop {
+        let outcome = timeout_at(stored_at + limit, shards(node).call(index, Apply { revision })).await;
+        let is_applied = matches!(outcome, Ok(Ok(())));
+        if is_applied || !node.is_clustered() || stored_at.elapsed() >= DIRECTORY_AGE_MAX {
+            return is_applied;
+        }
+        sleep(APPLY_RETRY_DELAY).await;
     }
-    is_applied
 }
 
 /// Weak, because the node holds the identity service.
