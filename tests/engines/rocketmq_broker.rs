@@ -34,7 +34,8 @@ pub(crate) fn with_broker(version: &'static str, test: impl FnOnce(&mut Broker))
     let lib = install(version);
     if env::var_os(ISOLATED_VARIABLE).is_some() {
         let mut broker = Broker { version, lib, dir: TempDir::new().expect("directory"), launcher: None };
-        broker.start("");
+        // Version 5 cannot delete a topic without its timer store.
+        broker.start("timerWheelEnable=true\n");
         return test(&mut broker);
     }
     let is_root = fs::metadata("/proc/self").expect("procfs").uid() == 0;
