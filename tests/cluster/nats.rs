@@ -101,9 +101,14 @@ impl Nats {
     /// second. The stream must have a third file, so that its end stays intact.
     pub(crate) fn damage(&mut self, index: usize) {
         self.wait_until_replicated();
-        self.kill(index);
+        // After a kill, the server might restore the messages from its Raft log.
+        let mut process = self.nodes[index].process.take().expect("running");
+        let stop = Command::new("sh").args(["-c", &format!("kill -INT {}", process.id())]).status();
+        assert!(stop.is_ok_and(|status| status.success()) && process.wait().is_ok(), "n{index} did not stop");
         let dir = format!("n{index}/jetstream/$G/streams/{}/msgs", self.options().stream_name());
         let file = |number: u32| self.dir.path().join(&dir).join(format!("{number}.blk"));
+        // Without its index, the server also forgets where the stream began.
+        fs::remove_file(file(1).with_file_name("index.db")).expect("an index");
         assert!(file(3).exists(), "the stream is too short");
         for (number, divisor) in [(1, 1 << 20), (2, 2)] {
             let file = fs::File::options().write(true).open(file(number)).expect("a block file");

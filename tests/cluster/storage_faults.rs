@@ -106,7 +106,8 @@ fn an_account_s_limit_blocks_publishers_until_consumers_free_space() {
 #[test]
 fn a_message_beyond_the_quota_is_refused_and_removing_the_quota_unblocks() {
     let nats = Nats::single();
-    let gateway = Gateway::start_with(options(&nats, "g0", "[http]\nbody_bytes_max = 8000000"));
+    let gateway =
+        Gateway::start_with(options(&nats, "g0", "protocols.cloudevents.event_bytes_max = 8000000"));
     nats.configure_stream("max_bytes", QUOTA);
     wait_until("the quota", || {
         (gateway.metric("framegate_storage_free_min_bytes") == (QUOTA / 2) as f64).then_some(())

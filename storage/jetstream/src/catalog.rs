@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::format::{ClaimBody, Message, subject, to_json};
 use crate::options::Options;
+use crate::replicas::Query;
 use crate::stream::{ApiError, POLL_TIMEOUT, STREAM_NOT_FOUND, Stream, TRANSFER_TIMEOUT, parse_reply};
 use crate::{Result, provision};
 
@@ -86,14 +87,18 @@ impl Catalog {
             let Some(state) = self.state(&name, &claims)? else { return Ok(StreamContent::Missing) };
             let [first, last, messages] =
                 ["first_seq", "last_seq", "messages"].map(|key| state[key].as_u64().unwrap_or(0));
-            if messages == 0 {
-                return Ok(if last == 0 {
-                    StreamContent::Unused
-                } else {
-                    StreamContent::Purged { messages }
-                });
+            if last == 0 {
+                return Ok(StreamContent::Unused);
             }
-            if let Some(Message { header, body }) = read(json!({ "last_by_subj": claims }))? {
+            let mut claim = read(json!({ "last_by_subj": claims }))?;
+            if claim.is_none() && options.replicas > 1 {
+                // A damaged leader looks the same as a purged stream.
+                claim = claim_of_any_replica(&options)?;
+            }
+            if claim.is_none() && messages == 0 {
+                return Ok(StreamContent::Purged { messages });
+            }
+            if let Some(Message { header, body }) = claim {
                 let claim = serde_json::from_slice::<ClaimBody>(&body);
                 let config_digest = claim.map(|claim| claim.config_digest).unwrap_or_default();
                 return Ok(StreamContent::Log { generation: Some(header.generation), config_digest });
@@ -215,4 +220,18 @@ impl Catalog {
             error,
         )
     }
+}
+
+/// Asks every replica of a shard's stream for its claim.
+fn claim_of_any_replica(options: &Options) -> Result<Option<Message>> {
+    let stream = Stream::connect(options.clone())?;
+    let found = match stream.find(Query::Last(subject::CLAIM), &|_| true) {
+        // Opening the store reports the cause.
+        Err(StoreError::Corrupt { .. } | StoreError::Version { .. }) => return Ok(None),
+        result => result?,
+    };
+    if found.message.is_none() {
+        found.check_complete(&stream)?;
+    }
+    Ok(found.message)
 }

@@ -41,6 +41,15 @@ impl ReadAhead {
     }
 }
 
+/// A message that no reachable replica has.
+#[derive(Default)]
+struct Absent {
+    /// Set if a replica could not be asked.
+    outage: Option<StoreError>,
+}
+
+type Lookup = Result<Arc<LogMessage>, Absent>;
+
 /// Where a sequential read continues.
 #[derive(Clone, Copy)]
 struct Cursor {
@@ -86,7 +95,9 @@ impl Reader {
         let start = from.max(Pos(self.trimmed.load(Ordering::Relaxed)));
         let mut cursor = Cursor { sequence: sequence_of(start), next: Lsn(1) };
         if from != Pos(0) {
-            let message = self.first_message(from, || BATCH_MESSAGES_MAX, retry)?;
+            let message = self
+                .first_message(from, || BATCH_MESSAGES_MAX, retry)?
+                .map_err(|_| StoreError::NotFound { pos: from })?;
             // If `from` points just after the start of a block, that block has been read. Skip the messages
             // that continue it.
             if let Some(previous) = message.block(Pos(from.0 - 1)) {
@@ -95,9 +106,16 @@ impl Reader {
             }
         }
         let mut blocks = Assembler { from: start, bytes_max, ..Assembler::default() };
-        let mut batch = VecDeque::new();
+        let (mut batch, mut end) = (VecDeque::new(), None);
         while !blocks.is_full() {
             if batch.is_empty() {
+                // A busy owner writes as fast as this reads, so stop where the log ended during this call.
+                if end.is_none() && !blocks.complete.is_empty() {
+                    end = Some(retry.run(|| self.stream.tail(POLL_TIMEOUT))?);
+                }
+                if end.is_some_and(|end| cursor.sequence > end) {
+                    break;
+                }
                 batch = self.scan(cursor.sequence, BATCH_MESSAGES_MAX);
             }
             let message = match batch.pop_front() {
@@ -124,15 +142,20 @@ impl Reader {
     /// Returns a copy of a body, so that the caller does not pin its whole message.
     pub(crate) fn fetch(&self, at: BodyRef, ahead: &ReadAhead, retry: Retry<'_>) -> Result<Bytes> {
         let not_found = || StoreError::NotFound { pos: at.block };
+        // A body is wanted because it is live, so a replica that could not be asked may well have it.
+        let absent = |Absent { outage }| {
+            outage.inspect(|outage| self.stream.report_outage(outage)).unwrap_or_else(not_found)
+        };
         let (offset, len) = (at.offset as usize, at.len as usize);
-        let mut message = self.first_message(at.block, || ahead.batch(sequence_of(at.block)), retry)?;
+        let mut message =
+            self.first_message(at.block, || ahead.batch(sequence_of(at.block)), retry)?.map_err(absent)?;
         message.block(at.block).filter(|block| offset + len <= block.len).ok_or_else(not_found)?;
         let epoch = message.header.epoch;
         let mut body = BytesMut::with_capacity(len);
         while body.len() < len {
             let (sequence, start) = locate(at.block, offset + body.len());
             if sequence != message.header.sequence {
-                message = self.message(sequence, || ahead.batch(sequence), retry)?.ok_or_else(not_found)?;
+                message = self.message(sequence, || ahead.batch(sequence), retry)?.map_err(absent)?;
             }
             if message.header.epoch != epoch || start >= message.body.len() {
                 return Err(not_found());
@@ -142,48 +165,35 @@ impl Reader {
         Ok(body.freeze())
     }
 
-    /// Returns the message in which the block at `pos` starts, or `NotFound` if it was trimmed or purged.
-    fn first_message(
-        &self,
-        pos: Pos,
-        batch: impl FnOnce() -> usize,
-        retry: Retry<'_>,
-    ) -> Result<Arc<LogMessage>> {
+    /// Returns the message in which the block at `pos` starts, unless it was trimmed or purged.
+    fn first_message(&self, pos: Pos, batch: impl FnOnce() -> usize, retry: Retry<'_>) -> Result<Lookup> {
         if pos.0 < self.trimmed.load(Ordering::Relaxed) {
-            return Err(StoreError::NotFound { pos });
+            return Ok(Err(Absent::default()));
         }
-        self.message(sequence_of(pos), batch, retry)?.ok_or(StoreError::NotFound { pos })
+        self.message(sequence_of(pos), batch, retry)
     }
 
     /// Returns one message. On a cache miss, `batch` says how many to load.
-    fn message(
-        &self,
-        sequence: u64,
-        batch: impl FnOnce() -> usize,
-        retry: Retry<'_>,
-    ) -> Result<Option<Arc<LogMessage>>> {
+    fn message(&self, sequence: u64, batch: impl FnOnce() -> usize, retry: Retry<'_>) -> Result<Lookup> {
         if let Some(cached) = lock(&self.cache).get(sequence) {
-            return Ok(Some(cached));
+            return Ok(Ok(cached));
         }
         let first = self.scan(sequence, batch()).pop_front();
         if let Some(message) = first.filter(|message| message.header.sequence == sequence) {
-            return Ok(Some(message));
+            return Ok(Ok(message));
         }
-        let found = retry.run(|| {
+        retry.run(|| {
             if self.stream.tail(POLL_TIMEOUT)? < sequence {
-                return Ok(None);
+                return Ok(Err(Absent::default()));
             }
             let is_wanted = |message: &Message| message.header.sequence == sequence;
-            let found = self.stream.find(Query::Next(subject::LOGS, sequence), &is_wanted)?;
-            if found.message.as_ref().is_some_and(is_wanted) {
-                return Ok(found.message);
-            }
-            self.check_absence(sequence, &found).map(|()| None)
-        })?;
-        if found.is_some() {
+            let mut found = self.stream.find(Query::Next(subject::LOGS, sequence), &is_wanted)?;
+            let Some(message) = found.message.take().filter(is_wanted) else {
+                return self.check_absence(sequence, &found).map(Err);
+            };
             self.stream.report_hole(sequence);
-        }
-        Ok(found.map(|message| self.insert(message)))
+            Ok(Ok(self.insert(message)))
+        })
     }
 
     /// Returns the next log message after one replica has skipped it or had none. The result skips messages only
@@ -209,11 +219,13 @@ impl Reader {
     }
 
     /// Fails with `Unavailable` if a replica that could not be asked may have the message at `sequence`. Below
-    /// the newest snapshot, messages are purged routinely, so the word of a majority is enough.
-    fn check_absence(&self, sequence: u64, found: &Found) -> Result<()> {
-        let Err(outage) = found.check_complete(&self.stream) else { return Ok(()) };
+    /// the newest snapshot, messages are purged routinely, so there is no point in waiting for that replica.
+    fn check_absence(&self, sequence: u64, found: &Found) -> Result<Absent> {
+        let Err(outage) = found.check_complete(&self.stream) else { return Ok(Absent::default()) };
         match snapshots::retained(&self.stream)?.last() {
-            Some(newest) if sequence < sequence_of(Pos(newest.replay_from)) => Ok(()),
+            Some(newest) if sequence < sequence_of(Pos(newest.replay_from)) => {
+                Ok(Absent { outage: Some(outage) })
+            }
             _ => Err(outage),
         }
     }

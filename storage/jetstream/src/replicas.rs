@@ -27,6 +27,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const LAG_MESSAGES_MAX: u64 = 2;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Entries of the [`DamageLog`] for events that concern no particular server. A server's name has no spaces.
+const SEARCH: &str = "a search";
+const OUTAGE: &str = "an outage";
+
 /// Selects one message. Subjects are relative to the shard's prefix.
 #[derive(Clone, Copy)]
 pub(crate) enum Query<'a> {
@@ -145,11 +149,18 @@ impl Stream {
 
     /// Looks in the background for the replica that did not return the intact message at `sequence`.
     pub(crate) fn report_hole(self: &Arc<Self>, sequence: u64) {
-        // A replica may not have the newest messages yet. The empty name limits the rate of searches.
-        if sequence + LAG_MESSAGES_MAX < self.known_tail() && self.damage_log.is_due("") {
+        // A replica may not have the newest messages yet.
+        if sequence + LAG_MESSAGES_MAX < self.known_tail() && self.damage_log.is_due(SEARCH) {
             let stream = Arc::clone(self);
             let search = move || drop(stream.find(Query::At(sequence), &|_| false));
             drop(std::thread::Builder::new().name("jetstream-check".to_owned()).spawn(search));
+        }
+    }
+
+    /// Warns that a body may only be on a replica that cannot be asked.
+    pub(crate) fn report_outage(&self, outage: &StoreError) {
+        if self.damage_log.is_due(OUTAGE) {
+            tracing::warn!("cannot read a message body: {outage}");
         }
     }
 

@@ -83,6 +83,28 @@ fn a_late_acknowledgement_does_not_renew_the_lease() {
 }
 
 #[test]
+fn a_read_ends_although_the_owner_keeps_writing() {
+    let nats = Nats::single();
+    let proxy = Proxy::start(&nats);
+    let mut log = Log::open(without_heartbeats(&nats));
+    let follower = open(proxy.route(nats.options()));
+    log.write(100);
+    proxy.set(Mode::Stall);
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| follower.read(SHARD, Pos(0), usize::MAX));
+        // Every request of the follower finds a block that its previous request did not.
+        wait_until("the read to end", || {
+            if proxy.count_requests("$JS.API") > 0 {
+                log.write(100);
+                proxy.set(Mode::Stall);
+            }
+            read.is_finished().then_some(())
+        });
+        assert!(!read.join().expect("thread panicked").expect("read failed").is_empty());
+    });
+}
+
+#[test]
 fn a_fetch_waits_through_an_outage() {
     let nats = Nats::single();
     let proxy = Proxy::start(&nats);

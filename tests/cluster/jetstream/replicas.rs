@@ -44,7 +44,7 @@ fn every_read_finds_the_only_intact_replica() {
     let reader =
         wait_until("a store", || framegate_storage_jetstream::JetStreamStore::open(options.clone()).ok());
     nats.kill(2);
-    let read = reader.read(SHARD, Pos(0), 1).map(|blocks| blocks.len());
+    let read = reader.read(SHARD, log.sample.blocks[1].0, 1).map(|blocks| blocks.len());
     assert!(matches!(read, Err(StoreError::Unavailable { .. })), "{read:?}");
     let body =
         reader.fetch(SHARD, &[BodyRef { block: log.sample.blocks[0].0, offset: 0, len: 100 }]).remove(0);
