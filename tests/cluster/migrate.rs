@@ -313,7 +313,9 @@ fn an_outdated_copy_of_a_vhost_never_replaces_the_original() {
 fn unsafe_migrations_and_starts_are_refused() {
     let (nats, mut gateway) = (Nats::single(), Gateway::start());
     // A long lease keeps the owner alive on a loaded machine.
-    let (home, stream) = (gateway.home().to_owned(), jetstream(&nats) + "cluster.lease_ms = 6000\n");
+    // Without a reserve, a publisher can fill the stream.
+    let settings = "cluster.lease_ms = 6000\nlimits.disk_free_min_bytes = 0\n";
+    let (home, stream) = (gateway.home().to_owned(), jetstream(&nats) + settings);
     put(&gateway, "/", &["q"], b"kept");
     assert_refused(migrate(&home, &[JOURNAL], &[&stream], &[]), "is in use by another process");
     stop(&mut gateway);

@@ -34,7 +34,7 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, FatalError> {
         }
     }
     // The intact shards are reported even if another is lost.
-    let presence = storage::check_presence(&config);
+    let presence = storage::inspect_presence(&config);
     let Some((first, others)) = reports.split_first_mut() else {
         presence?;
         return Err(FatalError::usage(format!("no journal found in {}", Location::new(&config, 0)?)));

@@ -21,10 +21,13 @@ fn stored_arguments_policy_matches_and_restrictions_keep_their_meaning() {
     assert_eq!(queue["arguments"], json!({"x-queue-mode": "lazy", "owner": "billing"}), "{queue}");
     assert_eq!(queue["policy"], "dlq", "{queue}");
 
-    // The user who declared both queues may read only the topic `open`.
+    // The user who declared both queues may read only the topic `open`. An event that looks like a reply
+    // also goes to the queue of its name, unless that queue is restricted.
     let mut amqp = Amqp::connect(&gateway.address("amqp"));
     for (queue, is_delivered) in [("open", true), ("secret", false)] {
-        amqp.publish(1, "", queue, 0, &[0x10, 0, 2], b"event");
+        let event =
+            json!({"specversion": "1.0", "id": queue, "source": "/", "type": "t", "emcorrelationid": "1"});
+        assert_eq!(http::publish(&gateway.address("http"), queue, &event).status, 202);
         assert_eq!(amqp.get(queue).is_some(), is_delivered, "{queue}");
     }
 

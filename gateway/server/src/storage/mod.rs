@@ -22,8 +22,8 @@ pub(crate) use placement::{
     check_placement, check_shard_count, read_shard, replay, stored_vhosts, vhosts_with_data, with_vhosts,
 };
 pub(crate) use presence::{
-    Surplus, check_presence, create_shard, erase_if_purged, expect_copies, forget_shards, record_copies,
-    record_repaired, record_shards,
+    Surplus, check_presence, create_shard, erase_if_purged, expect_copies, forget_shards, inspect_presence,
+    record_copies, record_repaired, record_shards,
 };
 pub(crate) use recreate::{RecreateShardArgs, recreate_shard};
 

@@ -162,6 +162,21 @@ pub(crate) fn check_presence(config: &Config) -> Result<(), FatalError> {
     open(config)?.map_or(Ok(()), |deployment| Survey::take_intact(config, &deployment).map(drop))
 }
 
+/// Like [`check_presence`], but only warns of a shard that a repair has yet to copy, so that each result of
+/// a repair can be verified by itself.
+pub(crate) fn inspect_presence(config: &Config) -> Result<(), FatalError> {
+    let survey = Survey::take(config, &Deployment::open(config)?)?;
+    for shard in (0..).take(survey.contents.len()) {
+        let Some(loss) = survey.loss(config, shard)? else { continue };
+        let error = refusal(&Location::new(config, shard)?, shard, loss);
+        if survey.record.shards.get(&shard) != Some(&None) {
+            return Err(error);
+        }
+        eprintln!("framegate: warning: {}", error.message);
+    }
+    Ok(())
+}
+
 /// What to do with recorded shards that the configuration no longer has.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Surplus {
