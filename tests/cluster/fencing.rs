@@ -181,7 +181,7 @@ fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     let nats = Nats::single();
     let partition = Partition::new(&nats);
     let old = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g0", USERS))));
-    let new = Gateway::start_with(options(&nats, "g1", USERS));
+    let new = Gateway::start_with(with_short_lease(options(&nats, "g1", USERS)));
     let (token, mut readers) = (create_token(&old, "t"), Readers::connect(&old));
 
     partition.cut_all();
@@ -192,7 +192,7 @@ fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     readers.send_requests();
     let mut peek = begin_get(&old, &bearer(&token), "/queues/transient/messages");
     let mut login = MessageX::connect(&old.address("messagex"));
-    login.try_send("AUTH", json!({"token": token})).expect("sent");
+    let request = login.try_send("AUTH", json!({"token": token})).expect("sent");
     assert_probes_answer(&old);
     let metrics =
         http::request(&old.address("http"), "GET", "/metrics", &[("Authorization", &bearer(&token))], b"");
@@ -201,8 +201,13 @@ fn a_replaced_owner_confirms_nothing_and_accepts_no_revoked_token() {
     partition.heal();
     readers.assert_closed_without_replies();
     let response = read_rest(&mut peek);
-    assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
-    assert_eq!(read_rest(login.socket()), "");
+    // A client that still waits after the step down is forwarded, and the new owner refuses it.
+    assert!(
+        ["HTTP/1.1 503 ", "HTTP/1.1 401 "].iter().any(|status| response.starts_with(status)),
+        "{response}"
+    );
+    let response = login.try_response(&request);
+    assert!(!matches!(response, Ok(Ok(_))), "{response:?}");
 }
 
 #[test]
@@ -210,7 +215,7 @@ fn a_frozen_owner_does_not_answer_the_requests_that_it_finds_when_it_resumes() {
     let nats = Nats::single();
     let partition = Partition::new(&nats);
     let old = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g0", USERS))));
-    let new = Gateway::start_with(options(&nats, "g1", USERS));
+    let new = Gateway::start_with(with_short_lease(options(&nats, "g1", USERS)));
     let mut readers = Readers::connect(&old);
     old.signal(Signal::SIGSTOP);
     wait_for_owner(&new, 0, "g1");
@@ -261,7 +266,7 @@ fn open_shop(node: &Gateway) -> String {
 fn a_node_that_has_lost_shard_0_follows_later_changes_of_tokens() {
     let (nats, config) = (Nats::single(), format!("{SHOP}{USERS}"));
     let first = Gateway::start_with(with_short_lease(options(&nats, "g0", &config)));
-    let second = Gateway::start_with(options(&nats, "g1", &config));
+    let second = Gateway::start_with(with_short_lease(options(&nats, "g1", &config)));
     let old = open_shop(&first);
     first.signal(Signal::SIGSTOP);
     (0..2).for_each(|shard| wait_for_owner(&second, shard, "g1"));

@@ -86,8 +86,8 @@ pub(super) enum BodyRead {
     Discarded,
     /// The body may become readable again. Holds the cause.
     Failed(String),
-    /// The read failed while the shard was not owned for certain, which is no sign of damage: a new owner may
-    /// have moved the body.
+    /// A shared store was unreachable, or the shard may have a new owner that has moved the body. Neither is
+    /// a sign of damage.
     Interrupted,
 }
 
@@ -102,7 +102,9 @@ impl BodyRead {
         let error = match fetched.map(|bytes| Frame::parse(bytes, &limits)) {
             Ok(Ok(frame)) => return Self::Frame(frame),
             Ok(Err(error)) => error.to_string(),
-            Err(StoreError::Fenced { .. }) => return Self::Interrupted,
+            Err(StoreError::Fenced { .. } | StoreError::Unavailable { .. }) if store.caps().shared => {
+                return Self::Interrupted;
+            }
             Err(_) if store.ownership().is_some_and(|ownership| !ownership.holds_lease(shard)) => {
                 return Self::Interrupted;
             }
