@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use framegate_broker::BrokerError;
 use framegate_broker::external::{
@@ -23,8 +24,8 @@ const CONCURRENT_LOOKUPS_MAX: usize = 4;
 enum TopicState {
     /// The topic is being looked up or created, and these records wait for it in order.
     Preparing(Vec<(Record, SendCallback)>),
-    /// The topic was prepared, and discovery has not listed it yet.
-    Ready,
+    /// The topic was prepared at this time, and discovery has not listed it yet.
+    Ready(Instant),
 }
 
 /// The sink through which the broker publishes to an engine. Cheap to clone.
@@ -57,14 +58,14 @@ impl TopicSink for Sender {
         let is_listed = self.0.discovery.catalog.borrow().topics.contains(topic);
         match new_topics.get_mut(topic) {
             Some(TopicState::Preparing(waiting)) => return waiting.push((record, done)),
-            Some(TopicState::Ready) if is_listed => drop(new_topics.remove(topic)),
+            Some(TopicState::Ready(_)) if is_listed => drop(new_topics.remove(topic)),
             None if !is_listed => {
                 new_topics.insert(topic.to_owned(), TopicState::Preparing(vec![(record, done)]));
                 drop(new_topics);
                 self.0.runtime.spawn(self.clone().prepare_and_send(topic.to_owned()));
                 return;
             }
-            Some(TopicState::Ready) | None => {}
+            Some(TopicState::Ready(_)) | None => {}
         }
         drop(new_topics);
         self.send_record(topic, record, done);
@@ -92,7 +93,15 @@ impl Sender {
     pub(crate) async fn follow_discovery(self) {
         let mut catalog = self.0.discovery.catalog.clone();
         while catalog.changed().await.is_ok() {
-            self.new_topics().retain(|_, state| matches!(state, TopicState::Preparing(_)));
+            let mut new_topics = self.new_topics();
+            let catalog = catalog.borrow();
+            new_topics.retain(|topic, state| match state {
+                TopicState::Preparing(_) => true,
+                // A search that began earlier may have missed the topic, which still counts towards the limit.
+                TopicState::Ready(at) => {
+                    catalog.searched_at < Some(*at) && !catalog.topics.contains(topic.as_str())
+                }
+            });
         }
     }
 
@@ -138,7 +147,7 @@ impl Sender {
             if result.is_err() {
                 new_topics.remove(&topic);
             } else if waiting.is_empty() {
-                *state = TopicState::Ready;
+                *state = TopicState::Ready(Instant::now());
                 return self.0.discovery.refresh();
             }
             drop(new_topics);
@@ -166,7 +175,7 @@ impl Sender {
             catalog.wait_for(|catalog| catalog.is_initialized).await.map_err(|_| BrokerError::Stopping)?;
         }
         let permit = Arc::clone(lookups).acquire_owned().await;
-        let ready = self.new_topics().values().filter(|state| matches!(state, TopicState::Ready)).count();
+        let ready = self.new_topics().values().filter(|state| matches!(state, TopicState::Ready(_))).count();
         let has_space = discovery.catalog.borrow().topics.len() + ready < settings.topics_max;
         let (name, create, partitions) = (topic.to_owned(), settings.create, settings.partitions);
         let created = context.with_engine(move |engine| {
