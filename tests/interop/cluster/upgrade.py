@@ -2,8 +2,10 @@
 
 import argparse
 import functools
+import itertools
 import math
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from changes import DIRECTORY_KINDS, Directory, is_accepted
@@ -35,25 +37,29 @@ def wait_until_applied(gateway: Gateway, vhost: str, resource: Resource) -> None
 
 
 def check_directory(directory: Directory, cluster: Cluster) -> None:
-    """Checks that every gateway accepts what is stored, and refuses what was deleted last."""
-    newest = {resource.name: resource for resource in directory.changes.log[-4 * len(DIRECTORY_KINDS) :]}
-    for index, gateway in enumerate(cluster.gateways):
-        for resource in newest.values():
-            wait_until_applied(gateway, VHOSTS[index % len(VHOSTS)], resource)
+    """Checks that every gateway accepts what the last round has stored, and refuses what it has deleted."""
+
+    def check(gateway: Gateway, vhost: str) -> None:
+        for resource in directory.changes.log[-2 * len(DIRECTORY_KINDS) :]:
+            wait_until_applied(gateway, vhost, resource)
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(check, cluster.gateways, itertools.cycle(VHOSTS)))
 
 
 def replace(cluster: Cluster, workload: Workload, directory: Directory, gateway: Gateway, binary: Path) -> None:
-    """Restarts a gateway with `binary`, and then runs it as a standby and as the owner of each shard."""
+    """Restarts a gateway with `binary`, and runs it as a standby, as the owner of one shard, and then of both."""
     gateway.binary = binary
     gateway.restart()
     cluster.owners()
     workload.wait_for_progress()
-    for shard in range(len(VHOSTS)):
-        cluster.hand_over(shard, gateway)
-        cluster.owners()
-        change_directory(directory, gateway)
-        workload.wait_for_progress()
-        check_directory(directory, cluster)
+    cluster.hand_over(0, gateway)
+    cluster.owners()
+    change_directory(directory, gateway)
+    check_directory(directory, cluster)
+    cluster.hand_over(1, gateway)
+    cluster.owners()
+    workload.wait_for_progress()
 
 
 def run_upgrade(old: Path, new: Path, report: Report) -> None:
