@@ -52,6 +52,9 @@ class Cluster:
     def close(self) -> None:
         for process in [*self.gateways, *self.jetstream.nodes]:
             process.kill()
+        for gateway in self.gateways:
+            gateway.nats_network.close()
+            gateway.peer_network.close()
 
     def without(self, *excluded: Gateway) -> list[Gateway]:
         return [gateway for gateway in self.gateways if gateway not in excluded]
@@ -90,5 +93,5 @@ class Cluster:
         with contextlib.ExitStack() as partitions:
             partitions.enter_context(gateway.peer_network.partitioned())
             for peer in self.without(gateway):
-                partitions.enter_context(peer.peer_network.partitioned(client_ports=gateway.local_ports))
+                partitions.enter_context(peer.peer_network.partitioned(client_pid=gateway.pid()))
             yield

@@ -21,7 +21,7 @@ HUNG_FOLLOWER_ATTEMPTS = 4
 # NATS sends each read to a random replica, so one start of a gateway may miss the damage.
 STARTS_ON_DAMAGE = 3
 # More than `limits.disk_free_min_bytes`.
-STREAM_FREE_BYTES = 6 << 20
+STREAM_FREE_BYTES = 4 << 20
 
 
 def pick_owner(cluster: Cluster, rng: Random) -> Gateway:

@@ -1,6 +1,5 @@
 """Gateways, each with its own network paths to JetStream and from its peers."""
 
-import functools
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -38,8 +37,8 @@ class Gateway(Process):
         environment: Mapping[str, str] | None,
     ) -> None:
         self._ports_file = home / f"{name}.ports"
-        self.nats_network = Network([functools.partial(int, node.port) for node in jetstream.nodes])
-        self.peer_network = Network([functools.partial(self.port, "cluster")])
+        self.nats_network = Network([node.port for node in jetstream.nodes])
+        self.peer_network = Network([self._ports_file])
         everything = 'permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]'
         tls = ""
         if certificate:

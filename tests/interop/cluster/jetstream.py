@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import json
+import logging
 import os
 import random
 import shutil
@@ -28,6 +29,9 @@ PERMISSIONS = {
 }
 # The error code with which each account runs out of storage: at its own limit, or at the server's.
 FULL_ERRORS = {"gateways": 10002, "neighbor": 10023}
+
+# With TLS, nats-py makes asyncio log a harmless warning whenever it disconnects.
+logging.getLogger("asyncio").setLevel(logging.ERROR)
 
 
 def stream_name(shard: int) -> str:

@@ -55,16 +55,9 @@ class Process:
         """Returns the exit code if the process ended by itself."""
         return self._child.poll() if self._child else None
 
-    def local_ports(self) -> set[int]:
-        """Returns the local ports of the process's TCP sockets."""
-        if not (child := self._child):
-            return set()
-        files = set()
-        for descriptor in Path(f"/proc/{child.pid}/fd").glob("*"):
-            with contextlib.suppress(OSError):
-                files.add(os.readlink(descriptor))
-        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-        return {int(row[1].partition(":")[2], 16) for row in rows if f"socket:[{row[9]}]" in files}
+    def pid(self) -> int:
+        assert self._child, f"{self.name} is not running"
+        return self._child.pid
 
     @contextlib.contextmanager
     def killed(self) -> Iterator[None]:
@@ -74,9 +67,8 @@ class Process:
 
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
-        assert self._child, f"{self.name} is not running"
-        self._child.send_signal(signal.SIGSTOP)
+        os.kill(self.pid(), signal.SIGSTOP)
         try:
             yield
         finally:
-            self._child.send_signal(signal.SIGCONT)
+            os.kill(self.pid(), signal.SIGCONT)

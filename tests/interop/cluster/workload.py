@@ -17,9 +17,9 @@ from history import History
 from wait import until
 
 # Each client has one request in flight and pauses after it, unless the suite is waiting for its progress.
-PUBLISH_INTERVAL_S = 0.4
+PUBLISH_INTERVAL_S = 0.7
 CHANGE_INTERVAL_S = 6
-HOLD_INTERVAL_S = 0.4
+HOLD_INTERVAL_S = 0.6
 CONTEND_INTERVAL_S = 1
 ONLY_WHEN_HURRIED = threading.TIMEOUT_MAX
 RECONNECT_DELAY_S = 0.4
