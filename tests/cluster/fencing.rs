@@ -247,7 +247,8 @@ fn a_read_that_fails_with_the_lease_raises_no_alarm() {
     partition.cut_all();
     let peek = get(&owner, "/admin/v1/queues/q/messages?max=1");
     assert_eq!(peek.status, 503, "{}", peek.text());
-    wait_until("the step down", || owner.log().contains("lost the shard").then_some(()));
+    // The node polls as a standby only after its broker has stopped, and with it the read.
+    wait_until("the step down", || owner.log().contains("cannot read the shard's owner").then_some(()));
     assert!(!owner.log().contains("repair"), "{}", owner.log());
 }
 
