@@ -133,6 +133,8 @@ impl Broker {
     pub(crate) fn send_with_java(&self, topic: &str) {
         let output = Command::new("java")
             .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &format!("{}/*", self.lib)])
+            // The default of 3 seconds is too short on a busy machine.
+            .arg("-Dcom.rocketmq.remoting.client.connect.timeout=30000")
             .args(
                 ["user.home", "java.io.tmpdir"].map(|name| format!("-D{name}={}", self.dir.path().display())),
             )
