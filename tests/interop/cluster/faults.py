@@ -37,6 +37,7 @@ def wait_for_survivors(cluster: Cluster, workload: Workload, failed: Gateway) ->
     since, survivors = time.monotonic(), cluster.without(failed)
     cluster.owners(survivors)
     workload.wait_for_progress(survivors)
+    workload.wait_for_probes(survivors)
     workload.wait_for_release(failed, since)
 
 
@@ -74,6 +75,7 @@ def hand_back(cluster: Cluster, workload: Workload, rng: Random) -> None:
     successor = (cluster.former_owners(0) or [pick_standby(cluster, rng)])[0]
     cluster.hand_over(1, successor)
     workload.wait_for_progress()
+    workload.wait_for_probes(cluster.gateways)
     cluster.hand_over(0, successor)
 
 
@@ -232,3 +234,6 @@ FAULTS: dict[str, Callable[[Cluster, Workload, Random], None]] = {
         fill_servers,
     ]
 }
+# To stay short, the default run leaves out the variants whose effects other faults also have.
+VARIANTS = {"cut-owner-from-peers", "isolate-standby", "truncate-replica"}
+DEFAULT_FAULTS = [name for name in FAULTS if name not in VARIANTS]

@@ -1,6 +1,6 @@
 """Injects faults into a cluster under load, and checks that nothing confirmed is lost or ignored.
 
-By default, runs each fault once and then shows that the checker fails when fencing is disabled.
+By default, runs most faults once and then shows that the checker fails when fencing is disabled.
 NATS_VERSION selects the release of NATS, such as 2.11.0.
 """
 
@@ -15,7 +15,7 @@ import time
 from checker import describe, early_violations, violations
 from checker_test import checker_detects_each_violation
 from clients import VHOSTS, publish_messages, read_queue, retry
-from faults import FAULTS
+from faults import DEFAULT_FAULTS, FAULTS
 from harness import Report, check_history, cluster_under_load, run_suite
 from history import History
 
@@ -89,7 +89,7 @@ def main() -> int:
         with report.check("the checker detects each violation"):
             checker_detects_each_violation()
         if not options.no_fencing:
-            run_faults(report, selected or list(FAULTS), options.seed, options.tls)
+            run_faults(report, selected or DEFAULT_FAULTS, options.seed, options.tls)
         if not selected:
             run_without_fencing(report, options.tls)
 

@@ -18,7 +18,7 @@ from wait import until
 
 # Each client has one request in flight and pauses after it, unless the suite is waiting for its progress.
 PUBLISH_INTERVAL_S = 0.7
-CHANGE_INTERVAL_S = 6
+CHANGE_INTERVAL_S = 10
 HOLD_INTERVAL_S = 0.6
 CONTEND_INTERVAL_S = 1
 ONLY_WHEN_HURRIED = threading.TIMEOUT_MAX
@@ -147,10 +147,12 @@ class Workload:
         for client in awaited:
             client.hurry()
         until(lambda: f"progress of {stalled()}", lambda: not stalled())
-        # This gives the probers of a failed gateway as much time for the latest changes as the others need.
-        caught_up = [prober.catching_up() for gateway, prober in self._probers if gateway in selected]
-        until("the probes of the latest changes", lambda: all(is_done() for is_done in caught_up))
         until("a cron job", lambda: len(self.history.cron_jobs) > cron_jobs)
+
+    def wait_for_probes(self, gateways: Sequence[Gateway]) -> None:
+        """Waits until the latest changes have been probed through `gateways`, which gives the others time too."""
+        caught_up = [prober.catching_up() for gateway, prober in self._probers if gateway in gateways]
+        until("the probes of the latest changes", lambda: all(is_done() for is_done in caught_up))
 
     def wait_for_release(self, gateway: Gateway, failed: float) -> None:
         """Waits until other clients have acquired the exclusive queues of the clients of a failed gateway."""
