@@ -14,7 +14,7 @@ use framegate_storage::StoreError;
 use futures_util::future::{BoxFuture, join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{DIRECTORY_AGE_MAX, IdentityPolls, Node, freshness};
 use crate::config::Config;
@@ -237,10 +237,19 @@ fn installed(shard: &Management) -> Result<Arc<ShardIdentity>, Error> {
 /// Has a shard apply a revision, and returns whether it did. It tries again until the revision has been
 /// stored for so long that the shard's owner has either caught up or stopped serving clients.
 async fn apply_on(node: &Arc<Node>, index: u16, revision: u64, stored_at: Instant) -> bool {
-    let limit = if node.shards.get(index).check_ready().is_ok() { APPLY_TIMEOUT } else { DIRECTORY_AGE_MAX };
+    let shards = shards(node);
     loop {
-        let outcome = timeout_at(stored_at + limit, shards(node).call(index, Apply { revision })).await;
-        let is_applied = matches!(outcome, Ok(Ok(())));
+        let deadline = async {
+            sleep_until(stored_at + DIRECTORY_AGE_MAX).await;
+            // Only an owner that is still reachable gets more time.
+            if node.shards.get(index).check_ready().is_ok() {
+                sleep_until(stored_at + APPLY_TIMEOUT).await;
+            }
+        };
+        let is_applied = tokio::select! {
+            outcome = shards.call(index, Apply { revision }) => outcome.is_ok(),
+            () = deadline => false,
+        };
         if is_applied || !node.is_clustered() || stored_at.elapsed() >= DIRECTORY_AGE_MAX {
             return is_applied;
         }
