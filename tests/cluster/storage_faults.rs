@@ -123,3 +123,15 @@ fn a_message_beyond_the_quota_is_refused_and_removing_the_quota_unblocks() {
     wait_until_blocked(&gateway, false);
     assert_eq!(post(QUOTA as usize), 202);
 }
+
+#[test]
+fn a_purge_of_a_replicated_stream_ends_its_owner() {
+    let nats = Nats::cluster();
+    let mut gateway =
+        Gateway::start_with(options(&nats, "g0", "").env("FRAMEGATE_STORAGE__JETSTREAM__REPLICAS", "3"));
+    log_in(&gateway, "/").declare("q");
+    nats.stream_api("PURGE", &json!({}));
+    assert_eq!(gateway.wait().code(), Some(70), "{}", gateway.log());
+    let log = gateway.log();
+    assert!(log.lines().any(|line| line.contains("FG_framegate_0") && line.contains("was purged")), "{log}");
+}

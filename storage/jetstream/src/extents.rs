@@ -83,6 +83,22 @@ impl Extents {
         extents
     }
 
+    /// Returns the first sequences of the extents that this owner does not purge yet.
+    pub(crate) fn retained(&self) -> Vec<u64> {
+        let purgeable: BTreeSet<_> =
+            self.purgeable().iter().map(|extent| sequence_of(extent.first)).collect();
+        self.sizes.keys().copied().filter(|first| !purgeable.contains(first)).collect()
+    }
+
+    /// Returns whether a restart that replays from `replay_from` needs the extent that starts at `first`. With
+    /// `may_be_released`, its bodies are assumed to be dead.
+    pub(crate) fn is_needed(&self, first: u64, replay_from: Pos, may_be_released: bool) -> bool {
+        let end = self.sizes.range(first + 1..).next().map(|(&next, _)| position(next, 0));
+        let is_released = may_be_released || self.released.contains(&first);
+        self.sizes.contains_key(&first)
+            && end.is_none_or(|end| end > self.trimmed && (end > replay_from || !is_released))
+    }
+
     pub(crate) fn remove(&mut self, extent: &Extent) {
         self.sizes.remove(&sequence_of(extent.first));
         self.released.remove(&sequence_of(extent.first));

@@ -14,6 +14,7 @@
 //! owner. This requires that only one write is in flight: the second of two pipelined writes would expect
 //! exactly the sequence that the new claim took.
 
+mod audit;
 mod cache;
 mod catalog;
 mod claim;

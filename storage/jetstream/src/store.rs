@@ -16,7 +16,7 @@ use crate::reader::{ReadAhead, Reader};
 use crate::retry::Retry;
 use crate::stream::Stream;
 use crate::writer::Writer;
-use crate::{Result, claim, lock, provision, snapshots};
+use crate::{Result, audit, claim, lock, provision, snapshots};
 
 /// The maximum number of blocks in flight. Several blocks are packed into one message, so this only needs to
 /// exceed the number that arrive during one write.
@@ -147,6 +147,9 @@ impl JetStreamStore {
             let tail = claim::read_tail(stream)?;
             if tail.adopting && tail.epoch != *last_epoch {
                 return Err(StoreError::Unfinished { path: stream.path() });
+            }
+            if expected_tail == Some(tail.sequence) {
+                audit::check_replayable(stream, &tail)?;
             }
             let claimed_at = Instant::now();
             if expected_tail.is_none_or(|expected| expected == tail.sequence)

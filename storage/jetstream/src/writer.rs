@@ -14,7 +14,7 @@ use crate::publish::Publish;
 use crate::queue::{Outgoing, SendQueue};
 use crate::retry::pause;
 use crate::stream::Stream;
-use crate::{Result, lock};
+use crate::{Result, audit, lock};
 
 const FULL_RETRY_DELAY: Duration = Duration::from_millis(200);
 const HEARTBEATS_PER_LEASE: u32 = 4;
@@ -84,11 +84,15 @@ impl Writer {
             progress: Condvar::new(),
         });
         let shared = Arc::clone(&writer);
-        std::thread::Builder::new()
-            .name("jetstream-write".to_owned())
-            .spawn(move || shared.run(report))
+        let thread = std::thread::Builder::new().name("jetstream-write".to_owned());
+        audit::start(&writer)
+            .and_then(|()| thread.spawn(move || shared.run(report)))
             .map_err(|error| writer.error(format!("cannot start a thread: {error}")))?;
         Ok(writer)
+    }
+
+    pub(crate) fn stream(&self) -> &Stream {
+        &self.stream
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

@@ -5,6 +5,7 @@ mod format;
 mod outages;
 mod ownership;
 mod proxy;
+mod purges;
 mod replicas;
 mod space;
 
