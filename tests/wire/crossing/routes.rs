@@ -339,6 +339,7 @@ fn invalid_configuration_names_the_route_and_value() {
         (valid().config("filter = 'type ='"), "invalid filter \"type =\""),
         (valid().config("filter = 'NOPE(1)'"), "unknown function"),
         (valid().config("vhost = 'x'"), "invalid vhost \"x\""),
+        (valid().config("vhost = 'x'"), "add it to vhosts, even if it was created at run time"),
         (valid().config("filtre = 'x'"), "unknown field `filtre`"),
     ] {
         std::fs::write(dir.path().join("routes.toml"), options.config).unwrap();

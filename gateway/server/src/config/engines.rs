@@ -15,6 +15,7 @@ use super::jetstream::is_host_and_port;
 use super::layers::Origins;
 use super::secrets::MASK;
 use super::sections::Config;
+use super::validate::LIST_THE_VHOST;
 
 const ENGINES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 64;
@@ -240,7 +241,7 @@ impl Validator<'_> {
     fn check_topics(&self) -> Result<(), ConfigError> {
         let EngineSection { vhost, topics, poison_topic, .. } = self.section;
         if !self.config.vhosts.contains(vhost) {
-            let detail = format!("must be one of vhosts = {:?}", self.config.vhosts);
+            let detail = format!("must be one of vhosts = {:?}; {LIST_THE_VHOST}", self.config.vhosts);
             return self.invalid("vhost", format!("{vhost:?}"), detail);
         }
         if !(1..=PATTERNS_MAX).contains(&topics.len()) {

@@ -60,7 +60,7 @@ fn invalid_values_name_the_key_and_what_is_expected() {
         ("TOPICS", "[]", "topics = []: must list 1 to 256"),
         ("TOPICS", "['']", "topics = \"\": "),
         ("TOPICS", "['a/b']", "topics = \"a/b\": must not contain \"/\""),
-        ("VHOST", "billing", "vhost = \"billing\": must be one of vhosts = [\"/\"]"),
+        ("VHOST", "billing", "vhost = \"billing\": must be one of vhosts = [\"/\"]; add it to vhosts"),
         ("READ", "some", "read = \"some\": unknown variant `some`, expected `all` or `shared`"),
         ("GROUP", "a b", "group = \"a b\": must be 1 to 249 printable"),
         ("FROM", "now", "expected `earliest` or `latest`"),

@@ -16,6 +16,9 @@ use super::sections::{Config, SHARDS_MAX};
 /// The upper bound of every count and size, far enough below `i64::MAX` that sums cannot overflow.
 const SIZE_MAX: u64 = 1 << 40;
 
+/// The remedy for a setting that names an unlisted vhost. The configuration is checked without the stored data.
+pub(super) const LIST_THE_VHOST: &str = "add it to vhosts, even if it was created at run time";
+
 /// Validates every section and returns the first invalid value.
 pub(crate) fn validate(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     check_general(config, origins)?;
@@ -122,7 +125,7 @@ fn check_listeners(config: &Config, origins: &Origins) -> Result<(), ConfigError
             ));
         }
         if let Some(vhost) = listener.vhost.as_ref().filter(|v| !config.vhosts.contains(v)) {
-            let detail = format!("must be one of vhosts = {:?}", config.vhosts);
+            let detail = format!("must be one of vhosts = {:?}; {LIST_THE_VHOST}", config.vhosts);
             return Err(origins.error(&format!("listeners.{name}.vhost"), format!("{vhost:?}"), detail));
         }
         let Some(tls) = &listener.tls else { continue };
@@ -212,8 +215,13 @@ fn check_identity(
 
 fn check_routes(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     framegate_broker::routes::validate(&config.routes, &config.vhosts).map_err(|(index, error)| {
-        let name = config.routes[index].name();
-        origins.error(&format!("routes[{index}]"), format!("{name:?}"), error.to_string())
+        let route = &config.routes[index];
+        let detail = if route.vhost.as_ref().is_some_and(|vhost| !config.vhosts.contains(vhost)) {
+            format!("{error}; {LIST_THE_VHOST}")
+        } else {
+            error.to_string()
+        };
+        origins.error(&format!("routes[{index}]"), format!("{:?}", route.name()), detail)
     })
 }
 
@@ -221,7 +229,7 @@ fn check_vhost(config: &Config, origins: &Origins, path: &str, vhost: &String) -
     if vhost == "*" || config.vhosts.contains(vhost) {
         return Ok(());
     }
-    let detail = format!("must be \"*\" or one of vhosts = {:?}", config.vhosts);
+    let detail = format!("must be \"*\" or one of vhosts = {:?}; {LIST_THE_VHOST}", config.vhosts);
     Err(origins.error(&format!("{path}.vhost"), format!("{vhost:?}"), detail))
 }
 
@@ -285,7 +293,8 @@ mod tests {
             c.listeners.insert("http".into(), listener);
         });
         assert!(
-            message.contains("listeners.http.vhost = \"b\": must be one of vhosts = [\"/\"]"),
+            message
+                .contains("listeners.http.vhost = \"b\": must be one of vhosts = [\"/\"]; add it to vhosts"),
             "{message}"
         );
     }
