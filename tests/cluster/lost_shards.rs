@@ -55,6 +55,26 @@ fn the_only_stream_is_not_created_again_without_the_command() {
 }
 
 #[test]
+fn a_purged_stream_with_later_writes_must_be_deleted_first() {
+    let nats = Nats::single();
+    let gateway = stopped_shop(options(&nats, "g0", SHOP));
+    let assert_advice = || {
+        assert_lost(&gateway, 1, "delete the stream");
+        let error = expect_exit(&gateway, &["recreate-shard", "1"], 2);
+        assert!(error.contains("was purged") && error.contains("delete the stream"), "{error}");
+    };
+    // The last message stands for one that the owner wrote after the purge.
+    nats.request("$JS.API.STREAM.PURGE.FG_framegate_1", br#"{"keep":1}"#).expect("a reply");
+    assert_advice();
+    // A takeover adds a claim to the stream.
+    create_stream(&nats, 1).claim(ShardId(0), Box::new(drop)).expect("a claim");
+    assert_advice();
+    stream_api(&nats, "DELETE", "1");
+    expect_exit(&gateway, &["recreate-shard", "1"], 0);
+    assert_eq!(get(&gateway.kill_and_restart(), "/admin/v1/queues/q?vhost=shop").status, 404);
+}
+
+#[test]
 fn a_recreated_shard_0_leaves_the_other_shards_intact() {
     let nats = Nats::single();
     let gateway = stopped_shop(options(&nats, "g0", SHOP));

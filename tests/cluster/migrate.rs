@@ -147,6 +147,70 @@ fn released_data_migrates_to_jetstream_and_back() {
 }
 
 #[test]
+fn errors_do_not_name_the_internal_vhost() {
+    let mut gateway = shop::stopped_shop(config(&[shop::SHOP]));
+    let (home, from) = (gateway.home().to_owned(), [JOURNAL, shop::SHOP]);
+    assert_refused(
+        migrate(&home, &from, &[COPY], &[]),
+        "cannot merge the stored users and vhosts of shard 0",
+    );
+    gateway = gateway.kill_and_restart();
+    put(&gateway, "/", &["q"], b"body");
+    stop(&mut gateway);
+    assert_refused(migrate(&home, &from, &[COPY], &[]), "cannot merge vhost \"/\" of shard 0");
+}
+
+#[test]
+fn lost_shards_are_restored_one_at_a_time() {
+    let nats = Nats::single();
+    for backend in [JOURNAL, &jetstream(&nats)] {
+        let is_journal = backend == JOURNAL;
+        let options = config(&[if is_journal { "" } else { backend }, shop::SHOP]);
+        let mut gateway = shop::stopped_shop(options).kill_and_restart();
+        let home = gateway.home().to_owned();
+        for vhost in ["/", "a"] {
+            put(&gateway, vhost, &["q"], vhost.as_bytes());
+        }
+        assert_success(run(&["backup", "backup.fgb", "--url", &gateway.address("http")], &[], &home));
+        assert_success(run(&["restore", "backup.fgb", "--data-dir", "copy"], &[], &home));
+        put(&gateway, "shop", &["later"], b"later");
+        stop(&mut gateway);
+        let lose = |shard: &str| {
+            if is_journal {
+                let dir = home.join(if shard == "0" { "data" } else { "data/shard-1" });
+                for path in files(&dir).keys().filter(|path| !path.ends_with("SHARDS")) {
+                    fs::remove_file(path).expect("a file");
+                }
+            } else {
+                nats.request(&format!("$JS.API.STREAM.DELETE.FG_framegate_{shard}"), b"").expect("a reply");
+            }
+        };
+        let (from, to) = ([COPY, shop::SHOP], [backend, shop::SHOP]);
+        let restore = |shard| migrate(&home, &from, &to, &["--shard", shard]);
+
+        lose("0");
+        assert_refused(restore("2"), "invalid --shard 2");
+        assert_refused(restore("1"), "already holds data of vhost \"shop\"");
+        assert_refused(migrate(&home, &from, &[backend, "shards = 2"], &["--shard=1"]), "on shard 0");
+        assert_success(restore("0"));
+        let mut gateway = gateway.kill_and_restart();
+        for vhost in ["/", "a"] {
+            assert_eq!(get(&gateway, vhost, "q"), vhost.as_bytes());
+        }
+        assert_eq!(get(&gateway, "shop", "later"), b"later");
+        stop(&mut gateway);
+
+        // Restoring one shard must not hide the loss of another.
+        lose("0");
+        lose("1");
+        let (code, _, error) = restore("0");
+        assert!(code == Some(70) && error.contains("shard 1 has existed"), "exit code {code:?}: {error}");
+        assert_success(restore("1"));
+        shop::assert_order(&gateway.kill_and_restart());
+    }
+}
+
+#[test]
 fn cursors_and_job_ids_stay_valid() {
     let (nats, mut gateway) = (Nats::single(), Gateway::start());
     let stream = jetstream(&nats);

@@ -36,7 +36,7 @@ pub(crate) enum Command {
     Repair(RepairArgs),
     /// Create a lost shard again, without its data.
     RecreateShard(crate::storage::RecreateShardArgs),
-    /// Copy all data to another storage backend, or one vhost to another shard, while framegate is stopped.
+    /// Copy all shards or one to other storage, or one vhost to another shard, while framegate is stopped.
     Migrate(MigrateArgs),
     /// Import another server's database while framegate is stopped, or RabbitMQ's definitions while it runs.
     Import(ImportArgs),
@@ -126,6 +126,9 @@ pub(crate) struct MigrateArgs {
     /// Copy only this vhost, to the shard on which the target configuration places it.
     #[arg(long)]
     pub(crate) vhost: Option<String>,
+    /// Copy only this shard, with all its vhosts, to the shard of the same number.
+    #[arg(long, value_name = "N", conflicts_with = "vhost")]
+    pub(crate) shard: Option<u16>,
 }
 
 /// `framegate import`.

@@ -1,4 +1,4 @@
-//! `framegate migrate`: copies shards between backends, or one vhost to another shard.
+//! `framegate migrate`: copies all shards or one to other storage, or one vhost to another shard.
 //!
 //! Every check precedes the first write. All targets are marked unfinished before any is filled, and are
 //! committed only after all are verified, so a server never starts on a partial copy.
@@ -49,31 +49,35 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Result<Exit, FatalError> {
     if let Some(vhost) = vhost {
         check_vhost(vhost, &from, &args.from)?;
         check_vhost(vhost, &to, &args.to)?;
-        // Only a full migration replaces lost shards.
+        // One vhost cannot replace a lost shard.
         storage::check_presence(&to)?;
     }
     if vhost.is_none() {
         storage::check_shard_count(&from)?;
     }
+    if let Some(shard) = args.shard {
+        check_shard(shard, &from, &args.from)?;
+        check_shard(shard, &to, &args.to)?;
+    }
     let mut sources = Vec::new();
-    for shard in selected_shards(&from, vhost) {
+    for shard in (0..from.shards).filter(|shard| is_selected(args, &from, *shard)) {
         sources.extend(open_source(&from, shard)?);
     }
-    let transfers = plan(&sources, &from, &to, vhost)?;
+    let transfers = plan(&sources, &from, &to, args)?;
+    let is_target = |shard| is_selected(args, &to, shard);
     let mut targets = Vec::new();
-    for shard in selected_shards(&to, vhost) {
+    for shard in (0..to.shards).filter(|shard| is_target(*shard)) {
         let location = Location::new(&to, shard)?;
         storage::erase_if_purged(&to, shard)?;
         let has_log = check_target(&location, shard, &sources)?;
         targets.extend(transfers.get(&shard).map(|transfer| (shard, location, has_log, transfer)));
     }
 
-    let is_target = |shard| vhost.is_none_or(|vhost| to.shard_of(vhost) == shard);
     storage::expect_copies(&to, &is_target)?;
     // Create the shards that receive nothing too, or they would look lost next to those that do. A journal's
-    // shard 0 is the data directory, in which the record is enough.
+    // shard 0 is the data directory, in which the record is enough. With --shard, the others may really be lost.
     for shard in u16::from(to.storage.backend == Backend::Journal)..to.shards {
-        if !transfers.contains_key(&shard) {
+        if args.shard.is_none() && !transfers.contains_key(&shard) {
             storage::create_shard(&to, shard)?;
         }
     }
@@ -96,11 +100,15 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Result<Exit, FatalError> {
         }
     }
     copies.into_iter().try_for_each(VerifiedCopy::commit).map_err(|error| failure(error.into()))?;
-    storage::forget_shards(&to, &is_target)?;
-    // A vhost that moves within its storage stays in the old shard until the first start, so the operator can
-    // still go back by deleting the copy.
-    if !Location::new(&from, 0)?.is_same(&Location::new(&to, 0)?) {
-        storage::record_copies(&target)?;
+    if let Some(shard) = args.shard {
+        storage::record_replacement(&to, shard)?;
+    } else {
+        storage::forget_shards(&to, &is_target)?;
+        // A vhost that moves within its storage stays in the old shard until the first start, so the operator can
+        // still go back by deleting the copy.
+        if !Location::new(&from, 0)?.is_same(&Location::new(&to, 0)?) {
+            storage::record_copies(&target)?;
+        }
     }
     check_result(target, &origins, vhost, &args.to)?;
     print_line(&format!("migration complete; start with: framegate --config {}", args.to.display()));
@@ -123,6 +131,17 @@ fn check_vhost(vhost: &str, config: &Config, file: &Path) -> Result<(), FatalErr
         "invalid --vhost {vhost:?}: expected one of the vhosts that are stored or listed in {}: {:?}",
         file.display(),
         config.vhosts
+    )))
+}
+
+fn check_shard(shard: u16, config: &Config, file: &Path) -> Result<(), FatalError> {
+    if shard < config.shards {
+        return Ok(());
+    }
+    Err(FatalError::usage(format!(
+        "invalid --shard {shard}: expected less than shards = {} of {}",
+        config.shards,
+        file.display()
     )))
 }
 
@@ -150,8 +169,18 @@ fn check_result(
     Ok(())
 }
 
-fn selected_shards(config: &Config, vhost: Option<&str>) -> impl Iterator<Item = u16> {
-    (0..config.shards).filter(move |shard| vhost.is_none_or(|vhost| config.shard_of(vhost) == *shard))
+/// Returns whether `--shard` and `--vhost` include this shard of `config`.
+fn is_selected(args: &MigrateArgs, config: &Config, shard: u16) -> bool {
+    args.shard.is_none_or(|only| only == shard)
+        && args.vhost.as_deref().is_none_or(|vhost| config.shard_of(vhost) == shard)
+}
+
+/// Names the content of a shard in an error. The empty name is internal, and holds the stored users.
+fn describe(vhosts: &[Name]) -> String {
+    match vhosts.iter().find(|vhost| !vhost.is_empty()) {
+        Some(vhost) => format!("vhost \"{vhost}\""),
+        None => "the stored users and vhosts".to_owned(),
+    }
 }
 
 /// Returns the epoch and position of the last write to a shared store, or `None` for any other store.
@@ -178,8 +207,9 @@ fn plan<'a>(
     sources: &'a [Source],
     from: &Config,
     to: &Config,
-    only: Option<&str>,
+    args: &MigrateArgs,
 ) -> Result<BTreeMap<u16, Transfer<'a>>, FatalError> {
+    let only = args.vhost.as_deref();
     let mut transfers = BTreeMap::new();
     for source in sources {
         for vhost in source.vhosts.iter().filter(|vhost| only.is_none_or(|only| **vhost == only)) {
@@ -195,12 +225,22 @@ fn plan<'a>(
             // Data of an unconfigured vhost is kept, as a server keeps it.
             let is_placed = is_in(to) || to.placement.contains_key(vhost.as_str());
             let shard = if is_placed { to.shard_of(vhost) } else { source.shard.min(to.shards - 1) };
+            if args.shard.is_some_and(|selected| selected != shard) {
+                return Err(FatalError::usage(format!(
+                    "cannot copy shard {} alone: {} places its vhost \"{vhost}\" on shard {shard}; use the same \
+                     [placement] in both files",
+                    source.shard,
+                    args.to.display()
+                )));
+            }
             let transfer = transfers.entry(shard).or_insert(Transfer { source, vhosts: Vec::new() });
             if transfer.source.shard != source.shard {
                 return Err(FatalError::usage(format!(
-                    "cannot merge vhost \"{}\" of shard {} and vhost \"{vhost}\" of shard {} into shard {shard}; \
+                    "cannot merge {} of shard {} and vhost \"{vhost}\" of shard {} into shard {shard}; \
                      place them on different shards",
-                    transfer.vhosts[0], transfer.source.shard, source.shard
+                    describe(&transfer.vhosts),
+                    transfer.source.shard,
+                    source.shard
                 )));
             }
             transfer.vhosts.push(vhost.clone());
@@ -211,7 +251,8 @@ fn plan<'a>(
         transfers.entry(source.shard).or_insert(Transfer { source, vhosts: Vec::new() });
     }
     if transfers.is_empty() {
-        let location = Location::new(from, only.map_or(0, |vhost| from.shard_of(vhost)))?;
+        let location =
+            Location::new(from, only.map_or(args.shard.unwrap_or(0), |vhost| from.shard_of(vhost)))?;
         let scope = only.map(|vhost| format!(" of vhost {vhost:?}")).unwrap_or_default();
         return Err(FatalError::usage(format!("nothing to migrate: {location} holds no data{scope}")));
     }
@@ -229,9 +270,11 @@ fn check_target(location: &Location, shard: u16, sources: &[Source]) -> Result<b
     }
     let Some(store) = location.open_read_only(true)? else { return Ok(false) };
     let has_log = store.status(ShardId(0))? != LogStatus::Empty;
-    match storage::replay(store)?.and_then(|follower| storage::vhosts_with_data(&follower, shard).pop()) {
-        Some(vhost) => Err(FatalError::usage(format!(
-            "{location} already holds data of vhost \"{vhost}\"; choose an empty target"
+    let vhosts = storage::replay(store)?.map(|follower| storage::vhosts_with_data(&follower, shard));
+    match vhosts.filter(|vhosts| !vhosts.is_empty()) {
+        Some(vhosts) => Err(FatalError::usage(format!(
+            "{location} already holds data of {}; choose an empty target",
+            describe(&vhosts)
         ))),
         None => Ok(has_log),
     }

@@ -99,6 +99,16 @@ impl Catalog {
                 return Ok(StreamContent::Purged { messages });
             }
             if let Some(Message { header, body }) = claim {
+                // A claim may have followed the purge. A log with records has its first block or a snapshot.
+                let first_block = json!({ "seq": 1, "next_by_subj": options.subject(subject::LOGS) });
+                if header.next.0 > 1
+                    && !header.adopting
+                    && !read(first_block)?.as_ref().is_some_and(starts_log)
+                    && read(json!({ "last_by_subj": options.subject(subject::SNAPSHOT) }))?.is_none()
+                    && every_replica_lacks_start(&options)?
+                {
+                    return Ok(StreamContent::Purged { messages });
+                }
                 let claim = serde_json::from_slice::<ClaimBody>(&body);
                 let config_digest = claim.map(|claim| claim.config_digest).unwrap_or_default();
                 return Ok(StreamContent::Log { generation: Some(header.generation), config_digest });
@@ -219,6 +229,33 @@ impl Catalog {
             format!("cannot open stream {name}: {}", error.description),
             error,
         )
+    }
+}
+
+/// Returns whether a log message begins with the block of LSN 1.
+fn starts_log(message: &Message) -> bool {
+    message.header.continued == 0 && message.body.get(8..16) == Some(&1_u64.to_le_bytes()[..])
+}
+
+/// Returns whether no replica has the first block or a snapshot, so that the log cannot be replayed.
+fn every_replica_lacks_start(options: &Options) -> Result<bool> {
+    let stream = Stream::connect(options.clone())?;
+    let lacks = |query: Query<'_>, is_start: fn(&Message) -> bool| -> Result<bool> {
+        let found = stream.find(query, &is_start)?;
+        if found.message.as_ref().is_some_and(is_start) {
+            return Ok(false);
+        }
+        found.check_complete(&stream).map(|()| true)
+    };
+    // In this order, because an owner removes the first block only after it has written a snapshot.
+    let result = match lacks(Query::Next(subject::LOGS, 1), starts_log) {
+        Ok(true) => lacks(Query::Last(subject::SNAPSHOT), |_| true),
+        other => other,
+    };
+    match result {
+        // Opening the store reports the cause.
+        Err(StoreError::Corrupt { .. } | StoreError::Version { .. }) => Ok(false),
+        result => result,
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) use placement::{
 };
 pub(crate) use presence::{
     Surplus, check_presence, create_shard, erase_if_purged, expect_copies, forget_shards, inspect_presence,
-    record_copies, record_repaired, record_shards,
+    record_copies, record_repaired, record_replacement, record_shards,
 };
 pub(crate) use recreate::{RecreateShardArgs, recreate_shard};
 

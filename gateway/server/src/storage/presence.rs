@@ -139,7 +139,13 @@ fn refusal(location: &Location, shard: u16, loss: Loss) -> FatalError {
     let command = format!("framegate recreate-shard {shard}");
     let (state, alternative) = match loss {
         Loss::Absent => ("is missing or empty", format!("create it again without its data with: {command}")),
-        Loss::Purged(_) => ("was purged", format!("create it again without its data with: {command}")),
+        Loss::Purged(0) => ("was purged", format!("create it again without its data with: {command}")),
+        Loss::Purged(messages) => {
+            return FatalError::storage(format!(
+                "shard {shard} has existed, but {}",
+                purge_advice(location, shard, messages)
+            ));
+        }
         Loss::Replaced => (
             "holds another log",
             format!("give up its data and keep that log with: {command} --keep-replacement"),
@@ -149,6 +155,16 @@ fn refusal(location: &Location, shard: u16, loss: Loss) -> FatalError {
         "shard {shard} has existed, but {location} {state}; put the shard back, restore a backup, or \
          {alternative} (see \"Lost shards\" in docs/storage.md)"
     ))
+}
+
+/// Describes a purged stream that still has messages. No command deletes those, because they may be the only
+/// copy of confirmed data.
+pub(super) fn purge_advice(location: &Location, shard: u16, messages: u64) -> String {
+    format!(
+        "{location} was purged, and its remaining messages ({messages}) cannot be replayed; stop every gateway \
+         and delete the stream (nats stream rm), then restore a backup, or create the shard again without its \
+         data with: framegate recreate-shard {shard} (see \"Lost shards\" in docs/storage.md)"
+    )
 }
 
 /// Opens the shards' record, unless the backend has none.
@@ -226,6 +242,21 @@ pub(crate) fn record_copies(config: &Config) -> Result<(), FatalError> {
     }
 }
 
+/// Accepts the log that `shard` now holds, and leaves the record of the other shards as it is.
+pub(crate) fn record_replacement(config: &Config, shard: u16) -> Result<(), FatalError> {
+    let deployment = Deployment::open(config)?;
+    let Content::Log(generation, _) = deployment.content(shard)? else {
+        let location = Location::new(config, shard)?;
+        return Err(FatalError::storage(format!("{location} was lost again; check the storage")));
+    };
+    // Starting a record here would hide the traces of other lost shards.
+    change_record(&deployment, &|shards| {
+        if !shards.is_empty() {
+            shards.insert(shard, generation);
+        }
+    })
+}
+
 /// Allows the selected shards any generation, before a migration replaces their logs.
 pub(crate) fn expect_copies(config: &Config, is_selected: &dyn Fn(u16) -> bool) -> Result<(), FatalError> {
     change_record(&Deployment::open(config)?, &|shards| {
@@ -242,10 +273,7 @@ pub(crate) fn forget_shards(config: &Config, is_selected: &dyn Fn(u16) -> bool) 
 }
 
 /// Applies `change` to the record, and writes it if that makes a difference.
-pub(super) fn change_record(
-    deployment: &Deployment,
-    change: &dyn Fn(&mut Generations),
-) -> Result<(), FatalError> {
+fn change_record(deployment: &Deployment, change: &dyn Fn(&mut Generations)) -> Result<(), FatalError> {
     loop {
         let record = deployment.read()?;
         let mut shards = record.shards.clone();
@@ -269,12 +297,15 @@ pub(crate) fn create_shard(config: &Config, shard: u16) -> Result<(), FatalError
     Ok(())
 }
 
-/// Erases the stream of `shard` if a purge has left nothing in it, so that it can receive a copy.
+/// Erases the stream of `shard` if a purge has left nothing in it, so that it can receive a copy. Refuses a
+/// purged stream that has messages.
 pub(crate) fn erase_if_purged(config: &Config, shard: u16) -> Result<(), FatalError> {
-    if Deployment::open(config)?.content(shard)? == Content::Purged(0) {
-        Location::new(config, shard)?.erase()?;
+    let location = Location::new(config, shard)?;
+    match Deployment::open(config)?.content(shard)? {
+        Content::Purged(0) => Ok(location.erase()?),
+        Content::Purged(messages) => Err(FatalError::usage(purge_advice(&location, shard, messages))),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Records in the repaired directory `to` which shards the original has, and returns those besides shard 0.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::presence::{Loss, Survey, change_record, create_shard};
+use super::presence::{Loss, Survey, create_shard, purge_advice, record_replacement};
 use super::record::{Content, Deployment};
 use super::{Location, check};
 use crate::config::Flags;
@@ -44,19 +44,11 @@ pub(crate) fn recreate_shard(args: &RecreateShardArgs) -> Result<Exit, FatalErro
         (Some(_), true) => return refuse(format!("{location} holds no log; omit --keep-replacement")),
         (Some(Loss::Purged(0)), false) => location.erase()?,
         (Some(Loss::Purged(messages)), false) => {
-            return refuse(format!("{location} was purged, but has {messages} messages; delete it first"));
+            return refuse(purge_advice(&location, shard, messages));
         }
     }
     create_shard(&config, shard)?;
-    let Content::Log(generation, _) = deployment.content(shard)? else {
-        return Err(FatalError::storage(format!("{location} was lost again; check the storage")));
-    };
-    // Starting a record here would hide the traces of other lost shards.
-    change_record(&deployment, &|shards| {
-        if !shards.is_empty() {
-            shards.insert(shard, generation);
-        }
-    })?;
+    record_replacement(&config, shard)?;
     let result = if args.keep_replacement { "continues with the log" } else { "is empty again" };
     print_line(&format!("shard {shard} {result} in {location}"));
     if shard == 0 {
