@@ -3,10 +3,12 @@
 use axum::body::Body;
 use axum::extract::Request as HttpRequest;
 use axum::http::{HeaderMap, Response, StatusCode};
+use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{Client, now_ms};
 use framegate_broker::external::EngineFailure;
 use framegate_broker::sort::SharedSort as _;
-use framegate_broker::{BrokerError, Publish};
+use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId};
+use futures_util::FutureExt as _;
 use serde_json::Value;
 
 use super::target::{Target, publish_error};
@@ -36,7 +38,7 @@ pub(crate) async fn publish(
             (StatusCode::ACCEPTED, position.into_iter().fold(body, with_position))
         }
         Submission::Batch(events) if prefers(&headers, "return", "representation") => {
-            publish_valid(client, target, events).await?
+            publish_valid(context, client, target, events).await?
         }
         Submission::Batch(events) => publish_all(client, target, events).await?,
     };
@@ -85,8 +87,9 @@ async fn publish_all(
     Ok((StatusCode::ACCEPTED, batch_accepted(count, &positions)))
 }
 
-/// Publishes the valid events atomically or, if the broker rejects that, one at a time in order.
+/// Publishes the valid events in order, and reports the others.
 async fn publish_valid(
+    context: &Context,
     client: &Client,
     target: Option<&Target>,
     events: Vec<Result<PreparedEvent, Problem>>,
@@ -98,20 +101,16 @@ async fn publish_valid(
             Err(problem) => rejected.push((index, problem)),
         }
     }
-    let mut accepted = valid.len();
-    if let Err(error) = client.publish_all(valid.iter().map(|(_, publish)| publish.clone()).collect()).await {
-        // Do not retry event by event if the engine is unavailable: each attempt would time out as well.
-        if matches!(error, BrokerError::Engine { failure: EngineFailure::Unavailable, .. }) {
-            return Err(error.into());
-        }
-        accepted = 0;
-        for (index, publish) in valid {
-            match client.publish(publish).await {
-                Ok(_) => accepted += 1,
-                Err(error) => rejected.push((index, publish_error(target, error))),
-            }
-        }
+    let (indexes, publishes): (Vec<usize>, Vec<Publish>) = valid.into_iter().unzip();
+    let failures = publish_each(context, client, publishes).await?;
+    let accepted = indexes.len() - failures.len();
+    let is_outage = |error: &BrokerError| {
+        matches!(error, BrokerError::Engine { failure: EngineFailure::Unavailable, .. })
+    };
+    if let (0, Some((_, error))) = (accepted, failures.iter().find(|(_, error)| is_outage(error))) {
+        return Err(error.clone().into());
     }
+    rejected.extend(failures.into_iter().map(|(at, error)| (indexes[at], publish_error(target, error))));
     rejected.shared_sort_by_key(|(index, _)| *index);
     if let (0, Some((_, first))) = (accepted, rejected.first()) {
         let detail = format!("no event of the batch was accepted; first error: {}", first.detail);
@@ -120,4 +119,56 @@ async fn publish_valid(
         return Err(Problem { violations, ..Problem::new(422, "nothing_accepted", detail) });
     }
     Ok((StatusCode::OK, partial(accepted, &rejected)))
+}
+
+/// Publishes messages in order, each at most once. Returns the index and the error of each that failed.
+async fn publish_each(
+    context: &Context,
+    client: &Client,
+    publishes: Vec<Publish>,
+) -> Result<Vec<(usize, BrokerError)>, BrokerError> {
+    let engines = context.http.state().get::<EngineTopics>();
+    let is_external = |publish: &Publish| publish.keys.iter().any(|key| engines.contains(&client.vhost, key));
+    if publishes.iter().any(is_external) {
+        // An engine keeps its part of a failed atomic batch, so a second attempt would store that part twice.
+        // While publishers are blocked, a connection would wait, whereas the calls below are refused.
+        if client.broker.publishers_unblocked().now_or_never().is_some() {
+            return publish_pipelined(client, publishes).await;
+        }
+    } else if client.publish_all(publishes.clone()).await.is_ok() {
+        return Ok(Vec::new());
+    }
+    let mut failures = Vec::new();
+    for (index, publish) in publishes.into_iter().enumerate() {
+        if let Err(error) = client.publish(publish).await {
+            failures.push((index, error));
+        }
+    }
+    Ok(failures)
+}
+
+/// Publishes over a connection, which keeps the order without waiting for the engine after each message.
+async fn publish_pipelined(
+    client: &Client,
+    publishes: Vec<Publish>,
+) -> Result<Vec<(usize, BrokerError)>, BrokerError> {
+    // The limit on HTTP connections bounds these connections.
+    let (connection, mut outbox) =
+        client.broker.connect_internal(&client.principal, &client.vhost, "http batch")?;
+    let mut unanswered = publishes.len();
+    let mut requests = Vec::with_capacity(unanswered);
+    for (publish, id) in publishes.into_iter().zip(1..) {
+        requests.push((RequestId(id), Request::Publish(Publish { answer: Answer::Reply, ..publish })));
+    }
+    connection.submit(requests).await?;
+    let mut failures = Vec::new();
+    while unanswered > 0 {
+        for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {
+            if let Effect::Reply(id, result) = effect {
+                unanswered -= 1;
+                failures.extend(result.err().map(|error| (id.0 as usize - 1, error)));
+            }
+        }
+    }
+    Ok(failures)
 }
