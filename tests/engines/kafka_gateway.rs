@@ -278,3 +278,59 @@ fn timestamps_binary_parts_and_tombstones_survive_routes_and_consumers() {
     let refused = gateway.publish("parts.http", &json!({"framegatetimestamp": "yesterday"}));
     assert!(refused.status == 400 && refused.text().contains("yesterday"), "{}", refused.text());
 }
+
+#[test]
+fn partial_batch_writes_each_valid_event_once() {
+    let topic = "partial.in";
+    create_topic(&BROKER, topic, &[("max.message.bytes", "2000")]);
+    let gateway = start_reading(&config(&BROKER, "partial", ""), topic);
+    let mut events: Vec<_> = (0..5)
+        .map(|id| json!({"specversion": "1.0", "id": id.to_string(), "source": "/s", "type": "t"}))
+        .collect();
+    events[1]["framegatetimestamp"] = json!("x");
+    events[3]["data"] = json!("x".repeat(3000));
+    let headers =
+        [("Content-Type", "application/cloudevents-batch+json"), ("Prefer", "return=representation")];
+    let (address, body) = (gateway.0.address("http"), json!(events).to_string());
+    let path = "/v1/topics/partial.in/events";
+    let answer = harness::http::request(&address, "POST", path, &headers, body.as_bytes()).json();
+    let rejected = |at: usize| json!([answer["rejected"][at]["index"], answer["rejected"][at]["status"]]);
+    assert_eq!(
+        json!([answer["accepted"], rejected(0), rejected(1)]),
+        json!([3, [1, 400], [3, 413]]),
+        "{answer}"
+    );
+
+    assert_eq!(gateway.publish(topic, &json!({"id": "5"})).status, 202);
+    let records = consume(topic, 4);
+    let keys: Vec<_> = records.iter().map(|record| str::from_utf8(record.key().unwrap()).unwrap()).collect();
+    assert_eq!(keys, ["0", "2", "4", "5"]);
+}
+
+#[test]
+fn route_keeps_the_key_of_a_raw_record_and_adds_no_headers() {
+    ["keys.in", "keys.routed"].iter().for_each(|topic| create_topic(&BROKER, topic, &[]));
+    let route = "[[routes]]\nfrom = 'topic:keys.in'\nto = 'topic:keys.routed'\n";
+    let _gateway = start_reading(&config(&BROKER, "keys", route), "keys.in");
+    let mut cases = Vec::new();
+    for key in [None, Some(&b""[..]), Some(&b"k"[..]), Some(&b"other"[..])] {
+        cases.extend(["trace", "sid"].map(|name| (key, name)));
+        if key != Some(&b"other"[..]) {
+            cases.push((key, "id"));
+        }
+        if key != Some(&b"k"[..]) {
+            cases.push((key, "partitionkey"));
+        }
+    }
+    let records = cases.iter().map(|&(key, name)| {
+        let mut record: BaseRecord<'_, [u8], [u8]> =
+            BaseRecord::to("keys.in").payload(&b"x"[..]).headers(headers(&[(name, &b"k"[..])]));
+        record.key = key;
+        record
+    });
+    produce(&BROKER, records);
+    for (record, &(key, name)) in consume("keys.routed", cases.len()).iter().zip(&cases) {
+        let names: Vec<_> = record.headers().unwrap().iter().map(|header| header.key).collect();
+        assert_eq!((record.key(), names), (key, vec![name]));
+    }
+}

@@ -17,7 +17,7 @@ use super::attributes::{Attributes, is_portable};
 use super::binary::to_text;
 use super::envelope::{Envelope, TIME_MS_MAX};
 use super::private::Filtered;
-use super::{FormatError, KEY, RecordFormat, TOMBSTONE, headers};
+use super::{FormatError, KEY, NO_KEY, RecordFormat, TOMBSTONE, headers};
 
 /// The parts of a frame, as read by a codec, from CloudEvents binary mode or in raw mode.
 struct Content<'a> {
@@ -59,7 +59,7 @@ impl RecordFormat {
             }
         };
         if content.kind == FrameKind::Event {
-            content.add_key(record, if codecs.is_some() { KEY } else { PARTITIONKEY });
+            content.add_key(position, record, codecs.is_none());
         }
 
         let private = record.header(headers::PRIVATE).and_then(|header| Filtered::from_header(header));
@@ -143,15 +143,24 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Stores the record's key as the attribute `name`, unless writing the message would give it a key of its
-    /// own.
-    fn add_key(&mut self, record: &'a Record, name: &'static str) {
-        let Some(key) = &record.key else { return };
+    /// Describes the record's key in an attribute, unless a route would write the same key without one.
+    fn add_key(&mut self, position: &RecordPosition, record: &'a Record, is_raw: bool) {
+        self.attributes.retain(|name, _| name != NO_KEY);
+        let attribute = |name| self.attributes.get(name).filter(|value| !value.is_empty());
+        let id = attribute(ID).filter(|id| !is_position_id(id, position.partition.index, position.offset));
+        let implied = attribute(KEY).or(attribute(PARTITIONKEY)).or(id);
+        let key = match &record.key {
+            None if implied.is_none() => return,
+            None => return self.attributes.set(NO_KEY, "null"),
+            Some(key) if key.is_empty() => return self.attributes.set(NO_KEY, "empty"),
+            Some(key) => key,
+        };
         let text = to_text(key);
-        let is_derived = record.header(headers::LITE) == Some(key)
-            || [ID, SID].iter().any(|name| self.attributes.get(name).is_some_and(|id| id.as_bytes() == key))
-            || self.attributes.get(KEY) == Some(&*text);
-        if !is_derived && self.attributes.get(PARTITIONKEY).is_none() && headers::fits(name, &text) {
+        let is_implied = record.header(headers::LITE) == Some(key)
+            || implied.is_some_and(|implied| implied == &*text || implied.as_bytes() == &key[..]);
+        let is_free = self.attributes.get(KEY).is_none() && self.attributes.get(PARTITIONKEY).is_none();
+        let name = if is_raw && is_free { PARTITIONKEY } else { KEY };
+        if !is_implied && headers::fits(name, &text) {
             self.attributes.binary.set(name, matches!(text, Cow::Owned(_)));
             self.attributes.set(name, text);
         }
@@ -192,6 +201,14 @@ impl<'a> Content<'a> {
 /// Returns an event id that is the same for every reader of the record.
 pub(super) fn position_id(position: &RecordPosition) -> String {
     format!("{}/{}", position.partition, position.offset)
+}
+
+/// Returns whether an id has the form that [`position_id`] gives it at this partition and offset.
+pub(super) fn is_position_id(id: &str, partition: u32, offset: u64) -> bool {
+    let mut numbers = id.rsplit('/').map(|part| part.parse::<u64>().ok());
+    numbers.next() == Some(Some(offset))
+        && numbers.next() == Some(Some(u64::from(partition)))
+        && numbers.next().is_some()
 }
 
 /// Returns the name of the topic `parent/lite`.

@@ -13,18 +13,18 @@ use framegate_broker::external::{ExternalMessage, parent_topic};
 use framegate_broker::{AMQ_TOPIC, HeaderTable, HeaderValue, Name, Origin};
 use framegate_engine::Record;
 use framegate_frame::names::{
-    CONTEXT, CONV, EMORIGIN, ERR, ETYPE, ID, JOBID, META, MODEL, PARTITIONKEY, SID, SOURCE, SPECVERSION,
-    STREAM_REPLY_TO, TYPE,
+    CONTEXT, CONV, EMMQOFFSET, EMMQPARTITION, EMORIGIN, ERR, ETYPE, ID, JOBID, META, MODEL, PARTITIONKEY,
+    SID, SOURCE, SPECVERSION, STREAM_REPLY_TO, TYPE,
 };
 use framegate_frame::{Event, Frame, FrameError, FrameKind, StreamChunk, StreamRequest, WireCodec};
 use uuid::Uuid;
 
 use super::attributes::{LIMITS, is_portable};
 use super::binary::{BASE64, BinaryNames};
-use super::decode::lite_topic;
+use super::decode::{is_position_id, lite_topic};
 use super::envelope::{Envelope, TIME_MS_MAX};
 use super::headers::{self, Headers};
-use super::{FormatError, KEY, RecordFormat, TOMBSTONE, private};
+use super::{FormatError, KEY, NO_KEY, RecordFormat, TOMBSTONE, private};
 
 type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
@@ -58,23 +58,32 @@ impl RecordFormat {
 
         let mut buffer = Uuid::encode_buffer();
         let id = self.id(frame, &mut buffer);
-        let keys = [
-            ("", lite),
-            (PARTITIONKEY, find(PARTITIONKEY)),
-            (KEY, find(KEY)),
-            ("", id),
-            ("", frame.attr(SID)),
-        ];
-        let key = keys
-            .into_iter()
-            .find_map(|(name, key)| Some(binary.to_bytes(name, key.filter(|key| !key.is_empty())?)));
+        let own = |name: &'static str| Some((name, find(name).filter(|key| !key.is_empty())?));
+        let position = read_position(frame).filter(|_| is_event);
+        let is_id_generated =
+            position.zip(id).is_some_and(|((partition, offset), id)| is_position_id(id, partition, offset));
+        let key = as_key(lite).or_else(|| match (position, find(NO_KEY)) {
+            (None, _) => own(PARTITIONKEY).or(own(KEY)).or(as_key(id)).or(as_key(frame.attr(SID))),
+            // An event that was read from an engine keeps its record's key. RocketMQ has no empty keys.
+            (Some(_), Some(marker)) => (marker == "empty" && self.is_binary).then_some(("", "")),
+            (Some(_), None) => own(KEY).or(own(PARTITIONKEY)).or(as_key(id.filter(|_| !is_id_generated))),
+        });
+        let key_name = key.map(|(name, _)| name);
+        let key = key.map(|(name, key)| binary.to_bytes(name, key));
 
+        // A routed raw record gets no headers for the attributes that reading generated.
+        let is_routed_raw = position.is_some() && self.codecs.is_none();
+        let is_plain = is_routed_raw && is_id_generated && frame.attr(SPECVERSION).is_none();
         // The record itself expresses these attributes, and reading it restores them.
         let has_binary_headers = self.is_binary && (is_null || self.codecs.is_none());
         let is_written = |(name, _): &(&str, &str)| match *name {
             RECORD_TIMESTAMP => !is_event,
             TOMBSTONE => !is_event || (is_tombstone && !is_null),
             BASE64 => !is_event || !has_binary_headers,
+            NO_KEY => !is_event,
+            ID => !is_plain,
+            PARTITIONKEY => !(is_plain && key_name == Some(PARTITIONKEY)),
+            KEY => !(is_routed_raw && key_name == Some(KEY)),
             _ => true,
         };
         attributes.retain(is_written);
@@ -234,6 +243,16 @@ impl RecordFormat {
             ..event
         })
     }
+}
+
+/// Returns a key that is never base64, and so needs no attribute name.
+fn as_key(text: Option<&str>) -> Option<(&'static str, &str)> {
+    text.filter(|text| !text.is_empty()).map(|text| ("", text))
+}
+
+/// Returns the partition and offset of an event that was read from an engine. Clients cannot set them.
+fn read_position(frame: &Frame) -> Option<(u32, u64)> {
+    Some((frame.attr(EMMQPARTITION)?.parse().ok()?, frame.attr(EMMQOFFSET)?.parse().ok()?))
 }
 
 fn parse_timestamp(text: &str) -> Result<u64, FormatError> {

@@ -31,6 +31,9 @@ use self::codec::Codecs;
 const TOMBSTONE: &str = "framegatetombstone";
 /// The attribute that holds the key of an event's record, if no other attribute does.
 const KEY: &str = "framegatekey";
+/// The attribute that is `empty` if a record's key is empty, and `null` if the record has no key although its
+/// attributes would give it one.
+const NO_KEY: &str = "framegatenokey";
 
 /// Converts messages to records and back, with one `wire_codec` setting. Cheap to clone.
 #[derive(Clone)]

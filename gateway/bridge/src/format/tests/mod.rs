@@ -92,9 +92,9 @@ fn round_trip(codec: &str, message: &ExternalMessage) -> ExternalMessage {
     decode(codec, &format(codec).encode(message).unwrap()).unwrap()
 }
 
-/// Lists a frame's attributes, after checking and removing its position.
+/// Lists a frame's attributes, after checking and removing its position. The marker of a missing key is left out.
 fn attributes(frame: &Frame) -> String {
     assert_eq!((frame.attr("emmqpartition"), frame.attr("emmqoffset")), (Some("2"), Some("17")));
-    let pairs = frame.attrs().filter(|(name, _)| !name.starts_with("emmq"));
+    let pairs = frame.attrs().filter(|(name, _)| !name.starts_with("emmq") && *name != super::NO_KEY);
     pairs.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
 }
