@@ -79,7 +79,11 @@ def amqp_connection(
     options = {"heartbeat": 0, "blocked_connection_timeout": TIMEOUT_S} | options
     credentials = pika.PlainCredentials(user, password)
     parameters = pika.ConnectionParameters("127.0.0.1", gateway.port("amqp"), vhost, credentials, **options)
-    return pika.BlockingConnection(parameters)
+    try:
+        return pika.BlockingConnection(parameters)
+    except ValueError as error:
+        # pika raises this if the connection is reset just after it was established.
+        raise ConnectionError(error) from error
 
 
 @contextlib.contextmanager

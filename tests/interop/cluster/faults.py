@@ -127,13 +127,24 @@ def kill_stream_leader(cluster: Cluster, workload: Workload, rng: Random) -> Non
         workload.wait_for_progress()
 
 
+def busiest_follower(cluster: Cluster) -> tuple[int, Node] | None:
+    """Returns a shard and the follower through which its owner sends the most, or makes the owners reconnect."""
+    owners = cluster.owners()
+    candidates = [(shard, node) for shard in SHARDS for node in cluster.jetstream.followers(shard)]
+    messages = {(shard, node): node.messages_from(owners[shard].name, shard) for shard, node in candidates}
+    if any(messages.values()):
+        return max(messages, key=messages.__getitem__)
+    for owner in set(owners):
+        with owner.nats_network.partitioned():
+            time.sleep(LEASE_S / 4)
+    return None
+
+
 def freeze_nats_follower(cluster: Cluster, workload: Workload, _rng: Random) -> None:
-    """Freezes the follower through which an owner sends the most. The owner must keep its shard."""
+    """The owner that uses the follower must keep its shard."""
     for _ in range(HUNG_FOLLOWER_ATTEMPTS):
-        owners = cluster.owners()
-        candidates = [(shard, node) for shard in SHARDS for node in cluster.jetstream.followers(shard)]
-        shard, node = max(candidates, key=lambda pair: pair[1].messages_from(owners[pair[0]].name, pair[0]))
-        claims = owners[shard].claims()
+        shard, node = until("an owner to use a follower", lambda: busiest_follower(cluster))
+        claims = cluster.owner(shard=shard).claims()
         with node.frozen():
             time.sleep(1.5 * LEASE_S)
             workload.wait_for_progress()
