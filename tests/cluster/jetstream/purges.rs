@@ -33,7 +33,12 @@ fn an_owner_fails_when_needed_messages_are_removed() {
         for request in [json!({}), json!({ "filter": "fg.framegate.0.log.3" })] {
             scope.spawn(move || drop(check_removal(|nats| drop(nats.stream_api("PURGE", &request)))));
         }
-        scope.spawn(|| drop(check_removal(|nats| nats.configure_stream("max_age", 1_000_000_000))));
+        check_removal(|nats| {
+            // NATS refuses a `max_age` below the duplicate window.
+            for key in ["duplicate_window", "max_age"] {
+                nats.configure_stream(key, 1_000_000_000);
+            }
+        });
     });
 }
 
