@@ -24,7 +24,7 @@ CONTEND_INTERVAL_S = 1
 ONLY_WHEN_HURRIED = threading.TIMEOUT_MAX
 RECONNECT_DELAY_S = 0.4
 # The number of the latest changes of the directory that are probed again after the final restart.
-FINAL_PROBES = 60
+FINAL_PROBES = 24
 
 
 class Client(threading.Thread):
