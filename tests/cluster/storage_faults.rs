@@ -104,6 +104,35 @@ fn an_account_s_limit_blocks_publishers_until_consumers_free_space() {
 }
 
 #[test]
+fn an_idle_owner_frees_consumed_messages_for_a_limit_that_is_set_later() {
+    const MESSAGES: usize = 18;
+    let check = |restarts: bool| {
+        let nats = Nats::single();
+        let mut gateway = Gateway::start_with(options(&nats, "g0", ""));
+        let mut client = log_in(&gateway, "/");
+        client.declare("q");
+        (0..MESSAGES).for_each(|number| publish(&mut client, number));
+        assert_eq!(consume(&gateway, MESSAGES), Vec::from_iter(0..MESSAGES));
+        // This confirmation follows the acknowledgements in the log.
+        client.declare("other");
+        drop(client);
+        let stored = || nats.stream_api("INFO", &json!({}))["state"]["bytes"].as_u64().expect("a size");
+        assert!(stored() > QUOTA / 2);
+        nats.configure_stream("max_bytes", QUOTA);
+        if restarts {
+            gateway = gateway.restart();
+        }
+        wait_until("the stream to shrink", || (stored() < QUOTA / 4).then_some(()));
+        wait_until_blocked(&gateway, false);
+        publish(&mut log_in(&gateway, "/"), 1000);
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| check(true));
+        check(false);
+    });
+}
+
+#[test]
 fn a_message_beyond_the_quota_is_refused_and_removing_the_quota_unblocks() {
     let nats = Nats::single();
     let gateway =

@@ -38,6 +38,9 @@ const LOW_DISK_INTERVAL_MS: u64 = 5000;
 const QUOTA_FOLLOW_UP_MS: u64 = 500;
 /// The number of records that an idle shard writes after a snapshot.
 const IDLE_RECORDS: u64 = 2;
+/// How many snapshots an idle shard takes while a quota blocks publishers. The dead messages may be in the open
+/// segment, which only the record of a further snapshot closes.
+const IDLE_SNAPSHOTS_MAX: u8 = 2;
 /// The pause between relocation batches. It limits compaction to 8 MiB/s.
 const RELOCATION_INTERVAL_MS: u64 = 32;
 
@@ -57,6 +60,8 @@ pub(crate) struct Compactor {
     snapshot_end: Lsn,
     /// The number of queued messages in the newest snapshot.
     snapshot_messages: u64,
+    /// The number of consecutive snapshots between which the shard was idle.
+    idle_snapshots: u8,
     deadline: Deadline,
     snapshot_requested: bool,
     snapshot_running: bool,
@@ -88,6 +93,7 @@ impl Compactor {
             bytes_since_snapshot: 0,
             snapshot_end: Lsn(0),
             snapshot_messages: 0,
+            idle_snapshots: 0,
             deadline: Deadline::default(),
             snapshot_requested: false,
             snapshot_running: false,
@@ -148,6 +154,7 @@ impl Compactor {
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
         self.snapshot_running = self.worker.send(Task::Snapshot(Box::new(snapshot)));
+        self.idle_snapshots = if self.is_idle(log) { self.idle_snapshots.saturating_add(1) } else { 0 };
         self.snapshot_end = log.open_lsn();
         self.snapshot_messages = queued_messages(log);
         self.bytes_since_snapshot = 0;
@@ -171,13 +178,17 @@ impl Compactor {
 
     /// Schedules an early snapshot, so that consumed messages free their disk space soon.
     pub(crate) fn on_low_disk(&mut self, log: &ShardLog, ctx: &mut Context) {
-        // A single record can remove a whole backlog.
-        if log.open_lsn().0 > self.snapshot_end.0 + IDLE_RECORDS
-            || queued_messages(log) < self.snapshot_messages
-        {
+        if !self.is_idle(log) || (ctx.shared.space.has_quota() && self.idle_snapshots < IDLE_SNAPSHOTS_MAX) {
             self.schedule_follow_up(ctx);
             self.schedule_within(LOW_DISK_INTERVAL_MS, ctx);
         }
+    }
+
+    /// Returns whether nothing that could free space has happened since the last snapshot.
+    fn is_idle(&self, log: &ShardLog) -> bool {
+        // A single record can remove a whole backlog.
+        log.open_lsn().0 <= self.snapshot_end.0 + IDLE_RECORDS
+            && queued_messages(log) >= self.snapshot_messages
     }
 
     pub(crate) fn schedule_within(&mut self, delay_ms: u64, ctx: &mut Context) {
@@ -188,8 +199,10 @@ impl Compactor {
         if !log.is_writable() || !self.deadline.take_due(ctx.now.mono_ms) {
             return;
         }
-        if log.open_lsn() == self.snapshot_end {
-            // Snapshots are identified by LSN, so a new one needs a new record.
+        // Snapshots are identified by LSN, so a new one needs a new record. So does the first one after a
+        // start, and a quota may be blocking all publishers.
+        if log.open_lsn() == self.snapshot_end || (self.last_block.is_none() && ctx.shared.space.has_quota())
+        {
             log.append(Record::Tick);
         }
         self.snapshot_requested = true;
