@@ -33,12 +33,15 @@ def pick_standby(cluster: Cluster, rng: Random) -> Gateway:
     return rng.choice(cluster.without(*cluster.owners()))
 
 
-def wait_for_survivors(cluster: Cluster, workload: Workload, failed: Gateway) -> None:
+def wait_for_survivors(
+    cluster: Cluster, workload: Workload, failed: Gateway, vhosts: Sequence[str] = clients.VHOSTS
+) -> None:
+    """The clients of the failed gateway must lose their exclusive queues in `vhosts`."""
     since, survivors = time.monotonic(), cluster.without(failed)
     cluster.owners(survivors)
     workload.wait_for_progress(survivors)
     workload.wait_for_probes(survivors)
-    workload.wait_for_release(failed, since)
+    workload.wait_for_release(failed, since, vhosts)
 
 
 def wait_until_unready(gateways: Sequence[Gateway]) -> None:
@@ -94,8 +97,10 @@ def freeze_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
 def cut_owner_from_nats(cluster: Cluster, workload: Workload, rng: Random) -> None:
     """The owner's writes are either dropped, or reach NATS after the takeover."""
     owner = pick_owner(cluster, rng)
+    # The clients that it forwards to the owner of another shard stay connected.
+    owned = [vhost for vhost, gateway in zip(clients.VHOSTS, cluster.owners(), strict=True) if gateway is owner]
     with owner.nats_network.partitioned(drops=rng.random() < 0.5):
-        wait_for_survivors(cluster, workload, owner)
+        wait_for_survivors(cluster, workload, owner, owned)
         wait_until_unready([owner])
 
 

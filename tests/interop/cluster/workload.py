@@ -154,9 +154,9 @@ class Workload:
         caught_up = [prober.catching_up() for gateway, prober in self._probers if gateway in gateways]
         until("the probes of the latest changes", lambda: all(is_done() for is_done in caught_up))
 
-    def wait_for_release(self, gateway: Gateway, failed: float) -> None:
+    def wait_for_release(self, gateway: Gateway, failed: float, vhosts: Sequence[str]) -> None:
         """Waits until other clients have acquired the exclusive queues of the clients of a failed gateway."""
-        queues = [locks.lock_name(gateway, vhost) for vhost in VHOSTS]
+        queues = [locks.lock_name(gateway, vhost) for vhost in vhosts]
         held = functools.partial(unreleased, self.history.holds, queues, gateway.name, failed)
         until(lambda: f"the release of {held()}", lambda: not held())
 
