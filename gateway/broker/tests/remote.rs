@@ -1,5 +1,6 @@
 //! The broker, followers and migrations on a shared store whose reads and acknowledgements can fail.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -31,6 +32,8 @@ struct Remote {
     fetch_fault: Mutex<Option<FetchFault>>,
     reports: Arc<Mutex<Reports>>,
     bytes_read: AtomicUsize,
+    /// The blocks whose bodies could not be fetched, with the number of attempts.
+    failed_fetches: Mutex<BTreeMap<Pos, usize>>,
     shutdowns: AtomicUsize,
 }
 
@@ -105,6 +108,8 @@ impl StoreProxy for Remote {
 
     fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
         let Some(fault) = *self.fetch_fault.lock().expect("lock") else { return self.store.fetch(shard, at) };
+        let mut failed = self.failed_fetches.lock().expect("lock");
+        at.iter().for_each(|body| *failed.entry(body.block).or_default() += 1);
         at.iter().map(|body| fault(body.block)).collect()
     }
 
@@ -227,8 +232,10 @@ async fn fetch_after_an_unconfirmed_publish_waits_for_the_message() {
 
 #[tokio::test]
 async fn failed_fetches_lose_no_message_and_skip_no_event() {
-    let faults: [FetchFault; 2] = [|_| Err(outage()), |pos| Err(StoreError::NotFound { pos })];
-    for fault in faults {
+    // An outage is no sign of damage, so only a missing body raises the alarms of the queue and the topic.
+    let faults: [(FetchFault, usize); 2] =
+        [(|_| Err(outage()), 0), (|pos| Err(StoreError::NotFound { pos }), 2)];
+    for (fault, alarms) in faults {
         let store = MemoryStore::new();
         let (_owner, mut client) = owner_with(&Remote::new(&store), &["a", "b"]).await;
         client.call(Request::Publish(Publish::to_topic(name("t"), frame("event")))).await.expect("published");
@@ -242,7 +249,10 @@ async fn failed_fetches_lose_no_message_and_skip_no_event() {
         let mut subscription = broker.subscribe(&anyone(), &name("/"), request).await.expect("subscribed");
         let mut items = Vec::new();
         tokio::join!(subscription.next(&mut items, 1), async {
-            wait_until(|| broker.read_alarms() == 2);
+            // Each of the three bodies has its own block. A retry shows that the first failure has been handled.
+            let retried = || remote.failed_fetches.lock().expect("lock").values().filter(|n| **n > 1).count();
+            wait_until(|| retried() == 3);
+            assert_eq!(broker.read_alarms(), alarms);
             *remote.fetch_fault.lock().expect("lock") = None;
         });
         assert!(matches!(&items[..], [FeedItem::Event(event)] if text(&event.frame) == "event"));
