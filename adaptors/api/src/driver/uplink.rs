@@ -63,7 +63,7 @@ pub(super) struct Uplink<P: Port> {
     /// A login that waits for the queued requests to be submitted.
     login: Option<Login>,
     /// The login whose credentials are being checked.
-    attempt: Option<LoginAttempt>,
+    attempt: Option<Box<LoginAttempt>>,
     /// The latest login, if it failed.
     failed_login: Option<Box<FailedLogin>>,
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
@@ -205,7 +205,7 @@ impl<P: Port> Uplink<P> {
             return Poll::Pending;
         }
         if let Some(login) = self.login.take() {
-            self.attempt = Some(self.begin_login(login));
+            self.attempt = Some(Box::new(self.begin_login(login)));
         }
         let Some(attempt) = &mut self.attempt else { return Poll::Pending };
         let Poll::Ready(result) = attempt.principal.poll_unpin(cx) else { return Poll::Pending };
@@ -217,7 +217,7 @@ impl<P: Port> Uplink<P> {
                 result: result.and_then(|principal| self.renew(principal)),
                 user: attempt.user,
             },
-            false => self.finish_login(attempt, result),
+            false => self.finish_login(*attempt, result),
         })
     }
 

@@ -368,7 +368,7 @@ mod tests {
     fn unknown_key_error_lists_the_known_keys() {
         assert_eq!(
             error_for("[shutdown]\ngrace = 5\n"),
-            "framegate.toml: shutdown.grace = 5: unknown field `grace`, expected `grace_ms`"
+            "framegate.toml: shutdown.grace = 5: unknown field `grace`, expected `drain_ms` or `grace_ms`"
         );
         assert!(error_for("storrage = 1\n").starts_with(
             "framegate.toml: storrage = 1: unknown field `storrage`, expected one of `data_dir`, `shards`"
