@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 import clients
 import pika
 from clients import Session, request, unique_name
-from gateways import HTTP, Gateway
+from gateway_node import HTTP, Gateway
 from history import History, Kind, Resource, Use
 
 EXCHANGE = "amq.direct"

@@ -15,7 +15,7 @@ import bunqueue
 import pika
 import sseclient
 import urllib3
-from gateways import ADMIN, ADMIN_PASSWORD, ADMIN_TOKEN, HTTP, Gateway
+from gateway_node import ADMIN, ADMIN_PASSWORD, ADMIN_TOKEN, HTTP, Gateway
 from history import History, JobName
 from wait import TIMEOUT_S, until
 
@@ -272,3 +272,7 @@ class Subscriber:
             history.streams[self._name].append(name)
             self._cursor = cursor
             yield True
+
+
+def hand_over(shard: int, successor: Gateway) -> None:
+    retry(request, successor, "POST", f"/admin/v1/shards/{shard}/handover?node={successor.name}")

@@ -1,13 +1,11 @@
-"""Three gateways and three NATS nodes."""
+"""Three gateways and three NATS nodes. The Kafka suite uses them too, so this imports none of the clients."""
 
 import contextlib
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-import clients
-from changes import TENANTS_ON_SHARD_1
-from gateways import Gateway
+from gateway_node import Gateway
 from jetstream import JetStream
 from tls import create_certificate
 from wait import until
@@ -20,16 +18,20 @@ class Cluster:
         store_mib: int,
         environment: Mapping[str, str] | None = None,
         binary: Path | None = None,
-        sharded: bool = True,
+        on_shard_1: Sequence[str] = (),
+        credentials: bool = False,
         tls: bool = False,
     ) -> None:
-        """`tls` applies to the links between the gateways, and to their connections to NATS."""
-        placement = dict.fromkeys([clients.VHOSTS[1], *TENANTS_ON_SHARD_1], 1) if sharded else {}
+        """There is a second shard if `on_shard_1` names vhosts. Without `credentials`, clients are anonymous.
+
+        `tls` applies to the links between the gateways, and to their connections to NATS.
+        """
+        placement = dict.fromkeys(on_shard_1, 1)
         certificate = create_certificate(home) if tls else None
         binary = binary or Path(os.environ["FRAMEGATE_BIN"])
-        self.jetstream = JetStream(home, 2 if sharded else 1, store_mib, certificate)
+        self.jetstream = JetStream(home, 2 if on_shard_1 else 1, store_mib, certificate)
         self.gateways = [
-            Gateway(home, f"g{index}", binary, self.jetstream, placement, certificate, environment)
+            Gateway(home, f"g{index}", binary, self.jetstream, placement, credentials, certificate, environment)
             for index in range(3)
         ]
         # The owners that `owners` has seen for each shard, oldest first.
@@ -83,9 +85,6 @@ class Cluster:
         """Returns the gateways that have owned the shard and no longer do, most recent first."""
         owner = self.owner(shard=shard)
         return [gateway for gateway in dict.fromkeys(reversed(self._past_owners[shard])) if gateway is not owner]
-
-    def hand_over(self, shard: int, successor: Gateway) -> None:
-        clients.retry(clients.request, successor, "POST", f"/admin/v1/shards/{shard}/handover?node={successor.name}")
 
     @contextlib.contextmanager
     def cut_from_peers(self, gateway: Gateway) -> Iterator[None]:

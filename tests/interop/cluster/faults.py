@@ -10,7 +10,7 @@ import clients
 import damage
 import pika
 from cluster import Cluster
-from gateways import LEASE_S, Gateway
+from gateway_node import LEASE_S, Gateway
 from jetstream import Node
 from wait import until
 from workload import Client, Workload
@@ -76,10 +76,10 @@ def freeze_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
 def hand_back(cluster: Cluster, workload: Workload, rng: Random) -> None:
     """Moves shard 1 and then shard 0 to the gateway that last lost shard 0."""
     successor = (cluster.former_owners(0) or [pick_standby(cluster, rng)])[0]
-    cluster.hand_over(1, successor)
+    clients.hand_over(1, successor)
     workload.wait_for_progress()
     workload.wait_for_probes(cluster.gateways)
-    cluster.hand_over(0, successor)
+    clients.hand_over(0, successor)
 
 
 def kill_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:

@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import clients
+from changes import TENANTS_ON_SHARD_1
 from checker import describe, early_violations, violations
 from cluster import Cluster
 from workload import Workload
@@ -52,11 +54,14 @@ def run_suite(checks: Callable[[Report], None]) -> int:
 
 
 @contextlib.contextmanager
-def cluster_under_load(fault_count: int, changes: bool = True, **options: Any) -> Iterator[tuple[Cluster, Workload]]:
+def cluster_under_load(
+    fault_count: int, changes: bool = True, sharded: bool = True, **options: Any
+) -> Iterator[tuple[Cluster, Workload]]:
     """Passes `options` to `Cluster`. After a failure, it keeps the nodes' files and prints the end of their logs."""
     home = Path(tempfile.mkdtemp(prefix="framegate-cluster-"))
+    on_shard_1 = [clients.VHOSTS[1], *TENANTS_ON_SHARD_1] if sharded else []
     # Large enough for the logs and their snapshots, and small enough to fill quickly.
-    cluster = Cluster(home, 32 + fault_count // 2, **options)
+    cluster = Cluster(home, 32 + fault_count // 2, on_shard_1=on_shard_1, credentials=True, **options)
     workload = Workload(cluster.gateways, changes)
     try:
         with contextlib.closing(cluster), contextlib.closing(workload):

@@ -9,7 +9,7 @@ from typing import Any
 import clients
 import pika
 from clients import Session
-from gateways import Gateway
+from gateway_node import Gateway
 from history import History, Hold
 
 RESOURCE_LOCKED = 405

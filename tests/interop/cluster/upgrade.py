@@ -9,9 +9,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from changes import DIRECTORY_KINDS, Directory, is_accepted
-from clients import VHOSTS, retry
+from clients import VHOSTS, hand_over, retry
 from cluster import Cluster
-from gateways import Gateway
+from gateway_node import Gateway
 from harness import Report, check_history, cluster_under_load, run_suite
 from history import Resource
 from wait import until
@@ -53,11 +53,11 @@ def replace(cluster: Cluster, workload: Workload, directory: Directory, gateway:
     gateway.restart()
     cluster.owners()
     workload.wait_for_progress()
-    cluster.hand_over(0, gateway)
+    hand_over(0, gateway)
     cluster.owners()
     change_directory(directory, gateway)
     check_directory(directory, cluster)
-    cluster.hand_over(1, gateway)
+    hand_over(1, gateway)
     cluster.owners()
     workload.wait_for_progress()
 

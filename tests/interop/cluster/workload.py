@@ -12,7 +12,7 @@ import locks
 from changes import Changes, Directory, Prober, change_bindings, is_accepted, record_use
 from checker import missing, unreleased
 from clients import VHOSTS, Session, retry
-from gateways import Gateway
+from gateway_node import Gateway
 from history import History
 from wait import until
 

@@ -21,7 +21,7 @@ class Kafka(Engine):
         address = os.environ["KAFKA_BROKER"]
         ports = [listener.rpartition(":")[2] for listener in [address, os.environ["KAFKA_CONTROLLER"]]]
         launcher = Path(__file__).parents[2] / "engines/kafka"
-        server = Server(home, "kafka", [launcher, home / "kafka", *ports, "auto.create.topics.enable=false"])
+        server = Server(home, "kafka", launcher, [home / "kafka", *ports, "auto.create.topics.enable=false"])
         client_arguments = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=off", "KafkaClient", address]
         super().__init__("kafka", address, server, client_arguments)
 

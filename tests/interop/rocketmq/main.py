@@ -19,7 +19,7 @@ class RocketMq(Engine):
         (home / "rocketmq").mkdir()
         # On a busy disk, a sync can exceed the default of 5 s. Version 5 cannot delete topics without its timer wheel.
         (home / "rocketmq/broker.extra").write_text("syncFlushTimeout=60000\ntimerWheelEnable=true\n")
-        server = Server(home, "rocketmq", [launcher, version, home / "rocketmq"])
+        server = Server(home, "rocketmq", launcher, [version, home / "rocketmq"])
         super().__init__(f"rocketmq-{version}", "127.0.0.1:9876", server, [f"-Duser.home={home}", "RocketMqClient"])
 
     def kill(self) -> None:

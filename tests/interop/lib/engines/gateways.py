@@ -27,14 +27,13 @@ def engine_variables(engines: dict[str, dict[str, object]]) -> dict[str, str]:
     }
 
 
-class Gateway(cluster.Gateway, Server):
+class Gateway(Server, cluster.Gateway):
     def __init__(self, home: Path, name: str, addresses: dict[str, str] | None = None) -> None:
         self._ports_file, self._config = home / f"{name}.ports", home / f"{name}.toml"
         addresses = addresses or dict.fromkeys(["http", "amqp"], "127.0.0.1:0")
-        command = [os.environ["FRAMEGATE_BIN"], "--config", self._config, "--data-dir", home / name]
-        command += ["--ports-file", self._ports_file]
-        command += [f"--listen={listener}={addresses.get(listener, 'off')}" for listener in LISTENERS]
-        Server.__init__(self, home, name, command)
+        arguments = ["--config", self._config, "--data-dir", home / name, "--ports-file", self._ports_file]
+        arguments += [f"--listen={listener}={addresses.get(listener, 'off')}" for listener in LISTENERS]
+        Server.__init__(self, home, name, Path(os.environ["FRAMEGATE_BIN"]), arguments)
 
     def run(self, engines: dict[str, dict[str, object]], config: str = "") -> None:
         """Starts the gateway, and waits until it is ready."""

@@ -33,6 +33,7 @@ class Gateway(Process):
         binary: Path,
         jetstream: JetStream,
         placement: Mapping[str, int],
+        credentials: bool,
         certificate: Certificate | None,
         environment: Mapping[str, str] | None,
     ) -> None:
@@ -40,6 +41,17 @@ class Gateway(Process):
         self.nats_network = Network([node.port for node in jetstream.nodes])
         self.peer_network = Network([self._ports_file])
         everything = 'permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]'
+        auth = f"""
+            [[auth.users]]
+            name = "{ADMIN}"
+            password = "{ADMIN_PASSWORD}"
+            {everything}
+            [[auth.tokens]]
+            name = "suite"
+            token = "{ADMIN_TOKEN}"
+            tags = ["administrator"]
+            {everything}
+        """
         tls = ""
         if certificate:
             tls = f"""
@@ -68,15 +80,7 @@ class Gateway(Process):
             snapshot_every_ms = 30000
             # The stores are small, so that they fill quickly.
             disk_free_min_bytes = "2MiB"
-            [[auth.users]]
-            name = "{ADMIN}"
-            password = "{ADMIN_PASSWORD}"
-            {everything}
-            [[auth.tokens]]
-            name = "suite"
-            token = "{ADMIN_TOKEN}"
-            tags = ["administrator"]
-            {everything}
+            {auth if credentials else ""}
         """)
         arguments: list[str | Path] = ["--config", self.config, "--ports-file", self._ports_file]
         arguments += [f"--listen={listener}=127.0.0.1:0" for listener in LISTENERS]
