@@ -217,7 +217,7 @@ impl Producer {
             Arc::new(Dispatcher { lanes, client, lookups, diagnostics: diagnostics.clone(), bytes_max });
         let client = create_client(&config, &dispatcher)?;
 
-        // Nobody waits for this thread, which only reads.
+        // This thread only reads, so it is not joined.
         let (weak, limits) = (Arc::downgrade(&dispatcher), Arc::downgrade(catalog));
         let look_up =
             move || look_up_limits(&weak, &requests, &limits, batch_bytes.unwrap_or(BATCH_BYTES_DEFAULT));
