@@ -15,6 +15,7 @@ mod amqp_errors;
 mod amqp_limits;
 mod amqp_streams;
 mod backpressure;
+mod browsers;
 mod bunqueue_clients;
 mod bunqueue_compare;
 mod bunqueue_cross_protocol;

@@ -1,0 +1,1 @@
+//! Anonymous read access to chosen topics.

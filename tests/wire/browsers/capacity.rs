@@ -1,0 +1,1 @@
+//! Connection limits, and the cost of scrapes and lists.

@@ -1,0 +1,1 @@
+//! The memory and the positions of topic subscriptions.

@@ -1,0 +1,1 @@
+//! Subscriptions that start with the last event of each topic.

@@ -1,0 +1,16 @@
+//! What web pages need to receive events.
+
+mod anonymous;
+mod capacity;
+mod compression;
+mod cookies;
+mod feeds;
+mod history;
+mod identity;
+mod last_events;
+mod origins;
+mod presence;
+mod renewal;
+mod streams;
+mod tokens;
+mod topics;

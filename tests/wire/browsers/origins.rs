@@ -1,0 +1,1 @@
+//! The origin policy of SSE, WebSocket and HTTP.

@@ -1,0 +1,1 @@
+//! User names in presence, and join and leave events.

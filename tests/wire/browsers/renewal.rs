@@ -1,0 +1,1 @@
+//! Token expiry and renewal on open streams.

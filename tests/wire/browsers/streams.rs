@@ -1,0 +1,1 @@
+//! Control messages and encodings of SSE and WebSocket.

@@ -1,0 +1,1 @@
+//! The tokens of identity providers, and refusals.

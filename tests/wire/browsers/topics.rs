@@ -1,0 +1,1 @@
+//! One topic per user.
