@@ -103,7 +103,7 @@ pub use session::outbound::{Chunk, Close, Outbound};
 pub use session::unacked::{ConsumerSeqs, Unacked, UnackedError, UnackedUuids};
 pub use session::{
     CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, MESSAGE_BYTES_MAX, MessageFormat, Progress, Secret,
-    Session, SessionContext, SessionError, Subscribed, Welcome,
+    Session, SessionContext, SessionError, Subscribed, TokenFault, Welcome,
 };
 #[cfg(any(test, feature = "compliance"))]
 pub use testing::compliance;

@@ -15,8 +15,14 @@ pub fn is_retryable(status: u16) -> bool {
 /// Builds an error response from a stable snake_case `code` and a human-readable `detail`.
 #[must_use]
 pub fn problem(status: StatusCode, code: &str, detail: &str) -> Response {
+    problem_with_reason(status, code, detail, None)
+}
+
+/// Like [`problem`], with the [reason](crate::LoginError::reason) for which a login was refused.
+#[must_use]
+pub fn problem_with_reason(status: StatusCode, code: &str, detail: &str, reason: Option<&str>) -> Response {
     let retryable = is_retryable(status.as_u16());
-    let body = json!({
+    let mut body = json!({
         "type": format!("urn:framegate:error:{code}"),
         "title": status.canonical_reason().unwrap_or("Error"),
         "status": status.as_u16(),
@@ -24,6 +30,9 @@ pub fn problem(status: StatusCode, code: &str, detail: &str) -> Response {
         "code": code,
         "retryable": retryable,
     });
+    if let Some((members, reason)) = body.as_object_mut().zip(reason) {
+        members.insert("reason".to_owned(), reason.into());
+    }
     let mut response = (status, body.to_string()).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

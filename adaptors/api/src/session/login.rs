@@ -81,6 +81,72 @@ pub enum LoginError {
     /// The credentials are valid, but the broker rejected the connection.
     #[error(transparent)]
     Broker(#[from] BrokerError),
+    /// A JWT was refused. The text explains the fault to the client.
+    #[error("login refused: {1}")]
+    Token(TokenFault, String),
+    /// The credentials cannot be checked now, so the client should keep them and retry.
+    #[error("the token cannot be verified now, because the issuer's keys are unavailable; try again later")]
+    Unavailable,
+}
+
+impl LoginError {
+    /// Returns a stable code for the cause of a refusal, such as `token_expired`, or `None` if the
+    /// credentials are not at fault.
+    #[must_use]
+    pub fn reason(&self) -> Option<&'static str> {
+        match self {
+            Self::Refused => Some("invalid"),
+            Self::Required => Some("missing"),
+            Self::Token(fault, _) => Some(fault.as_str()),
+            Self::Broker(_) | Self::Unavailable => None,
+        }
+    }
+
+    /// Returns whether the client sent credentials that did not identify a user. A protocol whose clients
+    /// always send some may then fall back to anonymous access.
+    #[must_use]
+    pub fn is_unverified(&self) -> bool {
+        matches!(self, Self::Refused | Self::Token(..) | Self::Unavailable)
+    }
+}
+
+/// What is wrong with a JWT. A fault in its claims is reported only if its signature is valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TokenFault {
+    /// `exp` has passed.
+    Expired,
+    /// `nbf` is in the future.
+    NotYetValid,
+    /// The token cannot be parsed, or exceeds a limit.
+    Malformed,
+    /// No key with the token's algorithm and key id verifies the signature.
+    BadSignature,
+    /// No key has the token's algorithm and key id.
+    UnknownKey,
+    /// `iss` is not the configured issuer.
+    WrongIssuer,
+    /// The token is meant for another service.
+    WrongAudience,
+    /// A required claim is absent or invalid.
+    MissingClaim,
+}
+
+impl TokenFault {
+    /// Returns the code that clients see.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Expired => "token_expired",
+            Self::NotYetValid => "token_not_yet_valid",
+            Self::Malformed => "token_malformed",
+            Self::BadSignature => "bad_signature",
+            Self::UnknownKey => "unknown_key",
+            Self::WrongIssuer => "wrong_issuer",
+            Self::WrongAudience => "wrong_audience",
+            Self::MissingClaim => "missing_claim",
+        }
+    }
 }
 
 /// A successful login.

@@ -19,7 +19,7 @@ use framegate_broker::{
     RequestId,
 };
 
-pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, Welcome};
+pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, TokenFault, Welcome};
 use crate::connections::{ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect};
 use crate::plugin::registry::Adaptors;
 use crate::plugin::state::ServerState;

@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
-use framegate_adaptor_api::LoginError;
-use framegate_adaptor_api::connections::Disconnect;
+use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
 use framegate_adaptor_api::http::{engine_problem, is_retryable};
+use framegate_adaptor_api::{LoginError, TokenFault};
 use framegate_broker::BrokerError;
 use serde_json::{Map, Value, json};
 
@@ -18,6 +18,8 @@ pub(crate) struct Problem {
     pub(crate) code: &'static str,
     /// A human-readable explanation.
     pub(crate) detail: String,
+    /// Why a login was refused, such as `token_expired`.
+    pub(crate) reason: Option<&'static str>,
     pub(crate) violations: Vec<Violation>,
     /// The `Retry-After` header.
     pub(crate) retry_after_s: Option<u32>,
@@ -31,6 +33,7 @@ impl Problem {
             status,
             code,
             detail: detail.into(),
+            reason: None,
             violations: Vec::new(),
             retry_after_s: None,
             challenge: None,
@@ -57,6 +60,9 @@ impl Problem {
         object.insert("status".into(), self.status.into());
         object.insert("detail".into(), self.detail.as_str().into());
         object.insert("code".into(), self.code.into());
+        if let Some(reason) = self.reason {
+            object.insert("reason".into(), reason.into());
+        }
         object.insert("retryable".into(), self.retryable().into());
         if !self.violations.is_empty() {
             object.insert("errors".into(), self.violations.iter().map(violation_json).collect());
@@ -137,6 +143,9 @@ impl From<&Disconnect> for Problem {
     fn from(disconnect: &Disconnect) -> Self {
         let detail = disconnect.reason.clone();
         match disconnect.is_access_lost() {
+            true if disconnect.cause == DisconnectCause::Expired => {
+                Self { detail, reason: Some(TokenFault::Expired.as_str()), ..LoginError::Refused.into() }
+            }
             true => Self { detail, ..LoginError::Refused.into() },
             false => Self { retry_after_s: Some(5), ..Self::new(503, "connection_closed", detail) },
         }
@@ -147,10 +156,14 @@ impl From<LoginError> for Problem {
     fn from(error: LoginError) -> Self {
         let (code, challenge) = match error {
             LoginError::Broker(error) => return error.into(),
+            LoginError::Unavailable => {
+                let problem = Self::new(503, "auth_unavailable", error.to_string());
+                return Self { retry_after_s: Some(2), ..problem };
+            }
             LoginError::Required => ("unauthenticated", "Bearer realm=\"framegate\""),
             _ => ("unauthenticated", "Bearer realm=\"framegate\", error=\"invalid_token\""),
         };
-        Self { challenge: Some(challenge), ..Self::new(401, code, error.to_string()) }
+        Self { challenge: Some(challenge), reason: error.reason(), ..Self::new(401, code, error.to_string()) }
     }
 }
 

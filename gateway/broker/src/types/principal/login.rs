@@ -11,6 +11,8 @@ use super::Principal;
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
 
+const DISPLAY_NAME_BYTES_MAX: usize = 128;
+
 /// Why a login is no longer valid. It displays as the reason for closing a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -48,6 +50,10 @@ pub(super) struct LoginTerms {
     is_loopback_only: bool,
     #[serde(default)]
     has_topic_keys: bool,
+    #[serde(default)]
+    display_name: Option<Box<str>>,
+    #[serde(default)]
+    is_anonymous_reader: bool,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
     validator: Option<Arc<AssertUnwindSafe<Arc<dyn LoginValidator>>>>,
@@ -59,6 +65,43 @@ impl Principal {
     pub fn with_expiry_ms(mut self, at: u64) -> Self {
         Arc::make_mut(&mut self.inner).terms.expires_at_ms = Some(at);
         self
+    }
+
+    /// Sets the name that other users see. Control characters and those that change the direction of text
+    /// are removed, and the rest is cut to 128 bytes.
+    #[must_use]
+    pub fn with_display_name(mut self, name: &str) -> Self {
+        let is_hidden =
+            |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        let mut plain = String::new();
+        for c in name.trim_start().chars().filter(|c| !is_hidden(*c)) {
+            if plain.len() + c.len_utf8() > DISPLAY_NAME_BYTES_MAX {
+                break;
+            }
+            plain.push(c);
+        }
+        let plain = plain.trim();
+        Arc::make_mut(&mut self.inner).terms.display_name = (!plain.is_empty()).then(|| plain.into());
+        self
+    }
+
+    /// Returns the name that other users see, such as the `name` claim of a JWT.
+    #[must_use]
+    pub fn display_name(&self) -> Option<&str> {
+        self.inner.terms.display_name.as_deref()
+    }
+
+    /// Marks a client that sent no credentials, and may only read public topics.
+    #[must_use]
+    pub fn anonymous_reader(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.is_anonymous_reader = true;
+        self
+    }
+
+    /// Returns whether this is an [anonymous reader](Self::anonymous_reader).
+    #[must_use]
+    pub fn is_anonymous_reader(&self) -> bool {
+        self.inner.terms.is_anonymous_reader
     }
 
     /// Limits the number of connections that the user may have open.
