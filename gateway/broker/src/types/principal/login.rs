@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Principal;
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
+use crate::types::name::Name;
 
 const DISPLAY_NAME_BYTES_MAX: usize = 128;
 
@@ -54,6 +55,8 @@ pub(super) struct LoginTerms {
     display_name: Option<Box<str>>,
     #[serde(default)]
     is_anonymous_reader: bool,
+    #[serde(default)]
+    has_publisher_identity: bool,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
     validator: Option<Arc<AssertUnwindSafe<Arc<dyn LoginValidator>>>>,
@@ -89,6 +92,19 @@ impl Principal {
     #[must_use]
     pub fn display_name(&self) -> Option<&str> {
         self.inner.terms.display_name.as_deref()
+    }
+
+    /// Makes the broker name this user in the `framegateuser` extension of every message that it publishes.
+    #[must_use]
+    pub fn with_publisher_identity(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.has_publisher_identity = true;
+        self
+    }
+
+    /// Returns the [identity](Self::with_publisher_identity) that the user's messages carry, if any.
+    #[must_use]
+    pub fn publisher_identity(&self) -> Option<&Name> {
+        self.inner.terms.has_publisher_identity.then(|| self.name())
     }
 
     /// Marks a client that sent no credentials, and may only read public topics.

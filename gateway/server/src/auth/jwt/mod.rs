@@ -198,6 +198,7 @@ impl JwtLogins {
         let principal = scopes::principal(name, claims.get(scope_claim), scope_prefix)
             .map_err(Refusal::Invalid)?
             .with_expiry_ms(expires_at_ms)
+            .with_publisher_identity()
             .with_validator(Arc::new(validator));
         self.recent.insert(login_id, principal.clone(), now_ms());
         Ok(principal)
