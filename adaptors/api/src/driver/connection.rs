@@ -517,6 +517,9 @@ where
 
     /// Performs the actions that the session left in `out`.
     fn apply_output(&mut self, result: Result<(), SessionError>, now: Instant) {
+        if self.out.take_feed_positions_request() && result.is_ok() && self.out.close.is_none() {
+            self.feeds.report_positions(&mut *self.session, &mut self.out);
+        }
         if self.replayed_logins > 0 {
             self.out.take_chunks();
             self.out.take_formats();

@@ -1,6 +1,10 @@
 //! Polls a connection's topic subscriptions in round-robin order, buffering at most one batch for each.
+//!
+//! A few subscriptions are all polled whenever the task runs. Beyond that, each gets its own waker, so that an
+//! event costs the same however many subscriptions the connection has.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use framegate_broker::{BrokerError, ConsumerId, FeedItem, Name, Principal, SlowConsumerPolicy, Subscribe};
@@ -10,18 +14,74 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use super::limits::{FEED_ITEMS_MAX, SUBSCRIPTIONS_MAX};
 use super::port::{Feed, Port};
+use super::woken_feeds::{FeedWaker, WokenFeeds};
 use crate::session::outbound::Outbound;
 use crate::session::{Session, SessionError, Subscribed};
+
+/// The number of subscriptions up to which polling all of them is cheaper than tracking their wake-ups.
+const POLL_ALL_MAX: usize = 4;
 
 /// The consumer, the serial number and the result of a subscribe request.
 type Started<F> = (ConsumerId, u64, Result<F, BrokerError>);
 
 struct Active<F> {
     consumer: ConsumerId,
-    patterns: Vec<Name>,
+    patterns: Box<[Name]>,
     feed: F,
     paused: bool,
     buffered: VecDeque<FeedItem>,
+    /// Set if the connection tracks wake-ups.
+    waker: Option<Arc<FeedWaker>>,
+}
+
+impl<F: Feed> Active<F> {
+    /// Passes up to one batch to the session.
+    fn deliver(
+        &mut self,
+        cx: &mut Context<'_>,
+        session: &mut dyn Session,
+        out: &mut Outbound,
+        output_max: usize,
+    ) -> Result<FeedOutcome, SessionError> {
+        if self.paused {
+            return Ok(FeedOutcome::Idle);
+        }
+        if self.buffered.is_empty() {
+            let mut items = Vec::new();
+            match self.feed.poll_next(cx, &mut items, FEED_ITEMS_MAX) {
+                Poll::Ready(true) => self.buffered = items.into(),
+                Poll::Ready(false) => return Ok(FeedOutcome::Stopped),
+                Poll::Pending => return Ok(FeedOutcome::Idle),
+            }
+        }
+        while let Some(item) = self.buffered.pop_front() {
+            self.paused = !session.feed(self.consumer, &item, out)?;
+            let interrupted = !out.unsubscribe.is_empty() || out.close.is_some();
+            if self.paused || interrupted || out.len() >= output_max {
+                break;
+            }
+        }
+        if self.buffered.is_empty() {
+            self.buffered = VecDeque::new();
+        }
+        Ok(FeedOutcome::Delivered)
+    }
+
+    /// Makes a later call of [`Feeds::feed`] visit the subscription.
+    fn schedule(&self) {
+        if let Some(waker) = &self.waker {
+            waker.enqueue();
+        }
+    }
+}
+
+/// A subscription that the broker has yet to start.
+struct Pending {
+    consumer: ConsumerId,
+    serial: u64,
+    patterns: Box<[Name]>,
+    /// The principal of a renewal that followed the request.
+    renewed: Option<Principal>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -33,10 +93,13 @@ pub(super) enum FeedOutcome {
 }
 
 pub(super) struct Feeds<F> {
+    /// Sorted by consumer.
     active: Vec<Active<F>>,
+    /// Set once the connection has had more than `POLL_ALL_MAX` subscriptions.
+    woken: Option<Arc<WokenFeeds>>,
     starting: FuturesUnordered<BoxFuture<'static, Started<F>>>,
     /// The entries of `starting` that have not been cancelled.
-    pending: Vec<(ConsumerId, u64, Vec<Name>)>,
+    pending: Vec<Pending>,
     /// Requests that failed without reaching the broker. `poll_started` reports them.
     rejected: Vec<(ConsumerId, BrokerError)>,
     /// The number of the latest request. It distinguishes a cancelled request from a new one by the same
@@ -50,6 +113,7 @@ impl<F: Feed + 'static> Feeds<F> {
     pub(super) fn new() -> Self {
         Self {
             active: Vec::new(),
+            woken: None,
             starting: FuturesUnordered::new(),
             pending: Vec::new(),
             rejected: Vec::new(),
@@ -67,9 +131,7 @@ impl<F: Feed + 'static> Feeds<F> {
         consumer: ConsumerId,
         request: Subscribe,
     ) {
-        let exists = self.active.iter().any(|entry| entry.consumer == consumer)
-            || self.pending.iter().any(|(id, ..)| *id == consumer);
-        if exists {
+        if self.index_of(consumer).is_ok() || self.pending.iter().any(|entry| entry.consumer == consumer) {
             return self.rejected.push((consumer, BrokerError::ConsumerExists));
         }
         if self.active.len() + self.starting.len() >= SUBSCRIPTIONS_MAX {
@@ -79,7 +141,8 @@ impl<F: Feed + 'static> Feeds<F> {
         }
         self.serial += 1;
         let serial = self.serial;
-        self.pending.push((consumer, serial, request.patterns.clone()));
+        let patterns = request.patterns.as_slice().into();
+        self.pending.push(Pending { consumer, serial, patterns, renewed: None });
         let started = port.subscribe(principal.clone(), vhost.clone(), request);
         self.starting.push(started.map(move |result| (consumer, serial, result)).boxed());
     }
@@ -87,8 +150,10 @@ impl<F: Feed + 'static> Feeds<F> {
     /// Cancels an active or starting subscription. Returns whether it existed.
     pub(super) fn end(&mut self, consumer: ConsumerId) -> bool {
         let before = self.active.len() + self.pending.len();
-        self.active.retain(|entry| entry.consumer != consumer);
-        self.pending.retain(|(id, ..)| *id != consumer);
+        if let Ok(index) = self.index_of(consumer) {
+            self.active.remove(index);
+        }
+        self.pending.retain(|entry| entry.consumer != consumer);
         self.active.len() + self.pending.len() < before
     }
 
@@ -99,25 +164,40 @@ impl<F: Feed + 'static> Feeds<F> {
 
     /// Iterates over the patterns of the active subscriptions.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &Name> {
-        self.active.iter().flat_map(|active| &active.patterns)
+        self.active.iter().flat_map(|active| active.patterns.iter())
     }
 
     pub(super) fn end_all(&mut self) {
         self.active = Vec::new();
+        self.woken = None;
         self.pending = Vec::new();
         self.starting = FuturesUnordered::new();
     }
 
     pub(super) fn resume(&mut self, consumer: ConsumerId) {
-        if let Some(active) = self.active.iter_mut().find(|entry| entry.consumer == consumer) {
+        if let Some(active) = self.find(consumer) {
             active.paused = false;
+            active.schedule();
         }
     }
 
     /// Sets the slow-consumer policy of a subscription.
     pub(super) fn set_slow_consumer_policy(&mut self, consumer: ConsumerId, slow: SlowConsumerPolicy) {
-        if let Some(active) = self.active.iter_mut().find(|entry| entry.consumer == consumer) {
+        if let Some(active) = self.find(consumer) {
             active.feed.set_slow_consumer_policy(slow);
+        }
+    }
+
+    /// Applies a principal that has every right of the previous one.
+    pub(super) fn set_principal(&mut self, principal: &Principal) {
+        self.active.iter_mut().for_each(|active| active.feed.set_principal(principal));
+        self.pending.iter_mut().for_each(|pending| pending.renewed = Some(principal.clone()));
+    }
+
+    /// Gives the session the position of each subscription whose items it has all taken.
+    pub(super) fn report_positions(&mut self, session: &mut dyn Session, out: &mut Outbound) {
+        for active in self.active.iter_mut().filter(|active| !active.paused && active.buffered.is_empty()) {
+            session.feed_position(active.consumer, active.feed.position(), out);
         }
     }
 
@@ -132,17 +212,12 @@ impl<F: Feed + 'static> Feeds<F> {
         while !self.starting.is_empty()
             && let Poll::Ready(Some((consumer, serial, result))) = self.starting.poll_next_unpin(cx)
         {
-            let Some(index) = self.pending.iter().position(|entry| entry.1 == serial) else { continue };
-            let (.., patterns) = self.pending.swap_remove(index);
-            let result = result.map(|feed| {
-                let subscribed = Subscribed { cursor: feed.cursor(), exact: feed.exact() };
-                let buffered = VecDeque::new();
-                // Most connections have one subscription, and `push` would reserve four.
-                self.active.reserve_exact(1);
-                self.active.push(Active { consumer, patterns, feed, paused: false, buffered });
-                subscribed
-            });
-            return Poll::Ready((consumer, result));
+            let Some(index) = self.pending.iter().position(|entry| entry.serial == serial) else { continue };
+            let pending = self.pending.swap_remove(index);
+            if self.pending.is_empty() {
+                self.pending = Vec::new();
+            }
+            return Poll::Ready((consumer, result.map(|feed| self.activate(pending, feed))));
         }
         Poll::Pending
     }
@@ -156,34 +231,61 @@ impl<F: Feed + 'static> Feeds<F> {
         output_max: usize,
     ) -> Result<FeedOutcome, SessionError> {
         let mut outcome = FeedOutcome::Idle;
-        let count = self.active.len();
+        let count = self.woken.as_ref().map_or(self.active.len(), |woken| woken.register(cx.waker()));
         self.next = self.next.wrapping_add(1);
         for turn in 0..count {
-            let index = (self.next.wrapping_add(turn)) % count;
-            let Some(active) = self.active.get_mut(index).filter(|entry| !entry.paused) else { continue };
             if out.len() >= output_max {
                 break;
             }
-            if active.buffered.is_empty() {
-                let mut items = Vec::new();
-                match active.feed.poll_next(cx, &mut items, FEED_ITEMS_MAX) {
-                    Poll::Ready(true) => active.buffered = items.into(),
-                    Poll::Ready(false) => return Ok(FeedOutcome::Stopped),
-                    Poll::Pending => continue,
+            let index = match &self.woken {
+                Some(woken) => woken.pop().and_then(|consumer| self.index_of(consumer).ok()),
+                None => Some(self.next.wrapping_add(turn) % count),
+            };
+            let Some(active) = index.and_then(|index| self.active.get_mut(index)) else { continue };
+            let result = match active.waker.as_ref().map(FeedWaker::rearm) {
+                Some(waker) => active.deliver(&mut Context::from_waker(&waker), session, out, output_max),
+                None => active.deliver(cx, session, out, output_max),
+            };
+            match result? {
+                FeedOutcome::Idle => {}
+                FeedOutcome::Delivered => {
+                    outcome = FeedOutcome::Delivered;
+                    // It may have more items, and no wake-up will announce them.
+                    active.schedule();
                 }
-            }
-            while let Some(item) = active.buffered.pop_front() {
-                outcome = FeedOutcome::Delivered;
-                active.paused = !session.feed(active.consumer, &item, out)?;
-                let interrupted = !out.unsubscribe.is_empty() || out.close.is_some();
-                if active.paused || interrupted || out.len() >= output_max {
-                    break;
-                }
-            }
-            if active.buffered.is_empty() {
-                active.buffered = VecDeque::new();
+                FeedOutcome::Stopped => return Ok(FeedOutcome::Stopped),
             }
         }
         Ok(outcome)
+    }
+
+    fn activate(&mut self, pending: Pending, mut feed: F) -> Subscribed {
+        let Pending { consumer, patterns, renewed, .. } = pending;
+        if let Some(principal) = renewed {
+            feed.set_principal(&principal);
+        }
+        let subscribed = Subscribed { cursor: feed.cursor(), exact: feed.exact() };
+        if self.woken.is_none() && self.active.len() >= POLL_ALL_MAX {
+            let woken = self.woken.insert(Arc::default());
+            self.active.iter_mut().for_each(|active| active.waker = Some(woken.add(active.consumer)));
+        }
+        let waker = self.woken.as_ref().map(|woken| woken.add(consumer));
+        if self.active.len() == self.active.capacity() {
+            // Most connections have one subscription, and doubling would waste much of a large table.
+            self.active.reserve_exact(1 + self.active.len() / 8);
+        }
+        let (Ok(index) | Err(index)) = self.index_of(consumer);
+        let buffered = VecDeque::new();
+        self.active.insert(index, Active { consumer, patterns, feed, paused: false, buffered, waker });
+        subscribed
+    }
+
+    fn index_of(&self, consumer: ConsumerId) -> Result<usize, usize> {
+        self.active.binary_search_by_key(&consumer, |active| active.consumer)
+    }
+
+    fn find(&mut self, consumer: ConsumerId) -> Option<&mut Active<F>> {
+        let index = self.index_of(consumer).ok()?;
+        self.active.get_mut(index)
     }
 }

@@ -38,6 +38,7 @@ mod upgraded;
 mod uplink;
 mod wake_filter;
 mod websocket;
+mod woken_feeds;
 
 #[cfg(test)]
 mod tests;

@@ -62,6 +62,11 @@ pub(super) trait Feed: Send {
     /// Returns whether the subscription started exactly at the requested position.
     fn exact(&self) -> bool;
     fn set_slow_consumer_policy(&mut self, _slow: SlowConsumerPolicy) {}
+    /// Returns the furthest cursor from which the subscriber can resume.
+    fn position(&mut self) -> Cursor {
+        self.cursor()
+    }
+    fn set_principal(&mut self, _principal: &Principal) {}
 }
 
 /// The real broker.
@@ -156,5 +161,13 @@ impl Feed for Subscription {
 
     fn set_slow_consumer_policy(&mut self, slow: SlowConsumerPolicy) {
         Subscription::set_slow_consumer_policy(self, slow);
+    }
+
+    fn position(&mut self) -> Cursor {
+        Subscription::position(self)
+    }
+
+    fn set_principal(&mut self, principal: &Principal) {
+        Subscription::set_principal(self, principal);
     }
 }

@@ -15,8 +15,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionEvent, ConsumerId, Effect, FeedItem, HeaderTable, Name, Principal, Request,
-    RequestId,
+    BrokerError, ConnectionEvent, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name, Principal,
+    Request, RequestId,
 };
 
 pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, TokenFault, Welcome};
@@ -239,6 +239,10 @@ pub trait Session: Send {
         let _ = (consumer, item, out);
         Ok(true)
     }
+
+    /// Receives the cursor from which a subscription can resume, after the session has called
+    /// [`Outbound::request_feed_positions`]. It follows every item that [`feed`](Self::feed) has received.
+    fn feed_position(&mut self, _consumer: ConsumerId, _cursor: Cursor, _out: &mut Outbound) {}
 
     /// Returns whether the session has deferred work, such as a key-value store write or replies that wait
     /// for output space.

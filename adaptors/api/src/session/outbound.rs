@@ -61,6 +61,7 @@ pub struct Outbound {
     joined: bool,
     /// Whether `login` only replaces the credentials.
     is_renewal: bool,
+    wants_feed_positions: bool,
     extras: Option<Box<Extras>>,
     /// Set by the driver at each login.
     pub(crate) account: Option<Arc<Account>>,
@@ -136,6 +137,12 @@ impl Outbound {
         self.is_renewal = true;
     }
 
+    /// Asks for a call of [`Session::feed_position`](crate::Session::feed_position) for each subscription that
+    /// is not paused and has no item waiting in the driver.
+    pub fn request_feed_positions(&mut self) {
+        self.wants_feed_positions = true;
+    }
+
     /// Logs a protocol error as a warning with the connection's id. The text is escaped and cut to 512 bytes,
     /// and the rate is limited. It must not contain secrets.
     ///
@@ -209,6 +216,10 @@ impl Outbound {
 
     pub(crate) fn take_errors(&mut self) -> Vec<String> {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.errors)).unwrap_or_default()
+    }
+
+    pub(crate) fn take_feed_positions_request(&mut self) -> bool {
+        std::mem::take(&mut self.wants_feed_positions)
     }
 
     pub(crate) fn take_renewal(&mut self) -> bool {

@@ -20,6 +20,10 @@ impl TopicAuthorizer {
         Self { principal, vhost, last: None }
     }
 
+    pub(super) fn set_principal(&mut self, principal: &Principal) {
+        (self.principal, self.last) = (principal.clone(), None);
+    }
+
     /// Whether the user may read the topic.
     pub(super) fn may_read(&mut self, topic: &Name) -> bool {
         if let Some((_, allowed)) = self.last.as_ref().filter(|(name, _)| name == topic) {

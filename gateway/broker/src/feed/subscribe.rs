@@ -3,6 +3,9 @@
 use crate::types::ids::Offset;
 use crate::types::name::Name;
 
+/// The text that stands for [`From::last_per_topic`]. No cursor has this form.
+const LAST_PER_TOPIC: &str = "last_per_topic";
+
 /// Where a subscription starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum From {
@@ -11,7 +14,8 @@ pub enum From {
     /// At the oldest retained event.
     Earliest,
     /// After this cursor. If it is malformed, from another generation or past retention, the subscription
-    /// starts at the earliest event with a loss notice.
+    /// starts at the earliest event with a loss notice. The text `last_per_topic` is reserved for
+    /// [`From::last_per_topic`].
     After(String),
     /// At the first event at or after this time, in Unix milliseconds.
     Time(u64),
@@ -21,6 +25,24 @@ pub enum From {
     Last(u32),
     /// At this offset. Requires a single topic.
     Offset(Offset),
+}
+
+impl From {
+    /// Starts with the newest retained event of each matching topic, in log order. Every later event follows,
+    /// without a gap or a duplicate.
+    ///
+    /// Resuming from one of the subscription's cursors replays all events after that cursor, so it misses no
+    /// topic's last event.
+    #[must_use]
+    pub fn last_per_topic() -> Self {
+        Self::After(LAST_PER_TOPIC.to_owned())
+    }
+
+    /// Returns whether this is [`last_per_topic`](Self::last_per_topic).
+    #[must_use]
+    pub fn is_last_per_topic(&self) -> bool {
+        matches!(self, Self::After(text) if text == LAST_PER_TOPIC)
+    }
 }
 
 /// A request to subscribe to topics.

@@ -34,6 +34,7 @@ use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
 use crate::types::fence::{Fence, Wait};
 use crate::types::ids::WatchId;
+use crate::types::principal::Principal;
 
 /// The maximum number of events per replay page.
 const PAGE_EVENTS_MAX: usize = 256;
@@ -249,6 +250,28 @@ impl Subscription {
     #[must_use]
     pub fn cursor(&self) -> Cursor {
         self.cursor
+    }
+
+    /// Returns the furthest cursor from which the subscriber can resume, once it has handled every item
+    /// returned. It lies beyond the events that the user may not read.
+    ///
+    /// Send it to an idle client from time to time. A client that resumes from an older cursor gets a loss
+    /// notice once the skipped events have expired.
+    pub fn position(&mut self) -> Cursor {
+        if self.ready.is_empty() {
+            self.cursor = self.cursor_at(self.position);
+        }
+        self.cursor
+    }
+
+    /// Replaces the principal after a renewal of its credentials. Patterns then also match the topics that
+    /// only the new principal may read.
+    ///
+    /// The new principal must have every right of the previous one. Otherwise, end the subscription.
+    pub fn set_principal(&mut self, principal: &Principal) {
+        if let Some(authorizer) = &mut self.authorizer {
+            authorizer.set_principal(principal);
+        }
     }
 
     /// Returns whether the requested start was available. If not, the first item is a loss notice.

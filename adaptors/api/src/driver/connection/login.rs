@@ -32,6 +32,7 @@ where
             self.transport.logged_in();
             self.out.account =
                 self.uplink.publish_check().map(|check| Arc::new(Account::new(check, &self.budget)));
+            self.feeds.set_principal(principal);
             self.session.authenticated(principal);
         }
         let result = finish_login(&mut *self.session, result, &mut self.out);
@@ -48,7 +49,10 @@ where
     pub(super) fn on_login_renewed(&mut self, result: Result<(), LoginError>, user: &str, now: Instant) {
         match (&result, self.uplink.principal()) {
             (Err(error), _) => self.record_failed_login(user, error),
-            (Ok(()), Some((principal, _))) => self.session.authenticated(principal),
+            (Ok(()), Some((principal, _))) => {
+                self.feeds.set_principal(principal);
+                self.session.authenticated(principal);
+            }
             (Ok(()), None) => {}
         }
         let result = self.session.login_renewed(result, &mut self.out);
