@@ -264,6 +264,13 @@ impl Subscription {
         self.cursor
     }
 
+    /// Returns whether every event from before the subscription started has been returned, and no replay is
+    /// in progress.
+    #[must_use]
+    pub fn is_caught_up(&self) -> bool {
+        matches!(self.phase, Phase::Live) && self.ready.is_empty() && self.next >= self.joined_at.1
+    }
+
     /// Replaces the principal after a renewal of its credentials. Patterns then also match the topics that
     /// only the new principal may read.
     ///
