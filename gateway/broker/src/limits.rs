@@ -173,7 +173,7 @@ impl Default for Limits {
             connections_max: 10_000,
             consumers_per_connection_max: 16_384,
             queues_max: 10_000,
-            topics_max: 10_000,
+            topics_max: 2_000_000,
             bindings_max: 100_000,
             waiters_max: 10_000,
             queries_per_connection_max: 64,

@@ -199,6 +199,11 @@ impl TopologyEditor {
             return false;
         };
         let Some(order) = index.add(binding.clone()) else { return false };
+        if let (Destination::Topic(id), BindTarget::Topic(name)) = (&destination, &binding.target)
+            && let Some(tables) = self.edit(vhost)
+        {
+            tables.bound_topics.insert(*id, name.clone());
+        }
         self.edit_table(vhost, &binding.exchange, |table| table.bind(binding, Entry { order, destination }));
         self.footprints.add(vhost, footprint::of_binding(binding));
         if binding.exchange == AMQ_EVENT {
@@ -253,8 +258,10 @@ impl TopologyEditor {
         let Some(index) = self.binding_indexes.get(vhost) else { return Removed::default() };
         let ids = index.with_target(&BindTarget::Topic(name.clone()));
         let removed = self.remove_bindings(vhost, ids);
-        if let Some(tables) = self.edit(vhost) {
-            tables.topics.remove(&**name);
+        if let Some(tables) = self.edit(vhost)
+            && let Some(id) = tables.topics.remove(&**name)
+        {
+            tables.bound_topics.remove(&id);
         }
         removed
     }

@@ -54,6 +54,8 @@ pub(super) struct Vhost {
     pub(super) exchanges: SharedMap<Name, Arc<Exchange>>,
     pub(super) queues: SharedMap<Name, QueueId>,
     pub(super) topics: SharedMap<Name, TopicId>,
+    /// The names of the topics that are, or have been, the target of a binding.
+    pub(super) bound_topics: SharedMap<TopicId, Name>,
     /// Subscription patterns, which `amq.topic` matches in addition to its bindings.
     pub(super) watches: Trie,
     /// The engines that store topics of this vhost, each with its index among the broker's engines.
@@ -99,14 +101,12 @@ impl Topology {
         })
     }
 
-    /// Lists the queues, exchanges and topics of a vhost. The ids are sorted.
-    pub(crate) fn objects(&self, vhost: &str) -> (Vec<QueueId>, Vec<Name>, Vec<TopicId>) {
+    /// Lists the queues and exchanges of a vhost. The ids are sorted.
+    pub(crate) fn queues_and_exchanges(&self, vhost: &str) -> (Vec<QueueId>, Vec<Name>) {
         let Some(tables) = self.vhosts.get(vhost) else { return Default::default() };
         let mut queues: Vec<_> = tables.queues.values().copied().collect();
-        let mut topics: Vec<_> = tables.topics.values().copied().collect();
         queues.shared_sort_by_key(|id| id.0);
-        topics.shared_sort_by_key(|id| id.0);
-        (queues, tables.exchanges.keys().cloned().collect(), topics)
+        (queues, tables.exchanges.keys().cloned().collect())
     }
 
     pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<QueueId> {
@@ -117,9 +117,9 @@ impl Topology {
         self.vhosts.get(vhost)?.topics.get(name).copied()
     }
 
-    /// Finds the name of a topic in linear time.
+    /// Returns the name of a topic that is the target of a binding.
     pub(crate) fn topic_name(&self, vhost: &str, id: TopicId) -> Option<&Name> {
-        self.vhosts.get(vhost)?.topics.iter().find(|(_, topic)| **topic == id).map(|(name, _)| name)
+        self.vhosts.get(vhost)?.bound_topics.get(&id)
     }
 
     /// Looks up an exchange. The empty name is the default exchange.

@@ -11,7 +11,7 @@ use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, Topi
 use crate::limits::SEQ_STEP_AFTER_CRASH;
 use crate::record::{Body, Record};
 use crate::types::definition::BindTarget;
-use crate::types::ids::QueueId;
+use crate::types::ids::{QueueId, TopicId};
 
 /// The location of a record in the log.
 #[derive(Debug, Clone, Copy)]
@@ -96,16 +96,14 @@ impl State {
                 };
                 let time_ms = envelope.time_ms;
                 let entry = TopicEntry { lsn: at.lsn.0, block, time_ms, offset: start, len: body.len() };
-                if let Some(topic) = self.topic_mut(topic) {
-                    topic.append(offset, entry, envelope);
-                }
+                self.topics.update(topic, |topic| topic.append(offset, entry, envelope));
             }
             Record::Retain { topic, first } => {
-                if let Some(topic) = self.topic_mut(topic) {
-                    topic.apply_retention(first, at.lsn);
-                }
-                for group in self.groups.iter_mut().filter(|g| g.topic == topic) {
-                    Arc::make_mut(group).apply_retention(first.0);
+                self.topics.update(topic, |topic| topic.apply_retention(first, at.lsn));
+                for group in self.groups_of(topic) {
+                    if let Some(group) = self.groups.get_mut(group) {
+                        group.apply_retention(first.0);
+                    }
                 }
             }
             Record::DefineQueue { id, vhost, spec } => {
@@ -147,14 +145,17 @@ impl State {
             Record::DefineTopic { id, vhost, spec } => {
                 let mut topic = TopicState::new(id, vhost, spec);
                 if at.is_in_log() {
-                    topic.entries.skip_to(self.topics.allocate(index(id.0)));
+                    topic.entries.skip_to(self.topics.allocate(id));
                 }
-                self.topics.put(index(id.0), topic);
+                self.topics.insert(topic);
             }
             Record::DeclareTopic { id, spec } => {
                 // After a repair the id may belong to a recovered topic with another name.
-                if let Some(topic) = self.topic_mut(id).filter(|topic| topic.spec.name == spec.name) {
-                    (topic.spec, topic.declared) = (spec, true);
+                if self.topic(id).is_some_and(|topic| topic.spec.name == spec.name) {
+                    self.topics.update(id, |topic| {
+                        (topic.spec.age_ms_max, topic.spec.bytes_max) = (spec.age_ms_max, spec.bytes_max);
+                        topic.declared = true;
+                    });
                 }
             }
             Record::UpdateQueue { id, spec } => {
@@ -167,13 +168,11 @@ impl State {
                     let (vhost, target) = (topic.vhost.clone(), BindTarget::Topic(topic.spec.name.clone()));
                     self.bindings.remove_by_target(&vhost, &target);
                 }
-                if let Some(topic) = self.topics.take(index(id.0)) {
+                if let Some(topic) = self.topics.remove(id) {
                     self.feeds.topic_deleted(&topic);
                 }
-                let groups: Vec<u32> =
-                    self.groups.iter().filter(|g| g.topic == id).map(|g| group_index(g.id)).collect();
-                for group in groups {
-                    self.groups.take(group);
+                for group in self.groups_of(id) {
+                    self.delete_group(group);
                 }
             }
             Record::DefineGroup { id, topic, vhost, spec, floor } => {
@@ -181,9 +180,11 @@ impl State {
                 if at.is_in_log() {
                     self.groups.allocate(group_index(id));
                 }
+                self.delete_group(group_index(id));
+                self.groups_by_topic.insert((topic, group_index(id)));
                 self.groups.put(group_index(id), group);
             }
-            Record::DeleteGroup { id } => drop(self.groups.take(group_index(id))),
+            Record::DeleteGroup { id } => self.delete_group(group_index(id)),
             Record::GroupState { id, delivered_below, counts, settled, failed } => {
                 if let Some(group) = self.group_mut(id) {
                     group.restore(delivered_below, counts, settled.runs(), &failed);
@@ -237,7 +238,7 @@ impl State {
                 }
             }
             Record::MoveEvent { topic, offset, body } => {
-                if let Some(entry) = self.topic_mut(topic).and_then(|t| t.entries.get_mut(offset.0))
+                if let Some(entry) = self.topics.entry_mut(topic, offset)
                     && let Some((block, start)) = body_location(body, at)
                 {
                     (entry.block, entry.offset) = (block, start);
@@ -254,10 +255,10 @@ impl State {
                 }
             }
             Record::TopicCounters { topic, next, trimmed_to } => {
-                if let Some(topic) = self.topic_mut(topic) {
+                self.topics.update(topic, |topic| {
                     topic.trimmed_to = trimmed_to;
                     topic.entries.skip_to(next.0);
-                }
+                });
             }
             Record::Dedup { dedup, lsn, offset, time_ms } => self.dedups.restore(dedup, lsn, offset, time_ms),
             Record::Put { key, body } => {
@@ -272,6 +273,17 @@ impl State {
                 self.feeds.deleted.raise(None, at.lsn);
             }
             Record::Tick | Record::OriginalLsn { .. } => {}
+        }
+    }
+
+    /// Returns the table indexes of a topic's groups.
+    fn groups_of(&self, topic: TopicId) -> Vec<u32> {
+        self.groups_by_topic.range((topic, 0)..=(topic, u32::MAX)).map(|(_, group)| *group).collect()
+    }
+
+    fn delete_group(&mut self, index: u32) {
+        if let Some(group) = self.groups.take(index) {
+            self.groups_by_topic.remove(&(group.topic, index));
         }
     }
 

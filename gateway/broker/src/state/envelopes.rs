@@ -8,45 +8,95 @@ use crate::record::{Extras, pack_envelope, unpack_envelope, unpack_extras};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
+/// The memory of an empty `Packed` and of its map's root node.
+const PACKED_BYTES: u64 = 224;
+
 /// Encoded envelopes by sequence number or offset.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Envelopes {
-    packed: Packed,
+#[derive(Debug, Clone)]
+pub(crate) enum Envelopes {
+    /// One envelope, or none if it is empty. A page would triple the memory of a topic with one event.
+    Single(u64, Box<[u8]>),
+    Many(Box<Packed>),
+}
+
+impl Default for Envelopes {
+    fn default() -> Self {
+        Self::Single(0, Box::default())
+    }
 }
 
 impl Envelopes {
     /// Inserts or replaces an envelope. `name` is the queue or topic name and must be the same in every call.
     pub(crate) fn insert(&mut self, number: u64, envelope: &Envelope, name: &Name) {
-        self.packed.put(number, &pack_envelope(envelope, name));
+        let bytes = pack_envelope(envelope, name);
+        match self {
+            Self::Many(packed) => packed.put(number, &bytes),
+            Self::Single(other, current) if *other != number && !current.is_empty() => {
+                let mut packed = Box::<Packed>::default();
+                packed.put(*other, current);
+                packed.put(number, &bytes);
+                *self = Self::Many(packed);
+            }
+            Self::Single(..) => *self = Self::Single(number, Box::from(&bytes[..])),
+        }
+    }
+
+    fn bytes(&self, number: u64) -> Option<&[u8]> {
+        match self {
+            Self::Single(only, bytes) => (*only == number && !bytes.is_empty()).then_some(&**bytes),
+            Self::Many(packed) => packed.get(number),
+        }
     }
 
     pub(crate) fn get(&self, number: u64, name: &Name) -> Option<Envelope> {
-        let envelope = unpack_envelope(self.packed.get(number)?, name);
+        let envelope = unpack_envelope(self.bytes(number)?, name);
         debug_assert!(envelope.is_some(), "corrupt packed envelope");
         envelope
     }
 
     /// Returns an envelope's extras without decoding its route.
     pub(crate) fn extras(&self, number: u64) -> Option<Extras> {
-        unpack_extras(self.packed.get(number)?)
+        unpack_extras(self.bytes(number)?)
     }
 
     /// Returns the memory used, in bytes.
     pub(super) fn stored_bytes(&self) -> u64 {
-        self.packed.stored_bytes()
+        match self {
+            Self::Single(_, bytes) => bytes.len().next_multiple_of(16) as u64,
+            Self::Many(packed) => PACKED_BYTES + packed.stored_bytes(),
+        }
     }
 
     pub(crate) fn remove(&mut self, number: u64) {
-        self.packed.remove(number);
+        match self {
+            Self::Single(only, _) if *only == number => *self = Self::default(),
+            Self::Single(..) => {}
+            Self::Many(packed) => packed.remove(number),
+        }
     }
 
-    /// Removes all entries below `first`.
+    /// Removes all entries below `first`, and frees the pages if at most one entry is left.
     pub(crate) fn remove_below(&mut self, first: u64) {
-        self.packed.remove_below(first);
+        match self {
+            Self::Single(only, _) if *only < first => *self = Self::default(),
+            Self::Single(..) => {}
+            Self::Many(packed) => {
+                packed.remove_below(first);
+                if packed.iter().nth(1).is_none() {
+                    let (number, bytes) = packed.at_or_after(0).unwrap_or_default();
+                    *self = Self::Single(number, bytes.into());
+                }
+            }
+        }
     }
 
     /// Iterates over the extras in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Extras)> {
-        self.packed.iter().filter_map(|(number, packed)| Some((number, unpack_extras(packed)?)))
+        let (single, many) = match self {
+            Self::Single(number, _) => (self.bytes(*number).map(|bytes| (*number, bytes)), None),
+            Self::Many(packed) => (None, Some(packed.iter())),
+        };
+        let entries = single.into_iter().chain(many.into_iter().flatten());
+        entries.filter_map(|(number, packed)| Some((number, unpack_extras(packed)?)))
     }
 }

@@ -9,6 +9,7 @@
 //! A snapshot begins with `Record::SnapshotStart`. Replaying it yields a state with an equal `content_hash`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use framegate_storage::{BodyRef, Lsn, Pos};
@@ -36,7 +37,7 @@ const PAGE_BYTES: usize = 256 * 1024;
 #[derive(Debug, Clone)]
 pub(crate) struct Frozen {
     pub(crate) queues: Table<QueueState>,
-    pub(crate) topics: Table<TopicState>,
+    pub(crate) topics: Arc<Table<TopicState>>,
     groups: Table<GroupState>,
     exchanges: BTreeMap<(Name, Name), ExchangeSpec>,
     bindings: Vec<(Name, BindingSpec)>,
@@ -56,6 +57,7 @@ impl State {
             queues,
             topics,
             groups,
+            groups_by_topic: _,
             exchanges,
             bindings,
             dedups,
@@ -70,7 +72,7 @@ impl State {
             jobs: jobs.freeze(),
             schedules: schedules.clone(),
             queues: queues.clone(),
-            topics: topics.clone(),
+            topics: Arc::clone(topics.table()),
             groups: groups.clone(),
             exchanges: exchanges.clone(),
             bindings: bindings.iter().cloned().collect(),

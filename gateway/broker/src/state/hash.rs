@@ -75,7 +75,7 @@ impl State {
         }
         self.jobs.hash_content(&mut hasher);
         self.schedules.hash_content(&mut hasher);
-        (self.queues.allocated(), self.topics.allocated()).hash(&mut hasher);
+        (self.queues.allocated(), self.topics.table().allocated()).hash(&mut hasher);
     }
 }
 

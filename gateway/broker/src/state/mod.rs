@@ -13,6 +13,7 @@ mod group;
 mod hash;
 mod jobs;
 mod kv;
+mod name_index;
 mod packed;
 mod pages;
 mod queue;
@@ -23,9 +24,10 @@ mod table;
 mod time_shift;
 mod timed;
 mod topic;
+mod topics;
 mod vhosts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use crate::record::{Dependency, JobEntry, JobKey, JobLinks, OPEN_BLOCK};
 pub(crate) use apply::RecordLocation;
@@ -42,11 +44,13 @@ use table::Table;
 pub(crate) use table::limit_ids;
 pub(crate) use timed::TimeIndex;
 pub(crate) use topic::{TopicEntry, TopicState};
+pub(crate) use topics::TopicTotals;
 
 use crate::record::DecodeContext;
 use crate::types::definition::ExchangeSpec;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
+use crate::types::policy::TopicLimits;
 
 /// Bit of a queue id that marks volatile queues.
 pub(crate) const VOLATILE_BIT: u32 = 1 << 23;
@@ -64,8 +68,10 @@ pub(crate) fn is_group(id: QueueId) -> bool {
 pub(crate) struct State {
     /// The queues. Like the other tables, this one is copy-on-write, so that snapshots can share it.
     queues: Table<QueueState>,
-    topics: Table<TopicState>,
+    topics: topics::Topics,
     groups: Table<GroupState>,
+    /// The topic and table index of each group.
+    groups_by_topic: BTreeSet<(TopicId, u32)>,
     /// The durable exchanges, by vhost and name.
     pub(crate) exchanges: BTreeMap<(Name, Name), ExchangeSpec>,
     pub(crate) bindings: Bindings,
@@ -101,27 +107,29 @@ impl State {
     }
 
     pub(crate) fn topic(&self, id: TopicId) -> Option<&TopicState> {
-        self.topics.get(index(id.0))
+        self.topics.table().get(index(id.0))
     }
 
-    pub(crate) fn topic_mut(&mut self, id: TopicId) -> Option<&mut TopicState> {
-        self.topics.get_mut(index(id.0))
+    pub(crate) fn set_topic_policy(&mut self, id: TopicId, limits: TopicLimits) {
+        self.topics.update(id, |topic| topic.policy = limits);
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicState> {
-        self.topics.iter()
+        self.topics.table().iter()
     }
 
     /// Returns the memory used by the indexes, in bytes. Bodies are not included.
     pub(crate) fn index_bytes(&self) -> u64 {
         let queues = self.queues().map(|q| q.slots.stored_bytes() + q.envelopes.stored_bytes());
-        let topics = self.topics().map(|t| t.entries.stored_bytes() + t.envelopes.stored_bytes());
-        queues.chain(topics).sum::<u64>() + self.jobs.stored_bytes() + self.kv.memory_bytes()
+        queues.sum::<u64>()
+            + self.all_topic_totals().memory_bytes
+            + self.jobs.stored_bytes()
+            + self.kv.memory_bytes()
     }
 
     /// Returns the next free topic id, if any.
     pub(crate) fn next_topic(&self) -> Option<TopicId> {
-        self.topics.next().map(TopicId)
+        self.topics.table().next().map(TopicId)
     }
 
     pub(crate) fn group(&self, id: QueueId) -> Option<&GroupState> {
@@ -165,10 +173,7 @@ impl State {
             BodyOwner::Queue(id, seq) => {
                 self.queue_mut(id).and_then(|q| q.slots.get_mut(seq.0)).map(|s| (&mut s.block, &mut s.offset))
             }
-            BodyOwner::Topic(id, at) => self
-                .topic_mut(id)
-                .and_then(|t| t.entries.get_mut(at.0))
-                .map(|e| (&mut e.block, &mut e.offset)),
+            BodyOwner::Topic(id, at) => self.topics.entry_mut(id, at).map(|e| (&mut e.block, &mut e.offset)),
             BodyOwner::Value(id) => self.kv.body_mut(id).map(|body| (&mut body.block.0, &mut body.offset)),
         };
         // A later record of the same block may have replaced the body with one stored elsewhere.

@@ -14,7 +14,7 @@ const SIZE: u64 = ENTRIES as u64;
 /// of this length still has 16-bit offsets.
 const SHORT_MAX: usize = 1000;
 
-/// The minimum growth of a page's buffer.
+/// The growth of a page's buffer, once it has this size. A smaller one doubles.
 const STEP: usize = 256;
 
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ impl Page {
         let end = usize::from(self.ends[at]);
         let (old_len, new_len, len) = (end - begin, short.len(), self.bytes.len());
         if self.bytes.capacity() < len - old_len + new_len {
-            self.bytes.reserve_exact((new_len - old_len).max(STEP));
+            self.bytes.reserve_exact((new_len - old_len).max(len.min(STEP)));
         }
         self.bytes.resize(len.max(len - old_len + new_len), 0);
         self.bytes.copy_within(end..len, begin + new_len);
@@ -60,6 +60,14 @@ impl Page {
         self.bytes.is_empty() && self.long.is_empty()
     }
 
+    fn stored_bytes(&self) -> u64 {
+        // The page itself, its reference counts and its share of the map.
+        const OVERHEAD: usize = size_of::<Page>() + 40;
+        // A long value has about 40 bytes of overhead, for its reference counts and its map entry.
+        let long: usize = self.long.values().map(|bytes| bytes.len() + 40).sum();
+        (OVERHEAD + self.bytes.capacity() + long) as u64
+    }
+
     fn iter_from(&self, first: usize) -> impl Iterator<Item = (usize, &[u8])> {
         (first..ENTRIES).filter_map(|at| Some((at, self.get(at)?)))
     }
@@ -69,6 +77,8 @@ impl Page {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Packed {
     pages: BTreeMap<u64, Arc<Page>>,
+    /// The memory of the pages.
+    bytes: u64,
 }
 
 fn slot(number: u64) -> usize {
@@ -79,8 +89,14 @@ impl Packed {
     /// Inserts or replaces a value, which must not be empty.
     pub(crate) fn put(&mut self, number: u64, bytes: &[u8]) {
         debug_assert!(!bytes.is_empty(), "an empty value cannot be stored");
-        let page = self.pages.entry(number / SIZE).or_insert_with(|| Arc::new(Page::EMPTY));
+        let page = self.pages.entry(number / SIZE).or_insert_with(|| {
+            let page = Arc::new(Page::EMPTY);
+            self.bytes += page.stored_bytes();
+            page
+        });
+        self.bytes -= page.stored_bytes();
         Arc::make_mut(page).set(slot(number), bytes);
+        self.bytes += page.stored_bytes();
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&[u8]> {
@@ -93,16 +109,21 @@ impl Packed {
         }
         let at = number / SIZE;
         let Some(page) = self.pages.get_mut(&at) else { return };
+        self.bytes -= page.stored_bytes();
         let page = Arc::make_mut(page);
         page.set(slot(number), &[]);
         if page.is_empty() {
             self.pages.remove(&at);
+        } else {
+            self.bytes += page.stored_bytes();
         }
     }
 
     /// Removes all entries below `first`.
     pub(crate) fn remove_below(&mut self, first: u64) {
-        self.pages = self.pages.split_off(&(first / SIZE));
+        while let Some(page) = self.pages.first_entry().filter(|page| *page.key() < first / SIZE) {
+            self.bytes -= page.remove().stored_bytes();
+        }
         for number in first / SIZE * SIZE..first {
             self.remove(number);
         }
@@ -131,11 +152,7 @@ impl Packed {
 
     /// Returns the memory used, in bytes.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        // The page itself, its reference counts and its share of the map.
-        const PAGE_OVERHEAD: usize = size_of::<Page>() + 40;
-        // A long value has about 40 bytes of overhead, for its reference counts and its map entry.
-        let long = |page: &Page| page.long.values().map(|bytes| bytes.len() + 40).sum::<usize>();
-        self.pages.values().map(|page| (PAGE_OVERHEAD + page.bytes.capacity() + long(page)) as u64).sum()
+        self.bytes
     }
 }
 
@@ -175,6 +192,7 @@ mod tests {
                 assert_eq!(packed.at_or_after(number), after);
                 assert_eq!(packed.get(number), model.get(&number).map(|bytes| &**bytes));
                 assert_eq!(packed.is_empty(), model.is_empty());
+                assert_eq!(packed.bytes, packed.pages.values().map(|page| page.stored_bytes()).sum::<u64>());
             }
             for (packed, model) in frozen.into_iter().chain([(packed, model)]) {
                 let actual: Vec<_> = packed.iter().map(|(n, bytes)| (n, bytes.to_vec())).collect();

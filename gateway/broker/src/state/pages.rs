@@ -2,6 +2,7 @@
 //!
 //! The front advances past removed entries. Emptied pages in the middle release their memory, so one
 //! long-lived entry does not pin the space of later ones. Pages that are skipped entirely are never created.
+//! The first page grows from one entry, so a short sequence takes little memory wherever it starts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,13 +18,35 @@ pub(crate) trait Vacant: Clone {
 }
 
 /// A page of entries. Unless it is the last page, its buffer is freed when it becomes empty.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Page<T> {
-    /// The number of the first entry; a multiple of the page size.
+    /// The first number that belongs to the page; a multiple of the page size.
     start: u64,
+    /// The number of `entries[0]`. The page's earlier numbers are vacant.
+    base: u64,
     entries: Vec<T>,
     /// The number of occupied entries.
     live: usize,
+}
+
+/// Keeps the capacity, so that copying on write does not change `Pages::capacity`.
+impl<T: Clone> Clone for Page<T> {
+    fn clone(&self) -> Self {
+        let mut entries = Vec::with_capacity(self.entries.capacity());
+        entries.extend_from_slice(&self.entries);
+        Self { start: self.start, base: self.base, entries, live: self.live }
+    }
+}
+
+impl<T> Page<T> {
+    fn empty(start: u64) -> Arc<Self> {
+        Arc::new(Self { start, base: start, entries: Vec::new(), live: 0 })
+    }
+
+    /// Returns the index of `number` in `entries`. It is out of range for a number below `base`.
+    fn index(&self, number: u64) -> usize {
+        number.wrapping_sub(self.base) as usize
+    }
 }
 
 /// An append-only sequence from which any entry can be removed.
@@ -36,12 +59,20 @@ pub(crate) struct Pages<T> {
     first: u64,
     /// Number after the last entry.
     next: u64,
+    /// The sum of the pages' capacities, in entries.
+    capacity: usize,
 }
 
 impl<T: Vacant> Pages<T> {
     /// Creates an empty sequence whose first entry will have the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
-        Self { pages: VecDeque::new(), first_page_start: first / SIZE * SIZE, first, next: first }
+        Self {
+            pages: VecDeque::new(),
+            first_page_start: first / SIZE * SIZE,
+            first,
+            next: first,
+            capacity: 0,
+        }
     }
 
     /// Returns the number of the next entry.
@@ -63,21 +94,30 @@ impl<T: Vacant> Pages<T> {
             self.first_page_start = number / SIZE * SIZE;
             self.first = number;
         }
+        let mut reserved = 1;
         if self.is_past_last_page(number) {
-            if let Some(last) = self.pages.back_mut().filter(|last| last.live == 0) {
-                *last = Arc::new(Page { start: last.start, entries: Vec::new(), live: 0 });
+            match self.pages.back_mut() {
+                Some(last) if last.live == 0 => {
+                    self.capacity -= last.entries.capacity();
+                    *last = Page::empty(last.start);
+                }
+                // A long sequence will probably fill this page too.
+                Some(last) => reserved = last.live,
+                None => self.pages.reserve_exact(1),
             }
-            self.pages.push_back(Arc::new(Page {
-                start: number / SIZE * SIZE,
-                entries: Vec::new(),
-                live: 0,
-            }));
+            self.pages.push_back(Page::empty(number / SIZE * SIZE));
         }
         let page = Arc::make_mut(self.pages.back_mut().expect("a page for the number was pushed"));
-        if page.entries.capacity() == 0 {
-            page.entries.reserve_exact(PAGE_ENTRIES);
+        if page.live == 0 {
+            page.entries.clear();
+            page.base = number;
         }
-        let at = (number % SIZE) as usize;
+        let (at, capacity) = (page.index(number), page.entries.capacity());
+        if at >= capacity {
+            let grown = (2 * capacity).max(at + 1).max(reserved).min(page.index(page.start + SIZE));
+            page.entries.reserve_exact(grown - page.entries.len());
+            self.capacity += page.entries.capacity() - capacity;
+        }
         page.entries.resize_with(at, T::vacant);
         page.live += usize::from(!entry.is_vacant());
         page.entries.push(entry);
@@ -91,9 +131,29 @@ impl<T: Vacant> Pages<T> {
         if is_empty {
             self.first = self.next;
             if self.is_past_last_page(self.next) {
-                self.pages.clear();
+                self.clear();
             }
         }
+    }
+
+    /// Frees the space of the entries that were removed from the front, if that is most of their page.
+    pub(crate) fn shrink(&mut self) {
+        if self.first == self.next {
+            self.clear();
+            self.pages.shrink_to_fit();
+        } else if let Some(page) = self.pages.front_mut() {
+            let removed = (self.first.saturating_sub(page.base) as usize).min(page.entries.len());
+            if removed > 0 && 2 * removed >= page.entries.len() {
+                let (base, entries) = (page.base + removed as u64, page.entries[removed..].to_vec());
+                self.capacity -= page.entries.capacity() - entries.capacity();
+                *page = Arc::new(Page { start: page.start, base, entries, live: page.live });
+            }
+        }
+    }
+
+    fn clear(&mut self) {
+        self.pages.clear();
+        self.capacity = 0;
     }
 
     fn is_past_last_page(&self, number: u64) -> bool {
@@ -113,15 +173,14 @@ impl<T: Vacant> Pages<T> {
 
     pub(crate) fn get(&self, number: u64) -> Option<&T> {
         let page = &self.pages[self.find_page(number).ok()?];
-        page.entries.get((number % SIZE) as usize).filter(|e| !e.is_vacant())
+        page.entries.get(page.index(number)).filter(|e| !e.is_vacant())
     }
 
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
         let index = self.find_page(number).ok()?;
-        Arc::make_mut(&mut self.pages[index])
-            .entries
-            .get_mut((number % SIZE) as usize)
-            .filter(|e| !e.is_vacant())
+        let page = Arc::make_mut(&mut self.pages[index]);
+        let at = page.index(number);
+        page.entries.get_mut(at).filter(|e| !e.is_vacant())
     }
 
     /// Removes an entry, advancing the front if it was the first.
@@ -133,7 +192,7 @@ impl<T: Vacant> Pages<T> {
             let page = Arc::make_mut(page);
             page.live -= 1;
             if page.live == 0 && !is_last {
-                page.entries = Vec::new();
+                self.capacity -= std::mem::take(&mut page.entries).capacity();
             }
         }
         if number == self.first {
@@ -150,9 +209,9 @@ impl<T: Vacant> Pages<T> {
         }
         let (Ok(first_page) | Err(first_page)) = self.find_page(number);
         self.pages.range(first_page..).find_map(|page| {
-            let from = number.saturating_sub(page.start) as usize;
+            let from = number.saturating_sub(page.base) as usize;
             let index = from + page.entries.get(from..)?.iter().position(|e| !e.is_vacant())?;
-            Some((page.start + index as u64, &page.entries[index]))
+            Some((page.base + index as u64, &page.entries[index]))
         })
     }
 
@@ -166,15 +225,16 @@ impl<T: Vacant> Pages<T> {
         let pages = self.pages.range(..self.pages.partition_point(|page| page.start < end)).rev();
         pages
             .flat_map(|page| {
-                page.entries.iter().enumerate().rev().map(|(index, entry)| (page.start + index as u64, entry))
+                page.entries.iter().enumerate().rev().map(|(index, entry)| (page.base + index as u64, entry))
             })
             .filter(move |(number, entry)| *number < end && !entry.is_vacant())
     }
 
     /// Returns the memory used, in bytes.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        let entries: usize = self.pages.iter().map(|page| page.entries.capacity()).sum();
-        (entries * size_of::<T>()) as u64
+        // A page also has two reference counts and a pointer to it.
+        let page_bytes = size_of::<Page<T>>() + 3 * size_of::<usize>();
+        (self.capacity * size_of::<T>() + self.pages.len() * page_bytes) as u64
     }
 
     /// Iterates over the occupied entries in ascending order.
@@ -186,12 +246,15 @@ impl<T: Vacant> Pages<T> {
     fn advance(&mut self) {
         self.first = self.at_or_after(self.first).map_or(self.next, |(number, _)| number);
         let start = self.first / SIZE * SIZE;
-        while self.first_page_start < start && self.pages.pop_front().is_some() {
+        while self.first_page_start < start
+            && let Some(page) = self.pages.pop_front()
+        {
+            self.capacity -= page.entries.capacity();
             self.first_page_start = self.pages.front().map_or(start, |page| page.start);
         }
         // Keep an empty last page while later entries can still be appended to it.
         if self.first == self.next && self.next.is_multiple_of(SIZE) {
-            self.pages.clear();
+            self.clear();
             self.first_page_start = self.next;
         }
     }
@@ -234,6 +297,18 @@ mod tests {
     }
 
     #[test]
+    fn short_sequence_stays_small_as_it_advances() {
+        let mut pages = Pages::starting_at(700);
+        pages.put(700, Cell(700));
+        for number in 701..3 * SIZE {
+            assert_eq!(pages.capacity, 1, "before {number}");
+            pages.put(number, Cell(number));
+            assert_eq!(pages.take(number - 1), Some(Cell(number - 1)));
+            pages.shrink();
+        }
+    }
+
+    #[test]
     fn gap_allocates_no_pages() {
         let mut pages = Pages::starting_at(1);
         let numbers = [1, 1 << 30, 1 << 60];
@@ -251,7 +326,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn behaves_like_a_sorted_map(start in 1_u64..3000, steps in proptest::collection::vec((0_u8..10, 0_u64..1500), 1..400)) {
+        fn behaves_like_a_sorted_map(start in 1_u64..3000, steps in proptest::collection::vec((0_u8..11, 0_u64..1500), 1..400)) {
             let mut pages = Pages::starting_at(start);
             let mut model = std::collections::BTreeMap::new();
             for (op, n) in steps {
@@ -266,6 +341,7 @@ mod tests {
                         model.insert(next + n, next + n);
                     }
                     6 => pages.skip_to(next + n),
+                    10 => pages.shrink(),
                     7 => {
                         let first = model.keys().next().copied().unwrap_or(0);
                         assert_eq!(pages.take(first).map(|c| c.0), model.remove(&first));
@@ -278,6 +354,8 @@ mod tests {
                 let actual: Vec<u64> = pages.iter().map(|(n, _)| n).collect();
                 assert_eq!(actual, model.keys().copied().collect::<Vec<_>>());
                 assert!(pages.first() <= pages.next());
+                assert!(pages.iter_below(u64::MAX).map(|(n, cell)| (n, cell.0)).eq(model.clone().into_iter().rev()));
+                assert_eq!(pages.capacity, pages.pages.iter().map(|page| page.entries.capacity()).sum::<usize>());
             }
         }
     }

@@ -31,7 +31,7 @@ impl State {
         if self.has_lost_records && self.topic(id).is_none() {
             let spec = TopicSpec { name: topic_name(id), age_ms_max: None, bytes_max: None };
             let topic = TopicState::new(id, Name::from_static(VHOST), spec);
-            self.topics.put(index(id.0), topic);
+            self.topics.insert(topic);
         }
     }
 }

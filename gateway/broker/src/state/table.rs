@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-/// Ids per page.
-const PAGE: u32 = 1024;
+/// Ids per page. The first change to a page after a snapshot copies this many pointers.
+const PAGE: u32 = 256;
 /// The size of the id space.
 const IDS: u32 = super::GROUP_BIT;
 /// The distance between the first sequence numbers of consecutive generations.
@@ -45,7 +45,7 @@ fn ids() -> u32 {
 /// Copy-on-write objects by id. Empty pages are freed.
 #[derive(Debug, Clone)]
 pub(crate) struct Table<T> {
-    pages: Vec<Option<Box<Page<T>>>>,
+    pages: Vec<Option<Arc<Page<T>>>>,
     /// The allocation counter, which also counts ids skipped because they were in use.
     allocated: u64,
 }
@@ -69,7 +69,7 @@ impl<T: Clone> Table<T> {
     }
 
     pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut T> {
-        let page = self.pages.get_mut((id / PAGE) as usize)?.as_mut()?;
+        let page = Arc::make_mut(self.pages.get_mut((id / PAGE) as usize)?.as_mut()?);
         page.entries.get_mut((id % PAGE) as usize)?.as_mut().map(Arc::make_mut)
     }
 
@@ -78,7 +78,8 @@ impl<T: Clone> Table<T> {
         if self.pages.len() <= at {
             self.pages.resize_with(at + 1, || None);
         }
-        let page = self.pages[at].get_or_insert_with(|| Box::new(Page { entries: Vec::new(), count: 0 }));
+        let page = self.pages[at].get_or_insert_with(|| Arc::new(Page { entries: Vec::new(), count: 0 }));
+        let page = Arc::make_mut(page);
         let at = (id % PAGE) as usize;
         if page.entries.len() <= at {
             page.entries.resize_with(at + 1, || None);
@@ -89,7 +90,7 @@ impl<T: Clone> Table<T> {
 
     pub(crate) fn take(&mut self, id: u32) -> Option<Arc<T>> {
         let slot = self.pages.get_mut((id / PAGE) as usize)?;
-        let page = slot.as_mut()?;
+        let page = Arc::make_mut(slot.as_mut()?);
         let removed = page.entries.get_mut((id % PAGE) as usize)?.take()?;
         page.count -= 1;
         if page.count == 0 {
@@ -104,7 +105,7 @@ impl<T: Clone> Table<T> {
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Arc<T>> {
-        self.pages.iter_mut().flatten().flat_map(|page| page.entries.iter_mut().flatten())
+        self.pages.iter_mut().flatten().flat_map(|page| Arc::make_mut(page).entries.iter_mut().flatten())
     }
 
     /// Returns the first entry at or after `id`.

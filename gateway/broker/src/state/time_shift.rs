@@ -27,10 +27,12 @@ impl TimeShift {
                 self.apply_to_envelope(&mut queue.envelopes, seq, &queue.spec.name);
             });
         }
-        for topic in state.topics.iter_mut().map(Arc::make_mut) {
-            for_each_entry(&mut topic.entries, |offset, entry| {
-                self.apply(&mut entry.time_ms);
-                self.apply_to_envelope(&mut topic.envelopes, offset, &topic.spec.name);
+        for id in state.topics().map(|topic| topic.id).collect::<Vec<_>>() {
+            state.topics.update(id, |topic| {
+                for_each_entry(&mut topic.entries, |offset, entry| {
+                    self.apply(&mut entry.time_ms);
+                    self.apply_to_envelope(&mut topic.envelopes, offset, &topic.spec.name);
+                });
             });
         }
         for group in state.groups.iter_mut().map(Arc::make_mut) {

@@ -12,6 +12,10 @@ use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::policy::TopicLimits;
 
+/// A topic's memory outside its `TopicState`: its entries in the table, the name index, the routing topology
+/// and the retention schedule, and the reference counts of its state and its name.
+const OVERHEAD_BYTES: usize = 208;
+
 /// The 32-byte index entry of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TopicEntry {
@@ -99,6 +103,22 @@ impl TopicState {
         !self.declared && self.spec.age_ms_max.is_none() && self.spec.bytes_max.is_none()
     }
 
+    /// Whether the topic is implicit and has never had an event, so that deleting it loses nothing.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.is_implicit() && self.appended() == 0
+    }
+
+    /// Returns the memory of the topic and its event index, in bytes.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let fixed = size_of::<Self>() + OVERHEAD_BYTES + self.spec.name.len().next_multiple_of(16);
+        fixed as u64 + self.entries.stored_bytes() + self.envelopes.stored_bytes()
+    }
+
+    /// Whether the topic exceeds its size limit or its count limit.
+    pub(crate) fn is_too_large(&self, defaults: &Limits) -> bool {
+        self.bytes > self.bytes_max(defaults) || self.policy.count_max.is_some_and(|max| self.count > max)
+    }
+
     /// Returns the number of events that were appended since the topic was created.
     pub(crate) fn appended(&self) -> u64 {
         self.entries.next() % GENERATION_STEP
@@ -131,6 +151,7 @@ impl TopicState {
             (self.trimmed_to, self.trimmed_at) = (Lsn(entry.lsn), at);
             self.entries.take(number);
         }
+        self.entries.shrink();
         self.envelopes.remove_below(first.0);
     }
 

@@ -20,7 +20,7 @@ impl State {
     pub(crate) fn stored_vhosts(&self) -> Vec<Name> {
         let mut vhosts = BTreeSet::new();
         vhosts.extend(self.queues().filter(|queue| !is_disposable(queue)).map(|queue| &queue.vhost));
-        vhosts.extend(self.topics().map(|topic| &topic.vhost));
+        vhosts.extend(self.topic_vhosts());
         vhosts.extend(self.exchanges.keys().map(|(vhost, _)| vhost));
         vhosts.extend(self.bindings.iter().map(|(vhost, _)| vhost));
         vhosts.extend(self.schedules.iter().map(|((vhost, _), _)| vhost));
@@ -33,7 +33,7 @@ impl State {
     pub(crate) fn defined_vhosts(&self) -> Vec<Name> {
         let mut vhosts = BTreeSet::new();
         vhosts.extend(self.queues().map(|queue| &queue.vhost));
-        vhosts.extend(self.topics().map(|topic| &topic.vhost));
+        vhosts.extend(self.topic_vhosts());
         vhosts.extend(self.exchanges.keys().map(|(vhost, _)| vhost));
         vhosts.extend(self.bindings.iter().map(|(vhost, _)| vhost));
         vhosts.extend(self.schedules.iter().map(|((vhost, _), _)| vhost));
@@ -50,7 +50,8 @@ impl State {
         records.extend(exchanges.cloned().map(|(vhost, name)| Record::DeleteExchange { vhost, name }));
         let queues = self.queues().filter(|queue| vhosts.contains(&queue.vhost));
         records.extend(queues.map(|queue| Record::DeleteQueue { id: queue.id }));
-        let topics = self.topics().filter(|topic| vhosts.contains(&topic.vhost));
+        let topics = self.topic_vhosts().filter(|vhost| vhosts.contains(vhost));
+        let topics = topics.flat_map(|vhost| self.topics_in(vhost, "", None));
         records.extend(topics.map(|topic| Record::DeleteTopic { id: topic.id }));
         let schedules = self.schedules.iter().filter(|((vhost, _), _)| vhosts.contains(vhost));
         records.extend(schedules.map(|(key, _)| Record::DeleteSchedule { key: key.clone() }));

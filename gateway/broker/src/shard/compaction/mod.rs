@@ -30,7 +30,7 @@ use crate::shard::worker::WorkerPool;
 const FOLLOW_UP_DIVISOR: u64 = 10;
 /// A clean shutdown takes a snapshot once the log has grown by `snapshot_log_bytes` divided by this.
 const SHUTDOWN_LOG_DIVISOR: u64 = 64;
-/// With more messages and events than this, a snapshot would delay shutdown for too long.
+/// With more messages, events or topics than this, a snapshot would delay shutdown for too long.
 const SHUTDOWN_ENTRIES_MAX: u64 = 200_000;
 /// The longest time between snapshots while disk space is low.
 const LOW_DISK_INTERVAL_MS: u64 = 5000;
@@ -131,10 +131,9 @@ impl Compactor {
         if log.store().caps().shared {
             return;
         }
-        let messages = log.logged().queues().map(|queue| queue.count);
-        let events = log.logged().topics().map(|topic| topic.entries.next() - topic.entries.first());
+        let topics = log.logged().all_topic_totals();
         if self.bytes_since_snapshot >= ctx.shared.limits.snapshot_log_bytes / SHUTDOWN_LOG_DIVISOR
-            && messages.chain(events).sum::<u64>() <= SHUTDOWN_ENTRIES_MAX
+            && queued_messages(log) + topics.events.max(topics.topics) <= SHUTDOWN_ENTRIES_MAX
         {
             self.start_snapshot(log, ctx);
         }

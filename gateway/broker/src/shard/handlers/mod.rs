@@ -41,6 +41,7 @@ mod storage;
 #[cfg(test)]
 mod testing;
 mod topic;
+mod topic_limit;
 mod undeliverable;
 mod vhost;
 

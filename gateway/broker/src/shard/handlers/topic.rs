@@ -2,13 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Shard, arguments, define, exchange, external, group, not_found, policy, query, reply};
-use crate::destination::{AuthorizedSubscribe, Usage};
+use super::{
+    Shard, arguments, define, exchange, external, group, not_found, policy, query, reply, topic_limit,
+};
+use crate::destination::AuthorizedSubscribe;
 use crate::feed::SubscriptionParts;
 use crate::record::Record;
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{PageRequest, ReplyTo};
 use crate::shard::ids::AnswerTo;
+use crate::shard::log::ShardLog;
 use crate::shared::ObjectKind;
 use crate::state::TopicState;
 use crate::types::definition::TopicSpec;
@@ -33,17 +36,20 @@ pub(super) fn resolve<'a>(
 /// Looks up a topic, or creates it implicitly with the default retention.
 pub(super) fn find_or_create(shard: &mut Shard, vhost: &Name, name: &Name) -> Result<TopicId, BrokerError> {
     match shard.topology.current().topic(vhost, name) {
-        Some(id) => Ok(id),
+        Some(id) => {
+            // The caller may create another topic before it appends to this one.
+            if let Some(topic) = shard.log.logged().topic(id).filter(|topic| topic.is_blank()) {
+                shard.topics.retention().forbid_eviction(topic);
+            }
+            Ok(id)
+        }
         None => create(shard, vhost, TopicSpec { name: name.clone(), age_ms_max: None, bytes_max: None }),
     }
 }
 
 fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, BrokerError> {
     Name::topic(&spec.name)?;
-    let max = shard.ctx.shared.limits.topics_max;
-    if shard.topology.counts(vhost).topics >= max {
-        return Err(BrokerError::Limit { what: "topics per vhost", max: max as u64 });
-    }
+    topic_limit::make_room(shard, vhost)?;
     let id = shard.log.logged().next_topic().ok_or(define::IDS_EXHAUSTED)?;
     shard.topology.add_topic(vhost, spec.name.clone(), id);
     shard.log.append_synced(Record::DefineTopic { id, vhost: vhost.clone(), spec });
@@ -106,11 +112,11 @@ fn check_equivalent(current: &TopicSpec, requested: &TopicSpec) -> Result<(), Br
 pub(super) fn remove(shard: &mut Shard, id: TopicId) {
     let Some(topic) = shard.log.logged().topic(id) else { return };
     let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
+    shard.topics.on_topic_deleted(topic);
     group::on_topic_deleted(shard, id);
     shard.log.delete_topic(id);
     arguments::remove(shard, &vhost, ObjectKind::Topic, &name);
     policy::remove_object(shard, &vhost, ObjectKind::Topic, &name);
-    shard.topics.on_topic_deleted(id);
     let removed = shard.topology.remove_topic(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);
     exchange::remove_unused(shard, &vhost, removed);
@@ -123,11 +129,10 @@ pub(super) fn apply_retention(shard: &mut Shard) {
             || shard.topology.subscribers(&topic.vhost, &topic.spec.name) > 0
     };
     let shared = std::sync::Arc::clone(&shard.ctx.shared);
-    let keep_from = |topic: &TopicState| {
-        external::awaited_group(&shared, &shard.groups, &shard.log, topic)
-            .map_or(u64::MAX, |group| group.floor())
+    let keep_from = |log: &ShardLog, topic: &TopicState| {
+        external::awaited_group(&shared, &shard.groups, log, topic).map_or(u64::MAX, |group| group.floor())
     };
-    let plan = shard.topics.plan_retention(&shard.log, in_use, keep_from, &mut shard.ctx);
+    let plan = shard.topics.plan_retention(&mut shard.log, in_use, keep_from, &mut shard.ctx);
     for (topic, first) in plan.truncate {
         shard.log.truncate_topic(topic, first);
         group::on_retention(shard, topic);
@@ -160,11 +165,7 @@ fn start_subscription(
     }
     shard.ctx.shared.served_vhosts.check(vhost)?;
     for name in request.topics() {
-        let (count, max) = (shard.topology.counts(vhost).topics, shard.ctx.shared.limits.topics_max);
-        let usage = Usage { count: count as u64, max: max as u64 };
-        if find(shard, vhost, name).is_none() && request.may_create(name, vhost, usage) {
-            find_or_create(shard, vhost, name)?;
-        }
+        topic_limit::create_for_subscriber(shard, vhost, name, request)?;
     }
     let parts = shard.topics.subscribe(vhost, request, &mut shard.topology, &shard.log, &shard.ctx);
     // The caller may publish to its subscription as soon as it has the reply.

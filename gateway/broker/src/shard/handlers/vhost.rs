@@ -83,7 +83,7 @@ fn remove_queues_and_topics(shard: &mut Shard, vhost: &Name) {
     for (_, id) in queues {
         define::remove_queue(shard, id, RemovalReason::QueueDeleted);
     }
-    let topics = shard.log.logged().topics().filter(|topic| topic.vhost == *vhost);
+    let topics = shard.log.logged().topics_in(vhost, "", None);
     for id in topics.map(|topic| topic.id).collect::<Vec<_>>() {
         topic::remove(shard, id);
     }

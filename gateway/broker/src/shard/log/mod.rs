@@ -7,6 +7,7 @@
 //! the store reports it as durable.
 
 mod block;
+mod changed_topics;
 pub(crate) mod pin;
 pub(crate) mod recovery;
 pub(crate) mod segment_usage;
@@ -21,6 +22,7 @@ use framegate_frame::Frame;
 use framegate_storage::{Block, BlockFlags, BodyRef, Claim, Lsn, Pos, ShardStore, StoreError};
 
 use self::block::OpenBlock;
+use self::changed_topics::ChangedTopics;
 use crate::limits::PASS_BYTES_MAX;
 use crate::metrics::Metrics;
 use crate::record::{Body, PartMap, Record, SeqSet, plan_parts, split_block};
@@ -96,6 +98,7 @@ pub(crate) struct ShardLog {
     idle_since: Option<Lsn>,
     /// The LSN of the last `Record::Tick` that was appended because the log was idle.
     last_idle_tick: Lsn,
+    pub(crate) changed_topics: ChangedTopics,
 }
 
 impl ShardLog {
@@ -116,6 +119,7 @@ impl ShardLog {
             closing: false,
             idle_since: None,
             last_idle_tick: Lsn(0),
+            changed_topics: ChangedTopics::default(),
         }
     }
 
@@ -192,7 +196,7 @@ impl ShardLog {
 
     /// Returns the number of messages in all queues and topics.
     pub(crate) fn stored_messages(&self) -> u64 {
-        self.queues().map(|queue| queue.count).chain(self.logged.topics().map(|topic| topic.count)).sum()
+        self.queues().map(|queue| queue.count).sum::<u64>() + self.logged.all_topic_totals().events
     }
 
     pub(crate) fn contains(&self, queue: QueueId, seq: u64) -> bool {
@@ -268,6 +272,14 @@ impl ShardLog {
                 self.logged.apply(record, position);
                 self.block.bodies.extend(self.logged.kv.id(&key).map(BodyOwner::Value));
             }
+            Record::Append { topic, .. }
+            | Record::Retain { topic, .. }
+            | Record::DeclareTopic { id: topic, .. }
+            | Record::DefineTopic { id: topic, .. } => {
+                let is_append = matches!(record, Record::Append { .. });
+                self.logged.apply(record, position);
+                self.changed_topics.note(self.logged.topic(topic), is_append, &self.shared.limits);
+            }
             _ => self.logged.apply(record, position),
         }
         (lsn, written)
@@ -298,9 +310,8 @@ impl ShardLog {
     }
 
     pub(crate) fn set_topic_policy(&mut self, topic: TopicId, limits: TopicLimits) {
-        if let Some(state) = self.logged.topic_mut(topic) {
-            state.policy = limits;
-        }
+        self.logged.set_topic_policy(topic, limits);
+        self.changed_topics.push(topic);
     }
 
     /// Records the measured payload size of a message. It is not logged.

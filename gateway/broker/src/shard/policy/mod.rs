@@ -30,6 +30,8 @@ pub(crate) struct Sweep {
     /// The new policy alone. Empty if the policy was deleted.
     pub(crate) added: PolicySet,
     pub(crate) remaining: VecDeque<Target>,
+    /// The last topic that was added to `remaining`. Topics are added in batches, in name order.
+    pub(crate) last_topic: Option<Name>,
     pub(crate) to: AnswerTo,
     pub(crate) had_policy: bool,
     /// The vhost's later changes. A sweep relies on the previous one being complete.

@@ -74,7 +74,7 @@ impl Topics {
             gated: VecDeque::new(),
             cursors: Cursors::start_run(log, ctx),
             to_wake: Vec::new(),
-            retention: Retention::start(ctx),
+            retention: Retention::start(log.logged(), ctx),
             commands,
         }
     }
@@ -213,16 +213,20 @@ impl Topics {
     /// Finds the events and topics to remove, and schedules the next run.
     pub(crate) fn plan_retention(
         &mut self,
-        log: &ShardLog,
+        log: &mut ShardLog,
         in_use: impl Fn(&TopicState) -> bool,
-        keep_from: impl Fn(&TopicState) -> u64,
+        keep_from: impl Fn(&ShardLog, &TopicState) -> u64,
         ctx: &mut Context,
     ) -> RetentionPlan {
         self.retention.plan(log, in_use, keep_from, ctx)
     }
 
-    pub(crate) fn on_topic_deleted(&mut self, id: TopicId) {
-        self.retention.forget(id);
+    pub(crate) fn retention(&mut self) -> &mut Retention {
+        &mut self.retention
+    }
+
+    pub(crate) fn on_topic_deleted(&mut self, topic: &TopicState) {
+        self.retention.forget(topic);
     }
 
     /// Ends the subscriptions of a deleted vhost, and discards its pending events.

@@ -1,20 +1,29 @@
 //! Applies the age, size and count limits of topics, and finds implicit topics that are no longer used.
 //!
 //! An *implicit* topic was created on first use rather than declared.
+//!
+//! A *sweep* runs every second, and visits a bounded number of topics: those that have changed, those whose
+//! oldest event has expired, and the next few of those that are empty.
 
-use std::collections::BTreeMap;
-use std::mem;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{Limits, WORK_BATCH_MAX};
 use crate::shard::context::Context;
 use crate::shard::log::ShardLog;
 use crate::shard::timers::Timer;
-use crate::state::TopicState;
+use crate::state::{State, TopicState};
 use crate::types::ids::{Offset, TopicId};
+use crate::types::name::Name;
 
 const INTERVAL_MS: u64 = 1000;
 /// The interval while one batch per sweep is not enough, so that a busy topic cannot outgrow its limits.
 const CATCH_UP_INTERVAL_MS: u64 = 10;
+/// The number of topics that a sweep visits for each of its reasons.
+const BATCH_TOPICS_MAX: usize = 1024;
+/// The number of events after which a sweep leaves the remaining topics to the next one.
+const SWEEP_EVENTS_MAX: usize = 16 * WORK_BATCH_MAX;
+/// After deleting this many topics, a sweep expects to find more among the next empty ones.
+const CATCH_UP_DELETIONS_MIN: usize = BATCH_TOPICS_MAX / 8;
 
 #[derive(Default)]
 pub(crate) struct RetentionPlan {
@@ -23,55 +32,158 @@ pub(crate) struct RetentionPlan {
     pub(crate) delete: Vec<TopicId>,
 }
 
-pub(super) struct Retention {
-    /// The monotonic time since which each empty implicit topic has been unused.
-    idle_since_ms: BTreeMap<TopicId, u64>,
+#[derive(Default)]
+pub(crate) struct Retention {
+    /// The topics that have events, by the broker time of their next visit. No event expires earlier.
+    schedule: BTreeSet<(u64, TopicId)>,
+    /// Each topic's time in `schedule`.
+    due_ms: BTreeMap<TopicId, u64>,
+    /// The empty implicit topics, each with the monotonic time since which it has been unused.
+    empty: BTreeMap<TopicId, Option<u64>>,
+    /// The id at which the next sweep continues in `empty`.
+    next_empty: u32,
+    /// The id from which the recovered topics have yet to be visited. Doing so at startup would delay it.
+    next_recovered: Option<u32>,
+    /// The blank topics of each vhost that may make room for new ones.
+    evictable: BTreeMap<Name, BTreeSet<TopicId>>,
 }
 
 impl Retention {
-    pub(super) fn start(ctx: &mut Context) -> Self {
+    pub(super) fn start(state: &State, ctx: &mut Context) -> Self {
         ctx.timers.add(INTERVAL_MS, Timer::Retention);
-        Self { idle_since_ms: BTreeMap::new() }
+        let mut retention = Self { next_recovered: Some(0), ..Self::default() };
+        state.topics().filter(|topic| topic.is_blank()).for_each(|topic| retention.allow_eviction(topic));
+        retention
     }
 
     /// Selects one batch of excess events per topic and the idle topics to delete, and schedules the next
     /// sweep. `keep_from` returns the offset from which a topic's events stay regardless of its limits.
     pub(super) fn plan(
         &mut self,
-        log: &ShardLog,
+        log: &mut ShardLog,
         in_use: impl Fn(&TopicState) -> bool,
-        keep_from: impl Fn(&TopicState) -> u64,
+        keep_from: impl Fn(&ShardLog, &TopicState) -> u64,
         ctx: &mut Context,
     ) -> RetentionPlan {
         let (limits, now) = (&ctx.shared.limits, ctx.now);
-        let previously_idle = mem::take(&mut self.idle_since_ms);
+        let (mut ids, mut has_more) = self.select(log, now.wall_ms);
         let mut plan = RetentionPlan::default();
-        let mut interval_ms = INTERVAL_MS;
-        for topic in log.logged().topics() {
-            let kept = keep_from(topic);
-            let mut excess = excess_offsets(topic, limits, now.wall_ms).take_while(|offset| *offset < kept);
-            if let Some(last) = excess.by_ref().take(WORK_BATCH_MAX).last() {
-                plan.truncate.push((topic.id, Offset(last + 1)));
-            }
-            if excess.next().is_some() {
-                interval_ms = CATCH_UP_INTERVAL_MS;
-            }
-
-            let is_empty = topic.bytes == 0 && topic.entries.first() == topic.entries.next();
-            if is_empty && topic.is_implicit() && !in_use(topic) {
-                let since_ms = previously_idle.get(&topic.id).copied().unwrap_or(now.mono_ms);
-                self.idle_since_ms.insert(topic.id, since_ms);
-                if now.mono_ms.saturating_sub(since_ms) >= limits.topic_idle_ms {
-                    plan.delete.push(topic.id);
+        let mut events = 0;
+        while events < SWEEP_EVENTS_MAX
+            && let Some(id) = ids.pop_first()
+        {
+            let Some(topic) = log.logged().topic(id) else { continue };
+            let Some((_, oldest)) = topic.entries.at_or_after(0) else {
+                if self.is_idle(topic, &in_use, limits, now.mono_ms) {
+                    plan.delete.push(id);
                 }
+                continue;
+            };
+            self.empty.remove(&id);
+            self.forbid_eviction(topic);
+
+            let kept = keep_from(log, topic);
+            let mut excess = excess_offsets(topic, limits, now.wall_ms).take_while(|offset| *offset < kept);
+            if let Some((index, last)) = excess.by_ref().take(WORK_BATCH_MAX).enumerate().last() {
+                // The truncation is a change, so the next sweep visits the topic again.
+                plan.truncate.push((id, Offset(last + 1)));
+                events += index + 1;
+                has_more |= excess.next().is_some();
+            } else {
+                // A topic that a group keeps above its limits is due in every sweep.
+                let expiry_ms = oldest.time_ms.saturating_add(topic.age_ms_max(limits));
+                let kept_until_ms = if topic.is_too_large(limits) { 0 } else { expiry_ms };
+                self.visit_at(id, kept_until_ms.max(now.wall_ms).saturating_add(1));
             }
         }
-        ctx.schedule_after(interval_ms, Timer::Retention);
+        has_more |= !ids.is_empty() || plan.delete.len() >= CATCH_UP_DELETIONS_MIN;
+        ids.into_iter().for_each(|id| log.changed_topics.push(id));
+        ctx.schedule_after(if has_more { CATCH_UP_INTERVAL_MS } else { INTERVAL_MS }, Timer::Retention);
         plan
     }
 
-    pub(super) fn forget(&mut self, topic: TopicId) {
-        self.idle_since_ms.remove(&topic);
+    /// Returns the topics that a sweep visits, and whether others are waiting.
+    fn select(&mut self, log: &mut ShardLog, now_ms: u64) -> (BTreeSet<TopicId>, bool) {
+        let mut ids = BTreeSet::new();
+        let mut has_more = false;
+        let mut take = |next: &mut dyn FnMut() -> Option<TopicId>| {
+            let batch = std::iter::from_fn(next).take(BATCH_TOPICS_MAX);
+            has_more |= batch.map(|id| ids.insert(id)).count() == BATCH_TOPICS_MAX;
+        };
+        take(&mut || log.changed_topics.pop());
+        take(&mut || {
+            self.schedule.first().filter(|(due_ms, _)| *due_ms <= now_ms)?;
+            let (_, id) = self.schedule.pop_first()?;
+            self.due_ms.remove(&id);
+            Some(id)
+        });
+        take(&mut || {
+            let id = log.logged().topic_at_or_after(TopicId(self.next_recovered.take()?))?.id;
+            self.next_recovered = Some(id.0 + 1);
+            Some(id)
+        });
+
+        // The end of a subscription, binding or group is not reported, so the empty topics take turns.
+        let next = TopicId(self.next_empty);
+        for (id, _) in self.empty.range(next..).chain(self.empty.range(..next)).take(BATCH_TOPICS_MAX) {
+            ids.insert(*id);
+            self.next_empty = id.0 + 1;
+        }
+        (ids, has_more)
+    }
+
+    /// Schedules a visit, unless an earlier one is scheduled.
+    fn visit_at(&mut self, id: TopicId, due_ms: u64) {
+        if self.due_ms.get(&id).is_none_or(|current_ms| due_ms < *current_ms) {
+            if let Some(previous_ms) = self.due_ms.insert(id, due_ms) {
+                self.schedule.remove(&(previous_ms, id));
+            }
+            self.schedule.insert((due_ms, id));
+        }
+    }
+
+    /// Visits an empty topic, and returns whether it has been unused for long enough to be deleted.
+    fn is_idle(
+        &mut self,
+        topic: &TopicState,
+        in_use: &dyn Fn(&TopicState) -> bool,
+        limits: &Limits,
+        now_ms: u64,
+    ) -> bool {
+        if !topic.is_implicit() {
+            self.empty.remove(&topic.id);
+            return false;
+        }
+        let since_ms = self.empty.entry(topic.id).or_default();
+        *since_ms = (!in_use(topic)).then(|| since_ms.unwrap_or(now_ms));
+        since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) >= limits.topic_idle_ms)
+    }
+
+    /// Lets a blank topic be deleted when its vhost needs room for another.
+    pub(crate) fn allow_eviction(&mut self, topic: &TopicState) {
+        self.evictable.entry(topic.vhost.clone()).or_default().insert(topic.id);
+    }
+
+    pub(crate) fn forbid_eviction(&mut self, topic: &TopicState) {
+        if let Some(ids) = self.evictable.get_mut(&topic.vhost)
+            && ids.remove(&topic.id)
+            && ids.is_empty()
+        {
+            self.evictable.remove(&topic.vhost);
+        }
+    }
+
+    /// Returns the next topic to evict. It may have been used since the last sweep.
+    pub(crate) fn first_evictable(&self, vhost: &Name) -> Option<TopicId> {
+        self.evictable.get(vhost)?.first().copied()
+    }
+
+    pub(super) fn forget(&mut self, topic: &TopicState) {
+        self.empty.remove(&topic.id);
+        self.forbid_eviction(topic);
+        if let Some(due_ms) = self.due_ms.remove(&topic.id) {
+            self.schedule.remove(&(due_ms, topic.id));
+        }
     }
 }
 

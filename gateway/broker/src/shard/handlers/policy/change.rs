@@ -18,6 +18,8 @@ use crate::types::request::Reply;
 
 /// The number of changes that may wait for a vhost's sweep.
 const QUEUED_CHANGES_MAX: usize = 1024;
+/// The number of topics that a sweep lists at a time.
+const TOPIC_BATCH_MAX: usize = 1024;
 
 /// Applies a change, and replies when it is durable and in force for every object. The reply is `Removed` if
 /// a policy was replaced or deleted.
@@ -121,12 +123,18 @@ fn replace(
     let mut added = PolicySet::default();
     added.policies.extend(new.map(|policy| (id.clone(), policy)));
     let (vhost, remaining, queued) = (vhost.clone(), targets(shard, vhost).into(), VecDeque::new());
-    Ok(Progress::Sweeping(Sweep { vhost, id, added, remaining, to, had_policy, queued }))
+    Ok(Progress::Sweeping(Sweep { vhost, id, added, remaining, last_topic: None, to, had_policy, queued }))
 }
 
 /// Runs one slice of a sweep. After the last one, it replies and starts the vhost's next change.
 pub(super) fn continue_sweep(shard: &mut Shard, mut sweep: Sweep) {
-    while sweep.remaining.front().is_some_and(|target| reselect(shard, &sweep, target).is_ok()) {
+    loop {
+        if sweep.remaining.is_empty() {
+            list_topics(shard, &mut sweep);
+        }
+        if sweep.remaining.front().is_none_or(|target| reselect(shard, &sweep, target).is_err()) {
+            break;
+        }
         sweep.remaining.pop_front();
     }
     shard.payload_sizes.read_next(&shard.log, &shard.bodies);
@@ -140,6 +148,14 @@ pub(super) fn continue_sweep(shard: &mut Shard, mut sweep: Sweep) {
     }
     for (change, reply) in queued {
         handle(shard, &vhost, change, reply);
+    }
+}
+
+fn list_topics(shard: &Shard, sweep: &mut Sweep) {
+    let topics = shard.log.logged().topics_in(&sweep.vhost, "", sweep.last_topic.as_ref());
+    for topic in topics.take(TOPIC_BATCH_MAX) {
+        sweep.remaining.push_back(Target::Topic(topic.id));
+        sweep.last_topic = Some(topic.spec.name.clone());
     }
 }
 

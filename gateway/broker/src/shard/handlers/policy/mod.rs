@@ -43,11 +43,14 @@ pub(super) fn recover(shard: &mut Shard) -> Result<(), StartError> {
     }
     store::load_outcomes(shard);
     for vhost in &vhosts {
-        for target in targets(shard, vhost) {
+        let topics = shard.log.logged().topics_in(vhost, "", None);
+        let topics: Vec<_> = topics.map(|topic| topic.id).collect();
+        for target in targets(shard, vhost).into_iter().chain(topics.into_iter().map(Target::Topic)) {
             apply(shard, vhost, &target);
         }
     }
-    for topic in shard.log.logged().topics().filter(|topic| !topic.is_implicit()) {
+    let state = shard.log.logged();
+    for topic in state.topic_vhosts().flat_map(|vhost| state.declared_topics(vhost)) {
         shard.ctx.shared.policies.declare_topic(&topic.vhost, &topic.spec);
     }
     shard.policies.start_slice();
@@ -66,11 +69,10 @@ pub(super) fn continue_work(shard: &mut Shard) {
     shard.policies.start_slice();
 }
 
-/// Lists the objects of a vhost. Queues and topics are sorted, so that their records have a fixed order.
+/// Lists the queues and exchanges of a vhost. Queues are sorted, so that their records have a fixed order.
 fn targets(shard: &Shard, vhost: &Name) -> Vec<Target> {
-    let (queues, exchanges, topics) = shard.topology.current().objects(vhost);
-    let (queues, topics) = (queues.into_iter().map(Target::Queue), topics.into_iter().map(Target::Topic));
-    queues.chain(exchanges.into_iter().map(Target::Exchange)).chain(topics).collect()
+    let (queues, exchanges) = shard.topology.current().queues_and_exchanges(vhost);
+    queues.into_iter().map(Target::Queue).chain(exchanges.into_iter().map(Target::Exchange)).collect()
 }
 
 fn queue_class(properties: &QueueProperties) -> ObjectClass {
