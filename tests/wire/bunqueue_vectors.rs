@@ -199,6 +199,10 @@ fn schedules() {
         };
         match name {
             "cron_every" => replay.comparer.began(1_796_078_614_640.0),
+            // The cron patterns are due at multiples of ten seconds, and the recorded list shows no run of them.
+            "cron_pattern_tz" => {
+                wait_until("the start of a period", || (now_ms() % 10_000.0 < 3000.0).then_some(()));
+            }
             "cron_list" => wait_for_cron("now", |reply| *reply.get("cron").get("executions") == 1.into()),
             // The second run counts towards the limit although the first job is still active.
             "cron_get_fast_while_first_active" => {
