@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     pub(crate) heartbeat_s: u64,
     /// The interval between WebSocket pings.
     pub(crate) ping_interval_ms: u64,
+    /// Whether WebSockets accept `permessage-deflate`. The driver reads it from the section.
+    websocket_compression: bool,
     /// The reconnection delay that is sent to SSE clients.
     pub(crate) retry_ms: u64,
     /// The maximum lifetime of an SSE stream. Zero means unlimited.
@@ -112,6 +114,7 @@ impl Default for Settings {
             webhook_rate: 0,
             heartbeat_s: 20,
             ping_interval_ms: 20_000,
+            websocket_compression: false,
             retry_ms: 3000,
             lifetime_s: 0,
             webhooks: WebhookSettings::default(),

@@ -1,1 +1,184 @@
 //! WebSocket compression.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+
+use flate2::Compression;
+use flate2::write::{DeflateDecoder, DeflateEncoder};
+use harness::wait::WAIT_MAX;
+use harness::websocket::Ws;
+use harness::{Gateway, Options};
+use serde_json::{Value, json};
+
+const ENABLED: &str = "[protocols.cloudevents]\nwebsocket_compression = true\n";
+const BROWSER_OFFER: &str = "permessage-deflate; client_max_window_bits";
+const TRAILER: [u8; 4] = [0, 0, 0xff, 0xff];
+
+// The first byte of a frame.
+const FINAL: u8 = 0x80;
+const COMPRESSED: u8 = 0x40;
+const TEXT: u8 = 1;
+const CLOSE: u8 = 8;
+
+struct Client {
+    socket: BufReader<TcpStream>,
+    extensions: Option<String>,
+}
+
+impl Client {
+    fn connect(gateway: &Gateway, offer: &str) -> Self {
+        let mut socket = TcpStream::connect(gateway.address("http")).expect("connect");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("timeout");
+        let request = format!(
+            "GET /v1/ws HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+             Sec-WebSocket-Extensions: {offer}\r\n\r\n"
+        );
+        socket.write_all(request.as_bytes()).expect("send");
+        let mut socket = BufReader::new(socket);
+        let head: Vec<_> = (&mut socket)
+            .lines()
+            .map(|line| line.expect("a header"))
+            .take_while(|line| !line.is_empty())
+            .collect();
+        assert!(head[0].contains(" 101 "), "{head:?}");
+        let extensions = head.iter().find_map(|line| line.strip_prefix("sec-websocket-extensions: "));
+        Self { socket, extensions: extensions.map(str::to_owned) }
+    }
+
+    fn send(&mut self, first: u8, payload: &[u8]) {
+        let length = match u16::try_from(payload.len()) {
+            Ok(len @ ..126) => vec![0x80 | len as u8],
+            Ok(len) => [&[0x80 | 126][..], &len.to_be_bytes()].concat(),
+            Err(_) => [&[0x80 | 127][..], &(payload.len() as u64).to_be_bytes()].concat(),
+        };
+        // A mask of zeros leaves the payload as it is.
+        self.socket.get_mut().write_all(&[&[first][..], &length, &[0; 4], payload].concat()).expect("send");
+    }
+
+    fn read(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len];
+        self.socket.read_exact(&mut bytes).expect("a frame");
+        bytes
+    }
+
+    /// Returns the first byte and the payload of the next frame that is not a ping.
+    fn frame(&mut self) -> (u8, Vec<u8>) {
+        let number = |bytes: Vec<u8>| bytes.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+        let head = self.read(2);
+        let len = match head[1] {
+            126 => number(self.read(2)),
+            127 => number(self.read(8)),
+            len => len.into(),
+        };
+        let payload = self.read(len);
+        if head[0] == FINAL | 9 { self.frame() } else { (head[0], payload) }
+    }
+
+    /// Returns the next message, and its size on the wire if it was compressed.
+    fn message(&mut self) -> (Value, Option<usize>) {
+        let (first, payload) = self.frame();
+        assert_eq!(first & !COMPRESSED, FINAL | TEXT, "{payload:?}");
+        if first & COMPRESSED == 0 {
+            return (serde_json::from_slice(&payload).expect("JSON"), None);
+        }
+        let mut decoder = DeflateDecoder::new(Vec::new());
+        decoder.write_all(&[&payload[..], &TRAILER].concat()).expect("valid data");
+        decoder.flush().expect("valid data");
+        (serde_json::from_slice(decoder.get_ref()).expect("JSON"), Some(payload.len()))
+    }
+
+    fn close_code(&mut self) -> u16 {
+        let (_, payload) = std::iter::repeat_with(|| self.frame())
+            .find(|frame| frame.0 == FINAL | CLOSE)
+            .expect("a close frame");
+        u16::from_be_bytes([payload[0], payload[1]])
+    }
+}
+
+fn compress(data: &[u8]) -> Vec<u8> {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(data).expect("compressed");
+    encoder.flush().expect("compressed");
+    encoder.get_ref().strip_suffix(&TRAILER).expect("the trailer").to_vec()
+}
+
+fn publish(id: usize, data: &str) -> Vec<u8> {
+    let event =
+        json!({"specversion": "1.0", "id": id.to_string(), "source": "/t", "type": "t", "data": data});
+    json!({"op": "publish", "topic": "room", "event": event}).to_string().into_bytes()
+}
+
+#[test]
+fn compression_is_negotiated_only_if_it_is_enabled_and_the_offer_fits() {
+    assert_eq!(Client::connect(&Gateway::start(), BROWSER_OFFER).extensions, None);
+
+    let gateway = Gateway::start_with(Options::default().config(ENABLED));
+    let accepted = "permessage-deflate; server_no_context_takeover; client_no_context_takeover";
+    let with_window = format!("{accepted}; server_max_window_bits=15");
+    for (offer, response) in [
+        (BROWSER_OFFER, Some(accepted)),
+        ("other, permessage-deflate; client_max_window_bits=\"10\"", Some(accepted)),
+        ("permessage-deflate; server_max_window_bits=10, permessage-deflate", Some(accepted)),
+        ("permessage-deflate; server_max_window_bits=15", Some(&with_window)),
+        ("permessage-deflate; server_max_window_bits=10", None),
+        ("permessage-deflate; client_max_window_bits=7", None),
+        ("permessage-deflate; unknown", None),
+    ] {
+        assert_eq!(Client::connect(&gateway, offer).extensions.as_deref(), response, "{offer}");
+    }
+}
+
+#[test]
+fn compressed_and_plain_messages_arrive_whole_in_both_directions() {
+    let gateway = Gateway::start_with(Options::default().config(ENABLED));
+    let mut plain = Ws::connect(&gateway.address("http"));
+    plain.subscribe("s", "room");
+    let mut client = Client::connect(&gateway, BROWSER_OFFER);
+    client
+        .send(FINAL | COMPRESSED | TEXT, &compress(br#"{"op":"subscribe","id":1,"sub":"s","topic":"room"}"#));
+    let (response, compressed_bytes) = client.message();
+    assert_eq!((&response["op"], compressed_bytes), (&json!("ok"), None));
+
+    // The last one stays above the size at which the server cuts frames.
+    let numbers: String = (0..40_000_u64).map(|number| (number * number * 7919).to_string()).collect();
+    let texts = ["é".repeat(5000), "plain ".repeat(1000), "parts ".repeat(1000), numbers];
+    client.send(FINAL | COMPRESSED | TEXT, &compress(&publish(0, &texts[0])));
+    client.send(FINAL | TEXT, &publish(1, &texts[1]));
+    let parts = compress(&publish(2, &texts[2]));
+    client.send(COMPRESSED | TEXT, &parts[..10]);
+    client.send(FINAL, &parts[10..]);
+    client.send(FINAL | COMPRESSED | TEXT, &compress(&publish(3, &texts[3])));
+    for text in &texts {
+        let (message, compressed_bytes) = client.message();
+        assert_eq!(message["event"]["data"], **text);
+        assert!(compressed_bytes.is_some_and(|bytes| bytes < text.len()), "{compressed_bytes:?}");
+        assert_eq!(plain.message()["event"]["data"], **text);
+    }
+}
+
+#[test]
+fn invalid_or_oversized_compressed_messages_close_the_connection() {
+    let gateway = Gateway::start_with(Options::default().config(ENABLED));
+    let welcome = Ws::connect(&gateway.address("http")).call(json!({"op": "hello"}));
+    let too_large = vec![b' '; welcome["limits"]["maxMessage"].as_u64().unwrap() as usize * 2];
+    for (offer, payload, code) in [
+        (BROWSER_OFFER, vec![0xff; 20], 1007),
+        (BROWSER_OFFER, compress(b"\xff"), 1007),
+        (BROWSER_OFFER, compress(&too_large), 1009),
+        ("other", compress(b"{}"), 1002),
+    ] {
+        let mut client = Client::connect(&gateway, offer);
+        client.send(FINAL | COMPRESSED | TEXT, &payload);
+        assert_eq!(client.close_code(), code);
+    }
+}
+
+#[test]
+fn limit_before_login_applies_to_decompressed_input() {
+    let config = format!("{ENABLED}[[auth.tokens]]\nname = 'ann'\ntoken = 'secret'\n");
+    let gateway = Gateway::start_with(Options::default().config(&config));
+    let mut client = Client::connect(&gateway, BROWSER_OFFER);
+    client.send(FINAL | COMPRESSED | TEXT, &compress(&[b' '; 100_000]));
+    assert_eq!(client.close_code(), 1009);
+}

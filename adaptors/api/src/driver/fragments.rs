@@ -2,7 +2,10 @@
 //!
 //! tungstenite allocates a frame's announced length as soon as it has read the header, and keeps that buffer.
 //! With fragments, memory grows only as data arrives, and is freed with the message.
+//!
+//! tungstenite also refuses compressed messages, so they are passed to it as binary ones.
 
+use std::collections::VecDeque;
 use std::io::Cursor;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
@@ -20,11 +23,27 @@ pub(super) struct Fragmenter {
     missing: u64,
     /// The header and the length of the part of a frame that follows the current fragment.
     rest: Option<(FrameHeader, u64)>,
+    /// With compression, an entry for each message that has not been taken yet: its type if it is compressed.
+    compressed: Option<VecDeque<Option<Data>>>,
 }
 
 impl Fragmenter {
     pub(super) fn new(frame_bytes_max: usize) -> Self {
         Self { frame_bytes_max: frame_bytes_max as u64, ..Self::default() }
+    }
+
+    pub(super) fn accept_compressed(&mut self) {
+        self.compressed = Some(VecDeque::new());
+    }
+
+    /// Returns the type of the next data message if it is compressed. Call it once for each.
+    pub(super) fn take_compressed(&mut self) -> Option<Data> {
+        let messages = self.compressed.as_mut()?;
+        let next = messages.pop_front().flatten();
+        if messages.is_empty() {
+            *messages = VecDeque::new();
+        }
+        next
     }
 
     /// Moves `input` to `output`, except for an incomplete header.
@@ -41,16 +60,35 @@ impl Fragmenter {
                 let (parsed, header_bytes) = (FrameHeader::parse(&mut cursor), cursor.position());
                 match parsed {
                     Ok(None) => return,
-                    Ok(Some((header, len))) if self.needs_cutting(&header, len) => {
-                        input.advance(header_bytes as usize);
-                        self.start_fragment(header, len, output);
+                    Ok(Some((mut header, len))) => {
+                        let is_changed = self.hide_compression(&mut header) && len <= self.frame_bytes_max;
+                        if is_changed || self.needs_cutting(&header, len) {
+                            input.advance(header_bytes as usize);
+                            self.start_fragment(header, len, output);
+                        } else {
+                            self.missing = len.saturating_add(header_bytes);
+                        }
                     }
-                    Ok(Some((_, len))) => self.missing = len.saturating_add(header_bytes),
                     // tungstenite reports the error.
                     Err(_) => self.missing = u64::MAX,
                 }
             }
         }
+    }
+
+    /// Returns whether the frame starts a compressed message, and if so makes it start a binary one.
+    fn hide_compression(&mut self, header: &mut FrameHeader) -> bool {
+        let (Some(messages), OpCode::Data(kind @ (Data::Text | Data::Binary))) =
+            (&mut self.compressed, header.opcode)
+        else {
+            return false;
+        };
+        let is_compressed = std::mem::take(&mut header.rsv1);
+        messages.push_back(is_compressed.then_some(kind));
+        if is_compressed {
+            header.opcode = OpCode::Data(Data::Binary);
+        }
+        is_compressed
     }
 
     fn needs_cutting(&self, header: &FrameHeader, len: u64) -> bool {

@@ -29,6 +29,8 @@ pub const SUBSCRIPTIONS_MAX: usize = 100;
 pub(super) const FEED_ITEMS_MAX: usize = 128;
 /// WebSocket messages per request batch.
 pub(super) const MESSAGES_MAX: usize = 64;
+/// The size at which a batch of WebSocket messages ends. Compressed ones can be far larger than the input.
+pub(super) const MESSAGES_BYTES_MAX: usize = 1024 * 1024;
 /// Rounds before the task yields.
 pub(super) const ROUNDS_MAX: usize = 32;
 /// Time after which the task yields at the end of a round.

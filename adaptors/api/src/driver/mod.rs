@@ -14,6 +14,7 @@
 //! - A panic in a session closes only its own connection.
 
 mod connection;
+mod deflate;
 mod deps;
 mod feeds;
 mod fragments;

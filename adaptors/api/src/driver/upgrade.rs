@@ -14,6 +14,7 @@ use bytes::Bytes;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 
+use super::deflate::{Compressors, negotiate};
 use super::upgraded::UpgradedSocket;
 use super::{DriverDeps, drive_broker, websocket_transport};
 use crate::connections::{Endpoint, Registration, Transport};
@@ -28,13 +29,17 @@ pub(crate) fn accept_websocket(
     deps: DriverDeps,
     endpoint: Endpoint,
 ) -> Response {
+    let extension = negotiate(headers).filter(|_| deps.context.settings["websocket_compression"] == true);
+    let compressors = extension.is_some().then(|| deps.context.state().get());
     tokio::spawn(async move {
         match upgrade.await {
-            Ok(io) => start(io, session, deps, endpoint).await,
+            Ok(io) => start(io, session, deps, endpoint, compressors).await,
             Err(error) => tracing::debug!(%error, "websocket upgrade failed"),
         }
     });
-    handshake_response(headers, subprotocol)
+    let mut response = handshake_response(headers, subprotocol);
+    response.headers_mut().extend(extension.map(|value| (header::SEC_WEBSOCKET_EXTENSIONS, value)));
+    response
 }
 
 pub(super) fn handshake_response(headers: &HeaderMap, subprotocol: Option<&'static str>) -> Response {
@@ -56,15 +61,24 @@ pub(super) fn handshake_response(headers: &HeaderMap, subprotocol: Option<&'stat
     response
 }
 
-async fn start(io: Upgraded, session: Box<dyn Session>, deps: DriverDeps, endpoint: Endpoint) {
+async fn start(
+    io: Upgraded,
+    session: Box<dyn Session>,
+    deps: DriverDeps,
+    endpoint: Endpoint,
+    compressors: Option<Arc<Compressors>>,
+) {
     let trusted = Arc::new(AtomicBool::new(deps.context.anonymous));
-    let socket = UpgradedSocket::new(
+    let mut socket = UpgradedSocket::new(
         TokioIo::new(io),
         session.message_bytes_max(),
         Arc::clone(&trusted),
         &deps.context.budget,
     )
     .await;
+    if let Some(compressors) = compressors {
+        socket.enable_compression(compressors);
+    }
     let transport = websocket_transport(socket, &*session).with_login_flag(trusted);
     let registration = Registration::new(deps.context.state(), endpoint, Transport::WebSocket);
     // A separate task frees the handshake state for the life of the connection.

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use axum::Error;
 use axum::extract::ws;
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -23,6 +23,7 @@ use tungstenite::protocol::frame::Frame;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 use tungstenite::protocol::{Role, WebSocketConfig};
 
+use super::deflate::{Compressors, decompress};
 use super::fragments::Fragmenter;
 use super::limits::{
     UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES,
@@ -34,6 +35,8 @@ pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
     /// Whether a close frame has been sent or received. No data frame may follow it.
     is_closing: bool,
+    /// Set if compression was negotiated.
+    compressors: Option<Arc<Compressors>>,
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
@@ -67,7 +70,37 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             added_bytes: 0,
         };
         let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
-        Self { socket, is_closing: false }
+        Self { socket, is_closing: false, compressors: None }
+    }
+
+    pub(super) fn enable_compression(&mut self, compressors: Arc<Compressors>) {
+        self.socket.get_mut().fragmenter.accept_compressed();
+        self.compressors = Some(compressors);
+    }
+
+    /// Decompresses a message if necessary. The size limits apply to the result.
+    fn decode(&mut self, message: Message) -> tungstenite::Result<Message> {
+        let bytes_max = self.socket.get_config().max_message_size.unwrap_or_default();
+        let io = self.socket.get_mut();
+        let is_data = message.is_text() || message.is_binary();
+        let Some(kind) = is_data.then(|| io.fragmenter.take_compressed()).flatten() else {
+            return Ok(message);
+        };
+        let (compressed, quota) = (message.into_data(), io.login_quota());
+        let bytes_max = quota.map_or(bytes_max, |quota| bytes_max.min(quota + compressed.len()));
+        let data = decompress(&compressed, bytes_max)?;
+        if quota.is_some() {
+            io.untrusted_bytes += data.len().saturating_sub(compressed.len());
+        }
+        Ok(if kind == Data::Text { Message::Text(data.try_into()?) } else { Message::binary(data) })
+    }
+
+    fn encode(&self, data: Bytes, kind: Data) -> Frame {
+        let compressed = self.compressors.as_ref().and_then(|compressors| compressors.compress(&data));
+        let is_compressed = compressed.is_some();
+        let mut frame = Frame::message(compressed.map_or(data, Bytes::from), OpCode::Data(kind), true);
+        frame.header_mut().rsv1 = is_compressed;
+        frame
     }
 
     /// Returns the memory that the input and output buffers hold.
@@ -92,6 +125,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
             _ => io.set_unfinished(0),
         }
         self.is_closing |= matches!(message, None | Some(Ok(Message::Close(_))));
+        let message = message.map(|message| self.decode(message?));
         Poll::Ready(message.map(|message| incoming(message.map_err(Error::new)?)))
     }
 }
@@ -110,8 +144,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
     fn start_send(mut self: Pin<&mut Self>, message: Message) -> Result<(), Error> {
         let frame = match message {
             Message::Frame(frame) => frame,
-            Message::Text(text) => Frame::message(text, OpCode::Data(Data::Text), true),
-            Message::Binary(data) => Frame::message(data, OpCode::Data(Data::Binary), true),
+            Message::Text(text) => self.encode(text.into(), Data::Text),
+            Message::Binary(data) => self.encode(data, Data::Binary),
             control => {
                 self.is_closing |= control.is_close();
                 return self.socket.start_send_unpin(control).map_err(Error::new);
@@ -164,6 +198,12 @@ struct BufferedIo<I> {
 }
 
 impl<I> BufferedIo<I> {
+    /// Returns how much more input is allowed before the login, or `None` after it.
+    fn login_quota(&self) -> Option<usize> {
+        let is_trusted = self.trusted.load(Ordering::Relaxed);
+        (!is_trusted).then(|| UNAUTHENTICATED_BYTES_MAX + self.added_bytes - self.untrusted_bytes)
+    }
+
     fn set_unfinished(&mut self, bytes: usize) {
         self.unfinished_bytes = bytes;
         // The message's buffer doubles as it grows.
@@ -191,12 +231,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let is_trusted = this.trusted.load(Ordering::Relaxed);
-        let quota = if is_trusted {
-            usize::MAX
-        } else {
-            UNAUTHENTICATED_BYTES_MAX + this.added_bytes - this.untrusted_bytes
-        };
+        let (is_trusted, quota) = this.login_quota().map_or((true, usize::MAX), |quota| (false, quota));
         if quota == 0 {
             return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
         }

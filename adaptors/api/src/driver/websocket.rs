@@ -19,7 +19,8 @@ use futures_util::{Sink, Stream};
 use tokio::time::Instant;
 use tungstenite::Error as SocketError;
 
-use super::limits::{CLOSE_REASON_BYTES, MESSAGES_MAX, PING_INTERVAL, PONGS_MISSED_MAX};
+use super::deflate::InvalidDeflate;
+use super::limits::{CLOSE_REASON_BYTES, MESSAGES_BYTES_MAX, MESSAGES_MAX, PING_INTERVAL, PONGS_MISSED_MAX};
 use super::outgoing::{Outgoing, UNFRAGMENTED_BYTES_MAX, data_message};
 use super::reassembly::Reassembly;
 use super::transport::{Input, Transport, Written};
@@ -160,6 +161,9 @@ fn classify_read_error(error: Error) -> Input {
         Some(SocketError::Io(error)) if error.kind() == io::ErrorKind::QuotaExceeded => {
             close(1009, "more than 64 KiB before login")
         }
+        Some(SocketError::Io(error)) if error.get_ref().is_some_and(|cause| cause.is::<InvalidDeflate>()) => {
+            close(1007, &error.to_string())
+        }
         Some(SocketError::Utf8(_)) => close(1007, "text is not UTF-8"),
         Some(SocketError::Protocol(tungstenite::error::ProtocolError::ResetWithoutClosingHandshake))
         | Some(SocketError::ConnectionClosed | SocketError::AlreadyClosed) => Input::Closed,
@@ -226,7 +230,8 @@ where
                 return Poll::Ready(Input::Session(error));
             }
             // Return to the driver with buffered input, so that it applies its limits before the next message.
-            if out.login.is_some() || out.close.is_some() || self.buffered_bytes() > 0 {
+            let is_full = total > Some(MESSAGES_BYTES_MAX);
+            if out.login.is_some() || out.close.is_some() || self.buffered_bytes() > 0 || is_full {
                 break;
             }
         }

@@ -1,0 +1,102 @@
+//! WebSocket compression (`permessage-deflate`, RFC 7692).
+//!
+//! Each message is compressed on its own, so an idle connection holds no compression state.
+
+use std::io;
+use std::sync::{Mutex, PoisonError};
+
+use axum::http::{HeaderMap, HeaderValue, header};
+use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
+use tungstenite::Error;
+use tungstenite::error::CapacityError;
+
+/// The response to an acceptable offer.
+const ACCEPTED: &str = "permessage-deflate; server_no_context_takeover; client_no_context_takeover";
+/// The response if the offer names the server's window, which the response must then repeat.
+const ACCEPTED_WITH_WINDOW: &str =
+    "permessage-deflate; server_no_context_takeover; client_no_context_takeover; server_max_window_bits=15";
+/// The end of a flushed stream, which is not transmitted.
+const TRAILER: [u8; 4] = [0, 0, 0xff, 0xff];
+/// Smaller messages gain too little.
+const COMPRESSED_BYTES_MIN: usize = 256;
+
+/// Returns the response header for the first offer that the server can accept.
+pub(super) fn negotiate(headers: &HeaderMap) -> Option<HeaderValue> {
+    let lines = headers.get_all(header::SEC_WEBSOCKET_EXTENSIONS).iter();
+    let mut offers = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
+    offers.find_map(accept).map(HeaderValue::from_static)
+}
+
+fn accept(offer: &str) -> Option<&'static str> {
+    let mut parts = offer.split(';').map(str::trim);
+    parts.next().filter(|name| name.eq_ignore_ascii_case("permessage-deflate"))?;
+    parts.try_fold(ACCEPTED, |response, parameter| {
+        let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+        match (name.trim(), value.trim().trim_matches('"')) {
+            ("server_no_context_takeover" | "client_no_context_takeover" | "client_max_window_bits", "") => {
+                Some(response)
+            }
+            ("client_max_window_bits", bits) => matches!(bits.parse(), Ok(8..=15_u8)).then_some(response),
+            // The compressor has only this window size.
+            ("server_max_window_bits", "15") => Some(ACCEPTED_WITH_WINDOW),
+            _ => None,
+        }
+    })
+}
+
+/// A server's idle compressors, which are expensive to create. There is at most one for each thread.
+#[derive(Default)]
+pub(super) struct Compressors(Mutex<Vec<Compress>>);
+
+impl Compressors {
+    /// Returns the compressed message, or `None` if it should be sent as it is.
+    pub(super) fn compress(&self, message: &[u8]) -> Option<Vec<u8>> {
+        if message.len() < COMPRESSED_BYTES_MIN {
+            return None;
+        }
+        let idle = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reused = idle().pop();
+        let mut compressor = reused.unwrap_or_else(|| Compress::new(Compression::fast(), false));
+        let mut output = Vec::with_capacity(message.len());
+        let result = compressor.compress_vec(message, &mut output, FlushCompress::Sync);
+        // A full buffer means that the output is incomplete, or no smaller than the message.
+        let is_complete =
+            result.is_ok() && compressor.total_in() == message.len() as u64 && output.len() < message.len();
+        compressor.reset();
+        idle().push(compressor);
+        let len = output.strip_suffix(&TRAILER).filter(|_| is_complete)?.len();
+        output.truncate(len);
+        Some(output)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("compressed data is invalid")]
+pub(super) struct InvalidDeflate;
+
+/// Decompresses a message into at most `bytes_max` bytes.
+pub(super) fn decompress(message: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
+    let invalid = || Error::Io(io::Error::new(io::ErrorKind::InvalidData, InvalidDeflate));
+    let (mut decompressor, mut output) = (Decompress::new(false), Vec::new());
+    for mut input in [message, &TRAILER] {
+        loop {
+            if output.len() == output.capacity() {
+                output.reserve_exact(output.len().max(1024).min(bytes_max + 1 - output.len()));
+            }
+            let before = (decompressor.total_in(), output.len());
+            let status = decompressor.decompress_vec(input, &mut output, FlushDecompress::None);
+            input = &input[(decompressor.total_in() - before.0) as usize..];
+            if output.len() > bytes_max {
+                let (size, max_size) = (output.len(), bytes_max);
+                return Err(Error::Capacity(CapacityError::MessageTooLong { size, max_size }));
+            }
+            match status.map_err(|_| invalid())? {
+                Status::StreamEnd => return Ok(output),
+                _ if input.is_empty() && output.len() < output.capacity() => break,
+                _ if before == (decompressor.total_in(), output.len()) => return Err(invalid()),
+                _ => {}
+            }
+        }
+    }
+    Ok(output)
+}
