@@ -6,6 +6,8 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 
+use super::origin_pattern;
+
 /// The origins whose pages may read an API's responses.
 ///
 /// ```
@@ -25,7 +27,8 @@ pub struct Cors<'a, S> {
 }
 
 impl<'a, S: AsRef<str>> Cors<'a, S> {
-    /// Allows `origins`, ignoring case and a trailing slash. The entry `*` allows every origin.
+    /// Allows `origins`, ignoring case and a trailing slash. The entry `*` allows every origin, and an entry
+    /// such as `https://*.example.org:*` allows subdomains and ports.
     pub const fn new(origins: &'a [S]) -> Self {
         Self { origins, credentials: false }
     }
@@ -67,28 +70,21 @@ impl<'a, S: AsRef<str>> Cors<'a, S> {
     }
 
     fn lists(&self, origin: &HeaderValue) -> bool {
-        let matches = |entry: &S| {
-            entry.as_ref().trim_end_matches('/').as_bytes().eq_ignore_ascii_case(origin.as_bytes())
-        };
-        origin != "*" && self.origins.iter().any(matches)
+        let origin = origin.to_str().unwrap_or_default();
+        self.origins.iter().any(|entry| origin_pattern::matches(entry.as_ref(), origin))
     }
 }
 
 /// Validates an entry of `cors_origins`.
 ///
 /// # Errors
-/// Fails unless it is `*` or has the form that browsers send: a scheme, a host and an optional port.
+/// Fails unless it is `*` or has a scheme, a host and an optional port. The host may start with `*.`, and the
+/// port may be `*`.
 pub fn check_origin(origin: &str) -> Result<(), String> {
-    let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-    let is_authority = |host: &str| {
-        !host.is_empty() && host.bytes().all(|b| b.is_ascii_graphic() && !b"/?#@*\\".contains(&b))
-    };
-    if origin == "*" || host.is_some_and(is_authority) {
+    if origin_pattern::is_valid(origin) {
         return Ok(());
     }
-    Err(format!(
-        "cors_origins = {origin:?}: expected '*' or an origin such as 'https://app.example.org', without a path"
-    ))
+    Err(format!("cors_origins = {origin:?}: {}", origin_pattern::EXPECTED))
 }
 
 /// Returns whether `origin` has the authority `host`, which means that this server served the page.

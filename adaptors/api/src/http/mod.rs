@@ -15,6 +15,8 @@ mod engine;
 mod json_body;
 mod long_poll;
 pub mod openapi;
+pub mod origin;
+mod origin_pattern;
 mod parameters;
 pub(crate) mod problem;
 mod query;

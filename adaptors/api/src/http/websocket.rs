@@ -4,6 +4,8 @@
 //! The subprotocols are for browsers, which cannot set headers, and are never echoed. `bearer.<token>` holds
 //! a token, and `authorization.<value>` holds the header's value in base64url without padding, which also
 //! works for passwords and for tokens with characters that a subprotocol must not contain.
+//!
+//! Without any of these, the session is offered the request's [`DefaultLogin`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,15 +19,19 @@ use axum::response::Response;
 use axum::routing::any;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_broker::Name;
+use framegate_broker::{Name, Principal};
+use futures_util::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 
 use crate::connections::HttpPeer;
 use crate::driver::{DriverDeps, DriverMetrics, accept_websocket};
 use crate::http::client::{HttpContext, credentials_of};
+use crate::http::origin::{self, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
+use crate::http::origin_pattern;
 use crate::http::problem::problem;
 use crate::plugin::registry::{Mount, OpenWebSocket, ProtocolPlugin, Serve, WebSocketRequest};
-use crate::session::{Credentials, SessionContext};
+use crate::session::auth::Authenticator;
+use crate::session::{Credentials, LoginError, Session, SessionContext};
 use crate::sharding::client_stopping;
 
 /// The maximum number of query parameters. Further ones are ignored.
@@ -91,9 +97,13 @@ impl Endpoint {
             return problem(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the broker is stopping");
         }
         let origin = headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default().to_owned());
-        if !is_origin_allowed(uri, headers, &self.context.settings) {
-            let hint = "this origin may not connect; add it to \"cors_origins\" in the configuration";
-            return problem(StatusCode::FORBIDDEN, "origin_refused", hint);
+        let settings = &self.context.settings;
+        let access = match is_origin_allowed(uri, headers, settings) {
+            true => OriginAccess::Listed,
+            false => origin::check(headers, extensions, settings),
+        };
+        if access == OriginAccess::Refused {
+            return problem(StatusCode::FORBIDDEN, "origin_refused", REFUSAL_DETAIL);
         }
         let offered: Vec<&HeaderValue> = upgrade.requested_protocols().collect();
         let subprotocol = self.subprotocols.iter().copied().find(|s| offered.iter().any(|o| *o == *s));
@@ -101,11 +111,17 @@ impl Endpoint {
         let query = Query::<Vec<(String, String)>>::try_from_uri(uri);
         let mut query = query.map(|Query(query)| query).unwrap_or_default();
         query.truncate(QUERY_MAX);
-        let credentials = credentials(headers, in_subprotocol, &query);
+        // A browser adds the password that its visitor once entered to the handshake of any page.
+        let is_remembered = access == OriginAccess::Unlisted
+            && matches!(credentials_of(headers, None), Credentials::Password { .. });
+        let credentials = match is_remembered {
+            true => credentials(&HeaderMap::new(), in_subprotocol, &query),
+            false => credentials(headers, in_subprotocol, &query),
+        };
         let request = WebSocketRequest { query, subprotocol, credentials, origin };
         let endpoint = HttpPeer::new(self.protocol, headers, extensions).endpoint();
         let context = self.session_context(endpoint.peer);
-        let session = match (self.open)(&context, &request) {
+        let mut session = match (self.open)(&context, &request) {
             Ok(session) => session,
             Err(reason) => return problem(StatusCode::BAD_REQUEST, "bad_request", &reason),
         };
@@ -116,14 +132,30 @@ impl Endpoint {
                 "this connection cannot be upgraded",
             );
         };
+        let default_login = extensions.get::<DefaultLogin>().filter(|_| request.credentials.is_none());
         let deps = DriverDeps {
             broker: self.context.broker.clone(),
-            authenticator: Arc::clone(&self.context.authenticator),
+            authenticator: self.offer_login(default_login, &mut *session),
             context,
             stop: client_stopping(&self.context.stopping),
             metrics: Arc::clone(&self.metrics),
         };
         accept_websocket(on_upgrade, headers, subprotocol, session, deps, endpoint)
+    }
+
+    /// Offers `login` to the session, and returns the authenticator for its driver.
+    fn offer_login(&self, login: Option<&DefaultLogin>, session: &mut dyn Session) -> Arc<dyn Authenticator> {
+        let users = Arc::clone(&self.context.authenticator);
+        match login {
+            Some(DefaultLogin::Cookie(token)) => {
+                session.set_default_login(Credentials::Token(token.clone()));
+            }
+            Some(DefaultLogin::Reader(reader)) if session.set_default_login(Credentials::Anonymous) => {
+                return Arc::new(WithReader { users, reader: reader.clone() });
+            }
+            _ => {}
+        }
+        users
     }
 
     fn session_context(&self, peer: SocketAddr) -> SessionContext {
@@ -142,7 +174,29 @@ impl Endpoint {
     }
 }
 
+/// Logs in a client without credentials as the anonymous reader.
+struct WithReader {
+    users: Arc<dyn Authenticator>,
+    reader: Principal,
+}
+
+impl Authenticator for WithReader {
+    fn authenticate<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        anonymous: bool,
+    ) -> BoxFuture<'a, Result<Principal, LoginError>> {
+        match credentials {
+            Credentials::Anonymous => Box::pin(std::future::ready(Ok(self.reader.clone()))),
+            _ => self.users.authenticate(credentials, anonymous),
+        }
+    }
+}
+
 /// Returns whether the request has no `Origin`, is same-origin, or matches `cors_origins` in `settings`.
+///
+/// This suits management routes. Routes for applications use [`origin::check`], which also admits loopback
+/// pages and `http.allowed_origins`.
 #[must_use]
 pub fn is_origin_allowed(uri: &Uri, headers: &HeaderMap, settings: &serde_json::Value) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return true };
@@ -157,9 +211,11 @@ fn origin_matches(origin: &str, host: Option<&str>, settings: &serde_json::Value
         return true;
     }
     let listed = settings.get("cors_origins").and_then(serde_json::Value::as_array);
-    listed.into_iter().flatten().filter_map(serde_json::Value::as_str).any(|entry| {
-        entry == "*" || entry.trim_end_matches('/').eq_ignore_ascii_case(origin.trim_end_matches('/'))
-    })
+    listed
+        .into_iter()
+        .flatten()
+        .filter_map(serde_json::Value::as_str)
+        .any(|entry| entry == "*" || origin_pattern::matches(entry, origin))
 }
 
 fn subprotocol_credentials(subprotocol: &str) -> Option<Credentials> {

@@ -177,6 +177,15 @@ pub trait Session: Send {
     /// An error closes the connection after `out` is written.
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError>;
 
+    /// Offers the credentials to use if the client sends none: the token in its login cookie, or `Anonymous`
+    /// for an anonymous reader. Returns whether the session accepts them.
+    ///
+    /// Called before `open`, and only for the WebSockets of a [`BrowserApi`](crate::http::origin::BrowserApi).
+    fn set_default_login(&mut self, credentials: Credentials) -> bool {
+        let _ = credentials;
+        false
+    }
+
     /// Called before a successful `logged_in`, for sessions that authorize access to objects of their own.
     fn authenticated(&mut self, principal: &Principal) {
         let _ = principal;

@@ -21,6 +21,7 @@ use axum::http::Method;
 use axum::response::Response;
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::http::KnownParameters;
+use framegate_adaptor_api::http::origin::{self, OriginAccess};
 use response::{allow_origin, json, preflight};
 use runner::failure;
 use service::HttpService;
@@ -39,11 +40,14 @@ pub(crate) fn router(context: &HttpContext) -> Router {
 async fn serve(State(service): State<Arc<HttpService>>, request: Request) -> Response {
     PARAMETERS.check_query(service.context.state(), request.uri().query());
     let origin = request.headers().get(axum::http::header::ORIGIN).cloned();
+    let access = origin::check(request.headers(), request.extensions(), &service.context.settings);
     let response = match *request.method() {
         Method::OPTIONS => preflight(),
         // Prevents a web page from sending commands to a server on its visitor's machine.
-        _ if !service.allows_origin(&request) => json(&failure("Origin not allowed"), 403),
+        _ if access == OriginAccess::Refused => json(&failure("Origin not allowed"), 403),
         _ => service.handle(request).await,
     };
-    allow_origin(response, origin.as_ref(), &service.settings.cors_origins)
+    let admitted =
+        origin.as_ref().filter(|_| matches!(access, OriginAccess::Listed | OriginAccess::Unlisted));
+    allow_origin(response, admitted, &service.settings.cors_origins)
 }

@@ -1,7 +1,7 @@
 //! Builds JSON, text and CORS responses.
 
 use axum::body::Body;
-use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE};
+use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, VARY};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use framegate_adaptor_api::http::cors::{self, Cors};
@@ -36,14 +36,20 @@ pub(crate) fn preflight() -> Response {
     cors::preflight("GET, POST, PUT, DELETE, OPTIONS", "Content-Type, Authorization", 86_400)
 }
 
-/// Adds the CORS headers. As in bunqueue, an origin that is not allowed gets an empty value.
+/// Adds the CORS headers for an origin that the policy has `admitted`. As in bunqueue, any other request gets an
+/// empty value, unless `cors_origins` has `*`.
 pub(crate) fn allow_origin(
     mut response: Response,
-    origin: Option<&HeaderValue>,
-    allowed: &[String],
+    admitted: Option<&HeaderValue>,
+    cors_origins: &[String],
 ) -> Response {
-    if !Cors::new(allowed).apply(origin, response.headers_mut()) {
-        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static(""));
+    let headers = response.headers_mut();
+    if !Cors::new(cors_origins).apply(admitted, headers) {
+        if admitted.is_some() {
+            headers.insert(VARY, HeaderValue::from_static("Origin"));
+        }
+        headers
+            .insert(ACCESS_CONTROL_ALLOW_ORIGIN, admitted.cloned().unwrap_or(HeaderValue::from_static("")));
     }
     response
 }
@@ -53,19 +59,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_listed_origins_are_allowed() {
-        let allowed = |origin: &'static str, listed: &[&str]| {
+    fn only_admitted_origins_are_allowed() {
+        let allowed = |admitted: Option<&'static str>, listed: &[&str]| {
             let listed: Vec<String> = listed.iter().map(|entry| (*entry).to_owned()).collect();
-            let response = allow_origin(preflight(), Some(&HeaderValue::from_static(origin)), &listed);
+            let response =
+                allow_origin(preflight(), admitted.map(HeaderValue::from_static).as_ref(), &listed);
             response.headers()[ACCESS_CONTROL_ALLOW_ORIGIN].to_str().expect("text").to_owned()
         };
-        assert_eq!(allowed("https://a.example", &[]), "");
-        assert_eq!(allowed("https://a.example", &["https://b.example"]), "");
-        assert_eq!(
-            allowed("https://a.example", &["https://b.example", "https://A.example/"]),
-            "https://a.example"
-        );
-        assert_eq!(allowed("https://a.example", &["*"]), "*");
+        let origin = "https://a.example";
+        assert_eq!(allowed(None, &[]), "");
+        assert_eq!(allowed(None, &["https://b.example"]), "");
+        assert_eq!(allowed(Some(origin), &[]), origin);
+        assert_eq!(allowed(Some(origin), &["https://b.example", "https://A.example/"]), origin);
+        assert_eq!(allowed(Some(origin), &["*"]), "*");
     }
 
     #[test]

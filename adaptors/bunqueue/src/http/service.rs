@@ -10,7 +10,7 @@ use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
 use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, is_origin_allowed, read_body};
+use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
 
@@ -62,11 +62,6 @@ impl HttpService {
             budget: context.state().get(),
             document,
         }
-    }
-
-    /// Returns whether the request's origin is allowed.
-    pub(crate) fn allows_origin(&self, request: &Request) -> bool {
-        is_origin_allowed(request.uri(), request.headers(), &self.context.settings)
     }
 
     /// Handles any request other than a CORS preflight.

@@ -7,7 +7,8 @@ use framegate_adaptor_api::http::cors::{self, Cors};
 use super::problem::Problem;
 
 const EXPOSED: &str = "x-framegate-resume, retry-after, location, www-authenticate";
-const ALLOWED: &str = "authorization, content-type, last-event-id, cache-control, idempotency-key, prefer";
+const ALLOWED: &str =
+    "authorization, content-type, last-event-id, cache-control, idempotency-key, x-requested-with, prefer";
 /// Request headers that are allowed when a preflight lists them, like the `ce-` headers.
 const PUBLISH_HEADERS: [&str; 4] = ["content-encoding", "framegate-header", "traceparent", "tracestate"];
 const MAX_AGE_S: u32 = 7200;

@@ -1,5 +1,6 @@
 //! The CloudEvents HTTP API under `/v1`.
 
+pub(crate) mod access;
 mod acks;
 pub(crate) mod body;
 pub(crate) mod call;

@@ -3,6 +3,7 @@
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
+use framegate_adaptor_api::http::origin::ANONYMOUS_READER;
 use framegate_adaptor_api::http::{engine_problem, is_retryable};
 use framegate_adaptor_api::{LoginError, TokenFault};
 use framegate_broker::BrokerError;
@@ -110,6 +111,13 @@ impl From<EventError> for Problem {
 
 impl From<BrokerError> for Problem {
     fn from(error: BrokerError) -> Self {
+        // Logging in may help an anonymous reader, so it gets 401 instead of 403.
+        if matches!(&error, BrokerError::Forbidden { user, .. } if *user == ANONYMOUS_READER) {
+            return Self {
+                detail: format!("credentials are required: {error}"),
+                ..LoginError::Required.into()
+            };
+        }
         let (status, code, retry_after_s) = match &error {
             BrokerError::NotFound { .. } => (404, "not_found", None),
             BrokerError::UnknownDelivery => (404, "unknown_delivery", None),

@@ -23,7 +23,7 @@ use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::http::resource::Resource;
 use crate::http::response::json_response;
-use crate::http::{Context, body, cors};
+use crate::http::{Context, access, body};
 use crate::limits::WEBHOOK_BYTES_MAX;
 use crate::source::group::{START_POSITIONS, parse_start};
 
@@ -37,10 +37,7 @@ pub(crate) fn router(context: Arc<Context>) -> Router {
 }
 
 async fn serve(State(routes): State<Routes>, request: Request) -> Response {
-    let headers = request.headers().clone();
-    let mut response = routes.dispatch(request).await.unwrap_or_else(|problem| problem.response());
-    cors::decorate(&routes.context.settings.cors_origins, &headers, response.headers_mut());
-    response
+    routes.dispatch(request).await.unwrap_or_else(|problem| problem.response())
 }
 
 #[derive(Clone)]
@@ -51,7 +48,7 @@ struct Routes {
 
 impl Routes {
     async fn dispatch(&self, request: Request) -> Result<Response, Problem> {
-        let Context { http, settings, codec, .. } = &*self.context;
+        let Context { http, codec, .. } = &*self.context;
         let (head, request_body) = request.into_parts();
         let Some((resource, params)) = Resource::find(RESOURCES, head.uri.path().trim_end_matches('/'))
         else {
@@ -71,8 +68,7 @@ impl Routes {
         if let (Action::Consent, [id, token]) = (action, params.as_slice()) {
             return self.consent(id, token, &head.headers).await;
         }
-        cors::check(&settings.cors_origins, &head.headers)?;
-        let client = http.client(&head.headers, query.get("access_token")).await?;
+        let client = access::log_in(&self.context, &head.headers, &head.extensions, &query, false).await?;
         client.check_vhost()?;
         query.warn_misspelled(codec);
         query.warn_unused(codec, |name| {

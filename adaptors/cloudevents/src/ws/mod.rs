@@ -11,14 +11,12 @@ mod subscription;
 mod subscriptions;
 mod write;
 
-use framegate_adaptor_api::http::cors::Cors;
 use framegate_adaptor_api::{Credentials, Secret, Session, SessionContext, WebSocketRequest};
 
 use self::binding::BindingSession;
 use self::session::JsonSession;
 use crate::codec::Codec;
 use crate::http::query::Query;
-use crate::settings::Settings;
 
 pub(crate) const PATH: &str = "/v1/ws";
 /// The operation-based subprotocol, which is also used if the client offers none.
@@ -28,14 +26,8 @@ const BINDING: &str = "cloudevents.json";
 /// In order of preference.
 pub(crate) const SUBPROTOCOLS: &[&str] = &[OPERATIONS, BINDING];
 
-/// Creates the session for an upgrade request. Fails if the origin is not allowed or the query is invalid.
+/// Creates the session for an upgrade request. Fails if the query is invalid.
 pub(crate) fn open(context: &SessionContext, request: &WebSocketRequest) -> Result<Box<dyn Session>, String> {
-    let settings = Settings::from_validated(&context.settings);
-    if let Some(origin) = &request.origin
-        && !origin.parse().is_ok_and(|origin| Cors::new(&settings.cors_origins).allows(&origin))
-    {
-        return Err("the request's origin is not listed in cors_origins".to_owned());
-    }
     let query = Query(request.query.iter().cloned().collect());
     let codec = Codec::new(&context.adaptors).with_accept(query.accept().map_err(|problem| problem.detail)?);
     query.warn_misspelled(&codec);

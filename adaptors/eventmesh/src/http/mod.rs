@@ -17,13 +17,17 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{Method, Response, StatusCode};
+use axum::http::{HeaderValue, Method, Response, StatusCode, header};
 use axum::routing::any;
 use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::http::cors;
+use framegate_adaptor_api::http::origin::{self, OriginAccess};
 use tokio::sync::watch;
 
 use response::{HttpError, HttpResult};
 use state::HttpState;
+
+const PREFLIGHT_MAX_AGE_S: u32 = 600;
 
 /// Builds the router of the client-facing listeners.
 pub(crate) fn router(context: &HttpContext) -> Router {
@@ -33,7 +37,24 @@ pub(crate) fn router(context: &HttpContext) -> Router {
 }
 
 async fn serve(State(state): State<Arc<HttpState>>, request: Request) -> Response<Body> {
-    route(state, request).await.unwrap_or_else(HttpError::response)
+    // The legacy routes are not meant for pages, which cannot read their responses.
+    let is_legacy = request.uri().path() == "/" || request.uri().path().starts_with("/eventmesh/");
+    let Some(origin) = request.headers().get(header::ORIGIN).filter(|_| !is_legacy).cloned() else {
+        return route(state, request).await.unwrap_or_else(HttpError::response);
+    };
+    if origin::check(request.headers(), request.extensions(), &state.context.settings)
+        == OriginAccess::Refused
+    {
+        return HttpError::new(StatusCode::FORBIDDEN, "origin not allowed").response();
+    }
+    let mut response = if request.method() == Method::OPTIONS && cors::is_preflight(request.headers()) {
+        cors::preflight("GET, POST, OPTIONS", "*, Authorization", PREFLIGHT_MAX_AGE_S)
+    } else {
+        route(state, request).await.unwrap_or_else(HttpError::response)
+    };
+    response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    response.headers_mut().append(header::VARY, HeaderValue::from_static("Origin"));
+    response
 }
 
 async fn route(state: Arc<HttpState>, request: Request) -> HttpResult {

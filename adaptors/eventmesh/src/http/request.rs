@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Uri, header};
 use bytes::Bytes;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{KnownParameters, Query, extend_timeout};
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{
-    Client, Credentials, HttpContext, Secret, credentials_of, is_origin_allowed, read_body, read_object,
+    Client, Credentials, HttpContext, Secret, credentials_of, read_body, read_object,
 };
 use framegate_broker::Name;
 use serde::de::DeserializeOwned;
@@ -92,21 +92,13 @@ fn credentials(headers: &HeaderMap, query_token: Option<&str>) -> Credentials {
     }
 }
 
-/// Whether a web page of another origin sent the request.
-fn is_cross_origin(headers: &HeaderMap) -> bool {
-    !is_origin_allowed(&Uri::default(), headers, &serde_json::Value::Null)
-}
-
 impl RequestContext {
-    /// Authenticates a request. Fails with 401, or with 403 for a cross-origin request.
+    /// Authenticates a request. Fails with 401.
     pub(crate) async fn new(
         context: &HttpContext,
         request: axum::extract::Request,
     ) -> Result<Self, HttpError> {
         let (head, body) = request.into_parts();
-        if is_cross_origin(&head.headers) {
-            return Err(HttpError::new(StatusCode::FORBIDDEN, "origin not allowed"));
-        }
         let query = QueryParams::parse(context, &head.uri);
         let token = query.get("access_token");
         let credentials = credentials(&head.headers, token);
@@ -157,14 +149,5 @@ mod tests {
         assert_eq!(credentials(&headers(&[(header::AUTHORIZATION, "Bearer s3cret")]), None), token("s3cret"));
         assert_eq!(credentials(&HeaderMap::new(), Some("q")), token("q"));
         assert_eq!(credentials(&HeaderMap::new(), None), Credentials::Anonymous);
-    }
-
-    #[test]
-    fn detects_cross_origin_requests() {
-        let is_refused =
-            |origin| is_cross_origin(&headers(&[(header::HOST, "here:10105"), (header::ORIGIN, origin)]));
-        assert!(!is_cross_origin(&HeaderMap::new()));
-        assert!(!is_refused("http://here:10105"));
-        assert!(is_refused("http://there") && is_refused("null"));
     }
 }

@@ -19,6 +19,8 @@ pub struct Configured {
     pub requires_login: bool,
     /// Whether another authenticator decides every login, so that stored users would have no effect.
     pub has_own_authenticator: bool,
+    /// The rights of clients without credentials, on the routes that admit anonymous readers.
+    pub anonymous_reader: Option<Principal>,
     pub(super) vhosts: BTreeSet<String>,
     pub(super) users: BTreeMap<String, Arc<UserAccount>>,
     pub(super) tokens: Vec<Arc<TokenAccount>>,

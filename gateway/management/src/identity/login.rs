@@ -19,6 +19,8 @@ const ANONYMOUS: &str = "anonymous";
 /// What a login was based on.
 enum Basis {
     Anonymous,
+    /// The configured rights of anonymous readers.
+    Reader,
     /// The built-in `guest`, while the server has no credentials.
     Guest,
     User {
@@ -42,6 +44,10 @@ impl LoginValidator for Validator {
             Basis::Anonymous if directory.allows_anonymous() => principal,
             Basis::Guest if !directory.has_credentials() => principal,
             Basis::Anonymous => return Some(Revocation::LoginRequired),
+            Basis::Reader => match &directory.configured.anonymous_reader {
+                Some(reader) => reader,
+                None => return Some(Revocation::LoginRequired),
+            },
             // The connections of the built-in guest pass to a stored one with the same password.
             Basis::Guest => match directory.account(GUEST) {
                 Some(account) if has_default_password(account) => account.principal(),
@@ -75,6 +81,13 @@ impl fmt::Debug for Validator {
 }
 
 impl Identity {
+    /// Logs in an anonymous reader, if the configuration admits them.
+    #[must_use]
+    pub fn anonymous_reader(&self) -> Option<Principal> {
+        let reader = self.directory().configured.anonymous_reader.clone()?;
+        Some(self.issue(reader, Basis::Reader))
+    }
+
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
         let directory = self.directory();
         let anonymous = anonymous && directory.allows_anonymous();

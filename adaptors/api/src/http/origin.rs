@@ -1,0 +1,158 @@
+//! The origin policy: which web pages may use a protocol, and how their requests log in.
+//!
+//! The server adds its [`OriginPolicy`] to each request that has an `Origin`. A route calls [`check`].
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::http::{Extensions, HeaderMap, header};
+use framegate_broker::Principal;
+use serde_json::Value;
+
+use super::cors::is_same_origin;
+use super::{host_name, origin_pattern};
+use crate::session::Secret;
+
+/// The user name of the clients that `auth.anonymous_read` admits.
+pub const ANONYMOUS_READER: &str = "(anonymous)";
+/// The `detail` of an `origin_refused` problem.
+pub const REFUSAL_DETAIL: &str = "this origin is not allowed; add it to http.allowed_origins";
+
+/// How the policy treats the page that sent a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OriginAccess {
+    /// The request has no `Origin`, or the server's own.
+    Own,
+    /// An entry other than `*` matches the origin.
+    Listed,
+    /// `*` or the protocol's default admits the origin. It must not use the visitor's cookies.
+    Unlisted,
+    /// The page must not use the protocol.
+    Refused,
+}
+
+/// Receives each origin that was refused.
+type Reporter = Box<dyn Fn(&str) + Send + Sync>;
+
+/// The origins of `http.allowed_origins`, which apply to every protocol of a listener.
+pub struct OriginPolicy {
+    allowed: Vec<String>,
+    report: Reporter,
+}
+
+impl OriginPolicy {
+    /// Creates a policy that passes each origin that [`check`] refuses to `report`.
+    #[must_use]
+    pub fn new(allowed: Vec<String>, report: Reporter) -> Self {
+        Self { allowed, report }
+    }
+
+    /// Validates an entry of a list of origins.
+    ///
+    /// # Errors
+    /// Describes the valid forms.
+    pub fn check_entry(entry: &str) -> Result<(), &'static str> {
+        if origin_pattern::is_valid(entry) { Ok(()) } else { Err(origin_pattern::EXPECTED) }
+    }
+
+    /// Decides about a request to the protocol that has these `settings`.
+    ///
+    /// By default, a protocol admits loopback pages, or all pages if `is_open`. Its `cors_origins` replaces
+    /// that default, and also a `*` in `http.allowed_origins`.
+    #[must_use]
+    pub fn access(&self, headers: &HeaderMap, settings: &Value, is_open: bool) -> OriginAccess {
+        access(&self.allowed, headers, settings, is_open)
+    }
+}
+
+fn access(allowed: &[String], headers: &HeaderMap, settings: &Value, is_open: bool) -> OriginAccess {
+    let Some(value) = headers.get(header::ORIGIN) else { return OriginAccess::Own };
+    let origin = value.to_str().unwrap_or_default();
+    let own_list = settings["cors_origins"].as_array();
+    let own_entries = own_list.into_iter().flatten().filter_map(Value::as_str);
+    let mut entries = allowed.iter().map(String::as_str).chain(own_entries);
+    if entries.any(|entry| origin_pattern::matches(entry, origin)) {
+        return OriginAccess::Listed;
+    }
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    if host.is_some_and(|host| is_same_origin(value, host)) {
+        return OriginAccess::Own;
+    }
+    let is_admitted = match own_list {
+        Some(entries) => entries.iter().any(|entry| entry == "*"),
+        None => {
+            is_open
+                || allowed.iter().any(|entry| entry == "*")
+                || origin.split_once("://").is_some_and(|(_, authority)| is_loopback(authority))
+        }
+    };
+    if is_admitted { OriginAccess::Unlisted } else { OriginAccess::Refused }
+}
+
+/// Applies the listener's policy to a request. A refusal is logged and counted.
+///
+/// `settings` is the protocol's configuration section.
+#[must_use]
+pub fn check(headers: &HeaderMap, extensions: &Extensions, settings: &Value) -> OriginAccess {
+    let Some(origin) = headers.get(header::ORIGIN) else { return OriginAccess::Own };
+    let policy = extensions.get::<Arc<OriginPolicy>>();
+    // The server has already decided about a request to a `BrowserApi`.
+    let decided = extensions.get::<OriginAccess>().copied();
+    let allowed = policy.map_or(&[][..], |policy| &policy.allowed);
+    let access = decided.unwrap_or_else(|| access(allowed, headers, settings, false));
+    if let (OriginAccess::Refused, Some(policy)) = (access, policy) {
+        (policy.report)(&String::from_utf8_lossy(origin.as_bytes()));
+    }
+    access
+}
+
+/// Returns whether `HOST[:PORT]` is a loopback address, `localhost` or a name under it.
+#[must_use]
+pub fn is_loopback(authority: &str) -> bool {
+    host_name(authority).is_some_and(|name| match name.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback(),
+        Err(_) => name.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost")),
+    })
+}
+
+/// Registers the routes under a path prefix as an API for web pages.
+///
+/// Such an API admits every origin by default. The server adds the CORS headers to its responses, and a
+/// [`DefaultLogin`] to its requests. The routes must still call [`check`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct BrowserApi {
+    /// The protocol's registry name.
+    pub protocol: &'static str,
+    /// The start of the paths.
+    pub prefix: &'static str,
+    /// The response headers that scripts may read, separated by commas.
+    pub exposed_headers: &'static str,
+}
+
+inventory::collect!(BrowserApi);
+
+impl BrowserApi {
+    /// Creates the descriptor.
+    #[must_use]
+    pub const fn new(protocol: &'static str, prefix: &'static str, exposed_headers: &'static str) -> Self {
+        Self { protocol, prefix, exposed_headers }
+    }
+
+    /// Returns the API of a protocol, if it has one.
+    #[must_use]
+    pub fn find(protocol: &str) -> Option<&'static Self> {
+        inventory::iter::<Self>.into_iter().find(|api| api.protocol == protocol)
+    }
+}
+
+/// A request extension with the login that applies if the client sends no credentials of its own.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum DefaultLogin {
+    /// The token in the login cookie, from a page that may use it.
+    Cookie(Secret),
+    /// The rights of `auth.anonymous_read`.
+    Reader(Principal),
+}

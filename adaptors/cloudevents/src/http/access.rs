@@ -1,0 +1,38 @@
+//! Admits a request by its origin, and logs it in.
+
+use axum::http::{Extensions, HeaderMap, header};
+use framegate_adaptor_api::http::origin::{self, BrowserApi, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
+use framegate_adaptor_api::{Client, inventory};
+
+use super::Context;
+use super::problem::Problem;
+use super::query::Query;
+
+const EXPOSED_HEADERS: &str = "x-framegate-resume, framegate-next, framegate-stream, retry-after, location, www-authenticate, allow, accept-post";
+
+inventory::submit! { BrowserApi::new("cloudevents", "/v1/", EXPOSED_HEADERS) }
+
+/// Logs in with the request's credentials, or else its cookie. A request with neither becomes an anonymous
+/// reader if it only reads topics (`is_read`).
+pub(crate) async fn log_in(
+    context: &Context,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    query: &Query,
+    is_read: bool,
+) -> Result<Client, Problem> {
+    let http = &context.http;
+    // Browsers send simple requests without a preflight, so CORS headers alone would not stop them.
+    if origin::check(headers, extensions, &http.settings) == OriginAccess::Refused {
+        return Err(Problem::new(403, "origin_refused", REFUSAL_DETAIL));
+    }
+    let token = query.get("access_token");
+    let has_credentials = token.is_some() || headers.contains_key(header::AUTHORIZATION);
+    Ok(match extensions.get::<DefaultLogin>().filter(|_| !has_credentials) {
+        Some(DefaultLogin::Cookie(cookie)) => http.client(headers, Some(&cookie.0)).await?,
+        Some(DefaultLogin::Reader(reader)) if is_read => {
+            Client { broker: http.broker.clone(), principal: reader.clone(), vhost: http.vhost.clone() }
+        }
+        _ => http.client(headers, token).await?,
+    })
+}
