@@ -48,7 +48,7 @@ impl BridgeSettings {
             send_timeout: Duration::from_secs(10),
             discover_interval: Duration::from_secs(5),
             poison_topic: Name::from_static("framegate.poison"),
-            topics_max: framegate_broker::Limits::default().topics_max,
+            topics_max: 10_000,
         }
     }
 }

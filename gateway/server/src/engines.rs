@@ -57,7 +57,10 @@ fn bridge_settings(
     settings.send_timeout = Duration::from_millis(section.send_timeout_ms);
     settings.discover_interval = Duration::from_millis(section.discover_ms);
     settings.poison_topic = Name::declared(&section.poison_topic)?;
-    settings.topics_max = config.limits.topics_max;
+    // The default suits local topics. It is far more than an engine can hold.
+    if config.limits.topics_max != framegate_broker::Limits::default().topics_max {
+        settings.topics_max = config.limits.topics_max;
+    }
     Ok(settings)
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct Usage {
 }
 
 /// Checks that a subscriber or worker may create the topic or queue that it waits on. Half of the limit is
-/// reserved for users who may do more than read.
+/// reserved for users who may do more than read, and an anonymous reader creates nothing.
 pub(crate) fn check_reader_creation(
     principal: &Principal,
     kind: Kind,
@@ -61,7 +61,8 @@ pub(crate) fn check_reader_creation(
     vhost: &Name,
     usage: Usage,
 ) -> Result<(), BrokerError> {
-    if usage.count < usage.max / 2 || principal.allows(Access::Write, kind, name, vhost) {
+    let has_share = usage.count < usage.max / 2 && !principal.is_anonymous_reader();
+    if has_share || principal.allows(Access::Write, kind, name, vhost) {
         return Ok(());
     }
     principal.check(Access::Configure, kind, name, vhost)

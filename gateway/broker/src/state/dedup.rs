@@ -18,6 +18,8 @@ use crate::types::message::Dedup;
 
 const WINDOW_MS: u64 = 10 * 60 * 1000;
 const KEYS_MAX: u64 = 1_000_000;
+/// The most entries that one publish evicts, so that the first one after a pause does not clear the window.
+const EVICTIONS_MAX: usize = 1024;
 const OWNER_KEY: [u8; 16] = *b"framegate.owner.";
 
 /// The queue or topic with which a key ends.
@@ -138,13 +140,14 @@ impl State {
 impl Dedups {
     fn get(&self, key: &[u8; 16], now_ms: u64) -> Option<OriginalPublish> {
         let entry = self.order.get(*self.by_key.get(key)?)?;
-        // Expired entries are evicted only by the next publish.
+        // Expired entries are evicted only by later publishes.
         (entry.time_ms.saturating_add(WINDOW_MS) >= now_ms).then_some(entry.original)
     }
 
     /// Removes expired entries, and makes room for one more.
     fn evict(&mut self, now_ms: u64) {
-        while let Some((number, first)) = self.order.at_or_after(0) {
+        for _ in 0..EVICTIONS_MAX {
+            let Some((number, first)) = self.order.at_or_after(0) else { break };
             let is_old = first.time_ms.saturating_add(WINDOW_MS) < now_ms;
             if !is_old && (self.by_key.len() as u64) < KEYS_MAX {
                 break;

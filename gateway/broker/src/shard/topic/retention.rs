@@ -46,6 +46,16 @@ pub(crate) struct Retention {
     next_recovered: Option<u32>,
     /// The blank topics of each vhost that may make room for new ones.
     evictable: BTreeMap<Name, BTreeSet<TopicId>>,
+    #[cfg(test)]
+    visits: usize,
+}
+
+#[cfg(test)]
+impl super::Topics {
+    /// Returns how many topics the sweeps have selected.
+    pub(crate) fn retention_visits(&self) -> usize {
+        self.retention.visits
+    }
 }
 
 impl Retention {
@@ -128,6 +138,10 @@ impl Retention {
         for (id, _) in self.empty.range(next..).chain(self.empty.range(..next)).take(BATCH_TOPICS_MAX) {
             ids.insert(*id);
             self.next_empty = id.0 + 1;
+        }
+        #[cfg(test)]
+        {
+            self.visits += ids.len();
         }
         (ids, has_more)
     }

@@ -39,6 +39,7 @@ mod kv_alarm;
 mod limits;
 mod log;
 mod maintenance;
+mod many_topics;
 mod overload;
 mod policy_slices;
 mod priorities;
