@@ -42,6 +42,9 @@ pub const TRACEPARENT: &str = "traceparent";
 /// W3C trace context: vendor-specific entries.
 pub const TRACESTATE: &str = "tracestate";
 
+/// The user who published the message. Only the broker sets it; see [`is_user_header`].
+pub const FRAMEGATEUSER: &str = "framegateuser";
+
 /// Stream session id, `<workerId>:<32 hex>`.
 pub const SID: &str = "sid";
 /// Reply address of a stream, `parent#lite`: a topic and one of its EventMesh lite topics (sub-topics).
@@ -84,6 +87,29 @@ pub fn is_reserved_from_clients(name: &str) -> bool {
     name.starts_with(PRIVATE_PREFIX) || RESERVED.contains(&name)
 }
 
+/// Returns whether a consumer could read an attribute or header of this name as [`FRAMEGATEUSER`].
+///
+/// Conversions between protocols drop case, punctuation and the prefixes of the CloudEvents bindings, so this
+/// ignores them too.
+#[inline]
+pub fn is_user_header(name: &str) -> bool {
+    name.len() >= FRAMEGATEUSER.len() && spells_user_header(name)
+}
+
+fn spells_user_header(name: &str) -> bool {
+    /// Consumes `word` from the end of `letters`.
+    fn strip(letters: &mut impl Iterator<Item = u8>, word: &str) -> bool {
+        word.bytes().rev().all(|letter| letters.next() == Some(letter))
+    }
+    let mut letters =
+        name.bytes().rev().filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase());
+    let mut is_match = strip(&mut letters, FRAMEGATEUSER);
+    while is_match && let Some(last) = letters.clone().next() {
+        is_match = strip(&mut letters, if last == b'e' { "ce" } else { "cloudevents" });
+    }
+    is_match
+}
+
 /// Whether the name is one of [`CONTEXT`].
 #[inline]
 pub(crate) fn is_context(name: &str) -> bool {
@@ -117,6 +143,18 @@ mod tests {
             CONTEXT.iter().chain(&FRAMEWORK).copied().chain(["", "a~", "EMORIGIN", "emoriginx", "sid"]);
         for name in allowed {
             assert!(!is_reserved_from_clients(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_spelling_of_the_user_attribute_is_recognized() {
+        for prefix in ["", "ce-", "CE_", "cloudEvents:", "ce-cloudEvents_ce-", "-"] {
+            for name in ["framegateuser", "Framegate-User", "frame\u{fffd}gate_user."] {
+                assert!(is_user_header(&format!("{prefix}{name}")), "{prefix}{name}");
+            }
+        }
+        for name in ["", "user", "x-framegate-user", "e-framegateuser", "framegateusers", "framegateuser2"] {
+            assert!(!is_user_header(name), "{name}");
         }
     }
 

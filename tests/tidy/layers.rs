@@ -20,6 +20,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
             "types",
             "schedule",
             "routing",
+            "presence",
             "feed",
             "record",
             "state",

@@ -143,7 +143,7 @@ fn presence_counts_subscribers() {
     publish(&gateway, "t", "1");
     assert_eq!(
         get(&gateway, "/v1/topics/t/presence"),
-        json!({"topic": "t", "subscribers": 0, "members": []})
+        json!({"topic": "t", "subscribers": 0, "members": [], "users": [], "userCount": 0, "next": null})
     );
     let _sse = harness::sse::Sse::open(&gateway.address("http"), "topic=t", &[]);
     wait_until("the subscriber", || {

@@ -14,7 +14,7 @@ use framegate_frame::Frame;
 use framegate_frame::names::{DATASCHEMA, EMTTL, SOURCE};
 
 use crate::adaptor::{NAME, NOW_MS};
-use crate::event::{DataChunks, DataFormat, Event, JsonFormat, Receipt};
+use crate::event::{DataChunks, DataFormat, Event, JsonFormat, LogPosition, Receipt};
 use crate::metrics::Counters;
 
 /// Converts messages through the registry's adaptor and counts lossy conversions.
@@ -141,8 +141,23 @@ impl Codec {
 
     /// Like [`Self::json`], but without a copy of large data for each consumer.
     pub(crate) fn split_json(&self, message: Egress<'_>) -> Result<SplitJson, AdaptError> {
-        let ChunkedEvent { head, rest } = self.chunked_json(message, None)?;
-        Ok(SplitJson { head, tail: rest.map(|rest| rest.into_shared(&self.converter)).unwrap_or_default() })
+        Ok(self.share(self.chunked_json(message, None)?))
+    }
+
+    /// Like [`Self::chunked_json`], with the event's offset, cursor and time.
+    pub(crate) fn chunked_history_json(&self, event: &FeedEvent) -> Result<ChunkedEvent, AdaptError> {
+        let format =
+            JsonFormat { position: LogPosition::of(event), allows_chunks: true, ..JsonFormat::default() };
+        self.encode_json(self.feed_event(event), format)
+    }
+
+    /// Like [`Self::split_json`], with the event's offset, cursor and time.
+    pub(crate) fn history_json(&self, event: &FeedEvent) -> Result<SplitJson, AdaptError> {
+        Ok(self.share(self.chunked_history_json(event)?))
+    }
+
+    fn share(&self, ChunkedEvent { head, rest }: ChunkedEvent) -> SplitJson {
+        SplitJson { head, tail: rest.map(|rest| rest.into_shared(&self.converter)).unwrap_or_default() }
     }
 
     /// Encodes only the `data` or `data_base64` member.

@@ -32,6 +32,7 @@ mod limits;
 mod metrics;
 mod openapi;
 mod plugin;
+mod presence;
 mod preview;
 mod settings;
 mod source;

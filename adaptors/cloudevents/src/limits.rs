@@ -57,6 +57,7 @@ pub(crate) const POLL_WAIT_MAX: Duration = Duration::from_secs(300);
 pub(crate) const CALL_WAIT_DEFAULT: Duration = Duration::from_secs(30);
 pub(crate) const HISTORY_EVENTS_DEFAULT: u32 = 100;
 pub(crate) const HISTORY_EVENTS_MAX: u32 = 1000;
+pub(crate) const PRESENCE_USERS_DEFAULT: usize = 100;
 /// The body size of an ack request.
 pub(crate) const ACKS_BYTES_MAX: usize = 256 * 1024;
 

@@ -32,6 +32,7 @@ pub mod limits;
 mod metrics;
 pub mod migrate;
 pub mod policy;
+mod presence;
 pub mod rate_limit;
 mod record;
 pub mod routes;
@@ -61,6 +62,7 @@ pub use inspect::{
 pub use invariant::invariant_violations;
 pub use limits::Limits;
 pub use metrics::Metrics;
+pub use presence::{PresenceChange, PresenceEvent, PresenceWatcher, PresentUser, UserPage};
 pub use routes::Moved;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub use shard::log::recovery::StartError;
@@ -79,7 +81,7 @@ pub use types::group::{
     Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
     Member, MemberInfo, MemberState, Presence, Retry,
 };
-pub use types::headers::{HeaderTable, HeadersFn};
+pub use types::headers::{HeaderTable, HeadersFn, UserHeaderFn, UserHeaderPlugin};
 pub use types::ids::{
     ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq, Token, TopicId, WatchId,
 };

@@ -65,6 +65,12 @@ pub const SLOW_MEMBER_MS: u64 = 10_000;
 pub const HISTORY_EVENTS_MAX: u32 = 1000;
 /// Frame bytes after which a history page ends early.
 pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Maximum number of users in a page or a sync of a topic's presence.
+pub const PRESENCE_USERS_MAX: usize = 1000;
+/// The number of joins and leaves that a topic keeps for its slowest presence watcher.
+pub(crate) const PRESENCE_CHANGES_MAX: usize = 1024;
+/// The number of joins and leaves that all topics keep. Above it, each keeps only its newest.
+pub(crate) const PRESENCE_CHANGES_TOTAL_MAX: usize = 65_536;
 /// Maximum number of exclusive and non-durable queues per shard. Their ids are reused.
 pub const VOLATILE_QUEUES_MAX: u32 = 1 << 20;
 /// Number of undeliverable attempts after which a message is dead-lettered.

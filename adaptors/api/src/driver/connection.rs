@@ -543,6 +543,9 @@ where
         for (consumer, slow) in self.out.slow.drain(..) {
             self.feeds.set_slow_consumer_policy(consumer, slow);
         }
+        for consumer in self.out.take_presence_requests() {
+            self.feeds.watch_presence(consumer);
+        }
         if std::mem::take(&mut self.out.tick) {
             self.tick_at = Some(now);
         }

@@ -7,7 +7,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use framegate_broker::{BrokerError, ConsumerId, FeedItem, Name, Principal, SlowConsumerPolicy, Subscribe};
+use framegate_broker::{
+    BrokerError, ConsumerId, FeedItem, Name, PresenceWatcher, Principal, SlowConsumerPolicy, Subscribe,
+};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -32,11 +34,34 @@ struct Active<F> {
     buffered: VecDeque<FeedItem>,
     /// Set if the connection tracks wake-ups.
     waker: Option<Arc<FeedWaker>>,
+    presence: Option<Box<PresenceWatcher>>,
 }
 
 impl<F: Feed> Active<F> {
-    /// Passes up to one batch to the session.
+    /// Passes up to one batch of presence events and one of items to the session.
     fn deliver(
+        &mut self,
+        cx: &mut Context<'_>,
+        session: &mut dyn Session,
+        out: &mut Outbound,
+        output_max: usize,
+    ) -> Result<FeedOutcome, SessionError> {
+        let mut count = 0;
+        while let Some(watcher) = &mut self.presence
+            && count < FEED_ITEMS_MAX
+            && out.len() < output_max
+            && let Poll::Ready(event) = watcher.poll_next(cx)
+        {
+            session.presence(self.consumer, &event, out)?;
+            count += 1;
+        }
+        Ok(match self.deliver_items(cx, session, out, output_max)? {
+            FeedOutcome::Idle if count > 0 => FeedOutcome::Delivered,
+            outcome => outcome,
+        })
+    }
+
+    fn deliver_items(
         &mut self,
         cx: &mut Context<'_>,
         session: &mut dyn Session,
@@ -188,6 +213,14 @@ impl<F: Feed + 'static> Feeds<F> {
         }
     }
 
+    /// Starts passing the presence events of a subscription to the session.
+    pub(super) fn watch_presence(&mut self, consumer: ConsumerId) {
+        if let Some(active) = self.find(consumer) {
+            active.presence = active.feed.watch_presence().map(Box::new);
+            active.schedule();
+        }
+    }
+
     /// Applies a principal that has every right of the previous one.
     pub(super) fn set_principal(&mut self, principal: &Principal) {
         self.active.iter_mut().for_each(|active| active.feed.set_principal(principal));
@@ -276,7 +309,10 @@ impl<F: Feed + 'static> Feeds<F> {
         }
         let (Ok(index) | Err(index)) = self.index_of(consumer);
         let buffered = VecDeque::new();
-        self.active.insert(index, Active { consumer, patterns, feed, paused: false, buffered, waker });
+        self.active.insert(
+            index,
+            Active { consumer, patterns, feed, paused: false, buffered, waker, presence: None },
+        );
         subscribed
     }
 

@@ -4,8 +4,8 @@ use std::task::{Context, Poll, ready};
 
 use axum::Error;
 use framegate_broker::{
-    BrokerError, Connection as BrokerConnection, Cursor, FeedItem, Name, Principal, SlowConsumerPolicy,
-    Subscribe, Subscription,
+    BrokerError, Connection as BrokerConnection, Cursor, FeedItem, Name, PresenceWatcher, Principal,
+    SlowConsumerPolicy, Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _, TryFutureExt as _};
@@ -108,6 +108,10 @@ impl Feed for LossyFeed {
 
     fn cursor(&self) -> Cursor {
         self.inner.cursor()
+    }
+
+    fn watch_presence(&self) -> Option<PresenceWatcher> {
+        Some(self.inner.watch_presence())
     }
 
     fn exact(&self) -> bool {

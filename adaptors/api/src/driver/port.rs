@@ -5,7 +5,8 @@ use std::task::{Context, Poll};
 
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, FeedItem, Name,
-    Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, Subscribe, Subscription,
+    PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, Subscribe,
+    Subscription,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -67,6 +68,9 @@ pub(super) trait Feed: Send {
         self.cursor()
     }
     fn set_principal(&mut self, _principal: &Principal) {}
+    fn watch_presence(&self) -> Option<PresenceWatcher> {
+        None
+    }
 }
 
 /// The real broker.
@@ -169,5 +173,9 @@ impl Feed for Subscription {
 
     fn set_principal(&mut self, principal: &Principal) {
         Subscription::set_principal(self, principal);
+    }
+
+    fn watch_presence(&self) -> Option<PresenceWatcher> {
+        Some(Subscription::watch_presence(self))
     }
 }

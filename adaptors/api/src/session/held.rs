@@ -28,7 +28,7 @@ impl Drop for Held {
 
 /// The permissions and the charges of one login.
 pub(crate) struct Account {
-    check: PublishCheck,
+    pub(super) check: PublishCheck,
     hold: Mutex<Hold>,
 }
 

@@ -15,8 +15,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionEvent, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name, Principal,
-    Request, RequestId,
+    BrokerError, ConnectionEvent, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name, PresenceEvent,
+    Principal, Request, RequestId,
 };
 
 pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, TokenFault, Welcome};
@@ -252,6 +252,20 @@ pub trait Session: Send {
     /// Receives the cursor from which a subscription can resume, after the session has called
     /// [`Outbound::request_feed_positions`]. It follows every item that [`feed`](Self::feed) has received.
     fn feed_position(&mut self, _consumer: ConsumerId, _cursor: Cursor, _out: &mut Outbound) {}
+
+    /// Receives the next event that [`Outbound::watch_presence`] asked for, even during a pause.
+    ///
+    /// # Errors
+    /// An error closes the connection.
+    fn presence(
+        &mut self,
+        consumer: ConsumerId,
+        event: &PresenceEvent,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        let _ = (consumer, event, out);
+        Ok(())
+    }
 
     /// Returns whether the session has deferred work, such as a key-value store write or replies that wait
     /// for output space.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use framegate_broker::{BrokerError, ConsumerId, Publish, Request, RequestId, SlowConsumerPolicy, Subscribe};
+use framegate_broker::{
+    BrokerError, ConsumerId, Name, Publish, Request, RequestId, SlowConsumerPolicy, Subscribe, UserPage,
+};
 
 use crate::connections::truncate;
 use crate::session::held::{Account, Held};
@@ -48,6 +50,7 @@ impl Close {
 struct Extras {
     formats: PacketFormats,
     errors: Vec<String>,
+    presence_requests: Vec<ConsumerId>,
 }
 
 /// The output and requested actions of a session. The driver drains it after each call.
@@ -178,6 +181,22 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge(held, bytes))
     }
 
+    /// Makes [`Session::presence`](crate::Session::presence) receive the users of the topics that a started
+    /// subscription names without wildcards, and their joins and leaves, until the subscription ends.
+    pub fn watch_presence(&mut self, consumer: ConsumerId) {
+        self.extras.get_or_insert_default().presence_requests.push(consumer);
+    }
+
+    /// Like [`Broker::present_users`](framegate_broker::Broker::present_users), for the session's login.
+    /// Without a driver, as in a unit test, the page is empty.
+    #[must_use]
+    pub fn present_users(&self, topic: &Name, after: Option<&str>, limit: usize) -> UserPage {
+        self.account
+            .as_ref()
+            .map(|account| account.check.present_users(topic, after, limit))
+            .unwrap_or_default()
+    }
+
     /// Closes after writing.
     pub fn close(&mut self, code: u16, reason: impl Into<String>) {
         if self.close.is_none() {
@@ -220,6 +239,10 @@ impl Outbound {
 
     pub(crate) fn take_feed_positions_request(&mut self) -> bool {
         std::mem::take(&mut self.wants_feed_positions)
+    }
+
+    pub(crate) fn take_presence_requests(&mut self) -> Vec<ConsumerId> {
+        self.extras.as_mut().map(|extras| std::mem::take(&mut extras.presence_requests)).unwrap_or_default()
     }
 
     pub(crate) fn take_renewal(&mut self) -> bool {

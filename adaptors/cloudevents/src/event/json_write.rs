@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use framegate_adaptor_api::payload::{MediaClass, compression};
 use framegate_adaptor_api::{AdaptError, Egress, msgpack};
-use framegate_broker::{Delivery, Token};
+use framegate_broker::{Cursor, Delivery, FeedEvent, Token};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind};
 use serde::ser::{SerializeMap, Serializer as _};
@@ -15,6 +15,7 @@ use super::attributes::{AttributeVisitor, hints_of, visit};
 use super::chunks::{ChunkEncoding, DataChunks};
 use super::model::Scalar;
 use super::rules::check_value;
+use super::time::format_time;
 
 /// Escaping can multiply the size of data. Beyond this size, base64 is used instead.
 const EXPANDED_BYTES_MAX: usize = 128 << 20;
@@ -23,6 +24,9 @@ const EXPANSION_MAX: usize = 6;
 
 const ACK_ID: &str = "framegateackid";
 const ATTEMPT: &str = "framegateattempt";
+const OFFSET: &str = "framegateoffset";
+const CURSOR: &str = "framegatecursor";
+const ACCEPTED_AT: &str = "framegatetime";
 
 /// The extension attributes with which a client settles a delivery through `/v1/acks`.
 #[derive(Debug, Clone, Copy)]
@@ -37,10 +41,27 @@ impl Receipt {
     }
 }
 
+/// The extension attributes that locate an event in a topic's history.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LogPosition {
+    offset: u64,
+    cursor: Cursor,
+    time_ms: u64,
+}
+
+impl LogPosition {
+    /// Returns `None` unless a topic retains the event.
+    pub(crate) fn of(event: &FeedEvent) -> Option<Self> {
+        let (_, offset) = event.kept?;
+        Some(Self { offset: offset.0, cursor: event.cursor, time_ms: event.envelope.time_ms })
+    }
+}
+
 /// The adaptor format for a structured event.
 #[derive(Default)]
 pub(crate) struct JsonFormat {
     pub(crate) receipt: Option<Receipt>,
+    pub(crate) position: Option<LogPosition>,
     /// Whether the caller can write large data from `rest`.
     pub(crate) allows_chunks: bool,
     /// Output: the remainder of the event, if its data is chunked.
@@ -78,12 +99,19 @@ impl JsonFormat {
         let mut attributes = AttributeWriter {
             map: &mut map,
             has_receipt: self.receipt.is_some(),
+            has_position: self.position.is_some(),
             dropped: 0,
             result: Ok(()),
         };
         visit(message, payload.media_type, &mut attributes);
         self.dropped_attributes = attributes.dropped;
         attributes.result?;
+        if let Some(LogPosition { offset, cursor, time_ms }) = self.position {
+            // A string, because a CloudEvents integer has only 32 bits.
+            map.serialize_entry(OFFSET, &format_args!("{offset}"))?;
+            map.serialize_entry(CURSOR, &format_args!("{cursor}"))?;
+            map.serialize_entry(ACCEPTED_AT, &format_time(time_ms))?;
+        }
         if self.rest.is_none() {
             payload.data.serialize_into(&mut map)?;
         }
@@ -248,14 +276,16 @@ impl DataMember<'_> {
 struct AttributeWriter<'a, M: SerializeMap> {
     map: &'a mut M,
     has_receipt: bool,
+    has_position: bool,
     dropped: u64,
     result: Result<(), M::Error>,
 }
 
 impl<M: SerializeMap> AttributeVisitor for AttributeWriter<'_, M> {
     fn attribute(&mut self, name: &str, value: &str, scalar: Scalar) {
-        // An event that a client republished may still have the ack id and attempt of its previous delivery.
-        let is_replaced = self.has_receipt && matches!(name, ACK_ID | ATTEMPT);
+        // An event that a client republished may still have the receipt or position with which it was read.
+        let is_replaced = (self.has_receipt && matches!(name, ACK_ID | ATTEMPT))
+            || (self.has_position && matches!(name, OFFSET | CURSOR | ACCEPTED_AT));
         if self.result.is_ok() && !is_replaced {
             self.result = match scalar {
                 Scalar::Text => self.map.serialize_entry(name, value),

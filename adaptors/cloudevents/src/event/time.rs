@@ -13,6 +13,12 @@ pub(crate) fn to_unix_ms(text: &str) -> Option<i64> {
     Some(seconds * 1000 + parts.milli)
 }
 
+/// Formats Unix milliseconds as RFC 3339.
+pub(crate) fn format_time(ms: u64) -> String {
+    let stamp = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    stamp.map(|stamp| stamp.to_string()).unwrap_or_default()
+}
+
 /// Returns a valid timestamp, restoring the zero seconds that JVM producers omit.
 pub(crate) fn repaired(text: &str) -> Option<std::borrow::Cow<'_, str>> {
     if parse(text).is_some() {

@@ -21,7 +21,7 @@ use super::query::Query;
 use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
-use super::topic_info::{HistoryRequest, history, presence};
+use super::topic_info::{HistoryRequest, PresenceRequest, history, presence};
 use super::{Context, acks, body, call, cors, poll};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
@@ -129,7 +129,9 @@ async fn dispatch(
         }
         Action::Call => request_reply(context, &client, query, request, &topic()?).await,
         Action::CallQueue => request_reply(context, &client, query, request, &queue()?).await,
-        Action::Presence => Ok(json_response(StatusCode::OK, &presence(&client, name).await?)),
+        Action::Presence => {
+            Ok(json_response(StatusCode::OK, &presence(&client, &PresenceRequest::read(name, query)?).await?))
+        }
         Action::History => {
             history(&client, HistoryRequest::read(name, query)?, &codec.with_accept(query.accept()?)).await
         }
@@ -165,14 +167,13 @@ fn may_use(action: Action, parameter: &str) -> bool {
         Action::PublishBySubject => parameter == "topic",
         Action::PublishToExchange => parameter == "key",
         Action::Call | Action::CallQueue => parameter == "accept",
+        Action::Presence => matches!(parameter, "limit" | "after"),
         Action::History => {
             matches!(parameter, "from" | "since" | "before" | "until" | "limit" | "reverse" | "accept")
         }
         // Which parameters these actions use depends on the source, so they are checked after parsing.
         Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
-        Action::Publish | Action::PublishToQueue | Action::Presence | Action::Settle | Action::Describe => {
-            false
-        }
+        Action::Publish | Action::PublishToQueue | Action::Settle | Action::Describe => false,
     }
 }
 

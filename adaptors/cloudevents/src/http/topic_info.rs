@@ -3,8 +3,10 @@
 use axum::body::Body;
 use axum::http::Response;
 use framegate_adaptor_api::Client;
+use framegate_broker::limits::PRESENCE_USERS_MAX;
 use framegate_broker::{
     BrokerError, GroupStart, HistoryQuery, MemberInfo, MemberState, Name, Offset, Presence, Reply, Request,
+    UserPage,
 };
 use serde_json::{Value, json};
 
@@ -12,22 +14,45 @@ use super::problem::Problem;
 use super::query::Query;
 use super::response::batch_response;
 use crate::codec::Codec;
-use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX};
+use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, PRESENCE_USERS_DEFAULT};
+use crate::presence::with_users;
 use crate::source::group::{START_POSITIONS, parse_start};
 
 /// The header with the offset of the next page. The last page has none.
 const NEXT: &str = "framegate-next";
 
-/// Returns the subscriber count and the consumer group members of a topic.
-pub(crate) async fn presence(client: &Client, topic: &str) -> Result<Value, Problem> {
-    let query = framegate_broker::Query::Presence(Name::topic(topic)?);
-    match client.call(Request::Query(query)).await? {
-        Reply::Presence(presence) => Ok(presence_json(topic, &presence)),
-        _ => Err(BrokerError::Stopping.into()),
+/// A query for the presence of a topic, with one page of its users.
+#[derive(Debug)]
+pub(crate) struct PresenceRequest {
+    pub(crate) topic: Name,
+    /// The user after whom the page starts.
+    pub(crate) after: Option<Name>,
+    pub(crate) limit: usize,
+}
+
+impl PresenceRequest {
+    pub(crate) fn read(topic: &str, query: &Query) -> Result<Self, Problem> {
+        let limit = query.number("limit", 1, PRESENCE_USERS_MAX as u64)?;
+        let after = query.get("after").map(Name::new).transpose();
+        Ok(Self {
+            topic: Name::topic(topic)?,
+            after: after.map_err(|_| query.invalid("after", "a user name of at most 255 bytes"))?,
+            limit: limit.map_or(PRESENCE_USERS_DEFAULT, |limit| limit as usize),
+        })
     }
 }
 
-pub(crate) fn presence_json(topic: &str, presence: &Presence) -> Value {
+/// Returns the subscriber count, the users and the consumer group members of a topic.
+pub(crate) async fn presence(client: &Client, request: &PresenceRequest) -> Result<Value, Problem> {
+    let PresenceRequest { topic, after, limit } = request;
+    let reply = client.call(Request::Query(framegate_broker::Query::Presence(topic.clone()))).await?;
+    let Reply::Presence(presence) = reply else { return Err(BrokerError::Stopping.into()) };
+    let users =
+        client.broker.present_users(&client.principal, &client.vhost, topic, after.as_deref(), *limit);
+    Ok(presence_json(topic, &presence, &users))
+}
+
+pub(crate) fn presence_json(topic: &str, presence: &Presence, users: &UserPage) -> Value {
     let member = |member: &MemberInfo| {
         json!({
             "group": member.group.as_str(),
@@ -45,7 +70,7 @@ pub(crate) fn presence_json(topic: &str, presence: &Presence) -> Value {
         })
     };
     let members: Vec<Value> = presence.members.iter().map(member).collect();
-    json!({"topic": topic, "subscribers": presence.subscribers, "members": members})
+    with_users(json!({"topic": topic, "subscribers": presence.subscribers, "members": members}), users)
 }
 
 #[derive(Debug)]
@@ -92,8 +117,7 @@ pub(crate) async fn history(
     if request.reverse {
         history.events.reverse();
     }
-    let events =
-        history.events.iter().filter_map(|event| codec.chunked_json(codec.feed_event(event), None).ok());
+    let events = history.events.iter().filter_map(|event| codec.chunked_history_json(event).ok());
     let mut response = batch_response(events.collect());
     if let Some(next) = history.next {
         response.headers_mut().insert(NEXT, next.0.into());

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use serde_json::{Value, json};
 
-use super::record::format_time;
+use crate::event::format_time;
 use crate::limits::WEBHOOK_HISTORY_MAX;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::spec::{Credential, Spec};
+use crate::event::format_time;
 use crate::limits::WEBHOOK_ROTATION;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,12 +145,6 @@ impl Record {
         }
         Value::Object(object)
     }
-}
-
-/// Formats Unix milliseconds as RFC 3339.
-pub(crate) fn format_time(ms: u64) -> String {
-    let stamp = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    stamp.map(|stamp| stamp.to_string()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Secret, json_tree_bytes, read_object};
-use framegate_broker::Name;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -13,7 +12,7 @@ use super::source::{position_text, source};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::topic_info::HistoryRequest;
+use crate::http::topic_info::{HistoryRequest, PresenceRequest};
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CLIENT_NAME_CHARS_MAX, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX,
     SUB_NAME_BYTES_MAX, TREE_BYTES_MAX,
@@ -35,7 +34,7 @@ pub(crate) enum Op {
     Publish { topic: Option<String>, events: Vec<Bytes>, single: bool },
     Request(CallRequest),
     History(Box<HistoryRequest>, Accept),
-    Presence { topic: Name },
+    Presence(Box<PresenceRequest>),
     Refresh { token: Secret },
     Ping,
     Pong,
@@ -133,6 +132,7 @@ pub(super) struct Members<'a> {
     pub(super) events: Option<Vec<&'a RawValue>>,
     pub(super) timeout: Option<u64>,
     pub(super) limit: Option<u64>,
+    pub(super) after: Option<String>,
     pub(super) since: Option<String>,
     pub(super) before: Option<u64>,
     pub(super) until: Option<String>,
@@ -268,9 +268,12 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
             ]);
             Op::History(Box::new(HistoryRequest::read(&topic, &query)?), accept(members.accept.as_deref())?)
         }
-        "presence" => Op::Presence {
-            topic: Name::topic(&members.topic.ok_or_else(|| bad_request("topic is missing"))?)?,
-        },
+        "presence" => {
+            let topic = members.topic.ok_or_else(|| bad_request("topic is missing"))?;
+            let limit = members.limit.map(|limit| limit.to_string());
+            let query = Query::from_options([("limit", limit), ("after", members.after)]);
+            Op::Presence(Box::new(PresenceRequest::read(&topic, &query)?))
+        }
         "ack" => match (members.up_to, &ack_ids) {
             (Some(cursor), None) => control(Control::Ack(AckTarget::UpTo(cursor)))?,
             (None, Some(_)) => control(Control::Ack(AckTarget::Ids(ids()?)))?,

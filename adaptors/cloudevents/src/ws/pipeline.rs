@@ -7,12 +7,13 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::payload::Accept;
-use framegate_broker::{ConsumerId, Name, Request, RequestId};
+use framegate_broker::{ConsumerId, Request, RequestId};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::write::{error, message};
 use crate::http::problem::Problem;
+use crate::http::topic_info::PresenceRequest;
 use crate::limits::INFLIGHT_MAX;
 
 /// The position of a response in the output order.
@@ -39,7 +40,7 @@ pub(super) enum Pending {
     Settle(Ticket),
     Presence {
         ticket: Ticket,
-        topic: Name,
+        request: Box<PresenceRequest>,
     },
     History {
         ticket: Ticket,

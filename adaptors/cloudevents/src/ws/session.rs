@@ -240,9 +240,9 @@ impl JsonSession {
                 let pending = Pending::History { ticket, reverse: request.reverse, accept };
                 pipeline.submit(Request::Query(Query::History(request.query)), pending, out);
             }
-            Op::Presence { topic } => {
-                let request = Request::Query(Query::Presence(topic.clone()));
-                pipeline.submit(request, Pending::Presence { ticket, topic }, out);
+            Op::Presence(request) => {
+                let query = Request::Query(Query::Presence(request.topic.clone()));
+                pipeline.submit(query, Pending::Presence { ticket, request }, out);
             }
             Op::Ping => pipeline.respond(ticket, "pong", ()),
             Op::Pong => pipeline.complete(ticket, Vec::new()),
@@ -282,16 +282,16 @@ impl JsonSession {
                 pipeline.succeed(ticket, json!({"accepted": batch_len.unwrap_or(1)}));
             }
             (Pending::Settle(ticket), Ok(_)) => pipeline.succeed(ticket, ()),
-            (Pending::Presence { ticket, topic }, Ok(Reply::Presence(presence))) => {
-                pipeline.respond(ticket, "ok", presence_json(&topic, &presence));
+            (Pending::Presence { ticket, request }, Ok(Reply::Presence(presence))) => {
+                let users = out.present_users(&request.topic, request.after.as_deref(), request.limit);
+                pipeline.respond(ticket, "ok", presence_json(&request.topic, &presence, &users));
             }
             (Pending::History { ticket, reverse, accept }, Ok(Reply::History(mut page))) => {
                 if reverse {
                     page.events.reverse();
                 }
                 let codec = codec.with_accept(accept);
-                let events =
-                    page.events.iter().filter_map(|event| codec.split_json(codec.feed_event(event)).ok());
+                let events = page.events.iter().filter_map(|event| codec.history_json(event).ok());
                 let head =
                     message("ok", ticket.id.as_deref(), None, json!({"next": page.next.map(|next| next.0)}));
                 pipeline.complete_segmented(ticket, open_member(head, "events"), array_segments(events));

@@ -8,6 +8,7 @@
 //! to its queue (`shard::job::authorize`).
 
 mod creation;
+mod identity;
 mod publish;
 mod request;
 mod route;
@@ -16,6 +17,7 @@ mod subscription;
 use std::ops::Deref;
 
 pub(crate) use creation::{Creator, Usage, check_reader_creation};
+pub(crate) use identity::identify_jobs;
 pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
 pub(crate) use request::{authorize, filter_list};
 pub(crate) use route::{authorize_route_task, check_route};

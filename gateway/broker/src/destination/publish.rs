@@ -2,9 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use framegate_frame::names::FRAMEGATEUSER;
 use framegate_storage::StoredBody;
 
 use super::creation::Creator;
+use super::identity::identify;
 use crate::AMQ_TOPIC;
 use crate::limits::DEATHS_MAX;
 use crate::metrics::Metrics;
@@ -46,6 +48,7 @@ pub(crate) fn resolve_publish(
     vhost: &Name,
     mut publish: Publish,
 ) -> Result<RoutedPublish, BrokerError> {
+    identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))?;
     if publish.delay_by_exchange && publish.delay_ms > 0 {
         let topology = shared.topology.load();
         let exchange = topology.exchange(vhost, &publish.exchange);
@@ -61,14 +64,17 @@ pub(crate) fn resolve_publish(
     Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source })
 }
 
-/// Authorizes and routes a message that was read from an engine.
+/// Authorizes and routes a message that was read from an engine. The reader vouches for the attribute
+/// `framegateuser`, but not for other spellings of it.
 pub(crate) fn resolve_external(
     shared: &Shared,
     principal: &Principal,
     vhost: &Name,
     message: ExternalMessage,
 ) -> Result<RoutedPublish, BrokerError> {
-    let ExternalMessage { topic, frame, priority, expires_at_ms, dedup, mut deaths, source } = message;
+    let ExternalMessage { topic, mut frame, priority, expires_at_ms, dedup, mut deaths, source } = message;
+    let user = frame.attr(FRAMEGATEUSER).map(str::to_owned);
+    identify(&shared.headers, &mut frame, user.as_deref())?;
     let ttl_ms = expires_at_ms.map(|deadline_ms| deadline_ms.saturating_sub(system_time_ms()));
     let mut publish = Publish { priority, ttl_ms, dedup, ..Publish::to_topic(topic, frame) };
     let mut targets = Targets::default();

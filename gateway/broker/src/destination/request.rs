@@ -10,7 +10,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Define, Query, Reply, Request};
+use crate::types::request::{Consume, Define, Fetch, Query, Reply, Request};
 
 fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
     (kind == Kind::Exchange && is_predeclared(name)) || principal.may_see(kind, name, vhost)
@@ -31,6 +31,9 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
         Reply::Queues(queues) => queues.retain(|queue| visible(Kind::Queue, &queue.name)),
         Reply::Exchanges(exchanges) => exchanges.retain(|exchange| visible(Kind::Exchange, &exchange.name)),
         Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
+        // Group members have user names and addresses.
+        Reply::Presence(presence) if principal.is_anonymous_reader() => presence.members.clear(),
+        Reply::Groups(groups) if principal.is_anonymous_reader() => groups.clear(),
         Reply::Groups(groups) => groups.retain(|group| visible(Kind::Topic, &group.spec.topic)),
         Reply::Bindings(bindings) => bindings.retain(|binding| {
             let (kind, target) = binding_target(&binding.target);
@@ -126,6 +129,14 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         false => Err(principal.forbidden(Access::Read, kind, name, vhost)),
     };
     match request {
+        // A group member takes events away from the others.
+        Request::ConsumeGroup(Consume { queue: topic, .. }, _)
+        | Request::FetchGroup(Fetch { queue: topic, .. }, _)
+        | Request::Query(Query::Group { topic, .. } | Query::Groups(Some(topic)))
+            if principal.is_anonymous_reader() =>
+        {
+            Err(principal.forbidden(Access::Read, Kind::Group, topic, vhost))
+        }
         Request::Fetch(fetch) => require(Access::Read, Kind::Queue, &fetch.queue),
         Request::Browse(browse) => require(Access::Read, Kind::Queue, &browse.queue),
         Request::Consume(consume) => require(Access::Read, Kind::Queue, &consume.queue),

@@ -30,6 +30,7 @@ use super::slow::{SlowConsumerPolicy, latest_per_topic};
 use super::waiters::Slot;
 use super::watch::Watch;
 use crate::limits::READ_AHEAD_BYTES;
+use crate::presence::{Attendance, PresenceWatcher};
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
 use crate::types::fence::{Fence, Wait};
@@ -72,6 +73,8 @@ pub struct Subscription {
     authorizer: Option<Box<TopicAuthorizer>>,
     /// Counts the events returned.
     counter: Option<Arc<AtomicU64>>,
+    /// Lists the subscriber as present until the subscription ends.
+    attendance: Attendance,
     fence: Fence,
     /// Set while the subscription waits for the fence to open.
     fence_wait: Option<Wait>,
@@ -142,6 +145,7 @@ impl Subscription {
             policy: SlowConsumerPolicy::default(),
             authorizer: authorizer.map(Box::new),
             counter: None,
+            attendance: Attendance::default(),
             fence: Fence::default(),
             fence_wait: None,
             on_drop,
@@ -158,6 +162,17 @@ impl Subscription {
     pub(crate) fn with_counter(mut self, counter: Option<Arc<AtomicU64>>) -> Self {
         self.counter = counter;
         self
+    }
+
+    pub(crate) fn with_attendance(mut self, attendance: Attendance) -> Self {
+        self.attendance = attendance;
+        self
+    }
+
+    /// Starts watching who subscribes to the topics that this subscription names without wildcards.
+    #[must_use]
+    pub fn watch_presence(&self) -> PresenceWatcher {
+        self.attendance.watch()
     }
 
     pub(crate) fn with_fence(mut self, fence: Fence) -> Self {

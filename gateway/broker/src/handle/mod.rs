@@ -12,6 +12,7 @@ mod memory;
 mod monitoring;
 mod pending_call;
 mod policy;
+mod presence;
 mod route;
 mod startup;
 mod transfers;
@@ -232,7 +233,9 @@ impl Broker {
         let patterns = &request.request().patterns;
         let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);
-        Ok(self.start_subscription(vhost, request).await?.with_counter(counter))
+        let topics = request.topics().cloned().collect();
+        let subscription = self.start_subscription(vhost, request).await?.with_counter(counter);
+        Ok(subscription.with_attendance(self.attend(principal, vhost, topics)))
     }
 
     async fn start_subscription(

@@ -32,7 +32,10 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
             let tasks = requests.into_iter().map(|r| route(shared, principal, vhost, r)).collect();
             check_atomic_size(shared, Task::Atomic(tasks))
         }
-        Request::Job(request) => {
+        Request::Job(mut request) => {
+            if let Err(error) = destination::identify_jobs(&shared.headers, principal, &mut request) {
+                return Task::Refused(error);
+            }
             let is_atomic = matches!(*request, JobRequest::PushFlow(_) | JobRequest::Restore(_));
             let task = Task::Job(request, Box::new(principal.clone()), Vec::new());
             if is_atomic { check_atomic_size(shared, task) } else { task }

@@ -25,6 +25,7 @@ use crate::feed::Hub;
 use crate::histogram::Latencies;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
+use crate::presence;
 use crate::routing::{Topology, TopologyEditor};
 use crate::types::blocking::Gate;
 use crate::types::error::BrokerError;
@@ -78,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) fence: Fence,
     /// Wakes the subscribers of topics that have new events.
     pub(crate) hub: Hub,
+    /// The users who subscribe to each topic.
+    pub(crate) presence: presence::Registry,
     /// The senders to the topic engines.
     pub(crate) sinks: Sinks,
     pub(crate) read_alarm: ReadAlarm,
@@ -132,6 +135,7 @@ impl Shared {
             gate: Gate::default(),
             fence,
             hub: Hub::default(),
+            presence: presence::Registry::default(),
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),

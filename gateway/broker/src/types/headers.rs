@@ -38,6 +38,38 @@ impl HeaderTable {
     }
 }
 
+/// Returns an adaptor's private attribute without the headers for which
+/// [`is_user_header`](framegate_frame::names::is_user_header) holds, and with the header `framegateuser` if a
+/// user is given. Returns `None` if the attribute is malformed.
+pub type UserHeaderFn = fn(&[u8], Option<&str>) -> Option<Vec<u8>>;
+
+/// Lets the broker set the publisher's identity among the headers in an adaptor's private attribute.
+///
+/// The attribute must hold header names as plain text, apart from escapes that start with a backslash. Without
+/// this plugin, the identity is only an attribute, and a message with a forged one loses its private attribute.
+#[derive(Debug, Clone, Copy)]
+pub struct UserHeaderPlugin {
+    adaptor: &'static str,
+    replace: UserHeaderFn,
+}
+
+inventory::collect!(UserHeaderPlugin);
+
+impl UserHeaderPlugin {
+    /// Creates the descriptor, to be passed to `inventory::submit!`.
+    #[must_use]
+    pub const fn new(adaptor: &'static str, replace: UserHeaderFn) -> Self {
+        Self { adaptor, replace }
+    }
+
+    pub(crate) fn find(adaptor: &str) -> Option<UserHeaderFn> {
+        inventory::iter::<Self>
+            .into_iter()
+            .find(|plugin| plugin.adaptor == adaptor)
+            .map(|plugin| plugin.replace)
+    }
+}
+
 /// Reads a message property from the frame's attributes.
 pub(crate) fn property(frame: &Frame, property: HashProperty) -> Option<String> {
     let attribute = match property {

@@ -1,0 +1,167 @@
+//! Sets the attribute `framegateuser`, and removes whatever a client has sent in its place.
+//!
+//! Every message that enters the broker passes through here, so no protocol has to take part. Routes and
+//! dead-lettering move stored frames, which keep the attribute.
+
+use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
+use framegate_frame::{Frame, FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private};
+use framegate_frame::{is_reserved_from_clients, unescape_bytes};
+
+use crate::types::definition::HeaderValue;
+use crate::types::error::BrokerError;
+use crate::types::headers::{HeaderTable, UserHeaderPlugin};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{JobChange, JobRequest};
+
+/// The broker checks its own size limit afterwards.
+const LIMITS: Limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
+
+/// Sets the identity of the messages in a job request. A job whose data is replaced gets a new one.
+pub(crate) fn identify_jobs(
+    headers: &HeaderTable,
+    principal: &Principal,
+    request: &mut JobRequest,
+) -> Result<(), BrokerError> {
+    let user = principal.publisher_identity().map(Name::as_str);
+    let identify = |frame: &mut Frame| identify(headers, frame, user);
+    match request {
+        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
+            jobs.iter_mut().try_for_each(|job| identify(&mut job.frame))
+        }
+        JobRequest::Restore(jobs) => jobs.iter_mut().try_for_each(|job| identify(&mut job.frame)),
+        JobRequest::Change(_, _, JobChange::Message(frame)) => identify(frame),
+        JobRequest::Schedule { what, .. } => identify(&mut what.frame),
+        JobRequest::RestoreSchedule(schedule) => identify(&mut schedule.what.frame),
+        _ => Ok(()),
+    }
+}
+
+/// Makes `user` the only identity in `frame`. A frame that neither has nor gets one is not copied.
+pub(super) fn identify(
+    headers: &HeaderTable,
+    frame: &mut Frame,
+    user: Option<&str>,
+) -> Result<(), BrokerError> {
+    if frame.attr_count() == 0 && user.is_none() {
+        return Ok(());
+    }
+    replace_identity(headers, frame, user).map_err(|error| BrokerError::Invalid {
+        what: "message",
+        value: error.to_string(),
+        reason: "leaves no room for the attribute framegateuser",
+    })
+}
+
+fn replace_identity(headers: &HeaderTable, frame: &mut Frame, user: Option<&str>) -> Result<(), FrameError> {
+    if frame.attrs().any(|(name, _)| is_user_header(name)) {
+        *frame = frame.retain(&LIMITS, |name| !is_user_header(name))?;
+    }
+    let user = user.filter(|_| frame.kind() == FrameKind::Event);
+    let Some((adaptor, escaped)) = frame.private() else {
+        return user.map_or(Ok(()), |_| rebuild(frame, None, &[], user).map(|rebuilt| *frame = rebuilt));
+    };
+    let plugin = UserHeaderPlugin::find(adaptor);
+    let mut is_forged = false;
+    if plugin.is_none() || may_contain_name(escaped) {
+        headers.read(frame, &mut |name, _| is_forged |= is_user_header(name));
+    }
+    if !is_forged && user.is_none() {
+        return Ok(());
+    }
+    *frame = match plugin.and_then(|replace| replace(&unescape_bytes(escaped).ok()?, user)) {
+        Some(private) => rebuild(frame, Some(Private::bytes(adaptor, &private)), &[], user),
+        None if is_forged => rebuild(frame, None, &as_attributes(headers, frame), user),
+        None => rebuild(frame, Some(Private::escaped(adaptor, escaped)), &[], user),
+    }?;
+    Ok(())
+}
+
+/// Returns `false` if no header name in `private` can be an identity, which is much cheaper than parsing it.
+fn may_contain_name(private: &str) -> bool {
+    let mut bytes = private.bytes();
+    FRAMEGATEUSER.bytes().all(|letter| bytes.any(|byte| byte | 0x20 == letter)) || private.contains('\\')
+}
+
+/// Returns the headers that can outlive the private attribute, for an adaptor that cannot edit it.
+fn as_attributes(headers: &HeaderTable, frame: &Frame) -> Vec<(String, String)> {
+    let mut attributes = Vec::new();
+    headers.read(frame, &mut |name, value| {
+        let text = match value {
+            HeaderValue::Text(text) => text.into_owned(),
+            HeaderValue::Bool(flag) => flag.to_string(),
+            HeaderValue::Int(number) => number.to_string(),
+            HeaderValue::Float(number) => number.to_string(),
+            HeaderValue::Null | HeaderValue::Bytes(_) | HeaderValue::Time(_) => return,
+        };
+        if !is_user_header(name) && !is_reserved_from_clients(name) && frame.attr(name).is_none() {
+            attributes.push((name.to_owned(), text));
+        }
+    });
+    attributes
+}
+
+/// Copies a frame with another private attribute, and with `added` and `user` after its attributes.
+fn rebuild(
+    frame: &Frame,
+    private: Option<Private<'_>>,
+    added: &[(String, String)],
+    user: Option<&str>,
+) -> Result<Frame, FrameError> {
+    let head = FrameHead::new(frame.kind()).flags(frame.flags()).seq(frame.seq()).private(private);
+    let attributes = frame
+        .attrs()
+        .skip(usize::from(frame.private().is_some()))
+        .chain(added.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+        .chain(user.map(|user| (FRAMEGATEUSER, user)));
+    let mut builder = FrameBuilder::new(head, attributes, frame.data().len(), &LIMITS)?;
+    builder.push(frame.data())?;
+    builder.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::headers::HeadersFn;
+
+    /// The reader of an adaptor without a [`UserHeaderPlugin`], whose header names are stored backwards.
+    fn read_reversed(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+        for name in frame.private().unwrap().1.split(',') {
+            visit(&name.chars().rev().collect::<String>(), HeaderValue::Int(1));
+        }
+    }
+
+    fn identified(attributes: &[(&str, &str)], user: Option<&str>) -> String {
+        let headers = HeaderTable::new([("outside", read_reversed as HeadersFn)]);
+        let original = Frame::build(FrameKind::Event, attributes.iter().copied(), b"data", &LIMITS).unwrap();
+        let mut frame = original.clone();
+        identify(&headers, &mut frame, user).unwrap();
+        assert_eq!(frame.data(), b"data");
+        assert_eq!(frame == original, frame.as_bytes().as_ptr() == original.as_bytes().as_ptr());
+        frame.attrs().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn only_the_logins_identity_remains() {
+        let forged =
+            [("framegateuser", "x"), ("id", "1"), ("ce-Framegate_User", "y"), ("framegateuser", "z")];
+        assert_eq!(identified(&forged, None), "id=1");
+        assert_eq!(identified(&forged, Some("ann")), "id=1 framegateuser=ann");
+        assert_eq!(identified(&[], Some("ann")), "framegateuser=ann");
+        assert_eq!(identified(&[("id", "1")], None), "id=1");
+    }
+
+    #[test]
+    fn a_plugin_that_knows_nothing_of_identities_cannot_carry_a_forged_one() {
+        assert_eq!(identified(&[("~outside", "ba")], None), "~outside=ba");
+        assert_eq!(identified(&[("~outside", "ba")], Some("ann")), "~outside=ba framegateuser=ann");
+        assert_eq!(identified(&[("~outside", "ba,resu-etagemarf"), ("id", "7")], None), "id=7 ab=1");
+    }
+
+    #[test]
+    fn a_frame_without_room_for_the_identity_is_refused() {
+        let mut frame = Frame::build(FrameKind::Event, [("a", ""); 1024], b"", &LIMITS).unwrap();
+        let error = identify(&HeaderTable::default(), &mut frame, Some("ann")).unwrap_err();
+        assert!(error.to_string().ends_with("leaves no room for the attribute framegateuser"), "{error}");
+    }
+}

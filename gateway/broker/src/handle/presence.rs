@@ -1,0 +1,40 @@
+//! Lists the users who subscribe to a topic.
+
+use super::{Broker, PublishCheck};
+use crate::clock::system_time_ms;
+use crate::presence::{Attendance, UserPage};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+
+impl Broker {
+    /// Returns the users who subscribe to `topic` by its exact name and sort after `after`: at most `limit`,
+    /// and at most [`PRESENCE_USERS_MAX`](crate::limits::PRESENCE_USERS_MAX). Never blocks.
+    ///
+    /// The page is empty unless the principal may read the topic. Call this after
+    /// [`Query::Presence`](crate::Query::Presence), which reports that error and waits for the fence.
+    #[must_use]
+    pub fn present_users(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        topic: &Name,
+        after: Option<&str>,
+        limit: usize,
+    ) -> UserPage {
+        self.shared().presence.users(principal, vhost, topic, after, limit)
+    }
+
+    /// Lists a subscriber as present in `topics`, which it must be allowed to read.
+    pub(super) fn attend(&self, principal: &Principal, vhost: &Name, topics: Vec<Name>) -> Attendance {
+        self.shared().presence.attend(principal, vhost, topics, self.fence(), system_time_ms())
+    }
+}
+
+impl PublishCheck {
+    /// Like [`Broker::present_users`], for the connection's user and vhost.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn present_users(&self, topic: &Name, after: Option<&str>, limit: usize) -> UserPage {
+        self.executor.shared().presence.users(&self.principal.load(), &self.vhost, topic, after, limit)
+    }
+}

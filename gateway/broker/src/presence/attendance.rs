@@ -1,0 +1,78 @@
+//! A subscription's place in the rooms of its topics.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::event::PresentUser;
+use super::rooms::{Registry, Rooms};
+use super::watcher::PresenceWatcher;
+use crate::limits::PRESENCE_USERS_MAX;
+use crate::sort::SharedSort as _;
+use crate::types::fence::Fence;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+
+/// The login name of clients without credentials.
+const ANONYMOUS: &str = "anonymous";
+
+/// Lists a user in the rooms of some topics until it is dropped. The default has no topics.
+#[derive(Default)]
+pub(crate) struct Attendance {
+    rooms: Option<Arc<Rooms>>,
+    /// Sorted and distinct.
+    topics: SmallVec<[Name; 1]>,
+    /// Empty if the client is not listed.
+    user: Name,
+    sees_names: bool,
+}
+
+impl Registry {
+    /// Joins the rooms of `topics`, which `principal` must be allowed to read.
+    pub(crate) fn attend(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        mut topics: Vec<Name>,
+        fence: &Fence,
+        now_ms: u64,
+    ) -> Attendance {
+        if topics.is_empty() {
+            return Attendance::default();
+        }
+        topics.shared_sort();
+        topics.dedup();
+        let rooms = self.rooms(vhost, fence);
+        let sees_names = !principal.is_anonymous_reader();
+        let is_listed = sees_names && !principal.is_internal() && *principal.name() != ANONYMOUS;
+        let user = if is_listed { principal.name().clone() } else { Name::default() };
+        if !user.is_empty() {
+            let name = principal.display_name().and_then(|name| Name::new(name).ok());
+            let joining = PresentUser { user: user.clone(), name, connections: 1, since_ms: now_ms };
+            for topic in &topics {
+                rooms.join(topic, &joining);
+            }
+        }
+        let mut topics = SmallVec::from_vec(topics);
+        topics.shrink_to_fit();
+        Attendance { rooms: Some(rooms), topics, user, sees_names }
+    }
+}
+
+impl Attendance {
+    /// Starts watching the rooms.
+    pub(crate) fn watch(&self) -> PresenceWatcher {
+        let users_max = if self.sees_names { PRESENCE_USERS_MAX } else { 0 };
+        PresenceWatcher::new(self.rooms.clone(), &self.topics, users_max)
+    }
+}
+
+impl Drop for Attendance {
+    fn drop(&mut self) {
+        if let Some(rooms) = self.rooms.as_ref().filter(|_| !self.user.is_empty()) {
+            for topic in &self.topics {
+                rooms.leave(topic, &self.user);
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! What presence queries and watchers return.
+
+use crate::types::name::Name;
+
+/// A user who subscribes to a topic by its exact name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PresentUser {
+    /// The name of the login.
+    pub user: Name,
+    /// The [display name](crate::Principal::display_name) with which the user joined.
+    pub name: Option<Name>,
+    /// The number of the user's subscriptions to the topic.
+    pub connections: u32,
+    /// When the user joined, in Unix milliseconds.
+    pub since_ms: u64,
+}
+
+/// A page of the users of a topic, sorted by the bytes of their login names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UserPage {
+    /// Empty for an [anonymous reader](crate::Principal::anonymous_reader).
+    pub users: Vec<PresentUser>,
+    /// The number of users on all pages.
+    pub total: usize,
+    /// The user after whom the next page starts, unless this page is the last.
+    pub next: Option<Name>,
+}
+
+/// A change in the users of a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PresenceEvent {
+    /// The topic.
+    pub topic: Name,
+    /// What happened.
+    pub change: PresenceChange,
+}
+
+/// The kinds of [`PresenceEvent`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PresenceChange {
+    /// The first page of the current users, which replaces the watcher's list.
+    Sync(UserPage),
+    /// A user's first subscription has started.
+    Join(PresentUser),
+    /// A user's last subscription has ended.
+    Leave(PresentUser),
+}

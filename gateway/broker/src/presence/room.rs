@@ -1,0 +1,107 @@
+//! The users of one topic.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use smallvec::SmallVec;
+
+use super::changes::Changes;
+use super::event::{PresentUser, UserPage};
+use crate::types::name::Name;
+
+/// The number of users above which a sorted array becomes a tree.
+const FEW_MAX: usize = 32;
+
+/// The users of a topic name, and their changes while anybody watches them.
+#[derive(Default)]
+pub(super) struct Room {
+    pub(super) users: Users,
+    pub(super) changes: Option<Box<Changes>>,
+}
+
+impl Room {
+    pub(super) fn is_unused(&self) -> bool {
+        self.users.len() == 0 && self.changes.is_none()
+    }
+}
+
+/// Users by name. Most rooms have one or two, for whom a tree's first node would take ten times the memory.
+pub(super) enum Users {
+    Few(SmallVec<[PresentUser; 1]>),
+    Many(BTreeMap<Name, PresentUser>),
+}
+
+impl Default for Users {
+    fn default() -> Self {
+        Self::Few(SmallVec::new())
+    }
+}
+
+impl Users {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Few(users) => users.len(),
+            Self::Many(users) => users.len(),
+        }
+    }
+
+    /// Counts a subscription of `joining`. Returns whether it is that user's first.
+    pub(super) fn add(&mut self, joining: &PresentUser) -> bool {
+        if let Some(present) = self.get_mut(&joining.user) {
+            present.connections += 1;
+            return false;
+        }
+        match self {
+            Self::Few(users) if users.len() < FEW_MAX => {
+                users.insert(users.partition_point(|other| other.user < joining.user), joining.clone());
+            }
+            Self::Few(users) => {
+                let mut tree = BTreeMap::new();
+                tree.extend(users.drain(..).chain([joining.clone()]).map(|user| (user.user.clone(), user)));
+                *self = Self::Many(tree);
+            }
+            Self::Many(users) => drop(users.insert(joining.user.clone(), joining.clone())),
+        }
+        true
+    }
+
+    /// Counts the end of a subscription. Returns the user if it was the last.
+    pub(super) fn remove(&mut self, user: &Name) -> Option<PresentUser> {
+        let present = self.get_mut(user)?;
+        present.connections -= 1;
+        if present.connections > 0 {
+            return None;
+        }
+        match self {
+            Self::Few(users) => position(users, user).map(|index| users.remove(index)),
+            Self::Many(users) => users.remove(user),
+        }
+    }
+
+    fn get_mut(&mut self, user: &Name) -> Option<&mut PresentUser> {
+        match self {
+            Self::Few(users) => position(users, user).and_then(|index| users.get_mut(index)),
+            Self::Many(users) => users.get_mut(user),
+        }
+    }
+
+    /// Returns at most `limit` users that sort after `after`. A limit of 0 returns only their number.
+    pub(super) fn page(&self, after: Option<&str>, limit: usize) -> UserPage {
+        let page = |rest: &mut dyn Iterator<Item = &PresentUser>| {
+            let users: Vec<_> = rest.take(limit).cloned().collect();
+            let next = rest.next().and(users.last()).map(|last| last.user.clone());
+            UserPage { users, total: self.len(), next }
+        };
+        match self {
+            Self::Few(users) => page(&mut users.iter().filter(|present| Some(present.user.as_str()) > after)),
+            Self::Many(users) => {
+                let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+                page(&mut users.range::<str, _>((start, Bound::Unbounded)).map(|(_, user)| user))
+            }
+        }
+    }
+}
+
+fn position(users: &[PresentUser], user: &Name) -> Option<usize> {
+    users.binary_search_by(|other| other.user.cmp(user)).ok()
+}

@@ -1,0 +1,124 @@
+//! The tables of rooms, one for each vhost that has a subscription.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex, Weak};
+
+use super::changes::{Changes, Waiting};
+use super::event::{PresenceChange, PresentUser, UserPage};
+use super::lock;
+use super::room::Room;
+use crate::limits::PRESENCE_USERS_MAX;
+use crate::types::error::{Access, Kind};
+use crate::types::fence::Fence;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+
+/// The number of tables among which a vhost's rooms are divided. It keeps locks free and resizing short.
+const STRIPES: usize = 128;
+
+/// The presence state of one broker.
+#[derive(Default)]
+pub(crate) struct Registry {
+    vhosts: Mutex<HashMap<Name, Weak<Rooms>>>,
+    /// The number of changes that watchers have not read.
+    pub(super) buffered: Arc<AtomicUsize>,
+}
+
+impl Registry {
+    /// Returns the rooms of a vhost, which last as long as somebody holds them.
+    pub(super) fn rooms(&self, vhost: &Name, fence: &Fence) -> Arc<Rooms> {
+        let mut vhosts = lock(&self.vhosts);
+        if let Some(rooms) = vhosts.get(vhost).and_then(Weak::upgrade) {
+            return rooms;
+        }
+        vhosts.retain(|_, rooms| rooms.strong_count() > 0);
+        let rooms = Arc::new(Rooms {
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            hasher: RandomState::new(),
+            buffered: Arc::clone(&self.buffered),
+            fence: fence.clone(),
+        });
+        vhosts.insert(vhost.clone(), Arc::downgrade(&rooms));
+        rooms
+    }
+
+    /// Returns what `principal` may see of the users of a topic.
+    pub(crate) fn users(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        topic: &Name,
+        after: Option<&str>,
+        limit: usize,
+    ) -> UserPage {
+        let rooms = lock(&self.vhosts).get(vhost).and_then(Weak::upgrade);
+        let Some(rooms) = rooms.filter(|_| principal.allows(Access::Read, Kind::Topic, topic, vhost)) else {
+            return UserPage::default();
+        };
+        let limit = if principal.is_anonymous_reader() { 0 } else { limit.min(PRESENCE_USERS_MAX) };
+        lock(rooms.stripe(topic)).get(topic).map(|room| room.users.page(after, limit)).unwrap_or_default()
+    }
+}
+
+/// The rooms of one vhost, by topic name.
+pub(super) struct Rooms {
+    stripes: Box<[Mutex<HashMap<Name, Room>>]>,
+    hasher: RandomState,
+    buffered: Arc<AtomicUsize>,
+    pub(super) fence: Fence,
+}
+
+impl Rooms {
+    pub(super) fn join(&self, topic: &Name, user: &PresentUser) {
+        notify(self.edit(topic, |room| {
+            let changes = room.users.add(user).then_some(&mut room.changes)?.as_mut()?;
+            Some(changes.push(PresenceChange::Join(user.clone())))
+        }));
+    }
+
+    pub(super) fn leave(&self, topic: &Name, user: &Name) {
+        notify(self.edit(topic, |room| {
+            let user = room.users.remove(user)?;
+            Some(room.changes.as_mut()?.push(PresenceChange::Leave(user)))
+        }));
+    }
+
+    /// Adds a watcher to a room, and returns its position in the room's changes.
+    pub(super) fn watch(&self, topic: &Name) -> u64 {
+        let create = || Box::new(Changes::new(Arc::clone(&self.buffered)));
+        self.edit(topic, |room| room.changes.get_or_insert_with(create).add_watcher())
+    }
+
+    /// Runs `edit` on a room, which is created before and removed afterwards as necessary.
+    pub(super) fn edit<T>(&self, topic: &Name, edit: impl FnOnce(&mut Room) -> T) -> T {
+        let mut rooms = lock(self.stripe(topic));
+        let room = rooms.entry(topic.clone()).or_default();
+        let result = edit(room);
+        if room.is_unused() {
+            rooms.remove(topic);
+            let remaining = rooms.len();
+            if remaining < rooms.capacity() / 8 {
+                rooms.shrink_to(remaining * 2);
+            }
+        }
+        result
+    }
+
+    fn stripe(&self, topic: &Name) -> &Mutex<HashMap<Name, Room>> {
+        &self.stripes[self.hasher.hash_one(topic) as usize % STRIPES]
+    }
+
+    #[cfg(test)]
+    pub(super) fn count(&self) -> usize {
+        self.stripes.iter().map(|stripe| lock(stripe).len()).sum()
+    }
+}
+
+/// Wakes watchers. The room's lock must be released first, because they take it at once.
+fn notify(waiting: Option<Waiting>) {
+    for (signal, index) in waiting.into_iter().flat_map(Waiting::into_values) {
+        signal.notify(index);
+    }
+}

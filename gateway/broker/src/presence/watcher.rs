@@ -1,0 +1,127 @@
+//! Follows the joins and leaves of a subscription's topics.
+//!
+//! Each topic of a watcher is either in its queue of topics with news, or registered with the room, which moves
+//! it to that queue at the next change. A poll without news therefore costs the same for any number of topics.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker, ready};
+
+use super::event::{PresenceChange, PresenceEvent};
+use super::lock;
+use super::rooms::Rooms;
+use crate::invariant::Invariant as _;
+use crate::types::fence::Wait;
+use crate::types::name::Name;
+
+/// Yields the presence events of some topics. Created by
+/// [`Subscription::watch_presence`](crate::Subscription::watch_presence).
+///
+/// The first event of each topic is a [`Sync`](PresenceChange::Sync). A watcher that falls behind gets another
+/// one in place of the changes that it has missed. An anonymous reader gets only those, without names.
+pub struct PresenceWatcher {
+    /// `None` if there are no topics.
+    rooms: Option<Arc<Rooms>>,
+    topics: Box<[Watched]>,
+    signal: Arc<Signal>,
+    /// The number of users in a sync. 0 also hides joins and leaves.
+    users_max: usize,
+    /// Set while the watcher waits for the fence to open.
+    fence_wait: Option<Wait>,
+}
+
+struct Watched {
+    topic: Name,
+    /// The sequence number of the next change to read.
+    position: u64,
+    is_synced: bool,
+}
+
+/// The indexes of a watcher's topics that have news, and the task to wake for more.
+pub(super) struct Signal(Mutex<(VecDeque<usize>, Option<Waker>)>);
+
+impl Signal {
+    pub(super) fn notify(&self, index: usize) {
+        let mut state = lock(&self.0);
+        state.0.push_back(index);
+        let waker = state.1.take();
+        drop(state);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    fn poll_index(&self, context: &Context<'_>) -> Poll<usize> {
+        let (indexes, waker) = &mut *lock(&self.0);
+        if let Some(index) = indexes.pop_front() {
+            return Poll::Ready(index);
+        }
+        match waker {
+            Some(waker) => waker.clone_from(context.waker()),
+            None => *waker = Some(context.waker().clone()),
+        }
+        Poll::Pending
+    }
+}
+
+impl PresenceWatcher {
+    pub(super) fn new(rooms: Option<Arc<Rooms>>, topics: &[Name], users_max: usize) -> Self {
+        let watch = |topic: &Name| {
+            Some(Watched { topic: topic.clone(), position: rooms.as_ref()?.watch(topic), is_synced: false })
+        };
+        let topics: Box<[_]> = topics.iter().filter_map(watch).collect();
+        let signal = Arc::new(Signal(Mutex::new(((0..topics.len()).collect(), None))));
+        Self { rooms, topics, signal, users_max, fence_wait: None }
+    }
+
+    /// Returns the next event, or registers the task's waker. Once the broker has lost its shard, this stays
+    /// pending, and the subscription reports the end.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<PresenceEvent> {
+        let Some(rooms) = &self.rooms else { return Poll::Pending };
+        if self.fence_wait.is_some() || !rooms.fence.is_open() {
+            let opened =
+                ready!(self.fence_wait.get_or_insert_with(|| rooms.fence.wait()).as_mut().poll(context));
+            self.fence_wait = None;
+            if opened.is_err() {
+                return Poll::Pending;
+            }
+        }
+        loop {
+            let index = ready!(self.signal.poll_index(context));
+            let Watched { topic, position, is_synced } = &mut self.topics[index];
+            let read = rooms.edit(topic, |room| {
+                let changes = room.changes.as_mut().invariant("a watched room has a change buffer")?;
+                let change = if *is_synced && self.users_max > 0 { changes.read(position) } else { None };
+                let change = change.unwrap_or_else(|| {
+                    changes.skip(position);
+                    PresenceChange::Sync(room.users.page(None, self.users_max))
+                });
+                Some((change, changes.wait(&self.signal, index, *position)))
+            });
+            let Some((change, is_waiting)) = read else { continue };
+            *is_synced = true;
+            if !is_waiting {
+                lock(&self.signal.0).0.push_back(index);
+            }
+            return Poll::Ready(PresenceEvent { topic: topic.clone(), change });
+        }
+    }
+}
+
+impl Drop for PresenceWatcher {
+    fn drop(&mut self) {
+        let Some(rooms) = &self.rooms else { return };
+        for Watched { topic, position, .. } in &self.topics {
+            rooms.edit(topic, |room| {
+                room.changes.take_if(|changes| changes.remove_watcher(&self.signal, *position));
+            });
+        }
+    }
+}
+
+impl fmt::Debug for PresenceWatcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PresenceWatcher").field("topics", &self.topics.len()).finish_non_exhaustive()
+    }
+}
