@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
+use bytes::BytesMut;
 use framegate_broker::HeaderValue;
+use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, unescape_bytes};
 
 use crate::codec::{Properties, Table, TableWriter, Value};
@@ -23,6 +25,25 @@ pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) 
     for entry in table.iter() {
         visit(&String::from_utf8_lossy(entry.key), typed(&entry.value));
     }
+}
+
+/// Returns the encoded properties with `user` as the only header that names the publisher.
+pub(crate) fn replace_user(encoded: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+    let properties = Properties::parse(encoded).ok()?;
+    let mut table = BytesMut::new();
+    let mut writer = TableWriter::begin(&mut table);
+    for entry in properties.headers.iter().flat_map(|headers| headers.iter()) {
+        if !is_user_header(&String::from_utf8_lossy(entry.key)) {
+            writer.copy(&entry);
+        }
+    }
+    if let Some(user) = user {
+        writer.text(FRAMEGATEUSER, user.as_bytes());
+    }
+    writer.end();
+    let mut out = BytesMut::new();
+    Properties { headers: Some(Table::parse(table.get(4..)?).ok()?), ..properties }.put(&mut out);
+    Some(out.into())
 }
 
 /// Converts a field value. Tables and arrays become JSON text.

@@ -86,9 +86,11 @@ impl Representation {
     }
 }
 
-/// Returns whether a frame was published over AMQP. A message without properties has no attributes.
+/// Returns whether a frame was published over AMQP. One without properties has at most the publisher's identity.
 fn is_native(frame: &Frame) -> bool {
-    frame.attr_count() == 0 || frame.private().is_some_and(|(adaptor, _)| adaptor == ADAPTOR)
+    frame.attr_count() == 0
+        || (frame.attr_count() == 1 && frame.attr(names::FRAMEGATEUSER).is_some())
+        || frame.private().is_some_and(|(adaptor, _)| adaptor == ADAPTOR)
 }
 
 /// Returns whether a frame is a CloudEvent that was published over another protocol.

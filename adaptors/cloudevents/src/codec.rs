@@ -11,7 +11,7 @@ use framegate_adaptor_api::{
 };
 use framegate_broker::{Delivery, FeedEvent, HeaderTable};
 use framegate_frame::Frame;
-use framegate_frame::names::{DATASCHEMA, EMTTL, SOURCE};
+use framegate_frame::names::{DATASCHEMA, EMTTL, FRAMEGATEUSER, SOURCE};
 
 use crate::adaptor::{NAME, NOW_MS};
 use crate::event::{DataChunks, DataFormat, Event, JsonFormat, LogPosition, Receipt};
@@ -35,7 +35,7 @@ pub(crate) struct ChunkedEvent {
     pub(crate) rest: Option<DataChunks>,
 }
 
-/// JSON text in two parts. `tail` is empty unless the data is large, and is then shared between consumers.
+/// JSON text in two parts. Large data is in `tail`, where consumers share it.
 pub(crate) struct SplitJson {
     pub(crate) head: Bytes,
     pub(crate) tail: Bytes,
@@ -160,8 +160,16 @@ impl Codec {
         SplitJson { head, tail: rest.map(|rest| rest.into_shared(&self.converter)).unwrap_or_default() }
     }
 
-    /// Encodes only the `data` or `data_base64` member.
-    pub(crate) fn data_member(&self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
+    /// Encodes only the `data` or `data_base64` member, after `user` if the message names its publisher.
+    pub(crate) fn data_member(&self, message: Egress<'_>) -> Result<SplitJson, AdaptError> {
+        let data = self.data_only(message)?;
+        let Some(user) = message.frame.attr(FRAMEGATEUSER) else { return Ok(data.into()) };
+        let separator = if data.is_empty() { "" } else { "," };
+        let head = format!("\"user\":{}{separator}", serde_json::Value::from(user));
+        Ok(SplitJson { head: head.into(), tail: data })
+    }
+
+    fn data_only(&self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
         let mut format = DataFormat::default();
         let member = self.encode(Egress { frame: &self.to_event(message.frame), ..message }, &mut format)?;
         Ok(format.chunks.map_or(member, |chunks| {

@@ -15,7 +15,7 @@
 //! | Whitespace, member order and escapes in the envelope | Compact JSON in canonical order |
 //! | `data` string with a content type other than JSON | The same text with normalized escapes |
 //! | `data_base64` with a JSON or text content type | `data`, if the bytes are valid for that type |
-//! | `empopck`, `emmqoffset`, `emmqpartition`, `emorigin`, `framegatetopic` | Removed, because the server sets them |
+//! | `empopck`, `emmqoffset`, `emmqpartition`, `emorigin`, `framegatetopic`, `framegateuser` | Removed, because the server sets them |
 //! | Invalid attribute name from another protocol | Reduced to lower-case letters and digits; dropped if in use |
 //! | Attribute value with control characters | Dropped |
 //! | MessagePack that JSON can represent | `data` with `application/json` |

@@ -4,8 +4,11 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::BytesMut;
 use framegate_adaptor_api::metadata::EventHeaders;
+use framegate_adaptor_api::msgpack::replace_lone_surrogates;
 use framegate_broker::{Death, HeaderValue};
+use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, unescape_bytes};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -38,8 +41,41 @@ pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) 
     });
     if let (Ok(()), Some(headers)) = (parsed, headers) {
         // The headers were validated when the message was published.
-        let _ = json::members(headers, |name, raw| visit(&name, value(raw)));
+        let _ = members_lossy(headers, &mut |name, raw| visit(name, value(raw)));
     }
+}
+
+/// Visits every header. An unpaired surrogate in a name must not hide the headers after it.
+fn members_lossy(headers: &str, visit: &mut dyn FnMut(&str, &str)) -> Result<(), serde_json::Error> {
+    if !headers.contains('\\') {
+        return json::members(headers, |name, raw| visit(&name, raw));
+    }
+    let repaired = replace_lone_surrogates(headers.as_bytes());
+    json::members(&String::from_utf8_lossy(&repaired), |name, raw| visit(&name, raw))
+}
+
+/// Returns the private attribute with `user` as the only header that names the publisher.
+pub(crate) fn replace_user(private: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+    let (mut buffer, mut original) = (BytesMut::new(), "{}");
+    let mut object = Object::begin(&mut buffer);
+    let parsed = json::members(str::from_utf8(private).ok()?, |name, raw| match &*name {
+        "headers" => original = raw,
+        name => object.raw(name, raw),
+    });
+    parsed.ok()?;
+    let mut headers = Object::begin(object.name("headers"));
+    let copied = members_lossy(original, &mut |name, raw| {
+        if !is_user_header(name) {
+            headers.raw(name, raw);
+        }
+    });
+    copied.ok()?;
+    if let Some(user) = user {
+        headers.field(FRAMEGATEUSER, user);
+    }
+    headers.end();
+    object.end();
+    Some(buffer.into())
 }
 
 /// Finds the CloudEvents attributes in a validated `headers` object.

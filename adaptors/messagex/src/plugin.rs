@@ -6,6 +6,7 @@ use framegate_adaptor_api::codec::PrivateFilterPlugin;
 use framegate_adaptor_api::{
     AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext, inventory,
 };
+use framegate_broker::UserHeaderPlugin;
 
 use crate::adaptor::Messagex;
 use crate::headers::{self, ADAPTOR};
@@ -25,6 +26,7 @@ inventory::submit! {
     AdaptorPlugin { name: ADAPTOR, build: || Arc::new(Messagex), headers: Some(headers::read) }
 }
 
+inventory::submit! { UserHeaderPlugin::new(ADAPTOR, headers::replace_user) }
 inventory::submit! { PrivateFilterPlugin::new(ADAPTOR, crate::private_filter::filter) }
 
 inventory::submit! {

@@ -168,6 +168,16 @@ pub(crate) fn read_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValu
     }
 }
 
+/// Returns the header lines with `user` as the only one that names the publisher.
+pub(crate) fn replace_user(lines: &[u8], user: Option<&str>) -> Option<Vec<u8>> {
+    let (headers, mut out) = (Headers::parse(lines, Version::V1_2).ok()?, BytesMut::new());
+    let others = headers.iter().filter(|(name, _)| !names::is_user_header(name));
+    for (name, value) in others.chain(user.map(|user| (names::FRAMEGATEUSER, user))) {
+        put_header(&mut out, Version::V1_2, name, value);
+    }
+    Some(out.into())
+}
+
 /// Accepts well-formed headers from a topic engine. They hold no claims that a publisher could not make.
 pub(crate) fn filter_private(lines: &[u8]) -> Option<Cow<'_, [u8]>> {
     Headers::parse(lines, Version::V1_2).is_ok().then_some(Cow::Borrowed(lines))

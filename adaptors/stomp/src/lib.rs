@@ -11,7 +11,7 @@ mod session;
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::broker::ReplyPrefix;
+use framegate_adaptor_api::broker::{ReplyPrefix, UserHeaderPlugin};
 use framegate_adaptor_api::codec::PrivateFilterPlugin;
 use framegate_adaptor_api::{AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, inventory};
 
@@ -39,4 +39,5 @@ inventory::submit! {
     AdaptorPlugin::new(NAME, || Arc::new(adaptor::Stomp)).with_headers(adaptor::read_headers)
 }
 inventory::submit! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
+inventory::submit! { UserHeaderPlugin::new(NAME, adaptor::replace_user) }
 inventory::submit! { ReplyPrefix::new(REPLY_PREFIX) }

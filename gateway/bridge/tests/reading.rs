@@ -1,9 +1,9 @@
 //! Copies an engine's records into the broker.
 
-use framegate_broker::{Overflow, QueueProperties, Request};
+use framegate_broker::{Overflow, Principal, QueueProperties, Request};
 use framegate_engine::{Partition, TopicEngine};
 
-use crate::support::{Setup, event, text};
+use crate::support::{Setup, event, name, text};
 
 fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()
@@ -159,4 +159,37 @@ async fn lite_topics_beyond_the_limit_are_poisoned() {
     }
     let keys: Vec<_> = gateway.take("all", 3).await.iter().map(|m| m.envelope.key().to_owned()).collect();
     assert_eq!(keys, ["orders.new/1", "framegate.poison", "orders.new/1"]);
+}
+
+#[tokio::test]
+async fn only_an_unchanged_record_of_the_gateway_names_its_publisher() {
+    for codec in ["frame", "cloudevents-json", "raw"] {
+        let setup = Setup::new();
+        let gateway = setup.start_with_signatures(codec).await;
+        gateway.bind("all", "#", Default::default()).await;
+        let ann = Principal::unrestricted(name("ann")).with_publisher_identity();
+        gateway.broker.call(&ann, &name("/"), Request::Publish(event("orders.new", "1"))).await.unwrap();
+        assert_eq!(gateway.take("all", 1).await[0].frame.attr("framegateuser"), Some("ann"), "{codec}");
+        gateway.stop().await;
+
+        let (_, signed) = setup.engine.records("orders.new").remove(0);
+        let (mut unsigned, mut changed) = (signed.clone(), signed.clone());
+        unsigned.headers.retain(|(name, _)| name != "framegate-signature");
+        changed.headers.push(("Framegate-User".to_owned(), "ann".into()));
+        setup.write_record("orders.new", unsigned);
+        setup.write_record("orders.new", changed);
+        setup.write_record("orders.other", signed.clone());
+        setup.write_record("orders.new", signed);
+
+        // The key survives the restart, so only the exact copy keeps its user.
+        let gateway = setup.start_with_signatures(codec).await;
+        let mut claims = Vec::new();
+        for message in gateway.take("all", 4).await {
+            let position =
+                format!("{}/{}", message.envelope.key(), message.frame.attr("emmqoffset").unwrap());
+            let users = message.frame.attrs().filter(|(_, value)| *value == "ann");
+            claims.extend(users.map(|(name, _)| format!("{position} {name}")));
+        }
+        assert_eq!(claims, ["orders.new/3 framegateuser"], "{codec}");
+    }
 }

@@ -52,9 +52,16 @@ impl Setup {
     }
 
     pub(crate) fn start(&self) -> Gateway {
+        self.start_bridges(self.start_broker(), record_format("frame"))
+    }
+
+    pub(crate) async fn start_with_signatures(&self, codec: &str) -> Gateway {
         let broker = self.start_broker();
-        let format =
-            RecordFormat::new("frame", &Adaptors::collect().expect("registry")).expect("known codec");
+        let format = record_format(codec).with_signatures(&broker, &name("/")).await;
+        self.start_bridges(broker, format)
+    }
+
+    fn start_bridges(&self, broker: Broker, format: RecordFormat) -> Gateway {
         let engine: Arc<dyn TopicEngine> = Arc::new(self.engine.clone());
         let bridges = Bridges::start(&broker, vec![(self.settings.clone(), engine, format)]).expect("starts");
         Gateway { broker, bridges }
@@ -62,9 +69,12 @@ impl Setup {
 
     /// Writes a record as another client of the engine would.
     pub(crate) fn write_value(&self, topic: &str, value: Option<&[u8]>) {
+        self.write_record(topic, Record::new(None, Vec::new(), value.map(|bytes| bytes.to_vec().into())));
+    }
+
+    pub(crate) fn write_record(&self, topic: &str, record: Record) {
         self.engine.create(topic, 1).expect("created");
         let (done, result) = std::sync::mpsc::channel();
-        let record = Record::new(None, Vec::new(), value.map(|bytes| bytes.to_vec().into()));
         self.engine.send(topic, record, Box::new(move |sent| drop(done.send(sent))));
         result.recv().expect("answered").expect("stored");
     }
@@ -147,6 +157,10 @@ impl Gateway {
         self.bridges.stop().await;
         self.broker.stop().await.expect("stops");
     }
+}
+
+fn record_format(codec: &str) -> RecordFormat {
+    RecordFormat::new(codec, &Adaptors::collect().expect("registry")).expect("known codec")
 }
 
 pub(crate) fn admin() -> Principal {

@@ -7,6 +7,7 @@ use framegate_bridge::{BridgeSettings, Bridges, RecordFormat};
 use framegate_broker::external::ExternalTopics;
 use framegate_broker::{Broker, BrokerError, Name};
 use framegate_engine::{EnginePlugin, EngineSettings};
+use tokio::runtime::Handle;
 
 use crate::config::{Config, ConfigError, EngineSection, Origins, StartOffset};
 use crate::exit::FatalError;
@@ -71,7 +72,7 @@ pub(crate) fn external_topics(config: &Config, shard: u16) -> Vec<ExternalTopics
 }
 
 /// Opens the engines of a shard and starts their bridges. It succeeds even if an engine is down. Blocks, and
-/// needs the context of a runtime.
+/// needs a blocking thread of a runtime.
 pub(crate) fn start(
     engines: &[PreparedEngine],
     shard: u16,
@@ -83,6 +84,7 @@ pub(crate) fn start(
         let failed =
             |error: String| FatalError::failed(format!("cannot open engine {:?}: {error}", engine.name));
         let format = RecordFormat::new(&engine.codec, adaptors).map_err(|error| failed(error.to_string()))?;
+        let format = Handle::current().block_on(format.with_signatures(broker, &engine.bridge.topics.vhost));
         let client = (engine.plugin.open)(&engine.client).map_err(|error| failed(error.to_string()))?;
         opened.push((engine.bridge.clone(), client, format));
     }

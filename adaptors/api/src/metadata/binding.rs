@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use framegate_broker::{HeaderTable, HeaderValue};
 use framegate_frame::Frame;
 use framegate_frame::names::{
-    DATACONTENTTYPE, DATASCHEMA, EMCORRELATIONID, EMTTL, ID, PARTITIONKEY, REPLYTO, SOURCE, SPECVERSION,
-    SUBJECT, TIME, TYPE,
+    DATACONTENTTYPE, DATASCHEMA, EMCORRELATIONID, EMTTL, FRAMEGATEUSER, ID, PARTITIONKEY, REPLYTO, SOURCE,
+    SPECVERSION, SUBJECT, TIME, TYPE,
 };
 
 use super::headers::{header_text, visit_headers};
@@ -50,13 +50,18 @@ pub fn visit_unmapped_headers(
     headers: &HeaderTable,
     visit: &mut dyn FnMut(&str, HeaderValue<'_>),
 ) {
-    let mut aliases = BTreeSet::new();
+    let (mut aliases, mut user) = (BTreeSet::new(), frame.attr(FRAMEGATEUSER));
     headers.read(frame, &mut |name, value| {
+        user.take_if(|_| name == FRAMEGATEUSER);
         aliases.extend(strip_event_prefix(name).map(str::to_owned));
         if !is_mapped_header(frame, name) {
             visit(name, value);
         }
     });
+    // An adaptor without a `UserHeaderPlugin` does not have the identity among its headers.
+    if let Some(user) = user {
+        visit(FRAMEGATEUSER, HeaderValue::Text(user.into()));
+    }
     if aliases.is_empty() {
         return;
     }

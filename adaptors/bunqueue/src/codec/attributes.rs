@@ -64,6 +64,34 @@ impl Attributes {
         Some((header, data.slice(data.len() - member_bytes..)))
     }
 
+    /// Corrects the publisher's identity in data that has its own member `key`, because a worker cannot tell
+    /// that member from an inserted one. Returns `None` if there is nothing to correct.
+    pub(crate) fn correct_user(data: &[u8], key: &str, user: Option<&str>) -> Option<Bytes> {
+        let Item::Map(members) = Raw::parse(data)?.item() else { return None };
+        let is_key = |name: Raw<'_>| matches!(name.item(), Item::Text(name) if name == key);
+        members.get(key)?;
+        let mut buffer = BytesMut::with_capacity(data.len());
+        let mut object = MapWriter::begin(&mut buffer);
+        for (name, value) in members {
+            let (true, Item::Map(claims)) = (is_key(name), value.item()) else {
+                object.entry(name.bytes()).extend_from_slice(value.bytes());
+                continue;
+            };
+            let mut corrected = object.map(key);
+            for (name, value) in claims {
+                if !matches!(name.item(), Item::Text(name) if names::is_user_header(name)) {
+                    corrected.entry(name.bytes()).extend_from_slice(value.bytes());
+                }
+            }
+            if let Some(user) = user {
+                corrected.text(names::FRAMEGATEUSER, user);
+            }
+            corrected.end();
+        }
+        object.end();
+        Some(buffer.freeze())
+    }
+
     /// Copies the attributes that do not describe the old data to a frame with new data.
     pub(crate) fn copy_to(&self, frame: &Frame) -> Result<Frame, FrameError> {
         let copied = self.0.iter().filter(|(name, _)| {

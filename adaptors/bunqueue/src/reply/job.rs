@@ -104,8 +104,9 @@ fn encode_job(
     map.text("id", &job.id);
     map.text("queue", &job.queue);
     let message = codec.message(info);
-    // Only a job that was published as a plain message (`is_passing`) has attributes to report.
-    let attributes = job.is_passing.then(|| codec.attributes(&message));
+    // Only a plain message (`is_passing`) or a job that names its publisher has attributes to report.
+    let has_attributes = job.is_passing || message.attr(names::FRAMEGATEUSER).is_some();
+    let attributes = has_attributes.then(|| codec.attributes(&message));
     map.text("name", job_name(&message));
     put_data(&mut map, info, &options, attributes.as_ref(), codec, splices);
     if let Some(attributes) = &attributes {
@@ -251,9 +252,15 @@ fn put_data(
     let name_in_data = codec.is_legacy && options.is_truthy(LEGACY);
     let changed = info.ties.as_deref().filter(|dependencies| dependencies.is_changed);
     let (header, bytes) = codec.data_parts(&info.frame);
-    let inserted = attributes.zip(codec.attributes_key.as_deref()).filter(|_| header.is_empty());
-    let (header, bytes) =
-        inserted.and_then(|(attributes, key)| attributes.insert_into(&bytes, key)).unwrap_or((header, bytes));
+    let changed_data = codec.attributes_key.as_deref().filter(|_| header.is_empty()).and_then(|key| {
+        attributes.and_then(|attributes| attributes.insert_into(&bytes, key)).or_else(|| {
+            Some((
+                BytesMut::new(),
+                Attributes::correct_user(&bytes, key, info.frame.attr(names::FRAMEGATEUSER))?,
+            ))
+        })
+    });
+    let (header, bytes) = changed_data.unwrap_or((header, bytes));
     let has_data = !header.is_empty() || !bytes.is_empty();
     if let Some(splices) = splices.filter(|_| has_data && !name_in_data && changed.is_none()) {
         let buffer = map.name("data");

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::metadata::TOPIC;
 use framegate_adaptor_api::payload::MediaClass;
 use framegate_frame::is_reserved_from_clients;
-use framegate_frame::names::{CONTENTENCODING, DATACONTENTTYPE, EMTTL};
+use framegate_frame::names::{CONTENTENCODING, DATACONTENTTYPE, EMTTL, is_user_header};
 use serde_json::value::RawValue;
 
 use super::EventError;
@@ -80,10 +80,11 @@ impl Event {
             }
         }
         let mut event = Self { attributes, data };
-        // A forwarded event must not keep the topic from which it was received.
-        event
-            .attributes
-            .retain(|attribute| !is_reserved_from_clients(&attribute.name) && attribute.name != TOPIC);
+        // A forwarded event must not keep the topic from which it was received. The broker removes a client's
+        // `framegateuser` too, but not from a structured event that is unwrapped at delivery.
+        event.attributes.retain(|Attribute { name, .. }| {
+            !is_reserved_from_clients(name) && name != TOPIC && !is_user_header(name)
+        });
         violations.into_result(event)
     }
 

@@ -19,6 +19,7 @@ const PARAMETERS: &[&str] = &[
     "accept",
     "access_token",
     "ack",
+    "after",
     "before",
     "buffer",
     "credit",

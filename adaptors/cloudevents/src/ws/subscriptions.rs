@@ -244,7 +244,7 @@ impl Subscriptions {
         let is_provisional = !entry.requires_acks() && delivery.token.is_some();
         let encoded = match entry.encoding {
             Encoding::Structured => entry.codec.split_json(self.codec.delivery(delivery)),
-            Encoding::Data => entry.codec.data_member(self.codec.delivery(delivery)).map(Into::into),
+            Encoding::Data => entry.codec.data_member(self.codec.delivery(delivery)),
         };
         let outcome = if let Ok(json) = encoded {
             let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
@@ -277,7 +277,7 @@ impl Subscriptions {
             FeedItem::Event(event) => {
                 let encoded = match entry.encoding {
                     Encoding::Structured => shared_json(event, codec),
-                    Encoding::Data => codec.data_member(codec.feed_event(event)).ok().map(Into::into),
+                    Encoding::Data => codec.data_member(codec.feed_event(event)).ok(),
                 };
                 if let Some(json) = encoded {
                     codec.counters.delivered.add(1);

@@ -9,7 +9,9 @@ use framegate_adaptor_api::metadata::RECORD_TIMESTAMP;
 use framegate_broker::external::ExternalMessage;
 use framegate_broker::{Dedup, Name};
 use framegate_engine::{Record, RecordPosition};
-use framegate_frame::names::{EMMQOFFSET, EMMQPARTITION, EMORIGIN, ID, PARTITIONKEY, SID};
+use framegate_frame::names::{
+    EMMQOFFSET, EMMQPARTITION, EMORIGIN, FRAMEGATEUSER, ID, PARTITIONKEY, SID, is_user_header,
+};
 use framegate_frame::{Frame, FrameHead, FrameKind};
 use sha2::{Digest, Sha256};
 
@@ -74,7 +76,11 @@ impl RecordFormat {
             content.attributes.set(EMORIGIN, origin);
         }
 
+        content.attributes.retain(|name, _| !is_user_header(name));
         if content.kind == FrameKind::Event {
+            if let Some(user) = self.signer.as_ref().and_then(|signer| signer.verify(&topic, record)) {
+                content.attributes.set(FRAMEGATEUSER, user);
+            }
             content.describe_record(record);
         }
 

@@ -13,8 +13,8 @@ use framegate_broker::external::{ExternalMessage, parent_topic};
 use framegate_broker::{AMQ_TOPIC, HeaderTable, HeaderValue, Name, Origin};
 use framegate_engine::Record;
 use framegate_frame::names::{
-    CONTEXT, CONV, EMMQOFFSET, EMMQPARTITION, EMORIGIN, ERR, ETYPE, ID, JOBID, META, MODEL, PARTITIONKEY,
-    SID, SOURCE, SPECVERSION, STREAM_REPLY_TO, TYPE,
+    CONTEXT, CONV, EMMQOFFSET, EMMQPARTITION, EMORIGIN, ERR, ETYPE, FRAMEGATEUSER, ID, JOBID, META, MODEL,
+    PARTITIONKEY, SID, SOURCE, SPECVERSION, STREAM_REPLY_TO, TYPE,
 };
 use framegate_frame::{Event, Frame, FrameError, FrameKind, StreamChunk, StreamRequest, WireCodec};
 use uuid::Uuid;
@@ -126,6 +126,9 @@ impl RecordFormat {
         }
         let mut record = Record::new(key, headers, value);
         record.timestamp_ms = timestamp_ms;
+        if let Some((signer, user)) = self.signer.as_ref().zip(frame.attr(FRAMEGATEUSER)) {
+            signer.sign(&message.topic, user, &mut record);
+        }
         Ok(record)
     }
 

@@ -16,6 +16,7 @@ pub(super) const CONTENT_TYPE: &str = "content-type";
 pub(super) const ENVELOPE: &str = "framegate-envelope";
 pub(super) const LITE: &str = "framegate-lite";
 pub(super) const PRIVATE: &str = "framegate-private";
+pub(super) const SIGNATURE: &str = "framegate-signature";
 /// Holds the attributes that cannot be headers of their own, as a URL query string.
 const ATTRIBUTES: &str = "framegate-attributes";
 
@@ -32,7 +33,7 @@ pub(super) fn fits(name: &str, value: &str) -> bool {
 }
 
 fn is_own_header(name: &str) -> bool {
-    matches!(name, ENVELOPE | LITE | PRIVATE | ATTRIBUTES)
+    matches!(name, ENVELOPE | LITE | PRIVATE | SIGNATURE | ATTRIBUTES)
 }
 
 /// Writes each attribute as a header if it would be read back unchanged, and the rest in one escaped header.

@@ -9,6 +9,7 @@ mod encode;
 mod envelope;
 mod error;
 mod headers;
+mod identity;
 mod poison;
 mod private;
 #[cfg(test)]
@@ -21,11 +22,12 @@ pub use error::FormatError;
 use framegate_adaptor_api::codec::RAW;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Adaptors, WireCodecPlugin};
-use framegate_broker::HeaderTable;
+use framegate_broker::{Broker, HeaderTable, Name};
 use framegate_engine::RecordPosition;
 use framegate_frame::Frame;
 
 use self::codec::Codecs;
+use self::identity::Signer;
 
 /// The attribute that marks a message whose record has a null value.
 const TOMBSTONE: &str = "framegatetombstone";
@@ -50,6 +52,8 @@ pub struct RecordFormat {
     scope: Arc<str>,
     /// The `source` of an event that has none.
     source: Arc<str>,
+    /// Without it, no record has a publisher's identity when it is read.
+    signer: Option<Arc<Signer>>,
 }
 
 impl RecordFormat {
@@ -71,8 +75,18 @@ impl RecordFormat {
             is_binary: true,
             scope: Arc::default(),
             source: Arc::default(),
+            signer: None,
         };
         Ok(format.with_scope("/"))
+    }
+
+    /// Signs the records that name their publisher in `framegateuser`, so that they keep that attribute when
+    /// they are read. The first call for a vhost stores a key in it. A failure is logged.
+    pub async fn with_signatures(self, broker: &Broker, vhost: &Name) -> Self {
+        let signer = Signer::load(broker, vhost).await.inspect_err(|error| {
+            tracing::warn!(%vhost, error, "cannot load the signing key; events of engines will lack framegateuser");
+        });
+        Self { signer: signer.ok().map(Arc::new), ..self }
     }
 
     /// Sets the vhost, which is part of deduplication keys and of the generated `source`.
