@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 fn history(gateway: &Gateway, query: &str) -> Vec<Value> {
     let path = format!("/v1/topics/chat/history{query}");
-    serde_json::from_value(http::request(&gateway.address("http"), "GET", &path, &[], b"").json()).unwrap()
+    serde_json::from_value(http::request(&gateway.address("http"), "GET", &path, &[], b"").json())
+        .expect("a batch")
 }
 
 #[test]

@@ -112,8 +112,8 @@ const FORGERIES: [(&str, Forgery); 13] = [
         let mut client = messagex(gateway, token);
         let command = r#"{"version":1,"type":"COMMAND","command":"PUBLISH","requestId":"x","payload":{
             "exchange":"amq.topic","routingKey":"t","body":1,"headers":{"\ud800":1,"\u0066ramegateuser":"forged"}}}"#;
-        client.write_frame(command.as_bytes()).unwrap();
-        Box::new(client.try_response("x").unwrap().unwrap())
+        client.write_frame(command.as_bytes()).expect("sent");
+        Box::new(client.try_response("x").expect("a response").expect("accepted"))
     }),
     ("STOMP", |gateway, token| {
         let headers = [&SPELLINGS.map(|name| (name, FORGED))[..], &[("destination", "/topic/t")]].concat();

@@ -40,7 +40,8 @@ pub(super) fn token(subject: &str, name: &str, scope: &str) -> String {
     if !name.is_empty() {
         claims["name"] = name.into();
     }
-    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes())).unwrap()
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(SECRET.as_bytes()))
+        .expect("a token")
 }
 
 /// Returns the headers that log in with `token`. An empty token is left out.
@@ -63,7 +64,8 @@ pub(super) fn sse(gateway: &Gateway, token: &str, query: &str) -> Sse {
 }
 
 pub(super) fn websocket(gateway: &Gateway, token: &str) -> Ws {
-    Ws::try_connect(&gateway.address("http"), &format!("?access_token={token}"), "framegate.v1.json").unwrap()
+    Ws::try_connect(&gateway.address("http"), &format!("?access_token={token}"), "framegate.v1.json")
+        .expect("connected")
 }
 
 pub(super) fn stomp(gateway: &Gateway, token: &str) -> Stomp {
@@ -87,8 +89,9 @@ fn presence(gateway: &Gateway, token: &str, topic: &str, query: &str) -> Value {
 fn users(page: &Value) -> Value {
     let mut users = page["users"].clone();
     for user in users.as_array_mut().unwrap_or_else(|| panic!("no users in {page}")) {
-        let since = user.as_object_mut().unwrap().remove("since").unwrap();
-        let since_ms = since.as_str().unwrap().parse::<jiff::Timestamp>().unwrap().as_millisecond();
+        let since = user.as_object_mut().expect("an object").remove("since").expect("a time");
+        let since_ms =
+            since.as_str().expect("text").parse::<jiff::Timestamp>().expect("RFC 3339").as_millisecond();
         assert!(since_ms.unsigned_abs().abs_diff(now_ms()) < 3_600_000, "{since}");
     }
     users
@@ -96,7 +99,7 @@ fn users(page: &Value) -> Value {
 
 fn next_change(stream: &mut Sse) -> Value {
     loop {
-        let event = stream.try_next().unwrap().expect("an open stream");
+        let event = stream.try_next().expect("read").expect("an open stream");
         if event.name == "framegate" && event.json().get("presence").is_some() {
             return event.json();
         }
