@@ -166,6 +166,7 @@ impl From<LoginError> for Failure {
                 Self::new(Code::AuthFailed, capitalized(&cause.to_string()))
             }
             LoginError::Broker(cause) => cause.into(),
+            LoginError::Unavailable => Self::new(Code::InternalError, capitalized(&error.to_string())),
             other => Self::new(Code::AuthFailed, capitalized(&other.to_string())),
         }
     }

@@ -109,6 +109,9 @@ fn login_error(error: LoginError) -> Response {
     if let LoginError::Broker(error) = error {
         return broker_error(error);
     }
+    if error == LoginError::Unavailable {
+        return failure(StatusCode::SERVICE_UNAVAILABLE, &error.into());
+    }
     let mut response =
         failure(StatusCode::UNAUTHORIZED, &Failure::new(Code::Unauthorized, error.to_string()));
     let challenge = header::HeaderValue::from_static("Basic realm=\"framegate\"");

@@ -2,8 +2,8 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use framegate_adaptor_api::http::engine_problem;
-use framegate_adaptor_api::{LoginError, problem};
+use framegate_adaptor_api::LoginError;
+use framegate_adaptor_api::http::{engine_problem, problem_with_reason};
 use framegate_broker::routes::RouteError;
 use framegate_broker::{BrokerError, JobError, Reply};
 use serde::{Deserialize, Serialize};
@@ -17,12 +17,15 @@ pub struct Error {
     message: String,
     #[serde(skip)]
     cause: Option<Box<BrokerError>>,
+    /// Why a login was refused.
+    #[serde(skip)]
+    reason: Option<Box<str>>,
 }
 
 impl Error {
     /// Creates an error. `code` is in snake case.
     pub fn new(status: u16, code: &str, message: impl Into<String>) -> Self {
-        Self { status, code: code.into(), message: message.into(), cause: None }
+        Self { status, code: code.into(), message: message.into(), cause: None, reason: None }
     }
 
     /// The request has an invalid value (400).
@@ -109,7 +112,8 @@ impl From<BrokerError> for Error {
             }
             _ => (409, "refused"),
         };
-        Self { status, code: code.into(), message: error.to_string(), cause: Some(Box::new(error)) }
+        let message = error.to_string();
+        Self { cause: Some(Box::new(error)), ..Self::new(status, code, message) }
     }
 }
 
@@ -117,7 +121,11 @@ impl From<LoginError> for Error {
     fn from(error: LoginError) -> Self {
         match error {
             LoginError::Broker(error) => error.into(),
-            other => Self::new(401, "unauthenticated", other.to_string()),
+            LoginError::Unavailable => Self::new(503, "auth_unavailable", error.to_string()),
+            _ => Self {
+                reason: error.reason().map(Box::from),
+                ..Self::new(401, "unauthenticated", error.to_string())
+            },
         }
     }
 }
@@ -139,7 +147,7 @@ impl From<RouteError> for Error {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = problem(status, &self.code, &self.message);
+        let mut response = problem_with_reason(status, &self.code, &self.message, self.reason.as_deref());
         if status == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static("Bearer, Basic realm=\"framegate\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);

@@ -42,6 +42,9 @@ pub(crate) enum Command {
     Import(ImportArgs),
     /// Print the hash of a password, for `password_hash` in the configuration.
     HashPassword(HashPasswordArgs),
+    /// Sign JSON Web Tokens for development.
+    #[command(subcommand)]
+    Jwt(crate::auth::JwtCommand),
     /// Print the completion script of a shell.
     Completions {
         /// The shell.

@@ -47,6 +47,7 @@ fn run(cli: &Cli) -> Result<Exit, FatalError> {
         Some(Command::Migrate(args)) => migrate::migrate(args),
         Some(Command::Import(args)) => run_import(args),
         Some(Command::HashPassword(args)) => client::hash_password(args),
+        Some(Command::Jwt(command)) => command.run(),
         Some(Command::Completions { shell }) => print_completions(*shell),
     }
 }

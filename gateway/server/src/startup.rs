@@ -191,6 +191,7 @@ async fn start_node(
         addresses: addresses.concat(),
         users,
         poll_identity: Arc::default(),
+        login_log: Arc::default(),
         policy,
         settings: config
             .protocols

@@ -161,10 +161,7 @@ async fn caller(gateway: &Gateway, headers: &HeaderMap) -> Result<Caller, Respon
             } else {
                 "invalid credentials"
             };
-            let mut response =
-                framegate_adaptor_api::problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            Err(response)
+            Err(framegate_adaptor_api::http::login_problem(&error, "unauthorized", &error.explain(detail)))
         }
     }
 }

@@ -23,7 +23,10 @@ impl AmqpSession {
                     handshake::put_tune(&self.settings, out);
                     self.state = State::AwaitingTuneOk;
                 }
-                Err(_) => self.state = State::Refusing { mechanism, until: None },
+                Err(error) => {
+                    self.state =
+                        State::Refusing { failure: Box::new(refusal(&error, &mechanism)), until: None };
+                }
             },
             State::Opening => match result {
                 Ok(welcome) => self.open_vhost(welcome, out),
@@ -43,7 +46,7 @@ impl AmqpSession {
                             )
                         }
                         LoginError::Broker(error) => self.dispatcher.connection.failure(error, OPEN),
-                        error => Failure::new(Code::NotAllowed, OPEN, error.to_string()),
+                        error => Failure::new(code(&error, Code::NotAllowed), OPEN, error.to_string()),
                     };
                     self.send_close(&failure, out);
                 }
@@ -59,22 +62,21 @@ impl AmqpSession {
         match result {
             _ if self.state != State::Open => {}
             Ok(()) => put_method(out.buffer(), 0, &Method::ConnectionUpdateSecretOk {}),
-            Err(_) => {
-                self.fail(&Failure::new(Code::NotAllowed, UPDATE_SECRET, "New secret was refused"), out);
+            Err(error) => {
+                let text = "New secret was refused";
+                let text = if error.is_unverified() { error.explain(text) } else { text.to_owned() };
+                self.fail(&Failure::new(code(&error, Code::NotAllowed), UPDATE_SECRET, text), out);
             }
         }
     }
 
     /// Reports a failed login after its delay.
-    pub(super) fn reject_login(&mut self, mechanism: &str, out: &mut Outbound) -> Result<(), SessionError> {
-        let text = format!(
-            "Login was refused using authentication mechanism {mechanism}. For details see the broker logfile."
-        );
+    pub(super) fn reject_login(&mut self, failure: &Failure, out: &mut Outbound) -> Result<(), SessionError> {
         if !self.dispatcher.connection.capabilities.authentication_failure_close {
             self.state = State::Closed;
-            return Err(SessionError::new(text));
+            return Err(SessionError::new(failure.reason()));
         }
-        self.send_close(&Failure::new(Code::AccessRefused, MethodId::NONE, text), out);
+        self.send_close(failure, out);
         Ok(())
     }
 
@@ -87,4 +89,18 @@ impl AmqpSession {
         self.state = State::Open;
         put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(&[]) });
     }
+}
+
+fn refusal(error: &LoginError, mechanism: &str) -> Failure {
+    let text = format!("Login was refused using authentication mechanism {mechanism}");
+    let text = match error {
+        LoginError::Token(..) | LoginError::Unavailable => error.explain(&text),
+        _ => format!("{text}. For details see the broker logfile."),
+    };
+    Failure::new(code(error, Code::AccessRefused), MethodId::NONE, text)
+}
+
+/// Clients reconnect after 320, whereas the other codes tell them that their credentials are wrong.
+fn code(error: &LoginError, refused: Code) -> Code {
+    if *error == LoginError::Unavailable { Code::ConnectionForced } else { refused }
 }

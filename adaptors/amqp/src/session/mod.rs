@@ -60,7 +60,7 @@ enum State {
     LoggingIn(Credentials, Box<str>),
     /// The reply to a failed login is being delayed. The first tick sets the deadline.
     Refusing {
-        mechanism: Box<str>,
+        failure: Box<Failure>,
         until: Option<Duration>,
     },
     AwaitingTuneOk,
@@ -455,13 +455,13 @@ impl Session for AmqpSession {
             self.heartbeat.received();
         }
         let wait = match &mut self.state {
-            State::Refusing { mechanism, until } => {
+            State::Refusing { failure, until } => {
                 let until = *until.get_or_insert(now + self.settings.login_refusal_delay);
                 if now < until {
                     return Ok(until - now);
                 }
-                let mechanism = mechanism.clone();
-                self.reject_login(&mechanism, out)?;
+                let failure = failure.clone();
+                self.reject_login(&failure, out)?;
                 CLOSE_TIMEOUT
             }
             State::Closing { until } => {

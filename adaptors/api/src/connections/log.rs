@@ -1,6 +1,6 @@
 //! Logs the events of connections at a bounded rate, so that clients cannot flood the log.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use framegate_broker::rate_limit::RateLimiter;
@@ -27,23 +27,34 @@ pub(crate) enum Severity {
 }
 
 pub(super) struct ConnectionLog {
-    started: Instant,
-    info: Budget,
-    warnings: Budget,
-    refusals: Budget,
+    info: LogLimit,
+    warnings: LogLimit,
+    pub(super) refusals: Arc<LogLimit>,
 }
 
-/// A rate limiter, and the number of lines that it has refused since the last one that it allowed.
-struct Budget(Mutex<(RateLimiter, u64)>);
+/// Limits the rate of one kind of log line. The default allows 100 lines at once, and then 5 per second.
+#[derive(Debug)]
+pub struct LogLimit {
+    started: Instant,
+    /// The limiter, and the number of lines that it has refused since the last one that it allowed.
+    state: Mutex<(RateLimiter, u64)>,
+}
 
-impl Budget {
-    fn new(per_second: u64, burst: u64) -> Self {
-        Self(Mutex::new((RateLimiter::new(per_second, Duration::from_secs(1), burst), 0)))
+impl LogLimit {
+    /// Allows `burst` lines at once, and then one per `interval`.
+    #[must_use]
+    pub fn new(interval: Duration, burst: u64) -> Self {
+        Self { started: Instant::now(), state: Mutex::new((RateLimiter::new(1, interval, burst), 0)) }
     }
 
     /// Returns the number of suppressed lines to report, or `None` if this line is suppressed too.
-    fn acquire(&self, now: Duration) -> Option<u64> {
-        let (limiter, suppressed) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    #[must_use]
+    pub fn acquire(&self) -> Option<u64> {
+        self.acquire_at(self.started.elapsed())
+    }
+
+    fn acquire_at(&self, now: Duration) -> Option<u64> {
+        let (limiter, suppressed) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if limiter.try_acquire(1, now) {
             return Some(std::mem::take(suppressed));
         }
@@ -52,14 +63,16 @@ impl Budget {
     }
 }
 
+impl Default for LogLimit {
+    fn default() -> Self {
+        Self::new(Duration::from_millis(200), 100)
+    }
+}
+
 impl Default for ConnectionLog {
     fn default() -> Self {
-        Self {
-            started: Instant::now(),
-            info: Budget::new(20, 200),
-            warnings: Budget::new(5, 100),
-            refusals: Budget::new(5, 100),
-        }
+        let info = LogLimit::new(Duration::from_millis(50), 200);
+        Self { info, warnings: LogLimit::default(), refusals: Arc::default() }
     }
 }
 
@@ -76,9 +89,9 @@ impl ConnectionLog {
         let suppressed = match severity {
             Severity::Debug => tracing::enabled!(Level::DEBUG).then_some(0),
             Severity::Info if !tracing::enabled!(Level::INFO) => None,
-            Severity::Info => self.info.acquire(self.started.elapsed()),
-            Severity::Warning => self.warnings.acquire(self.started.elapsed()),
-            Severity::Refusal => self.refusals.acquire(self.started.elapsed()),
+            Severity::Info => self.info.acquire(),
+            Severity::Warning => self.warnings.acquire(),
+            Severity::Refusal => self.refusals.acquire(),
         };
         let Some(suppressed) = suppressed else { return };
         let (principal, vhost) = entry.state().login.clone().unzip();
@@ -115,9 +128,9 @@ mod tests {
 
     #[test]
     fn lines_above_the_rate_are_counted_in_the_next_line() {
-        let budget = Budget::new(5, 100);
-        assert_eq!((0..1000).filter_map(|_| budget.acquire(Duration::ZERO)).count(), 100);
-        assert_eq!(budget.acquire(Duration::from_secs(1)), Some(900));
-        assert_eq!(budget.acquire(Duration::from_secs(1)), Some(0));
+        let budget = LogLimit::default();
+        assert_eq!((0..1000).filter_map(|_| budget.acquire_at(Duration::ZERO)).count(), 100);
+        assert_eq!(budget.acquire_at(Duration::from_secs(1)), Some(900));
+        assert_eq!(budget.acquire_at(Duration::from_secs(1)), Some(0));
     }
 }

@@ -25,6 +25,7 @@ mod status;
 pub use details::ConnectionDetails;
 pub use entry::ConnectionHandle;
 pub use http::{HttpPeer, Tracked};
+pub use log::LogLimit;
 pub(crate) use log::Severity;
 pub(crate) use registration::{Registration, wait_for_expiry};
 pub(crate) use registry::LoginStage;

@@ -9,7 +9,7 @@ use framegate_broker::{BrokerError, LimitRefusals, Name, Principal};
 use tokio::time::{Instant, timeout_at};
 
 use super::entry::{Entry, State};
-use super::log::ConnectionLog;
+use super::log::{ConnectionLog, LogLimit};
 use super::{ClientId, ConnectionStatus, Disconnect, Endpoint, Transport};
 
 /// How long a listing waits for sessions to describe themselves. They answer even while output is blocked.
@@ -69,6 +69,13 @@ impl Connections {
             log: ConnectionLog::default(),
             limits: AssertUnwindSafe(OnceLock::new()),
         }
+    }
+
+    /// Logs failed logins within a limit that others share.
+    #[must_use]
+    pub fn with_login_log(mut self, limit: Arc<LogLimit>) -> Self {
+        self.log.refusals = limit;
+        self
     }
 
     /// Sets where the connection limit of a vhost is looked up, and where refused logins are counted. Only the

@@ -32,7 +32,7 @@ pub use engine::{EngineTopics, engine_problem};
 pub use json_body::JsonBody;
 pub use long_poll::LongPoll;
 pub use parameters::KnownParameters;
-pub use problem::{is_retryable, problem_with_reason};
+pub use problem::{is_retryable, login_problem, problem_with_reason};
 pub use query::Query;
 pub use revocation::{until_revoked, unwatch_login, watch_login};
 pub use segmented::SegmentedBody;

@@ -4,6 +4,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
 
+use crate::session::LoginError;
+
 const RETRY_AFTER_SECONDS: &str = "1";
 
 /// Returns whether a request that failed with `status` may succeed if it is repeated unchanged.
@@ -39,5 +41,16 @@ pub fn problem_with_reason(status: StatusCode, code: &str, detail: &str, reason:
     if retryable {
         headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
     }
+    response
+}
+
+/// Builds the response to a failed login: 401 with `code` and a Bearer challenge, or 503 if it may be retried.
+#[must_use]
+pub fn login_problem(error: &LoginError, code: &str, detail: &str) -> Response {
+    if *error == LoginError::Unavailable {
+        return problem(StatusCode::SERVICE_UNAVAILABLE, "auth_unavailable", detail);
+    }
+    let mut response = problem_with_reason(StatusCode::UNAUTHORIZED, code, detail, error.reason());
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     response
 }

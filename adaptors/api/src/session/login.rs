@@ -82,7 +82,7 @@ pub enum LoginError {
     #[error(transparent)]
     Broker(#[from] BrokerError),
     /// A JWT was refused. The text explains the fault to the client.
-    #[error("login refused: {1}")]
+    #[error("JWT refused: {1}")]
     Token(TokenFault, String),
     /// The credentials cannot be checked now, so the client should keep them and retry.
     #[error("the token cannot be verified now, because the issuer's keys are unavailable; try again later")]
@@ -99,6 +99,16 @@ impl LoginError {
             Self::Required => Some("missing"),
             Self::Token(fault, _) => Some(fault.as_str()),
             Self::Broker(_) | Self::Unavailable => None,
+        }
+    }
+
+    /// Returns `refusal`, a protocol's usual text for invalid credentials, with the cause if one is known.
+    #[must_use]
+    pub fn explain(&self, refusal: &str) -> String {
+        match self {
+            Self::Refused | Self::Required => refusal.to_owned(),
+            Self::Token(_, detail) => format!("{refusal}: {detail}"),
+            Self::Broker(_) | Self::Unavailable => self.to_string(),
         }
     }
 

@@ -73,10 +73,12 @@ impl HttpService {
             Some(RouteMatch { route, .. }) if self.is_public(route.action) => self.public_client(),
             _ => match self.log_in(&parts.headers, &query).await {
                 Ok(client) => client,
-                Err(LoginError::Broker(error)) => return json(&failure(&error.to_string()), 503),
-                Err(_) => {
+                Err(error @ (LoginError::Broker(_) | LoginError::Unavailable)) => {
+                    return json(&failure(&error.to_string()), 503);
+                }
+                Err(error) => {
                     self.services.hub.emit("auth:failed", json!({"transport": "http"}));
-                    return json(&failure("Unauthorized"), 401);
+                    return json(&failure(&error.explain("Unauthorized")), 401);
                 }
             },
         };
@@ -185,7 +187,7 @@ impl HttpService {
     async fn log_in(&self, headers: &HeaderMap, query: &Query) -> Result<Client, LoginError> {
         let token = query.get("access_token");
         match self.context.client(headers, token).await {
-            Err(LoginError::Refused) if self.context.allows_anonymous() => {
+            Err(error) if error.is_unverified() && self.context.allows_anonymous() => {
                 self.context.client(&HeaderMap::new(), None).await
             }
             result => result,

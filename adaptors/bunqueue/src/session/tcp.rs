@@ -236,14 +236,11 @@ impl Session for BunqueueSession {
                     }
                 }
             }
-            (Err(LoginError::Refused), LoginAttempt::Token(req_id, _)) if self.anonymous => {
+            (Err(error), LoginAttempt::Token(req_id, _)) if error.is_unverified() && self.anonymous => {
                 self.log_in(Credentials::Anonymous, LoginAttempt::AnonymousFallback(req_id), out);
             }
             (Err(error), attempt) => {
-                let text = match &error {
-                    LoginError::Broker(error) => error.to_string(),
-                    _ => "Invalid token".to_owned(),
-                };
+                let text = error.explain("Invalid token");
                 match attempt {
                     LoginAttempt::Token(req_id, _) | LoginAttempt::AnonymousFallback(req_id) => {
                         put_error(&req_id, &text, out);

@@ -189,10 +189,10 @@ impl WsSession {
                 // The upgrade request has authenticated the client, so the token is only verified.
                 let token = Credentials::Token(Secret(fields.text("token").unwrap_or_default().to_owned()));
                 if !self.context.allows_anonymous()
-                    && self.context.authenticator.authenticate(&token, false).await.is_err()
+                    && let Err(error) = self.context.authenticator.authenticate(&token, false).await
                 {
                     self.presence.emit_auth_failure();
-                    return Err("Invalid token".into());
+                    return Err(error.explain("Invalid token").into());
                 }
                 put_done(req_id, out);
             }

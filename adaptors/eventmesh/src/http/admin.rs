@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, Response, StatusCode, header};
 use axum::routing::any;
-use framegate_adaptor_api::{Client, HttpContext, credentials_of};
+use framegate_adaptor_api::{Client, HttpContext, LoginError, credentials_of};
 use framegate_broker::{GroupInfo, GroupStart, HistoryQuery, Name, Query, Reply, Request as BrokerRequest};
 use serde_json::{Value, json};
 
@@ -45,6 +45,7 @@ async fn administrator(context: &HttpContext, headers: &HeaderMap) -> Result<Cli
             principal.check_vhost(&context.vhost)?;
             Ok(Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() })
         }
+        Err(cause @ (LoginError::Token(..) | LoginError::Unavailable)) => Err(cause.into()),
         _ => Err(error),
     }
 }

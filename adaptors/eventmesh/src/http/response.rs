@@ -81,7 +81,8 @@ impl From<LoginError> for HttpError {
         match error {
             LoginError::Broker(error) => error.into(),
             LoginError::Required => Self::new(StatusCode::UNAUTHORIZED, "missing credential"),
-            _ => Self::new(StatusCode::UNAUTHORIZED, "invalid credential"),
+            LoginError::Unavailable => Self::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+            _ => Self::new(StatusCode::UNAUTHORIZED, error.explain("invalid credential")),
         }
     }
 }

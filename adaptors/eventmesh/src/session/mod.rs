@@ -239,8 +239,10 @@ impl Session for EventMeshSession {
             }
             // The SDKs always send a name and a password, so fall back to anonymous access where it is
             // allowed.
-            Err(LoginError::Refused)
-                if self.context.anonymous && agent.credentials() != Credentials::Anonymous =>
+            Err(error)
+                if error.is_unverified()
+                    && self.context.anonymous
+                    && agent.credentials() != Credentials::Anonymous =>
             {
                 out.login = Some(Login { credentials: Credentials::Anonymous, vhost: None });
                 let agent = UserAgent { username: None, token: None, ..*agent };

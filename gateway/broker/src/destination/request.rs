@@ -62,8 +62,8 @@ pub(crate) fn authorize(
     Ok(Authorized(request))
 }
 
-/// Returns `NotFound` for a refused request that looks for a queue where there is only a topic that the user's
-/// scopes cover. The client's session then uses that topic as a stream.
+/// Returns `NotFound` for a refused request that looks for a queue where there is none, if the user's scopes
+/// cover the topic of that name. The client's session then uses that topic as a stream, or reports it missing.
 fn missing_queue(
     topology: &Topology,
     principal: &Principal,
@@ -76,8 +76,9 @@ fn missing_queue(
         _ => return None,
     };
     let is_covered = |access| principal.covers_key(access, AMQ_TOPIC, name, vhost);
-    let is_stream = topology.queue(vhost, name).is_none() && topology.topic(vhost, name).is_some();
-    (is_stream && (is_covered(Access::Read) || is_covered(Access::Write))).then(|| BrokerError::NotFound {
+    let is_stream =
+        is_covered(Access::Read) || (is_covered(Access::Write) && topology.topic(vhost, name).is_some());
+    (is_stream && topology.queue(vhost, name).is_none()).then(|| BrokerError::NotFound {
         kind: Kind::Queue,
         name: name.clone(),
         vhost: vhost.clone(),

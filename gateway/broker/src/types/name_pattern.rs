@@ -108,6 +108,11 @@ impl NamePattern {
         Ok(Self(Arc::new(Compiled { text: text.into(), globs: Some(globs), matcher })))
     }
 
+    /// Returns the literal parts of each glob, if the pattern is made [of globs](Self::from_globs).
+    pub(crate) fn globs(&self) -> Option<impl Iterator<Item = impl Iterator<Item = &str>>> {
+        Some(self.0.globs.as_ref()?.iter().map(|glob| glob.split(ANY_TEXT)))
+    }
+
     /// Returns whether this pattern certainly matches every name that `other` does.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         match (&self.0.globs, &other.0.globs) {

@@ -14,6 +14,7 @@ use framegate_broker::Principal;
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::watch;
 
+pub(crate) use self::jwt::JwtCommand;
 use self::jwt::JwtLogins;
 pub(crate) use self::settings::{AuthDigests, AuthSettings, defines_logins};
 
@@ -65,7 +66,7 @@ impl Logins {
                 self.jwt.login(&password.0).await
             }
             // A configured token may itself have the form of a JWT.
-            Credentials::Token(token) if self.jwt.recognizes(&token.0) => {
+            Credentials::Token(token) if self.jwt.resembles(&token.0) => {
                 match self.identity.authenticate(credentials, anonymous).await {
                     Err(_) => self.jwt.login(&token.0).await,
                     accepted => accepted,

@@ -1,8 +1,11 @@
 //! The `[auth]` section: users, tokens and permissions.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize, Serializer};
+
+use super::one_or_many::OneOrMany;
 
 /// `[auth]`: users and tokens of all protocols.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -22,8 +25,14 @@ pub(crate) struct AuthSection {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct JwtSection {
-    pub(crate) issuer: String,
-    pub(crate) audience: String,
+    pub(crate) issuer: OneOrMany,
+    pub(crate) audience: OneOrMany,
+    /// The claims of which one must name the audience.
+    pub(crate) audience_claim: OneOrMany,
+    /// The first of these claims that a token has identifies the user.
+    pub(crate) user_claim: OneOrMany,
+    /// The first of these claims that a token has is the name that other users see.
+    pub(crate) name_claim: OneOrMany,
     /// Where the issuer publishes its keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) jwks_url: Option<String>,
@@ -33,23 +42,43 @@ pub(crate) struct JwtSection {
     pub(crate) jwks_refresh_ms: u64,
     /// How far the claim `nbf` may be in the future.
     pub(crate) leeway_ms: u64,
-    pub(crate) scope_claim: String,
+    pub(crate) scope_claim: OneOrMany,
     /// Scopes without this prefix are ignored.
     pub(crate) scope_prefix: String,
+    /// The scopes that stand for a role, a group or any other entry of the scope claims.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) scope_aliases: BTreeMap<String, OneOrMany>,
+    /// The scopes that every token has.
+    pub(crate) default_scopes: OneOrMany,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rabbitmq_scopes: Option<bool>,
     pub(crate) keys: Vec<JwtKeySection>,
+}
+
+impl JwtSection {
+    /// Without a prefix, a scope such as `read:*/*` may be meant for another service.
+    pub(crate) fn accepts_rabbitmq_scopes(&self) -> bool {
+        self.rabbitmq_scopes.unwrap_or(!self.scope_prefix.is_empty())
+    }
 }
 
 impl Default for JwtSection {
     fn default() -> Self {
         Self {
-            issuer: String::new(),
-            audience: String::new(),
+            issuer: "".into(),
+            audience: "".into(),
+            audience_claim: "aud".into(),
+            user_claim: "sub".into(),
+            name_claim: "name".into(),
             jwks_url: None,
             jwks_authority_file: None,
             jwks_refresh_ms: 300_000,
             leeway_ms: 5000,
-            scope_claim: "scope".to_owned(),
+            scope_claim: "scope".into(),
             scope_prefix: String::new(),
+            scope_aliases: BTreeMap::new(),
+            default_scopes: OneOrMany::default(),
+            rabbitmq_scopes: None,
             keys: Vec::new(),
         }
     }

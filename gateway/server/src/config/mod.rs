@@ -18,6 +18,7 @@ mod jetstream;
 mod layers;
 mod listener;
 mod normalize;
+mod one_or_many;
 mod secrets;
 mod sections;
 mod text;

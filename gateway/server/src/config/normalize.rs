@@ -21,7 +21,13 @@ pub(super) fn normalize(config: &mut Table, origins: &Origins) -> Result<(), Con
 fn visit(path: &[&str], label: &str, value: &mut Value, origins: &Origins) -> Result<(), ConfigError> {
     match (path, value) {
         // The keys of these tables are chosen by the user or a client library, and imply no unit.
-        (["placement"] | ["storage", "options"] | ["engines", _, "client"], _) => {}
+        (
+            ["placement"]
+            | ["auth", "jwt", "scope_aliases"]
+            | ["storage", "options"]
+            | ["engines", _, "client"],
+            _,
+        ) => {}
         (["protocols", name], section) if is_accepted_by_plugin(name, section) => {}
         (_, Value::Table(table)) => {
             for (key, value) in table {

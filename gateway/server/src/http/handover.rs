@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Path, RawQuery, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
 use axum::routing::post;
-use framegate_adaptor_api::http::Query;
+use framegate_adaptor_api::http::{Query, login_problem};
 use framegate_adaptor_api::{Authenticator, credentials_of, problem};
 use serde_json::json;
 
@@ -35,11 +35,7 @@ async fn handover(
     let credentials = credentials_of(&headers, query.get("access_token"));
     let user = match authenticator.authenticate(&credentials, node.allows_anonymous()).await {
         Ok(user) => user,
-        Err(error) => {
-            let mut response = problem(StatusCode::UNAUTHORIZED, "unauthenticated", &error.to_string());
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            return response;
-        }
+        Err(error) => return login_problem(&error, "unauthenticated", &error.to_string()),
     };
     if !user.has_tag("administrator") {
         let detail = format!("user '{}' needs the tag administrator", user.name());

@@ -103,7 +103,7 @@ fn is_site(listener: &Listener) -> bool {
 fn audited_authenticator(node: &Node, listener: &Listener, protocol: &'static str) -> Arc<dyn Authenticator> {
     let users: Arc<dyn Authenticator> = node.users.clone();
     let vhost = Name::new(&listener.plan.vhost).unwrap_or_default();
-    Arc::new(AuditedAuthenticator::new(&users, &listener.stats, protocol, vhost))
+    Arc::new(AuditedAuthenticator::new(&users, &listener.stats, &node.login_log, protocol, vhost))
 }
 
 /// Merges two routers, turning axum's panic about overlapping paths into a startup error.

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::{Adaptors, UnfinishedBudget};
 use tokio::sync::watch;
 
@@ -41,6 +42,8 @@ pub(crate) struct Node {
     pub(crate) users: Arc<Logins>,
     /// The reads of shard 0 that keep `users` current.
     pub(crate) poll_identity: Arc<IdentityPolls>,
+    /// Limits the log lines about failed logins, on all listeners together.
+    pub(crate) login_log: Arc<LogLimit>,
     pub(crate) policy: Policy,
     /// The configuration section of each protocol.
     pub(crate) settings: BTreeMap<String, Arc<serde_json::Value>>,

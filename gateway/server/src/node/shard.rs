@@ -63,7 +63,9 @@ impl LocalShard {
         let config = &node.config;
         let adaptors = collect_adaptors(config)?;
         let state = adaptors.state().clone();
-        state.get_or_init(|| Connections::for_shard(index, config.shards));
+        state.get_or_init(|| {
+            Connections::for_shard(index, config.shards).with_login_log(Arc::clone(&node.login_log))
+        });
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
         broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));

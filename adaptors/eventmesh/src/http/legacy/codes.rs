@@ -91,12 +91,16 @@ pub(crate) async fn login(state: &HttpState, headers: &HeaderMap) -> Result<Clie
     };
     let context = &state.context;
     let principal = match context.authenticator.authenticate(&credentials, context.anonymous).await {
-        Err(LoginError::Refused) if context.allows_anonymous() => {
+        Err(error) if error.is_unverified() && context.allows_anonymous() => {
             context.authenticator.authenticate(&Credentials::Anonymous, true).await
         }
         other => other,
     };
-    let principal = principal.map_err(|error| Failure::from_http(error.into(), RetCode::Refused))?;
+    let principal = principal.map_err(|error| match error {
+        // This is the only code that tells a client to try again.
+        LoginError::Unavailable => Failure(RetCode::RateLimited, error.to_string()),
+        _ => Failure::from_http(error.into(), RetCode::Refused),
+    })?;
     principal
         .check_vhost(&context.vhost)
         .map_err(|error| Failure::from_http(error.into(), RetCode::Refused))?;

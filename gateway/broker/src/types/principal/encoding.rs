@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::key_rules::KeyRule;
 use super::login::LoginTerms;
 use super::{AccessRules, Inner, Principal, VhostGrant};
 use crate::types::name::Name;
@@ -22,6 +23,9 @@ struct Encoded {
     grants: Vec<(String, [EncodedRules; 3])>,
     topic_grants: Vec<(String, String, EncodedRules)>,
     terms: LoginTerms,
+    /// For each grant: whether a rule is for reading, its exchanges and its keys.
+    #[serde(default)]
+    key_rules: Vec<Vec<(bool, NamePattern, NamePattern)>>,
 }
 
 fn encode(rules: &AccessRules) -> EncodedRules {
@@ -40,6 +44,12 @@ impl Serialize for Principal {
                 .map(|g| (g.vhost.to_string(), g.exchange.to_string(), encode(&g.keys)))
                 .collect(),
             terms: terms.clone(),
+            key_rules: grants
+                .iter()
+                .map(|g| {
+                    g.key_rules.iter().map(|r| (r.is_read, r.exchanges.clone(), r.keys.clone())).collect()
+                })
+                .collect(),
         };
         encoded.serialize(serializer)
     }
@@ -63,8 +73,12 @@ impl<'de> Deserialize<'de> for Principal {
             topic_grants: Vec::new(),
             terms: encoded.terms,
         };
+        let mut all_key_rules = encoded.key_rules.into_iter();
         for (vhost, rules) in encoded.grants {
-            inner.grants.push(VhostGrant { vhost: name(&vhost)?, rules: rules.map(&mut decode) });
+            let key_rules = all_key_rules.next().into_iter().flatten();
+            let key_rules =
+                key_rules.map(|(is_read, exchanges, keys)| KeyRule { is_read, exchanges, keys }).collect();
+            inner.grants.push(VhostGrant { vhost: name(&vhost)?, rules: rules.map(&mut decode), key_rules });
         }
         for (vhost, exchange, keys) in encoded.topic_grants {
             let (vhost, exchange) = (name(&vhost)?, name(&exchange)?);

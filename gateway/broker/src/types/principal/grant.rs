@@ -1,5 +1,6 @@
 //! A user's permissions in one vhost.
 
+use super::key_rules::KeyRule;
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
 use crate::types::name_pattern::NamePattern;
@@ -55,6 +56,7 @@ impl AccessRules {
 pub struct VhostGrant {
     pub(super) vhost: Name,
     pub(super) rules: [AccessRules; 3],
+    pub(super) key_rules: Vec<KeyRule>,
 }
 
 impl VhostGrant {
@@ -67,7 +69,7 @@ impl VhostGrant {
     /// Applies separate rules to each kind of object.
     #[must_use]
     pub fn by_kind(vhost: Name, queues: AccessRules, topics: AccessRules, exchanges: AccessRules) -> Self {
-        Self { vhost, rules: [queues, topics, exchanges] }
+        Self { vhost, rules: [queues, topics, exchanges], key_rules: Vec::new() }
     }
 
     pub(super) fn pattern(&self, access: Access, kind: Kind) -> Option<&NamePattern> {
@@ -81,6 +83,7 @@ impl VhostGrant {
 
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.rules.iter().zip(&other.rules).all(|(ours, theirs)| ours.covers(theirs))
+            && [Access::Write, Access::Read].into_iter().all(|access| self.covers_keys(other, access))
     }
 }
 

@@ -154,6 +154,15 @@ impl Principal {
         self.allows(access, Kind::Topic, key, vhost) && (access != Access::Read || topics.covers_binding(key))
     }
 
+    /// Returns whether [`with_topic_keys`](Self::with_topic_keys) gives this user a right on `amq.topic`.
+    fn needs_topic_keys(&self, vhost: &str) -> bool {
+        let is_indirect = |access| {
+            self.grant(vhost).is_some_and(|grant| grant.pattern(access, Kind::Topic).is_some())
+                && !self.allows(access, Kind::Exchange, AMQ_TOPIC, vhost)
+        };
+        self.inner.terms.has_topic_keys && [Access::Write, Access::Read].into_iter().any(is_indirect)
+    }
+
     /// Sets what [`revocation`](Self::revocation) asks.
     #[must_use]
     pub fn with_validator(mut self, validator: Arc<dyn LoginValidator>) -> Self {
@@ -210,6 +219,7 @@ impl Principal {
             })
         };
         keeps_objects
+            && (self.inner.terms.has_topic_keys || !earlier.needs_topic_keys(vhost))
             && earlier.tags().iter().all(|tag| self.has_tag(tag))
             && self.inner.topic_grants.iter().all(|grant| keeps_keys(&grant.exchange))
     }

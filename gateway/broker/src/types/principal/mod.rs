@@ -2,7 +2,9 @@
 
 mod encoding;
 mod grant;
+mod key_rules;
 mod login;
+mod overlap;
 
 use std::sync::Arc;
 
@@ -242,6 +244,7 @@ impl Principal {
     fn allows_key(&self, access: Access, exchange: &str, key: Option<&str>, vhost: &str) -> bool {
         self.topic_grant(vhost, exchange)
             .is_none_or(|grant| grant.allows_user(self.name(), vhost, access, key))
+            && self.grant(vhost).is_none_or(|grant| grant.allows_key(access, exchange, key))
     }
 
     /// Like `allows`, without topic permissions.

@@ -16,12 +16,15 @@ use tokio::sync::Mutex;
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 
+use super::claims::shown;
 use super::keys::{KEYS_MAX, Key};
 use crate::config::{ConfigError, JwtSection, Origins, read_text};
 use crate::shutdown::blocking;
 
-/// Tokens with unknown keys, and failures, cause at most one fetch in this time.
+/// Tokens with unknown keys cause at most one fetch in this time, and failures at most one warning.
 pub(super) const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// The time after a failed fetch at which a token with an unknown key may cause the next.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: u64 = 256 * 1024;
 const REFRESH_MS: std::ops::RangeInclusive<u64> = 1000..=86_400_000;
@@ -38,7 +41,11 @@ pub(super) struct Jwks {
 #[derive(Default)]
 struct Fetches {
     last_attempt: Option<Instant>,
-    last_success: Option<Instant>,
+    last_warning: Option<Instant>,
+    /// Whether the last attempt succeeded.
+    is_current: bool,
+    /// The keys of the last set that cannot verify tokens, and have been reported.
+    unsupported: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -60,11 +67,11 @@ impl Jwks {
                 .map_or(Ok(None), |_| Err(authority_error("needs jwks_url")));
         };
         // A URL with credentials is refused, and must not be printed.
-        let shown = if url.contains('@') { "***".to_owned() } else { format!("{url:?}") };
+        let masked = if url.contains('@') { "***".to_owned() } else { format!("{url:?}") };
         let sink = Sink::parse(url, true).ok().filter(|sink| sink.secure || is_loopback(&sink.host));
         let Some(sink) = sink else {
             let expected = "expected an https URL without credentials, or an http URL of a loopback address";
-            return Err(origins.error("auth.jwt.jwks_url", shown, expected));
+            return Err(origins.error("auth.jwt.jwks_url", masked, expected));
         };
         if !REFRESH_MS.contains(&section.jwks_refresh_ms) {
             let expected = format!("must be between {} and {}", REFRESH_MS.start(), REFRESH_MS.end());
@@ -103,56 +110,77 @@ impl Jwks {
         self.refresh_interval
     }
 
-    /// Returns the minimum time between two fetches.
+    /// Returns the minimum time between a successful fetch and the next.
     pub(super) fn retry_interval(&self) -> Duration {
         self.refresh_interval.min(FETCH_INTERVAL_MIN)
     }
 
-    /// Fetches the keys if they are at least `age` old and the rate limit allows it. A failure keeps the old
-    /// keys. `identity` is notified if a key was withdrawn.
-    pub(super) async fn refresh(self: &Arc<Self>, age: Duration, identity: &Arc<Identity>) {
+    /// Fetches the keys if they are at least `age` old and the rate limit allows it, and returns whether the
+    /// last fetch succeeded. A failure keeps the old keys. `identity` is notified if a key was withdrawn.
+    pub(super) async fn refresh(self: &Arc<Self>, age: Duration, identity: &Arc<Identity>) -> bool {
         let mut fetches = Arc::clone(&self.fetches).lock_owned().await;
-        let is_within = |at: Option<Instant>, span| at.is_some_and(|at| at.elapsed() < span);
-        if is_within(fetches.last_attempt, self.retry_interval()) || is_within(fetches.last_success, age) {
-            return;
+        let pause = if fetches.is_current { age.max(self.retry_interval()) } else { RETRY_INTERVAL };
+        if fetches.last_attempt.is_some_and(|at| at.elapsed() < pause) {
+            return fetches.is_current;
         }
         let (this, identity) = (Arc::clone(self), Arc::clone(identity));
         // The thread finishes the update even if the client that caused it disconnects.
         blocking(move || {
-            let result = this.fetch();
+            let result = this.fetch().and_then(|set| this.replace_keys(&set, &mut fetches, &identity));
             // Counted from the end, so that the logins that waited do not each fetch again.
-            fetches.last_attempt = Some(Instant::now());
-            match result {
-                Ok(keys) => {
-                    fetches.last_success = fetches.last_attempt;
-                    let keys = Arc::new(keys);
-                    let previous = this.keys.swap(Arc::clone(&keys));
-                    if previous.iter().any(|old| keys.iter().all(|key| key.digest != old.digest)) {
-                        identity.notify();
-                    }
-                }
-                Err(error) => tracing::warn!(url = this.url, "cannot fetch the JWT keys: {error}"),
+            (fetches.last_attempt, fetches.is_current) = (Some(Instant::now()), result.is_ok());
+            if let Err(error) = result
+                && fetches.last_warning.is_none_or(|at| at.elapsed() >= this.retry_interval())
+            {
+                fetches.last_warning = fetches.last_attempt;
+                tracing::warn!(url = this.url, "cannot fetch the JWT keys: {error}");
             }
-            drop(fetches);
+            fetches.is_current
         })
-        .await;
+        .await
     }
 
-    fn fetch(&self) -> Result<Vec<Arc<Key>>, Box<dyn Error>> {
+    fn fetch(&self) -> Result<Vec<Value>, Box<dyn Error>> {
         let mut response = self.agent.get(&self.url).call()?;
         if response.status() != 200 {
             return Err(format!("the issuer answered {}", response.status()).into());
         }
         let body = response.body_mut().with_config().limit(DOCUMENT_BYTES_MAX).read_to_vec()?;
-        let Document { keys } = serde_json::from_slice(&body)?;
-        let keys: Vec<_> = keys.into_iter().filter_map(Key::from_jwk).map(Arc::new).collect();
-        match keys.len() {
-            0 => Err("the set has no supported signing key".into()),
-            count if count > KEYS_MAX => {
-                Err(format!("the set has {count} keys; the limit is {KEYS_MAX}").into())
+        Ok(serde_json::from_slice::<Document>(&body)?.keys)
+    }
+
+    /// Applies a fetched set. One without a usable key withdraws all keys.
+    fn replace_keys(
+        &self,
+        set: &[Value],
+        fetches: &mut Fetches,
+        identity: &Identity,
+    ) -> Result<(), Box<dyn Error>> {
+        let (mut keys, mut unsupported) = (Vec::new(), Vec::new());
+        for jwk in set {
+            match Key::from_jwk(jwk) {
+                Some(key) => keys.push(Arc::new(key)),
+                None if jwk["use"] == "enc" || unsupported.len() == KEYS_MAX => {}
+                None => unsupported.push(shown(&jwk["kid"])),
             }
-            _ => Ok(keys),
         }
+        if keys.len() > KEYS_MAX {
+            return Err(format!("the set has {} keys; the limit is {KEYS_MAX}", keys.len()).into());
+        }
+        if !unsupported.is_empty() && unsupported != fetches.unsupported {
+            let expected = "expected RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
+            tracing::warn!(url = self.url, "ignoring the JWT keys {}: {expected}", unsupported.join(", "));
+        }
+        fetches.unsupported = unsupported;
+        let keys = Arc::new(keys);
+        let previous = self.keys.swap(Arc::clone(&keys));
+        if keys.is_empty() && (!previous.is_empty() || !fetches.is_current) {
+            tracing::warn!(url = self.url, "the JWT key set has no signing key, so its tokens are refused");
+        }
+        if previous.iter().any(|old| keys.iter().all(|key| key.digest != old.digest)) {
+            identity.notify();
+        }
+        Ok(())
     }
 }
 

@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::token::{Token, key_id};
 use crate::config::{ConfigError, JwtKeySection, JwtSection, Origins, read_secret, read_text};
 
 /// The maximum number of configured keys, and of keys in a fetched set.
 pub(super) const KEYS_MAX: usize = 64;
 /// RFC 7518 requires a secret as long as the hash.
 const SECRET_BYTES_MIN: usize = 32;
+/// The sizes of a modulus that can be verified: 2,048 to 8,192 bits.
+const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 const ALGORITHMS: &str =
     "HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
 
@@ -23,7 +27,7 @@ pub(super) fn digest(bytes: impl AsRef<[u8]>) -> Digest {
 }
 
 pub(super) struct Key {
-    id: Option<String>,
+    pub(super) id: Option<String>,
     algorithms: Vec<Algorithm>,
     pub(super) decoding: DecodingKey,
     /// Identifies the key material.
@@ -31,40 +35,71 @@ pub(super) struct Key {
 }
 
 impl Key {
-    /// Returns whether this key may have signed a token with this header.
-    pub(super) fn fits(&self, header: &Header) -> bool {
-        self.algorithms.contains(&header.alg)
-            && (self.id.is_none() || header.kid.is_none() || self.id == header.kid)
+    /// Returns whether this key may have signed a token, judging by its header.
+    pub(super) fn fits(&self, token: &Token<'_>) -> bool {
+        self.algorithms.contains(&token.algorithm)
+            && (self.id.is_none() || token.key_id.is_none() || self.id == token.key_id)
     }
 
-    /// Reads a public signing key of a JWKS. Returns `None` for any other kind of key.
-    pub(super) fn from_jwk(value: Value) -> Option<Self> {
-        let Ok(jwk) = serde_json::from_value::<Jwk>(value) else { return None };
-        if jwk.common.public_key_use.as_ref().is_some_and(|usage| *usage != PublicKeyUse::Signature) {
+    /// Reads a public signing key of a JWKS, and ignores the members that verification does not need. Returns
+    /// `None` for any other kind of key.
+    pub(super) fn from_jwk(jwk: &Value) -> Option<Self> {
+        let text = |name: &str| jwk.get(name).and_then(Value::as_str);
+        let bytes = |name| {
+            let url_safe = text(name)?.trim_end_matches('=').replace('+', "-").replace('/', "_");
+            URL_SAFE_NO_PAD.decode(url_safe).ok()
+        };
+        // Issuers that use Java's `BigInteger` add a leading zero, or drop those of a coordinate.
+        let integer = |name| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
+        let point = |size: usize| {
+            let pad = |value: Vec<u8>| Some([vec![0; size.checked_sub(value.len())?], value].concat());
+            let uncompressed = [vec![4], pad(integer("x")?)?, pad(integer("y")?)?].concat();
+            Some((DecodingKey::from_ec_der(&uncompressed), uncompressed))
+        };
+        if text("use").is_some_and(|usage| usage != "sig") {
             return None;
         }
-        let mut algorithms = match &jwk.algorithm {
-            AlgorithmParameters::RSA(_) => AlgorithmFamily::Rsa.algorithms().to_vec(),
-            AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => {
-                vec![Algorithm::ES256]
+        let (mut algorithms, (decoding, material)) = match (text("kty")?, text("crv")) {
+            ("RSA", _) => {
+                let (n, e) = (integer("n").filter(|n| RSA_BYTES.contains(&n.len()))?, integer("e")?);
+                let decoding = DecodingKey::from_rsa_raw_components(&n, &e);
+                (AlgorithmFamily::Rsa.algorithms().to_vec(), (decoding, [n, e].concat()))
             }
-            AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P384 => {
-                vec![Algorithm::ES384]
-            }
-            AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => {
-                vec![Algorithm::EdDSA]
+            ("EC", Some("P-256")) => (vec![Algorithm::ES256], point(32)?),
+            ("EC", Some("P-384")) => (vec![Algorithm::ES384], point(48)?),
+            ("OKP", Some("Ed25519")) => {
+                let x = bytes("x")?;
+                (vec![Algorithm::EdDSA], (DecodingKey::from_ed_der(&x), x))
             }
             // A symmetric key in a public document would let everyone sign.
             _ => return None,
         };
-        if let Some(declared) = &jwk.common.key_algorithm {
-            let declared: Algorithm = declared.to_string().parse().ok()?;
+        if let Some(declared) = text("alg") {
+            let declared: Algorithm = declared.parse().ok()?;
             algorithms.retain(|algorithm| *algorithm == declared);
         }
-        let decoding = DecodingKey::from_jwk(&jwk).ok()?;
-        let digest = digest(serde_json::to_vec(&jwk.algorithm).ok()?);
-        Some(Self { id: jwk.common.key_id, algorithms, decoding, digest })
+        let id = jwk.get("kid").filter(|id| !id.is_null()).map(key_id);
+        Some(Self { id, algorithms, decoding, digest: digest(material) })
     }
+}
+
+pub(super) fn parse_algorithm(name: &str) -> Result<Algorithm, String> {
+    name.to_ascii_uppercase().replace("EDDSA", "EdDSA").parse().map_err(|_| format!("expected {ALGORITHMS}"))
+}
+
+/// Reads the shared secret of the key at `path`.
+pub(super) fn read_hmac_secret(
+    key: &JwtKeySection,
+    path: &str,
+    origins: &Origins,
+) -> Result<String, ConfigError> {
+    let secret =
+        read_secret(&key.secret.0, key.secret_file.as_deref(), &format!("{path}.secret_file"), origins)?;
+    if secret.len() < SECRET_BYTES_MIN {
+        let detail = format!("must have at least {SECRET_BYTES_MIN} bytes");
+        return Err(origins.error(&format!("{path}.secret"), "***", detail));
+    }
+    Ok(secret)
 }
 
 /// Reads the configured keys.
@@ -80,23 +115,14 @@ pub(super) fn load(section: &JwtSection, origins: &Origins) -> Result<Vec<Arc<Ke
 fn load_key(section: &JwtKeySection, path: &str, origins: &Origins) -> Result<Key, ConfigError> {
     let error =
         |key: &str, value: String, detail: &str| origins.error(&format!("{path}.{key}"), value, detail);
-    let name = section.algorithm.to_ascii_uppercase().replace("EDDSA", "EdDSA");
     let invalid_algorithm = |detail: &str| error("algorithm", format!("{:?}", section.algorithm), detail);
-    let algorithm: Algorithm =
-        name.parse().map_err(|_| invalid_algorithm(&format!("expected {ALGORITHMS}")))?;
+    let algorithm = parse_algorithm(&section.algorithm).map_err(|detail| invalid_algorithm(&detail))?;
+    let name = format!("{algorithm:?}");
     let secrets = usize::from(!section.secret.is_empty()) + usize::from(section.secret_file.is_some());
 
     let (material, decoding) = match (algorithm.family(), &section.public_key_file, secrets) {
         (AlgorithmFamily::Hmac, None, 1) => {
-            let file_key = format!("{path}.secret_file");
-            let secret = read_secret(&section.secret.0, section.secret_file.as_deref(), &file_key, origins)?;
-            if secret.len() < SECRET_BYTES_MIN {
-                return Err(error(
-                    "secret",
-                    "***".into(),
-                    &format!("must have at least {SECRET_BYTES_MIN} bytes"),
-                ));
-            }
+            let secret = read_hmac_secret(section, path, origins)?;
             let decoding = DecodingKey::from_secret(secret.as_bytes());
             (secret, decoding)
         }

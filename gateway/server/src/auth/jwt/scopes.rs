@@ -1,129 +1,169 @@
-//! Turns the scopes of a token into tags and permissions.
-//!
-//! A scope is `tag:TAG`, `ACCESS:vhost:VHOST` or `ACCESS:KIND:NAME[@VHOST]`. Any other scope belongs to
-//! another service and is ignored.
+//! Collects the scopes of a token from its claims, the aliases and the defaults.
 
-use std::collections::BTreeSet;
+use framegate_broker::{Name, Principal};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use framegate_broker::{Access, AccessRules, Kind, Name, NamePattern, Principal, VhostGrant};
-use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use super::claims::Claims;
+use super::grants;
+use super::scope::{Scope, decode_name, split_access};
+use crate::config::JwtSection;
 
 /// Counts only the scopes that grant something.
 const SCOPES_MAX: usize = 128;
-/// Each `#` doubles the number of a scope's globs.
-const HASH_WORDS_MAX: usize = 4;
-const ANY_VHOST: &str = "*";
+/// The length of a scope after its variables are replaced.
+const EXPANDED_BYTES_MAX: usize = 4096;
+/// The variable of RabbitMQ's scopes that is not a claim.
+pub(super) const VHOST: &str = "{vhost}";
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-struct Scope {
-    access: Access,
-    /// `None` covers every kind.
-    kind: Option<Kind>,
-    /// The name, still percent-encoded.
-    name: String,
-    vhost: Name,
+#[derive(Default)]
+pub(super) struct Scopes {
+    tags: Vec<Name>,
+    permissions: Vec<Scope>,
+    /// The first scope that seems meant for this server but grants nothing, and why.
+    pub(super) ignored: Option<(String, &'static str)>,
 }
 
-/// Builds the principal for a claim that is a space-separated string or an array of strings.
-pub(super) fn principal(name: Name, claim: Option<&Value>, prefix: &str) -> Result<Principal, String> {
-    let texts: Vec<&str> = match claim {
-        Some(Value::String(text)) => text.split_ascii_whitespace().collect(),
-        Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).collect(),
-        _ => Vec::new(),
-    };
-    let (mut tags, mut scopes) = (Vec::new(), Vec::new());
-    for text in texts.into_iter().filter_map(|text| text.strip_prefix(prefix)) {
+impl Scopes {
+    pub(super) fn of(claims: &Claims, section: &JwtSection) -> Result<Self, String> {
+        let (mut scopes, prefix) = (Self::default(), section.scope_prefix.as_str());
+        let mut configured = vec![&section.default_scopes];
+        for entry in claims.entries(&section.scope_claim) {
+            match (section.scope_aliases.get(entry), entry.strip_prefix(prefix)) {
+                (Some(alias), _) if configured.contains(&alias) => {}
+                (Some(alias), _) => configured.push(alias),
+                (None, Some(text)) => match scopes.add_issued(text, claims, section) {
+                    Err(problem) if !prefix.is_empty() || looks_like_scope(text) => {
+                        scopes.ignore(entry, problem)
+                    }
+                    _ => {}
+                },
+                (None, None) if is_native(entry) => scopes.ignore(entry, "it lacks auth.jwt.scope_prefix"),
+                (None, None) => {}
+            }
+        }
+        for text in configured.into_iter().flat_map(|list| split(list, prefix)) {
+            if let Err(problem) = scopes.add_template(text, &|name| claims.text(name)) {
+                scopes.ignore(text, problem);
+            }
+        }
+        match scopes.tags.len() + scopes.permissions.len() {
+            0..=SCOPES_MAX => Ok(scopes),
+            _ => Err(format!("it has more than {SCOPES_MAX} scopes")),
+        }
+    }
+
+    /// Checks the scopes of an alias, or the default ones.
+    pub(super) fn validate(list: &[String], prefix: &str) -> Result<(), String> {
+        let mut scopes = Self::default();
+        for text in split(list, prefix) {
+            scopes.add_template(text, &|_| Some("x")).map_err(|problem| format!("{text:?}: {problem}"))?;
+        }
+        scopes.principal(Name::default(), &[]).map(drop)
+    }
+
+    /// Adds a scope of the token. Braces in framegate's syntax are literal here, because the issuer knows the
+    /// claims.
+    fn add_issued(&mut self, text: &str, claims: &Claims, section: &JwtSection) -> Result<(), &'static str> {
+        match Scope::parse(text) {
+            Some(scope) if scope.is_rabbitmq() && !section.accepts_rabbitmq_scopes() => {
+                Err("RabbitMQ's syntax needs auth.jwt.rabbitmq_scopes = true")
+            }
+            Some(scope) if scope.is_rabbitmq() => self.add_template(text, &|name| claims.text(name)),
+            _ => self.add(text),
+        }
+    }
+
+    /// Adds a scope after replacing each `{CLAIM}`. The values are encoded, so they cannot be wildcards.
+    fn add_template<'a>(
+        &mut self,
+        template: &str,
+        claim: &dyn Fn(&str) -> Option<&'a str>,
+    ) -> Result<(), &'static str> {
+        let is_rabbitmq = Scope::parse(template).is_some_and(|scope| scope.is_rabbitmq());
+        let (mut text, mut rest) = (String::new(), template);
+        while let Some((before, (name, after))) =
+            rest.split_once('{').and_then(|(before, rest)| Some((before, rest.split_once('}')?)))
+        {
+            text.push_str(before);
+            if is_rabbitmq && name == "vhost" {
+                text.push_str(VHOST);
+            } else {
+                text.push_str(&encode(
+                    claim(name).ok_or("a claim that it names is missing or is not a string")?,
+                ));
+            }
+            if text.len() > EXPANDED_BYTES_MAX {
+                return Err("the claims that it names are too long");
+            }
+            rest = after;
+        }
+        self.add(&(text + rest))
+    }
+
+    fn add(&mut self, text: &str) -> Result<(), &'static str> {
+        let invalid =
+            "expected ACCESS:KIND:NAME[@VHOST], ACCESS:vhost:VHOST, ACCESS:VHOST/NAME[/KEY] or tag:TAG";
         match text.strip_prefix("tag:") {
-            Some(tag) => tags.extend(decode_name(tag)),
-            None => scopes.extend(Scope::parse(text)),
+            Some(tag) => self.tags.push(decode_name(tag).ok_or(invalid)?),
+            None => self.permissions.push(Scope::parse(text).ok_or(invalid)?),
         }
-    }
-    if tags.len() + scopes.len() > SCOPES_MAX {
-        return Err(format!("it has more than {SCOPES_MAX} scopes"));
-    }
-    // The first grant that fits a vhost applies, so `*` comes last.
-    let vhosts: BTreeSet<_> = scopes.iter().map(|scope| (scope.vhost == ANY_VHOST, &scope.vhost)).collect();
-    let grants = vhosts.into_iter().map(|(_, vhost)| grant(vhost, &scopes)).collect::<Result<_, _>>()?;
-    Ok(Principal::with_grants(name, tags, grants).with_topic_keys())
-}
-
-fn grant(vhost: &Name, scopes: &[Scope]) -> Result<VhostGrant, String> {
-    let pattern = |kind: Kind, access: Access| {
-        let applies = |scope: &&Scope| {
-            (scope.vhost == *vhost || scope.vhost == ANY_VHOST)
-                && scope.access == access
-                && scope.kind.is_none_or(|own| own == kind)
-        };
-        let mut globs = Vec::new();
-        for scope in scopes.iter().filter(applies) {
-            globs.extend(scope.globs()?);
-        }
-        if globs.is_empty() {
-            return Ok(None);
-        }
-        NamePattern::from_globs(&globs)
-            .map(Some)
-            .map_err(|error| format!("its scopes are too large: {}", error.reason()))
-    };
-    let rules = |kind: Kind| -> Result<AccessRules, String> {
-        let [configure, write, read] =
-            [Access::Configure, Access::Write, Access::Read].map(|a| pattern(kind, a));
-        Ok(AccessRules::new(configure?, write?, read?))
-    };
-    Ok(VhostGrant::by_kind(vhost.clone(), rules(Kind::Queue)?, rules(Kind::Topic)?, rules(Kind::Exchange)?))
-}
-
-impl Scope {
-    fn parse(text: &str) -> Option<Self> {
-        let (access, rest) = text.split_once(':')?;
-        let access = match access {
-            "configure" => Access::Configure,
-            "write" => Access::Write,
-            "read" => Access::Read,
-            _ => return None,
-        };
-        let (kind, target) = rest.split_once(':')?;
-        let kind = match kind {
-            "queue" => Kind::Queue,
-            "topic" => Kind::Topic,
-            "exchange" => Kind::Exchange,
-            "vhost" => {
-                return Some(Self { access, kind: None, name: "*".to_owned(), vhost: decode_vhost(target)? });
-            }
-            _ => return None,
-        };
-        let (name, vhost) = target.rsplit_once('@').unwrap_or((target, "/"));
-        if name.is_empty() || percent_decode_str(name).decode_utf8().is_err() {
-            return None;
-        }
-        Some(Self { access, kind: Some(kind), name: name.to_owned(), vhost: decode_vhost(vhost)? })
+        Ok(())
     }
 
-    /// Returns the literal parts between the wildcards, for each way in which the name can match.
-    fn globs(&self) -> Result<Vec<Vec<String>>, String> {
-        if self.name.split('.').filter(|word| *word == "#").count() > HASH_WORDS_MAX {
-            return Err(format!("the scope name {:?} has more than {HASH_WORDS_MAX} # wildcards", self.name));
-        }
-        // The word `#` stands for no word at all, or for any text.
-        let mut names: Vec<Vec<&str>> = vec![Vec::new()];
-        for word in self.name.split('.') {
-            let without = if word == "#" { names.clone() } else { Vec::new() };
-            for words in &mut names {
-                words.push(if word == "#" { "*" } else { word });
-            }
-            names.extend(without);
-        }
-        // Split before decoding, so that `%2A` and `%23` are literal.
-        let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
-        Ok(names.iter().map(|words| words.join(".").split('*').map(decode).collect()).collect())
+    fn ignore(&mut self, text: &str, problem: &'static str) {
+        self.ignored.get_or_insert_with(|| (text.chars().take(200).collect(), problem));
+    }
+
+    /// Returns whether the permissions in a vhost depend on a pattern for its name, so that they can be built
+    /// only for vhosts that are known.
+    pub(super) fn depends_on(&self, vhost: &str) -> bool {
+        self.permissions.iter().any(|scope| grants::is_dynamic(scope) && grants::applies(scope, vhost))
+    }
+
+    pub(super) fn is_dynamic(&self) -> bool {
+        self.permissions.iter().any(grants::is_dynamic)
+    }
+
+    /// Builds the principal. `vhosts` are those that the scopes [depend on](Self::depends_on).
+    pub(super) fn principal(self, name: Name, vhosts: &[Name]) -> Result<Principal, String> {
+        grants::principal(name, self.tags, &self.permissions, vhosts)
     }
 }
 
-fn decode_name(text: &str) -> Option<Name> {
-    Name::declared(&percent_decode_str(text).decode_utf8().ok()?).ok()
+/// Builds a principal that may read the topics `NAME[@VHOST]`, and nothing else.
+pub(in crate::auth) fn topic_reader(name: Name, topics: &[String]) -> Result<Principal, String> {
+    if topics.len() > SCOPES_MAX {
+        return Err(format!("must have at most {SCOPES_MAX} entries"));
+    }
+    let mut scopes = Scopes::default();
+    for topic in topics {
+        scopes
+            .add(&format!("read:topic:{topic}"))
+            .map_err(|_| format!("expected NAME[@VHOST], not {topic:?}"))?;
+    }
+    scopes.principal(name, &[])
 }
 
-/// An encoded asterisk is not the wildcard, and no vhost has that name.
-fn decode_vhost(text: &str) -> Option<Name> {
-    decode_name(text).filter(|vhost| *vhost != ANY_VHOST || text == ANY_VHOST)
+pub(super) fn encode(value: &str) -> String {
+    utf8_percent_encode(value, ESCAPED).to_string()
+}
+
+/// Splits scopes of the configuration, in which the prefix is optional.
+fn split<'a>(list: &'a [String], prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    let texts = list.iter().flat_map(|entry| entry.split_ascii_whitespace());
+    texts.map(move |text| text.strip_prefix(prefix).unwrap_or(text))
+}
+
+fn is_native(text: &str) -> bool {
+    Scope::parse(text).is_some_and(|scope| !scope.is_rabbitmq())
+}
+
+/// Recognizes a misspelt scope, and one with a prefix, but not another service's such as `read:messages`.
+fn looks_like_scope(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let mut suffixes = text.match_indices(['.', '/', ':']).map(|(at, _)| &text[at + 1..]);
+    split_access(&text).is_some_and(|(_, rest)| rest.contains([':', '/', '*', '#']))
+        || suffixes.any(|suffix| Scope::parse(suffix).is_some())
+        || [":topic:", ":queue:", ":exchange:", ":vhost:"].iter().any(|kind| text.contains(kind))
 }

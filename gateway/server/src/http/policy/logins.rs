@@ -1,4 +1,4 @@
-//! Logs and counts failed HTTP logins, and ends a request whose login is revoked.
+//! Logs, counts and explains failed HTTP logins, and ends a request whose login is revoked.
 //!
 //! The response status does not reveal a failure, because some protocols report it with 200. The
 //! authenticator records each outcome instead. Only the last one of a request counts, as a route may fall
@@ -9,7 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
+use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::http::{until_revoked, watch_login};
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
 use framegate_broker::{Name, Principal};
@@ -33,15 +35,45 @@ struct RequestLogin {
 struct Failure {
     user: Option<String>,
     error: LoginError,
+    log: Arc<LogLimit>,
 }
 
 impl Failure {
-    fn new(credentials: &Credentials, error: &LoginError) -> Self {
+    fn new(credentials: &Credentials, error: &LoginError, log: &Arc<LogLimit>) -> Self {
         let user = match credentials {
             Credentials::Password { user, .. } => Some(user.chars().take(USER_CHARS_MAX).collect()),
             _ => None,
         };
-        Self { user, error: error.clone() }
+        Self { user, error: error.clone(), log: Arc::clone(log) }
+    }
+
+    /// Adds what the standard headers can say about the failure, whichever protocol built the response.
+    fn explain(&self, response: &mut Response) {
+        match (&self.error, response.status()) {
+            // A client that sent its token as a password needs the Basic challenge.
+            (LoginError::Token(_, detail), StatusCode::UNAUTHORIZED) if self.user.is_none() => {
+                // RFC 6750 allows no escapes in the description.
+                let allowed = |c: char| match c {
+                    '"' => '\'',
+                    ' '..='[' | ']'..='~' => c,
+                    _ => '?',
+                };
+                let detail: String = detail.chars().map(allowed).collect();
+                let challenge = format!(
+                    r#"Bearer realm="framegate", error="invalid_token", error_description="{detail}""#
+                );
+                if let Ok(challenge) = HeaderValue::try_from(challenge) {
+                    response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+                }
+            }
+            // A plugin that does not know this error would make its client discard a valid token.
+            (LoginError::Unavailable, StatusCode::UNAUTHORIZED | StatusCode::SERVICE_UNAVAILABLE) => {
+                *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+                response.headers_mut().remove(header::WWW_AUTHENTICATE);
+                response.headers_mut().entry(header::RETRY_AFTER).or_insert(HeaderValue::from_static("2"));
+            }
+            _ => {}
+        }
     }
 
     fn report(self, stats: &ListenerStats, peer: Option<SocketAddr>) {
@@ -50,7 +82,11 @@ impl Failure {
         match self.error {
             // Many clients send credentials only after a challenge.
             LoginError::Required => tracing::debug!(listener, peer, "login needs credentials"),
-            error => tracing::warn!(listener, peer, user = self.user.as_deref(), %error, "login failed"),
+            error => {
+                let Some(suppressed) = self.log.acquire() else { return };
+                let (user, suppressed) = (self.user.as_deref(), (suppressed > 0).then_some(suppressed));
+                tracing::warn!(listener, peer, user, %error, suppressed, "login failed");
+            }
         }
     }
 }
@@ -65,8 +101,9 @@ pub(super) async fn audit(
         async { (until_revoked(request).await, REQUEST.with(|login| login.borrow_mut().failure.take())) };
     let login =
         RequestLogin { peer: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()), failure: None };
-    let (response, failure) = REQUEST.scope(RefCell::new(login), observed).await;
+    let (mut response, failure) = REQUEST.scope(RefCell::new(login), observed).await;
     if let Some(failure) = failure {
+        failure.explain(&mut response);
         failure.report(stats, peer);
     }
     response
@@ -76,6 +113,7 @@ pub(super) async fn audit(
 pub(in crate::http) struct AuditedAuthenticator {
     inner: Arc<dyn Authenticator>,
     stats: Arc<ListenerStats>,
+    log: Arc<LogLimit>,
     protocol: &'static str,
     /// The listener's vhost.
     vhost: Name,
@@ -86,10 +124,11 @@ impl AuditedAuthenticator {
     pub(in crate::http) fn new(
         inner: &Arc<dyn Authenticator>,
         stats: &Arc<ListenerStats>,
+        log: &Arc<LogLimit>,
         protocol: &'static str,
         vhost: Name,
     ) -> Self {
-        Self { inner: Arc::clone(inner), stats: Arc::clone(stats), protocol, vhost }
+        Self { inner: Arc::clone(inner), stats: Arc::clone(stats), log: Arc::clone(log), protocol, vhost }
     }
 }
 
@@ -109,7 +148,7 @@ impl Authenticator for AuditedAuthenticator {
             if let Ok(principal) = &result {
                 watch_login(principal, &self.vhost, self.inner.changes());
             }
-            let mut failure = result.as_ref().err().map(|error| Failure::new(credentials, error));
+            let mut failure = result.as_ref().err().map(|error| Failure::new(credentials, error, &self.log));
             // A login on an upgraded connection runs outside any request.
             if REQUEST.try_with(|login| login.borrow_mut().failure = failure.take()).is_err()
                 && let Some(failure) = failure

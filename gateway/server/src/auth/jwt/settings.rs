@@ -1,0 +1,137 @@
+//! Validates `[auth.jwt]`, and finds the key that signed a token.
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::{LoginError, TokenFault};
+use framegate_broker::sort::SharedSort as _;
+use framegate_management::identity::Identity;
+use jsonwebtoken::AlgorithmFamily;
+use serde_json::{Value, json};
+
+use super::claims::shown;
+use super::jwks::Jwks;
+use super::keys::{self, Digest, Key, digest};
+use super::scopes::Scopes;
+use super::token::Token;
+use crate::config::{ConfigError, JwtSection, Origins};
+
+const LEEWAY_MS_MAX: u64 = 300_000;
+/// The entries of a list of issuers, audiences or claims.
+const ENTRIES_MAX: usize = 64;
+
+/// The validated `[auth.jwt]` section.
+pub(in crate::auth) struct JwtSettings {
+    pub(super) section: JwtSection,
+    /// Covers the settings that decide which tokens are accepted and what they allow, except for the keys.
+    pub(super) rules_id: Digest,
+    keys: Vec<Arc<Key>>,
+    pub(super) jwks: Option<Arc<Jwks>>,
+}
+
+impl JwtSettings {
+    pub(in crate::auth) fn load(section: &JwtSection, origins: &Origins) -> Result<Self, ConfigError> {
+        validate(section, origins)?;
+        let jwks = Jwks::load(section, origins)?.map(Arc::new);
+        if section.keys.is_empty() && jwks.is_none() {
+            return Err(origins.error("auth.jwt.keys", "[]", "add a key, or set jwks_url"));
+        }
+        Ok(Self {
+            rules_id: rules_id(section),
+            keys: keys::load(section, origins)?,
+            jwks,
+            section: section.clone(),
+        })
+    }
+
+    /// Describes what the nodes of a cluster compare.
+    pub(in crate::auth) fn describe(&self) -> Value {
+        let mut keys: Vec<_> = self.keys.iter().map(|key| key.digest).collect();
+        keys.shared_sort();
+        json!([self.rules_id, keys, self.section.jwks_url])
+    }
+
+    pub(super) fn find_keys(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<Arc<Key>> {
+        let fetched = self.jwks.as_ref().map(|jwks| jwks.keys()).unwrap_or_default();
+        self.keys.iter().chain(fetched.iter()).filter(|key| is_wanted(key)).cloned().collect()
+    }
+
+    /// Returns the key that signed a token. `identity` is notified if a fetch withdraws a key.
+    pub(super) async fn signer(
+        &self,
+        token: &Token<'_>,
+        identity: &Arc<Identity>,
+    ) -> Result<Digest, LoginError> {
+        let tried = self.find_keys(|key| key.fits(token));
+        if let Some(key) = tried.iter().find(|key| token.is_signed_by(key)) {
+            return Ok(key.digest);
+        }
+        // The issuer may have added a key since the last fetch. Its key set never supplies a secret.
+        let is_current =
+            match self.jwks.as_ref().filter(|_| token.algorithm.family() != AlgorithmFamily::Hmac) {
+                Some(jwks) => jwks.refresh(std::time::Duration::ZERO, identity).await,
+                None => true,
+            };
+        let keys = self.find_keys(|key| key.fits(token));
+        let mut added = keys.iter().filter(|key| tried.iter().all(|old| old.digest != key.digest));
+        if let Some(key) = added.find(|key| token.is_signed_by(key)) {
+            return Ok(key.digest);
+        }
+        if !is_current && !keys.iter().any(|key| key.id.is_some() && key.id == token.key_id) {
+            return Err(LoginError::Unavailable);
+        }
+        if !keys.is_empty() {
+            return Err(LoginError::Token(TokenFault::BadSignature, "its signature is invalid".to_owned()));
+        }
+        let id = token.key_id.as_deref().map(|id| format!(" and the id {}", shown(&id.into())));
+        let detail = format!("no key has its algorithm {:?}{}", token.algorithm, id.unwrap_or_default());
+        Err(LoginError::Token(TokenFault::UnknownKey, detail))
+    }
+}
+
+fn validate(section: &JwtSection, origins: &Origins) -> Result<(), ConfigError> {
+    let error =
+        |key: &str, value: Value, detail: String| origins.error(&format!("auth.jwt.{key}"), value, detail);
+    for (key, list, is_required) in [
+        ("issuer", &section.issuer, true),
+        ("audience", &section.audience, true),
+        ("audience_claim", &section.audience_claim, true),
+        ("user_claim", &section.user_claim, true),
+        ("name_claim", &section.name_claim, false),
+        ("scope_claim", &section.scope_claim, true),
+    ] {
+        if is_required && (list.is_empty() || list.iter().any(String::is_empty)) {
+            return Err(error(key, json!(list), "must be set".to_owned()));
+        }
+        if list.len() > ENTRIES_MAX {
+            return Err(error(key, "..".into(), format!("must have at most {ENTRIES_MAX} entries")));
+        }
+    }
+    if section.leeway_ms > LEEWAY_MS_MAX {
+        return Err(error("leeway_ms", section.leeway_ms.into(), format!("must be at most {LEEWAY_MS_MAX}")));
+    }
+    let aliases = section.scope_aliases.iter().map(|(name, list)| (format!("scope_aliases.{name}"), list));
+    for (key, list) in aliases.chain([("default_scopes".to_owned(), &section.default_scopes)]) {
+        Scopes::validate(list, &section.scope_prefix).map_err(|detail| error(&key, json!(list), detail))?;
+    }
+    Ok(())
+}
+
+/// The later settings count only if they are used, so that a node of release 0.1.1 computes the same digest.
+fn rules_id(section: &JwtSection) -> Digest {
+    let later = |s: &JwtSection| {
+        json!([
+            s.audience_claim,
+            s.user_claim,
+            s.name_claim,
+            s.scope_aliases,
+            s.default_scopes,
+            s.rabbitmq_scopes
+        ])
+    };
+    let mut text =
+        json!([section.issuer, section.audience, section.scope_claim, section.scope_prefix]).to_string();
+    if later(section) != later(&JwtSection::default()) {
+        text.push_str(&later(section).to_string());
+    }
+    digest(text)
+}
