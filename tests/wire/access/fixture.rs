@@ -72,11 +72,12 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Starts a server without objects. Each user's name is also the password and the token.
     pub(crate) fn empty() -> Self {
-        Self {
-            gateway: Gateway::start_with(Self::options(None)),
-            receiver: Receiver::start(),
-            ids: Vec::new(),
-        }
+        Self::with(Gateway::start_with(Self::options(None)))
+    }
+
+    /// Wraps a server that has a configuration of its own.
+    pub(crate) fn with(gateway: Gateway) -> Self {
+        Self { gateway, receiver: Receiver::start(), ids: Vec::new() }
     }
 
     /// The server's options, optionally without one of the users.

@@ -117,10 +117,19 @@ fn the_example_shows_defaults_and_every_key() {
     config.auth.users.clear();
     config.auth.tokens.clear();
     let jwt = config.auth.jwt.take().expect("the JWT example");
-    let JwtSection { issuer, audience, jwks_url, jwks_authority_file, keys, .. } = jwt.clone();
+    let JwtSection { issuer, audience, jwks_url, jwks_authority_file, rabbitmq_scopes, keys, .. } =
+        jwt.clone();
     assert_eq!(
         jwt,
-        JwtSection { issuer, audience, jwks_url, jwks_authority_file, keys, ..JwtSection::default() }
+        JwtSection {
+            issuer,
+            audience,
+            jwks_url,
+            jwks_authority_file,
+            rabbitmq_scopes,
+            keys,
+            ..JwtSection::default()
+        }
     );
     config.routes.clear();
     assert_eq!(config, Config::default());

@@ -1,0 +1,199 @@
+//! Tokens and key sets in the shapes that the providers document, with the settings of `docs/jwt.md`.
+
+use std::sync::LazyLock;
+
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::rsa::{KeyPair, KeySize, PublicKeyComponents};
+use aws_lc_rs::signature::KeyPair as _;
+use base64::engine::general_purpose::STANDARD;
+use harness::sse::Sse;
+
+use super::*;
+
+/// A signing key, with its modulus and exponent.
+static KEY: LazyLock<(EncodingKey, PublicKeyComponents<Vec<u8>>)> = LazyLock::new(|| {
+    let pair = KeyPair::generate(KeySize::Rsa2048).expect("a key");
+    let der = STANDARD.encode(pair.as_der().expect("PKCS #8").as_ref());
+    let pem = format!("-----BEGIN PRIVATE KEY-----\n{der}\n-----END PRIVATE KEY-----\n");
+    (EncodingKey::from_rsa_pem(pem.as_bytes()).expect("a PEM key"), pair.public_key().into())
+});
+
+fn jwk(members: &Value) -> Value {
+    let [n, e] = [&KEY.1.n, &KEY.1.e].map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
+    merged(json!({"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "k1", "n": n, "e": e}), members)
+}
+
+struct Provider {
+    gateway: Gateway,
+    header: Value,
+    claims: Value,
+    _issuer: Receiver,
+}
+
+impl Provider {
+    fn start(settings: &str, keys: &[Value], header: &Value, claims: &Value) -> Self {
+        let issuer = Receiver::start();
+        publish_keys(&issuer, keys);
+        let now = now_ms() / 1000;
+        Self {
+            gateway: start(&format!("[auth.jwt]\njwks_url = '{}?appid=1'\n{settings}", issuer.url())),
+            header: merged(json!({"alg": "RS256", "typ": "JWT", "kid": "k1"}), header),
+            claims: merged(json!({"iat": now, "exp": now + 3600}), claims),
+            _issuer: issuer,
+        }
+    }
+
+    fn token(&self, changes: &Value) -> String {
+        sign(&self.header, &merged(self.claims.clone(), changes), &KEY.0, Algorithm::RS256)
+    }
+
+    /// Returns the user's name, or the reason for the refusal.
+    fn login(&self, changes: &Value) -> String {
+        let response = whoami(&self.gateway, &self.token(changes));
+        let member = if response.status == 200 { "name" } else { "reason" };
+        response.json()[member].as_str().map_or_else(|| response.text(), str::to_owned)
+    }
+
+    fn publish<const N: usize>(&self, changes: &Value, topics: [&str; N]) -> [u16; N] {
+        topics.map(|topic| publish(&self.gateway, &self.token(changes), topic))
+    }
+}
+
+#[test]
+fn keycloak_roles_are_read_from_nested_claims() {
+    let settings = "issuer = 'https://id.example.org/realms/shop'\naudience = 'my.client'\n\
+        user_claim = ['preferred_username', 'sub']\n\
+        scope_claim = ['scope', 'realm_access.roles', 'resource_access.my.client.roles', 'authorization.permissions.scopes']\n\
+        scope_aliases = { editor = 'write:topic:news write:topic:drafts.{preferred_username}' }";
+    // Java's `BigInteger` puts a zero before the modulus.
+    let n = URL_SAFE_NO_PAD.encode([&[0], &KEY.1.n[..]].concat());
+    let keys =
+        [jwk(&json!({"kid": "k0", "use": "enc", "alg": "RSA-OAEP"})), jwk(&json!({"n": n, "x5t#S256": "x"}))];
+    let claims = json!({
+        "iss": "https://id.example.org/realms/shop", "aud": ["my.client", "account"], "sub": "f1c2", "typ": "Bearer",
+        "azp": "web", "preferred_username": "ann", "scope": "openid profile email",
+        "realm_access": {"roles": ["offline_access", "editor"]},
+        "resource_access": {"my.client": {"roles": ["write:topic:a"]}, "account": {"roles": ["write:topic:c"]}},
+        "authorization": {"permissions": [{"rsname": "x"}, {"scopes": ["write:topic:b"]}]},
+    });
+    let provider = Provider::start(settings, &keys, &json!({}), &claims);
+    assert_eq!(provider.login(&json!({})), "jwt:ann");
+    let topics = ["news", "drafts.ann", "a", "b", "drafts.bob", "c"];
+    assert_eq!(provider.publish(&json!({}), topics), [202, 202, 202, 202, 403, 403]);
+    assert_eq!(provider.login(&json!({"preferred_username": null})), "jwt:f1c2");
+    assert_eq!(provider.login(&json!({"aud": "account"})), "wrong_audience");
+}
+
+#[test]
+fn auth0_permissions_and_namespaced_claims_are_read() {
+    let settings = "issuer = 'https://shop.eu.auth0.com/'\naudience = 'https://events.example.org'\n\
+        scope_claim = ['permissions', 'https://example.org/roles', 'https://example.org/app.groups']\n\
+        name_claim = 'https://example.org/name'\n\
+        scope_aliases = { 'Team Lead' = ['write:topic:b'], 'read:orders' = 'read:topic:orders' }";
+    let claims = json!({
+        "iss": "https://shop.eu.auth0.com/", "sub": "auth0|64f1", "azp": "web", "scope": "openid write:topic:d",
+        "aud": ["https://events.example.org", "https://shop.eu.auth0.com/userinfo"],
+        "permissions": ["write:topic:a", "read:orders"], "https://example.org/roles": ["Team Lead"],
+        "https://example.org/app": {"groups": "write:topic:c"},
+        "https://example.org/name": format!(" Ann\u{202e}\n {}", "é".repeat(100)),
+    });
+    let header = json!({"typ": "at+jwt", "oiat": 1_700_000_000, "ver": {"major": 1}, "x5c": "not a list"});
+    let provider = Provider::start(settings, &[jwk(&json!({"x5c": ["MIID"], "x5t": "x"}))], &header, &claims);
+    assert_eq!(provider.login(&json!({})), "jwt:auth0|64f1");
+    assert_eq!(provider.publish(&json!({}), ["a", "b", "c", "d"]), [202, 202, 202, 403]);
+
+    let (gateway, token) = (&provider.gateway, provider.token(&json!({})));
+    let stream = Sse::open(&gateway.address("http"), &format!("topic=orders&access_token={token}"), &[]);
+    assert_eq!(stream.status, 200);
+    let name = harness::wait_until("the subscriber", || {
+        let presence = send(gateway, "http", &token, "GET /v1/topics/orders/presence").json();
+        presence["users"][0]["name"].as_str().map(str::to_owned)
+    });
+    assert_eq!(name, format!("Ann {}", "é".repeat(62)));
+}
+
+#[test]
+fn entra_tokens_of_both_versions_combine_scp_and_roles() {
+    let settings = "issuer = ['https://login.microsoftonline.com/{tenantid}/v2.0', 'https://sts.windows.net/t1/']\n\
+        audience = ['6e74', 'api://6e74']\nuser_claim = 'oid'\nscope_claim = ['scp', 'roles']\n\
+        scope_aliases = { 'Orders.Write' = 'write:topic:a', 'News.Publisher' = 'write:topic:b' }";
+    let key = jwk(&json!({
+        "alg": null, "x5t": "k1", "x5c": ["MIIC"], "cloud_instance_name": "microsoftonline.com",
+        "issuer": "https://login.microsoftonline.com/{tenantid}/v2.0",
+    }));
+    let claims = json!({
+        "iss": "https://login.microsoftonline.com/t1/v2.0", "aud": "6e74", "tid": "t1", "oid": "690a", "sub": "HKZp",
+        "nbf": now_ms() / 1000, "ver": "2.0", "scp": "User.Read Orders.Write", "roles": ["News.Publisher"],
+    });
+    let provider = Provider::start(settings, &[key], &json!({"x5t": "k1"}), &claims);
+    assert_eq!(provider.login(&json!({})), "jwt:690a");
+    assert_eq!(provider.publish(&json!({}), ["a", "b", "c"]), [202, 202, 403]);
+    let v1 = json!({"iss": "https://sts.windows.net/t1/", "aud": "api://6e74", "ver": "1.0", "scp": null});
+    assert_eq!(provider.publish(&v1, ["a", "b"]), [403, 202]);
+    for other in [json!({"tid": "t2"}), json!({"iss": "https://sts.windows.net/t2/", "tid": "t2"})] {
+        assert_eq!(provider.login(&other), "wrong_issuer", "{other}");
+    }
+}
+
+#[test]
+fn cognito_access_tokens_are_matched_by_their_client_id() {
+    let settings = "issuer = 'https://cognito-idp.eu-west-1.amazonaws.com/eu-west-1_x'\n\
+        audience = '57cb'\naudience_claim = 'client_id'\nuser_claim = ['username', 'sub']\n\
+        scope_claim = ['scope', 'cognito:groups']\nscope_prefix = 'events/'\n\
+        scope_aliases = { staff = 'write:topic:b' }";
+    let claims = json!({
+        "iss": "https://cognito-idp.eu-west-1.amazonaws.com/eu-west-1_x", "sub": "aaaa-bbbb", "client_id": "57cb",
+        "token_use": "access", "version": 2, "username": "ann", "cognito:groups": ["staff"],
+        "scope": "aws.cognito.signin.user.admin events/write:topic:a",
+    });
+    let id = json!({"kid": "1234example+/=", "typ": null});
+    let provider = Provider::start(settings, &[jwk(&id)], &id, &claims);
+    assert_eq!(provider.login(&json!({})), "jwt:ann");
+    assert_eq!(provider.publish(&json!({}), ["a", "b", "c"]), [202, 202, 403]);
+    assert_eq!(provider.login(&json!({"client_id": "other", "aud": "57cb"})), "wrong_audience");
+    assert_eq!(
+        provider.login(&json!({"client_id": null, "aud": "57cb", "token_use": "id"})),
+        "missing_claim"
+    );
+}
+
+#[test]
+fn clerk_session_tokens_get_the_default_scopes() {
+    let settings = "issuer = 'https://clerk.example.org'\naudience = ['https://example.org', 'http://localhost:5173']\n\
+        audience_claim = 'azp'\nscope_claim = 'o.rol'\ndefault_scopes = 'write:topic:users.{sub}.#'\n\
+        scope_aliases = { admin = 'write:topic:orgs.{o.id}' }";
+    let now = now_ms() as f64 / 1000.0;
+    let claims = json!({
+        "iss": "https://clerk.example.org", "azp": "http://localhost:5173", "sub": "user_1", "sid": "sess_1", "v": 2,
+        "fva": [7, -1], "nbf": now + 2.5, "exp": now + 3600.5, "o": {"id": "org_1", "rol": "admin"},
+    });
+    let header = json!({"cat": "cl_B7d4PD111AAA", "oiat": 1_700_000_000});
+    let provider = Provider::start(settings, &[jwk(&json!({}))], &header, &claims);
+    let topics = ["users.user_1", "users.user_1.inbox", "orgs.org_1", "users.user_2", "orgs.org_2"];
+    assert_eq!(provider.publish(&json!({}), topics), [202, 202, 202, 403, 403]);
+    for wildcard in ["*", "#", "%2A", "x@*"] {
+        let statuses = provider.publish(&json!({"sub": wildcard}), ["users.user_2", "users.x"]);
+        assert_eq!(statuses, [403, 403], "{wildcard}");
+    }
+    assert_eq!(provider.publish(&json!({"o": {"rol": "admin"}}), ["users.user_1", "orgs.org_1"]), [202, 403]);
+    assert_eq!(provider.login(&json!({"azp": "https://other.example"})), "wrong_audience");
+    assert_eq!(provider.login(&json!({"azp": null})), "missing_claim");
+}
+
+#[test]
+fn invalid_claim_settings_and_aliases_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    for (settings, expected) in [
+        ("audience_claim = []", "auth.jwt.audience_claim = []: must be set"),
+        ("user_claim = 7", "expected a string or a list of strings"),
+        (
+            "scope_aliases = { team_s = 'read:topics:a' }",
+            "auth.jwt.scope_aliases.team_s = \"read:topics:a\": \"read",
+        ),
+        ("default_scopes = ['read:topic:a', 'admin']", "\"admin\": expected ACCESS:KIND:NAME"),
+    ] {
+        std::fs::write(dir.path().join("c.toml"), hmac_config(settings)).unwrap();
+        let (code, _, errors) = harness::gateway::run(&["--config", "c.toml", "--check"], &[], dir.path());
+        assert!(code == Some(2) && errors.contains(expected), "{settings}: {errors}");
+    }
+}
