@@ -170,7 +170,7 @@ fn key_set_that_is_unavailable_gives_a_retryable_error_and_an_empty_one_withdraw
     assert_eq!(whoami(gateway, &hmac_token(&json!({"alg": "HS256"}), &json!({}), "other")).status, 401);
 
     let wait_for = |token: &str, status| {
-        wait_until("the status", || (whoami(gateway, token).status == status).then_some(()))
+        wait_until("the status", || (whoami(gateway, token).status == status).then_some(()));
     };
     publish_keys(&issuer, &[jwk]);
     wait_for(&valid, 200);

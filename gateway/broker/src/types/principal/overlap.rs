@@ -79,7 +79,7 @@ fn overlaps(pattern: &[Step], glob: &[Step]) -> bool {
             (Some(Step::Optional), _) => open.extend([(p + 1, g), (p + 3, g)]),
             (Some(Step::Byte(a)), Some(Step::Byte(b))) if a == b => open.push((p + 1, g + 1)),
             (Some(Step::Word), Some(Step::Byte(b'.')) | None) | (Some(Step::Text), None) => {
-                open.push((p + 1, g))
+                open.push((p + 1, g));
             }
             (None, Some(Step::Text)) => open.push((p, g + 1)),
             (Some(Step::Word | Step::Text), Some(_)) | (Some(_), Some(Step::Text)) => {

@@ -34,7 +34,7 @@ impl Scopes {
                 (Some(alias), _) => configured.push(alias),
                 (None, Some(text)) => match scopes.add_issued(text, claims, section) {
                     Err(problem) if !prefix.is_empty() || looks_like_scope(text) => {
-                        scopes.ignore(entry, problem)
+                        scopes.ignore(entry, problem);
                     }
                     _ => {}
                 },
