@@ -3,6 +3,7 @@
 
 mod a2a_stream;
 mod amqp;
+mod capacity;
 mod client;
 mod cluster;
 mod depth;
@@ -37,7 +38,7 @@ use options::Options;
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--quick] [--only TEXT] [--runs N] \
     [--seconds N] [--subscribers N] [--window N] [--count N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
-    eventmesh cluster kafka depth recover idle jobs growth scaling scrape\n\
+    eventmesh cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan null bunqueue";
 
 fn main() -> ExitCode {
@@ -74,6 +75,9 @@ fn main() -> ExitCode {
         "recover" => depth::recover(&runtime, &options),
         "growth" => runtime.block_on(growth::run(&options)),
         "scaling" => runtime.block_on(scaling::run(&options)),
+        "topics" => runtime.block_on(capacity::topics::run(&options)),
+        "subscriptions" => runtime.block_on(capacity::subscriptions::run(&options)),
+        "streams" => runtime.block_on(capacity::streams::run(&options)),
         "scrape" => amqp::scrape(&runtime, options.quick),
         "idle" => idle::run(&runtime),
         "jobs" => jobs::run(&runtime, &options),

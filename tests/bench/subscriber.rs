@@ -66,9 +66,14 @@ pub(crate) fn upgrade(subprotocol: &str) -> String {
     )
 }
 
-/// Encodes a client text frame of at most 125 bytes. The zero mask leaves the payload unchanged.
+/// Encodes a client text frame. The zero mask leaves the payload unchanged.
 pub(crate) fn text_message(text: &str) -> Vec<u8> {
-    let mut message = vec![0x81, 0x80 | text.len() as u8, 0, 0, 0, 0];
+    let mut message = match text.len() {
+        length @ ..126 => vec![0x81, 0x80 | length as u8],
+        length @ ..0x1_0000 => [&[0x81, 0xfe], &(length as u16).to_be_bytes()[..]].concat(),
+        length => [&[0x81, 0xff], &(length as u64).to_be_bytes()[..]].concat(),
+    };
+    message.extend([0; 4]);
     message.extend_from_slice(text.as_bytes());
     message
 }

@@ -1,0 +1,78 @@
+//! A WebSocket client that sends operations in batches and answers pings.
+
+use std::io;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use crate::subscriber::{Handshake, text_message, upgrade};
+
+const TEXT: u8 = 1;
+const CLOSE: u8 = 8;
+const PING: u8 = 9;
+/// The operations in one message.
+const BATCH: usize = 500;
+pub(super) const BODY_BYTES: usize = 256;
+
+pub(super) struct Socket(BufReader<TcpStream>);
+
+impl Socket {
+    pub(super) async fn connect(address: &str) -> io::Result<Self> {
+        let handshake = Handshake::get("/v1/ws", &upgrade("Sec-WebSocket-Protocol: framegate.v1.json\r\n"));
+        let mut socket = handshake.connect(address).await?;
+        // The server sends no message before the first operation.
+        handshake.subscribe(&mut socket).await?;
+        Ok(Self(BufReader::new(socket)))
+    }
+
+    /// Sends operations in one message, and waits until all have succeeded. Each is the text of its members.
+    pub(super) async fn call(&mut self, operations: &[String]) -> io::Result<()> {
+        // Only the last operation has an id. The others get no response unless they fail.
+        let text = format!(r#"[{{{},"id":"last"}}]"#, operations.join("},{"));
+        self.0.write_all(&text_message(&text)).await?;
+        while !self.next_text().await?.contains(r#""id":"last""#) {}
+        Ok(())
+    }
+
+    /// Publishes one event for each pair of a topic and an id.
+    pub(super) async fn publish(&mut self, events: impl Iterator<Item = (String, u64)>) -> io::Result<()> {
+        let data = "x".repeat(BODY_BYTES);
+        let mut operations = events.map(|(topic, id)| {
+            format!(
+                r#""op":"publish","topic":"{topic}","event":{{"specversion":"1.0","id":"{id}","source":"/bench","type":"t","data":"{data}"}}"#
+            )
+        });
+        loop {
+            let batch: Vec<_> = operations.by_ref().take(BATCH).collect();
+            if batch.is_empty() {
+                return Ok(());
+            }
+            self.call(&batch).await?;
+        }
+    }
+
+    /// Returns the next text message. Fails if it reports an error.
+    pub(super) async fn next_text(&mut self) -> io::Result<String> {
+        loop {
+            let [first, length] = self.0.read_u16().await?.to_be_bytes();
+            let length = match length {
+                126 => self.0.read_u16().await?.into(),
+                127 => self.0.read_u64().await? as usize,
+                short => short.into(),
+            };
+            let mut payload = vec![0; length];
+            self.0.read_exact(&mut payload).await?;
+            let text = String::from_utf8_lossy(&payload);
+            match first & 0x0f {
+                TEXT if !text.contains(r#""op":"error""#) => return Ok(text.into_owned()),
+                TEXT | CLOSE => return Err(io::Error::other(format!("the server sent {text:.500}"))),
+                PING => {
+                    self.0
+                        .write_all(&[&[0x8a, 0x80 | length as u8, 0, 0, 0, 0], &payload[..]].concat())
+                        .await?
+                }
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The peak memory of 10,000 event streams on separate topics that read 100 events each.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+
+use super::socket::{BODY_BYTES, Socket};
+use super::{CONNECTING_MAX, megabytes, print_target};
+use crate::options::Options;
+use crate::servers::Server;
+use crate::subscriber::Handshake;
+
+const EVENTS: u64 = 100;
+const PEAK_MB_MAX: f64 = 150.0;
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn topic(number: u64) -> String {
+    format!("user.{number}")
+}
+
+/// `--subscribers` is the number of streams.
+pub(crate) async fn run(options: &Options) -> io::Result<()> {
+    let count = options.subscribers.unwrap_or(if options.quick { 200 } else { 10_000 });
+    let (server, path) = (Server::framegate()?, format!("{count} streams with {EVENTS} events each"));
+    let empty_kib = server.tree().rss_kib();
+    let readers = stream::iter(0..count).map(|number| open(&server, number));
+    let readers: Vec<_> = readers.buffer_unordered(CONNECTING_MAX).try_collect().await?;
+    let (idle_kib, started) = (server.tree().rss_kib(), Instant::now());
+
+    let events = (0..EVENTS * count).map(|id| (topic(id % count), id));
+    Socket::connect(&server.http).await?.publish(events).await?;
+    // The streams stay open until the memory has been read.
+    let mut streams = Vec::new();
+    for reader in readers {
+        streams.push(tokio::time::timeout(DELIVERY_TIMEOUT, reader).await???);
+    }
+    let figures = json!({
+        "path": path,
+        "seconds": started.elapsed().as_secs_f64(),
+        "empty_rss_kib": empty_kib,
+        "idle_rss_kib": idle_kib,
+        "rss_kib": server.tree().rss_kib(),
+    });
+    println!("{figures}");
+    print_target(&path, "peak_rss_mb", megabytes(server.tree().peak_kib()), PEAK_MB_MAX);
+    Ok(())
+}
+
+async fn open(server: &Server, number: u64) -> io::Result<JoinHandle<io::Result<TcpStream>>> {
+    let handshake =
+        Handshake::get(&format!("/v1/sse?topic={}", topic(number)), "Accept: text/event-stream\r\n");
+    let mut socket = handshake.connect(&server.http).await?;
+    handshake.subscribe(&mut socket).await?;
+    Ok(tokio::spawn(read_events(socket)))
+}
+
+async fn read_events(socket: TcpStream) -> io::Result<TcpStream> {
+    let (mut reader, mut line, mut events) = (BufReader::new(socket), Vec::new(), 0);
+    while events < EVENTS {
+        line.clear();
+        if reader.read_until(b'\n', &mut line).await? == 0 {
+            return Err(io::Error::other(format!("a stream ended after {events} events")));
+        }
+        // Control events are shorter than a body.
+        events += u64::from(line.starts_with(b"data:") && line.len() > BODY_BYTES);
+    }
+    Ok(reader.into_inner())
+}
