@@ -6,8 +6,15 @@ use std::path::Path;
 
 /// File descriptors per shard that no connection may use: for storage, the runtime and the standard streams.
 const STORAGE_RESERVE: usize = 64;
-/// An eighth of the open-file limit, up to this many descriptors, is reserved for outbound connections.
+/// An eighth of the open-file limit is reserved for outbound connections. A configured inbound limit may reduce
+/// that to this many descriptors.
 const OUTBOUND_RESERVE_MAX: usize = 4096;
+/// The range of the default limits on clients. A server that cannot reach its lower end warns.
+const CLIENTS_DEFAULT_MIN: usize = 10_000;
+const CLIENTS_DEFAULT_MAX: usize = 1_000_000;
+/// Subscribers cannot use a tenth of the connections, but within these bounds and never more than half.
+const REQUEST_RESERVE_MIN: usize = 8;
+const REQUEST_RESERVE_MAX: usize = 4096;
 
 /// How many connections may be open at once.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,11 +43,37 @@ impl OpenFileLimit {
         Self(soft.unwrap_or(usize::MAX))
     }
 
+    /// Returns the default of the limits on clients that need no descriptor of their own, such as HTTP/2 streams.
+    pub(crate) fn clients_default(self) -> usize {
+        self.0.clamp(CLIENTS_DEFAULT_MIN, CLIENTS_DEFAULT_MAX)
+    }
+
     /// Divides the descriptors that storage does not need, lowering the configured inbound limit if needed.
     /// A node that `forwards` clients needs a second descriptor for each.
     pub(crate) fn divide(
         self,
-        configured: usize,
+        configured: Option<usize>,
+        listening_sockets: usize,
+        shards: u16,
+        forwards: bool,
+    ) -> ConnectionLimits {
+        let connections = self.divide_quietly(configured, listening_sockets, shards, forwards);
+        if connections.inbound < configured.unwrap_or(CLIENTS_DEFAULT_MIN) {
+            let wanted = configured.map(|max| format!(", fewer than limits.connections_max = {max}"));
+            tracing::warn!(
+                "the open-file limit of {} allows {} connections{}; raise the hard limit (ulimit -Hn, LimitNOFILE=)",
+                self.0,
+                connections.inbound,
+                wanted.unwrap_or_default()
+            );
+        }
+        connections
+    }
+
+    /// Like [`Self::divide`], without the warning.
+    pub(crate) fn divide_quietly(
+        self,
+        configured: Option<usize>,
         listening_sockets: usize,
         shards: u16,
         forwards: bool,
@@ -49,16 +82,16 @@ impl OpenFileLimit {
         // Each accept loop has its own socket and may admit one connection above the limit.
         let sockets = limit.saturating_sub(STORAGE_RESERVE * usize::from(shards) + 2 * listening_sockets);
         let per_client = 1 + usize::from(forwards);
-        let available = (sockets.saturating_sub((limit / 8).min(OUTBOUND_RESERVE_MAX)) / per_client).max(1);
-        if available < configured {
-            tracing::warn!(
-                "the open-file limit of {limit} allows {available} connections, fewer than limits.connections_max = \
-                 {configured}; raise the hard limit (ulimit -Hn, LimitNOFILE=)"
-            );
-        }
-        let inbound = available.min(configured);
+        let reserve = if configured.is_some() { (limit / 8).min(OUTBOUND_RESERVE_MAX) } else { limit / 8 };
+        let available = (sockets.saturating_sub(reserve) / per_client).max(1);
+        let inbound = available.min(configured.unwrap_or(CLIENTS_DEFAULT_MAX));
         ConnectionLimits { inbound, outbound: sockets.saturating_sub(inbound * per_client).max(1) }
     }
+}
+
+/// Returns how many of the inbound connections may carry event streams, WebSockets and long polls.
+pub(crate) fn subscriber_share(inbound: usize) -> usize {
+    inbound - (inbound / 10).clamp(REQUEST_RESERVE_MIN, REQUEST_RESERVE_MAX).min(inbound / 2)
 }
 
 /// Atomically writes the listeners' addresses as `{"name":"addr",...}`.
@@ -82,14 +115,25 @@ mod tests {
     fn connections_are_capped_only_by_a_low_open_file_limit() {
         for (limit, inbound, outbound) in [(32, 1, 1), (512, 364, 64), (16_384, 10_000, 6300)] {
             assert_eq!(
-                OpenFileLimit(limit).divide(10_000, 10, 1, false),
+                OpenFileLimit(limit).divide(Some(10_000), 10, 1, false),
                 ConnectionLimits { inbound, outbound }
             );
         }
         assert_eq!(
-            OpenFileLimit(512).divide(10_000, 10, 2, true),
+            OpenFileLimit(512).divide(Some(10_000), 10, 2, true),
             ConnectionLimits { inbound: 150, outbound: 64 }
         );
+    }
+
+    #[test]
+    fn default_limits_follow_the_open_file_limit() {
+        for (limit, inbound, clients) in
+            [(512, 364, 10_000), (65_536, 57_260, 65_536), (usize::MAX, 1_000_000, 1_000_000)]
+        {
+            let connections = OpenFileLimit(limit).divide(None, 10, 1, false);
+            assert_eq!((connections.inbound, OpenFileLimit(limit).clients_default()), (inbound, clients));
+            assert!(connections.outbound >= limit / 8, "{connections:?}");
+        }
     }
 
     #[test]

@@ -72,6 +72,9 @@ impl HttpPeer {
         client: &Client,
         transport: Transport,
     ) -> Result<Tracked, BrokerError> {
+        if transport == Transport::LongPoll {
+            crate::http::admit_long_poll()?;
+        }
         let Client { principal, vhost, .. } = client;
         let mut registration = Registration::new(state, self.endpoint, transport);
         // Copied, because a header value keeps the connection's whole read buffer alive.

@@ -1,8 +1,35 @@
-//! Lets a route ask to be cancelled when the client stops sending.
+//! Tells the server that a request is a long poll, which it cancels and limits unlike other requests.
 
 use std::sync::Arc;
 
 use axum::http::Extensions;
+use framegate_broker::BrokerError;
+
+tokio::task_local! {
+    static LIMIT: Arc<dyn LongPollLimit>;
+}
+
+/// The server's decision whether the current request may become a long poll.
+pub trait LongPollLimit: Send + Sync {
+    /// Counts the request as a long poll from now on.
+    ///
+    /// # Errors
+    /// `Limit` if there is no room for it.
+    fn admit(&self) -> Result<(), BrokerError>;
+}
+
+/// Runs a request handler, and asks `limit` if the handler [tracks](crate::connections::HttpPeer::track) a long
+/// poll.
+pub fn with_long_poll_limit<F: Future>(
+    limit: Arc<dyn LongPollLimit>,
+    handler: F,
+) -> impl Future<Output = F::Output> {
+    LIMIT.scope(limit, handler)
+}
+
+pub(crate) fn admit_long_poll() -> Result<(), BrokerError> {
+    LIMIT.try_with(|limit| limit.admit()).unwrap_or(Ok(()))
+}
 
 /// Request extension of HTTP/1 connections.
 ///

@@ -30,7 +30,8 @@ pub use address::{FORWARDED_PREFIX, FORWARDED_PROTO, UnlistedHosts, base_url, ho
 pub use decompress::decompress_request;
 pub use engine::{EngineTopics, engine_problem};
 pub use json_body::JsonBody;
-pub use long_poll::LongPoll;
+pub(crate) use long_poll::admit_long_poll;
+pub use long_poll::{LongPoll, LongPollLimit, with_long_poll_limit};
 pub use parameters::KnownParameters;
 pub use problem::{is_retryable, login_problem, problem_with_reason};
 pub use query::Query;

@@ -106,6 +106,11 @@ fn the_example_shows_defaults_and_every_key() {
     ] {
         assert!(file.take().is_some());
     }
+    for max in
+        [&mut config.limits.connections_max, &mut config.limits.waiters_max, &mut config.http.streams_max]
+    {
+        assert!(max.take().is_some());
+    }
     let engine = config.engines.remove("main").expect("the example engine");
     let EngineSection { kind, servers, topics, client, .. } = engine.clone();
     let (group, wire_codec) = (Some("framegate".to_owned()), Some(config.storage.wire_codec.clone()));

@@ -17,6 +17,7 @@ use super::identities::SecretText;
 use super::jetstream::JetStreamSection;
 use super::listener::ListenerSection;
 use super::secrets::masked;
+use crate::files::{OpenFileLimit, subscriber_share};
 
 pub(crate) const SHARDS_MAX: u16 = 64;
 
@@ -108,6 +109,13 @@ impl Config {
         digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    /// Estimates how many streams a listener can hold, before the listeners are bound.
+    pub(crate) fn subscribers_max(&self) -> usize {
+        let (files, forwards) = (OpenFileLimit::current(), self.storage.backend == Backend::JetStream);
+        let inbound = files.divide_quietly(self.limits.connections_max, 0, self.shards, forwards).inbound;
+        subscriber_share(inbound).min(self.http.streams_max.unwrap_or(usize::MAX))
+    }
+
     /// Returns the limits of one shard. Memory is divided evenly, because one node may own every shard.
     pub(crate) fn shard_limits(&self) -> Limits {
         let mut limits = self.limits.broker();
@@ -184,6 +192,12 @@ macro_rules! limits_section {
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub(crate) struct LimitsSection {
+            /// Connections across all protocols. The default follows the open-file limit.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub(crate) connections_max: Option<usize>,
+            /// Pending long polls. The default follows the open-file limit.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub(crate) waiters_max: Option<usize>,
             $($(#[$doc])* pub(crate) $name: $type,)*
             /// Bytes of partially received messages, across all connections.
             pub(crate) unfinished_bytes_max: usize,
@@ -192,18 +206,31 @@ macro_rules! limits_section {
         impl Default for LimitsSection {
             fn default() -> Self {
                 let broker = Limits::default();
-                Self { $($name: broker.$name,)* unfinished_bytes_max: UNFINISHED_BYTES_MAX }
+                Self {
+                    connections_max: None,
+                    waiters_max: None,
+                    $($name: broker.$name,)*
+                    unfinished_bytes_max: UNFINISHED_BYTES_MAX,
+                }
             }
         }
 
         impl LimitsSection {
             pub(crate) fn broker(&self) -> Limits {
-                Limits { $($name: self.$name),* }
+                let clients = OpenFileLimit::current().clients_default();
+                Limits {
+                    connections_max: self.connections_max.unwrap_or(clients),
+                    waiters_max: self.waiters_max.unwrap_or(clients),
+                    $($name: self.$name),*
+                }
             }
 
             /// Every key with its value, for range checks.
             pub(crate) fn values(&self) -> Vec<(&'static str, u64)> {
-                vec![$((stringify!($name), self.$name as u64),)*
+                let limits = self.broker();
+                vec![("connections_max", limits.connections_max as u64),
+                     ("waiters_max", limits.waiters_max as u64),
+                     $((stringify!($name), self.$name as u64),)*
                      ("unfinished_bytes_max", self.unfinished_bytes_max as u64)]
             }
         }
@@ -211,8 +238,6 @@ macro_rules! limits_section {
 }
 
 limits_section! {
-    /// Connections across all protocols.
-    connections_max: usize,
     consumers_per_connection_max: usize,
     /// Queues per vhost.
     queues_max: usize,
@@ -220,8 +245,6 @@ limits_section! {
     topics_max: usize,
     /// Bindings per vhost.
     bindings_max: usize,
-    /// Pending long polls.
-    waiters_max: usize,
     /// Pending queries per connection.
     queries_per_connection_max: usize,
     /// Bytes accepted but not yet durable.
@@ -271,8 +294,10 @@ pub(crate) struct HttpSection {
     pub(crate) headers_max: usize,
     /// Concurrent requests per listener; further requests get 503.
     pub(crate) requests_max: usize,
-    /// Concurrent event streams and WebSockets per listener; further ones get 503.
-    pub(crate) streams_max: usize,
+    /// Concurrent event streams and WebSockets per listener; further ones get 503. The default follows the
+    /// open-file limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) streams_max: Option<usize>,
     /// Host names, besides loopback, under which browsers may use a server without credentials.
     pub(crate) allowed_hosts: Vec<String>,
     /// Origins, besides loopback, whose pages may use a server without credentials.
@@ -292,7 +317,7 @@ impl Default for HttpSection {
             head_bytes_max: 64 * 1024,
             headers_max: 256,
             requests_max: 1024,
-            streams_max: 10_000,
+            streams_max: None,
             allowed_hosts: Vec::new(),
             allowed_origins: Vec::new(),
             trusted_proxies: Vec::new(),

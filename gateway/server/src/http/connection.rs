@@ -14,6 +14,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::ConnectInfo;
+use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::http::LongPoll;
@@ -21,7 +22,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tower::{BoxError, ServiceExt as _};
 
 use super::detect::{HttpStream, Version, detect_version};
@@ -30,8 +31,9 @@ use super::event_stream::{EventStream, is_event_stream};
 use super::forward::Forwarder;
 use super::half_close::HalfClose;
 use super::idle::IdleTimer;
+use super::subscribers::RefusedConnection;
 use crate::config::HttpSection;
-use crate::listeners::{AcceptedStream, StreamSlot};
+use crate::listeners::{AcceptedStream, ConnectionSlot};
 use crate::shutdown::{signalled, until_signalled};
 
 pub(super) const HTTP2_STREAMS_MAX: u32 = 256;
@@ -110,7 +112,7 @@ impl Shared {
     fn extensions(
         &self,
         endpoint: Endpoint,
-        slot: StreamSlot,
+        slot: Arc<ConnectionSlot>,
         half_close: Option<&HalfClose>,
     ) -> ConnectionExtensions {
         let forwarder = (self.role == Role::Dispatcher)
@@ -141,7 +143,7 @@ impl Shared {
     async fn http1(
         &self,
         stream: HttpStream,
-        slot: StreamSlot,
+        slot: Arc<ConnectionSlot>,
         endpoint: Endpoint,
     ) -> hyper::Result<Option<EventStream<AcceptedStream>>> {
         let output = stream.output();
@@ -150,6 +152,7 @@ impl Shared {
             let half_close = half_close.clone();
             move || half_close.release()
         });
+        let limiter = slot.limiter().clone();
         let extensions = self.extensions(endpoint, slot, Some(&half_close));
         let handover = Handover::default();
         let (router, stream_handover) = (self.router.clone(), handover.clone());
@@ -173,11 +176,7 @@ impl Shared {
                 }
             }
         });
-        let timer = IdleTimer {
-            head_timeout: self.head_timeout,
-            output: output.clone(),
-            permits: stream.socket().permits(),
-        };
+        let timer = IdleTimer { head_timeout: self.head_timeout, output: output.clone(), limiter };
         let mut connection =
             self.http1.clone().timer(timer).serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
@@ -208,16 +207,28 @@ impl Shared {
         Ok(response.zip(socket).map(|(response, socket)| EventStream::new(socket, response, stopping)))
     }
 
-    async fn http2(&self, stream: HttpStream, slot: StreamSlot, endpoint: Endpoint) -> hyper::Result<()> {
+    async fn http2(
+        &self,
+        stream: HttpStream,
+        slot: Arc<ConnectionSlot>,
+        endpoint: Endpoint,
+    ) -> hyper::Result<()> {
         let (output, work) = (stream.output(), PendingWork::default());
         let extensions = self.extensions(endpoint, slot, None);
         let (router, service_work) = (self.router.clone(), work.clone());
+        let refused = Arc::new(Notify::new());
+        let service_refused = Arc::clone(&refused);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let handler = router.clone().oneshot(extensions.add_to(request.map(Body::new)));
             let (guard, work) = (service_work.begin(), service_work.clone());
+            let refused = Arc::clone(&service_refused);
             async move {
-                let response = handler.await?;
+                let mut response = handler.await?;
                 drop(guard);
+                if response.extensions().get::<RefusedConnection>().is_some() {
+                    response.headers_mut().remove(CONNECTION);
+                    refused.notify_one();
+                }
                 Ok::<_, Infallible>(response.map(|body| work.count(body)))
             }
         });
@@ -225,8 +236,10 @@ impl Shared {
         let mut stopping = self.stopping.clone();
         tokio::select! {
             served = connection.as_mut() => return served,
-            () = signalled(&mut stopping) => connection.as_mut().graceful_shutdown(),
+            () = signalled(&mut stopping) => {}
+            () = refused.notified() => {}
         }
+        connection.as_mut().graceful_shutdown();
         tokio::select! {
             served = connection => served,
             () = peer_stalled(&output, || work.is_done()) => Ok(()),
@@ -237,7 +250,7 @@ impl Shared {
 /// The request extensions that routes rely on.
 struct ConnectionExtensions {
     endpoint: Endpoint,
-    slot: StreamSlot,
+    slot: Arc<ConnectionSlot>,
     forwarder: Option<Arc<Forwarder>>,
 }
 

@@ -19,7 +19,8 @@ use tower::ServiceExt as _;
 use super::forward::{Forwarded, Forwarder};
 use super::routes::{apply_policy, node_routes};
 use super::shard_unavailable;
-use crate::listeners::HTTP;
+use super::subscribers::{admit_connection, starts_stream};
+use crate::listeners::{ConnectionSlot, HTTP};
 use crate::node::{Listener, Node, Service};
 
 /// Builds the router of a listener whose shard can change, or can differ from one request to the next.
@@ -45,9 +46,17 @@ async fn dispatch(node: &Node, listener: &Listener, mut request: Request) -> Res
     node.wait_for_directory().await?;
     let (index, name) = (select_shard(node, listener, request.uri()), listener.plan.name);
     let forwarder = request.extensions_mut().remove::<Arc<Forwarder>>();
+    let slot = request.extensions().get::<Arc<ConnectionSlot>>().cloned();
     let (shard, request) = match (node.shards.serving(index), forwarder) {
         (Some(shard), _) => (shard, request),
         (None, Some(forwarder)) => match Box::pin(forwarder.send(node, name, index, request)).await? {
+            // The owner has applied its own limits, but the subscriber also occupies a connection here.
+            Forwarded::Response(response) if starts_stream(&response) => {
+                return Ok(match admit_connection(slot.as_deref()) {
+                    Ok(()) => response,
+                    Err(refusal) => refusal.replace(&response, &listener.stats),
+                });
+            }
             Forwarded::Response(response) => return Ok(response),
             Forwarded::Local(shard, request) => (shard, request),
         },

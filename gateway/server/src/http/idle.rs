@@ -4,31 +4,23 @@
 //! the head has started.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::detect::Output;
+use crate::listeners::ConnectionLimiter;
 
-/// The minimum interval at which an idle connection checks whether the server is full.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// A full server closes a connection that has been idle for this long, to make room for a client that waits.
+const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The timer of one connection. hyper's `header_read_timeout` must be the idle timeout.
 #[derive(Clone)]
 pub(super) struct IdleTimer {
     pub(super) head_timeout: Duration,
     pub(super) output: Output,
-    /// The free permits of `limits.connections_max`.
-    pub(super) permits: Arc<Semaphore>,
-}
-
-impl IdleTimer {
-    fn next_check(&self, idle_deadline: Instant) -> Instant {
-        idle_deadline.min(Instant::now() + self.head_timeout.max(CHECK_INTERVAL_MIN))
-    }
+    pub(super) limiter: ConnectionLimiter,
 }
 
 impl hyper::rt::Timer for IdleTimer {
@@ -37,8 +29,9 @@ impl hyper::rt::Timer for IdleTimer {
     }
 
     fn sleep_until(&self, deadline: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        let sleep = Box::pin(sleep_until(self.next_check(deadline.into())));
-        Box::pin(Wait { timer: self.clone(), idle_deadline: Some(deadline.into()), sleep })
+        let deadline = Instant::from(deadline);
+        let sleep = Box::pin(sleep_until(deadline.min(Instant::now() + EVICTABLE_AFTER)));
+        Box::pin(Wait { timer: self.clone(), idle_deadline: Some(deadline), sleep, room_wanted: None })
     }
 
     fn now(&self) -> std::time::Instant {
@@ -52,6 +45,8 @@ struct Wait {
     /// `None` once the head has started.
     idle_deadline: Option<Instant>,
     sleep: Pin<Box<Sleep>>,
+    /// Set while the connection may be closed to make room.
+    room_wanted: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl hyper::rt::Sleep for Wait {}
@@ -60,18 +55,27 @@ impl Future for Wait {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let Self { timer, idle_deadline, sleep } = self.get_mut();
+        let Self { timer, idle_deadline, sleep, room_wanted } = self.get_mut();
         if !timer.output.follows_input() && idle_deadline.take().is_some() {
             sleep.as_mut().reset(Instant::now() + timer.head_timeout);
+            *room_wanted = None;
         }
         loop {
-            ready!(sleep.as_mut().poll(context));
-            // On a full server, an idle connection makes room for the clients that wait.
-            let has_room = timer.permits.available_permits() > 0;
-            match idle_deadline.filter(|deadline| has_room && Instant::now() < *deadline) {
-                Some(deadline) => sleep.as_mut().reset(timer.next_check(deadline)),
-                None => return Poll::Ready(()),
+            if let Some(wanted) = room_wanted
+                && wanted.as_mut().poll(context).is_ready()
+            {
+                if timer.limiter.is_full() && !timer.output.is_unflushed() {
+                    return Poll::Ready(());
+                }
+                *wanted = Box::pin(timer.limiter.room_wanted());
+                continue;
             }
+            ready!(sleep.as_mut().poll(context));
+            let Some(deadline) = idle_deadline.filter(|deadline| Instant::now() < *deadline) else {
+                return Poll::Ready(());
+            };
+            sleep.as_mut().reset(deadline);
+            *room_wanted = Some(Box::pin(timer.limiter.room_wanted()));
         }
     }
 }

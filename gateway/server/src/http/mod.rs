@@ -13,6 +13,7 @@ mod health;
 mod idle;
 mod policy;
 mod routes;
+mod subscribers;
 
 use axum::http::StatusCode;
 use axum::response::Response;

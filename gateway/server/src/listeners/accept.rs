@@ -7,6 +7,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -87,6 +88,11 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
         }
         let next = async {
             let permit = acceptor.limiter.permit().await;
+            if full && let Some(accepted) = socket.accept().now_or_never() {
+                // This client has waited for the permit.
+                acceptor.stats.refusals().record("connections", acceptor.limiter.connections_max() as u64);
+                return (permit, accepted);
+            }
             (permit, socket.accept().await)
         };
         let (permit, accepted) = tokio::select! {

@@ -1,17 +1,30 @@
-//! Limits and counts the connections of all listeners.
+//! Limits and counts the connections of all listeners, and keeps some of them free of subscribers.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::stats::ListenerStats;
+use crate::files::subscriber_share;
+
+/// How often an accept loop that waits for a permit asks for an idle connection to close.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The server-wide connection limit. Clones share their state.
 #[derive(Debug, Clone)]
-pub(crate) struct ConnectionLimiter {
+pub(crate) struct ConnectionLimiter(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    connections_max: usize,
     permits: Arc<Semaphore>,
+    subscribers_max: usize,
+    subscribers: Arc<Semaphore>,
+    room_wanted: Arc<Notify>,
     /// Each open connection holds a receiver, so the receiver count is the number of connections.
-    alive: Arc<watch::Sender<()>>,
+    alive: watch::Sender<()>,
 }
 
 impl ConnectionLimiter {
@@ -20,20 +33,48 @@ impl ConnectionLimiter {
     /// Each accept loop holds a permit while it waits, so every loop after the first gets an extra permit.
     /// The limit can be exceeded by that many connections.
     pub(crate) fn new(connections_max: usize, loops: usize) -> Self {
-        let permits = Semaphore::new(
-            connections_max.saturating_add(loops.saturating_sub(1)).min(Semaphore::MAX_PERMITS),
-        );
-        Self { permits: Arc::new(permits), alive: Arc::new(watch::channel(()).0) }
+        let semaphore = |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        let subscribers_max = subscriber_share(connections_max);
+        Self(Arc::new(Shared {
+            connections_max,
+            permits: semaphore(connections_max.saturating_add(loops.saturating_sub(1))),
+            subscribers_max,
+            subscribers: semaphore(subscribers_max),
+            room_wanted: Arc::default(),
+            alive: watch::channel(()).0,
+        }))
+    }
+
+    pub(crate) fn connections_max(&self) -> usize {
+        self.0.connections_max
+    }
+
+    /// Returns how many connections may carry event streams, WebSockets and long polls.
+    pub(crate) fn subscribers_max(&self) -> usize {
+        self.0.subscribers_max
     }
 
     /// Returns `true` if the next connection has to wait.
     pub(crate) fn is_full(&self) -> bool {
-        self.permits.available_permits() == 0
+        self.0.permits.available_permits() == 0
     }
 
     /// Waits for a permit to accept a connection. Cancel-safe.
     pub(crate) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.permits).acquire_owned().await.ok()
+        let mut permit = pin!(Arc::clone(&self.0.permits).acquire_owned());
+        loop {
+            if self.is_full() {
+                self.0.room_wanted.notify_one();
+            }
+            if let Ok(permit) = tokio::time::timeout(EVICTION_INTERVAL, &mut permit).await {
+                return permit.ok();
+            }
+        }
+    }
+
+    /// Completes when the server is full, and it is the caller's turn to close an idle connection.
+    pub(crate) fn room_wanted(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
+        Arc::clone(&self.0.room_wanted).notified_owned()
     }
 
     /// Registers an accepted connection.
@@ -43,25 +84,65 @@ impl ConnectionLimiter {
         stats: &Arc<ListenerStats>,
     ) -> ConnectionGuard {
         stats.accepted();
-        ConnectionGuard { permit, _alive: self.alive.subscribe(), stats: Arc::clone(stats) }
+        let slot = Arc::new(ConnectionSlot { limiter: self.clone(), held: Mutex::default() });
+        ConnectionGuard { _permit: permit, _alive: self.0.alive.subscribe(), slot, stats: Arc::clone(stats) }
     }
 
     /// Returns the number of open connections.
     pub(crate) fn connections(&self) -> usize {
-        self.alive.receiver_count()
+        self.0.alive.receiver_count()
     }
 
     /// Waits until all connections are closed. Cancel-safe.
     pub(crate) async fn all_closed(&self) {
-        self.alive.closed().await;
+        self.0.alive.closed().await;
+    }
+}
+
+/// The permits that a connection takes when it becomes a subscriber. It keeps them until it closes, so that
+/// it also counts between two long polls.
+#[derive(Debug)]
+pub(crate) struct ConnectionSlot {
+    limiter: ConnectionLimiter,
+    held: Mutex<Held>,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    subscriber: Option<OwnedSemaphorePermit>,
+    /// An upgraded connection's permit for `http.streams_max`.
+    stream: Option<OwnedSemaphorePermit>,
+}
+
+impl ConnectionSlot {
+    pub(crate) fn limiter(&self) -> &ConnectionLimiter {
+        &self.limiter
+    }
+
+    /// Counts the connection as a subscriber. Returns `false` if the subscribers' share is used up.
+    pub(crate) fn try_subscribe(&self) -> bool {
+        let mut held = self.held();
+        if held.subscriber.is_none() {
+            held.subscriber = Arc::clone(&self.limiter.0.subscribers).try_acquire_owned().ok();
+        }
+        held.subscriber.is_some()
+    }
+
+    pub(crate) fn hold_stream(&self, permit: OwnedSemaphorePermit) {
+        self.held().stream = Some(permit);
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Holds a connection's permit until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionGuard {
-    permit: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _alive: watch::Receiver<()>,
+    slot: Arc<ConnectionSlot>,
     stats: Arc<ListenerStats>,
 }
 
@@ -70,13 +151,15 @@ impl ConnectionGuard {
         &self.stats
     }
 
-    pub(super) fn permits(&self) -> Arc<Semaphore> {
-        Arc::clone(self.permit.semaphore())
+    pub(super) fn slot(&self) -> Arc<ConnectionSlot> {
+        Arc::clone(&self.slot)
     }
 }
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
+        // A request that outlives the socket may still refer to the slot.
+        *self.slot.held() = Held::default();
         self.stats.closed();
     }
 }
@@ -84,6 +167,13 @@ impl Drop for ConnectionGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn subscribers_leave_a_reserve() {
+        for (connections, subscribers) in [(1, 1), (4, 2), (40, 32), (10_000, 9000), (1_000_000, 995_904)] {
+            assert_eq!(ConnectionLimiter::new(connections, 3).subscribers_max(), subscribers);
+        }
+    }
 
     #[tokio::test]
     async fn counts_connections_until_their_guards_drop() {

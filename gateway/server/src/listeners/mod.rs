@@ -18,12 +18,12 @@ mod tls;
 #[cfg(test)]
 pub(crate) use accept::{Acceptor, accept};
 pub(crate) use bind::{BoundListener, bind, check_exposure};
-pub(crate) use limiter::ConnectionLimiter;
+pub(crate) use limiter::{ConnectionLimiter, ConnectionSlot};
 pub(crate) use plan::{CLUSTER, HTTP, HttpMount, ListenerKind, ListenerPlan, effective, plan};
 pub(crate) use proxy::ProxyList;
 #[cfg(test)]
 pub(crate) use socket::Socket;
-pub(crate) use socket::{AcceptedStream, Io, StreamSlot, set_options};
+pub(crate) use socket::{AcceptedStream, Io, set_options};
 pub(crate) use start::start;
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;

@@ -4,16 +4,15 @@
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::limiter::ConnectionGuard;
+use super::limiter::{ConnectionGuard, ConnectionSlot};
 use super::proxy::{Proxied, ProxyProtocol};
 use super::tcp::Tcp;
 use super::tls::TlsSocket;
@@ -34,9 +33,6 @@ pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
         .with_retries(KEEPALIVE_PROBES);
     socket.set_tcp_keepalive(&keepalive)
 }
-
-/// Holds an upgraded connection's permit for `http.streams_max`, which is released when the socket closes.
-pub(crate) type StreamSlot = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
 
 #[derive(Debug)]
 pub(crate) enum Socket {
@@ -70,7 +66,6 @@ pub(super) enum Origin {
 #[derive(Debug)]
 pub(crate) struct AcceptedStream {
     socket: Socket,
-    slot: StreamSlot,
     guard: ConnectionGuard,
     /// Boxed, so that the connections of other listeners do not pay for its size.
     origin: Option<Box<Origin>>,
@@ -78,17 +73,12 @@ pub(crate) struct AcceptedStream {
 
 impl AcceptedStream {
     pub(crate) fn new(socket: Socket, guard: ConnectionGuard) -> Self {
-        Self { socket, slot: StreamSlot::default(), guard, origin: None }
+        Self { socket, guard, origin: None }
     }
 
     pub(super) fn with_origin(mut self, origin: Option<Origin>) -> Self {
         self.origin = origin.map(Box::new);
         self
-    }
-
-    /// Returns the free permits of the connection limit.
-    pub(crate) fn permits(&self) -> Arc<Semaphore> {
-        self.guard.permits()
     }
 
     fn count_written(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
@@ -98,8 +88,8 @@ impl AcceptedStream {
         written
     }
 
-    pub(crate) fn slot(&self) -> StreamSlot {
-        Arc::clone(&self.slot)
+    pub(crate) fn slot(&self) -> Arc<ConnectionSlot> {
+        self.guard.slot()
     }
 
     /// Returns the address that `client` connected to, or `None` if another node forwards its connection.
@@ -133,12 +123,6 @@ impl AcceptedStream {
             Socket::Plain(_) => None,
             Socket::Tls(socket) => socket.certificate_name.clone(),
         }
-    }
-}
-
-impl Drop for AcceptedStream {
-    fn drop(&mut self) {
-        drop(self.slot.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 }
 

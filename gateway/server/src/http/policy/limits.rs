@@ -1,8 +1,8 @@
 //! Middleware for the limits of an HTTP listener: response time, body size, concurrent requests and
-//! concurrent streams. Once established, an event stream or WebSocket counts only against the stream limit.
+//! concurrent subscribers. Once established, an event stream, WebSocket or long poll no longer counts as a request.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,25 +12,29 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use framegate_adaptor_api::http::{decompress_request, with_timeout};
+use framegate_adaptor_api::http::{LongPollLimit, decompress_request, with_long_poll_limit, with_timeout};
 use framegate_adaptor_api::problem;
+use framegate_broker::BrokerError;
 use http_body_util::Limited;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::HttpSection;
-use crate::http::event_stream::is_event_stream;
-use crate::listeners::{ListenerStats, StreamSlot};
+use crate::files::OpenFileLimit;
+use crate::http::subscribers::{Refusal, admit_connection, starts_stream};
+use crate::listeners::{ConnectionSlot, ListenerStats};
 
 /// Applies the limits to every route and the fallback.
 pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerStats>) -> Router {
+    let clients = OpenFileLimit::current().clients_default();
+    let streams_max = section.streams_max.unwrap_or(clients);
     let limits = Limits {
         timeout: Duration::from_millis(section.request_timeout_ms),
         body_bytes_max: section.body_bytes_max,
         requests_max: section.requests_max,
-        requests: Semaphore::new(section.requests_max),
-        streams_max: section.streams_max,
-        streams: Arc::new(Semaphore::new(section.streams_max)),
+        requests: Arc::new(Semaphore::new(section.requests_max)),
+        streams: Pool::new("HTTP streams", streams_max),
+        long_polls: Pool::new("HTTP long polls", streams_max.max(clients)),
         stats: Arc::clone(stats),
     };
     // Each call of `Router::layer` adds a boxed service that every request clones, so there is only one.
@@ -45,14 +49,73 @@ struct Limits {
     timeout: Duration,
     body_bytes_max: usize,
     requests_max: usize,
-    requests: Semaphore,
-    streams_max: usize,
-    streams: Arc<Semaphore>,
+    requests: Arc<Semaphore>,
+    streams: Pool,
+    long_polls: Pool,
     stats: Arc<ListenerStats>,
 }
 
+impl Limits {
+    /// Takes a request slot. When many subscribers reconnect at once, they leave a quarter to other requests.
+    fn admit_request(&self, headers: &HeaderMap) -> Option<OwnedSemaphorePermit> {
+        if self.requests.available_permits() <= self.requests_max / 4 && asks_for_stream(headers) {
+            return None;
+        }
+        Arc::clone(&self.requests).try_acquire_owned().ok()
+    }
+}
+
+/// A limit on one kind of subscribers.
+struct Pool {
+    what: &'static str,
+    max: usize,
+    permits: Arc<Semaphore>,
+}
+
+impl Pool {
+    fn new(what: &'static str, max: usize) -> Self {
+        Self { what, max, permits: Arc::new(Semaphore::new(max)) }
+    }
+
+    fn admit(&self, slot: Option<&ConnectionSlot>) -> Result<OwnedSemaphorePermit, Refusal> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| Refusal::of_listener(self.what, self.max))?;
+        admit_connection(slot).map(|()| permit)
+    }
+}
+
+/// The permit of one request, which it exchanges if it becomes a long poll.
+struct Admission {
+    limits: Arc<Limits>,
+    slot: Option<Arc<ConnectionSlot>>,
+    stage: Mutex<Stage>,
+}
+
+enum Stage {
+    Request { _permit: OwnedSemaphorePermit },
+    LongPoll(OwnedSemaphorePermit),
+    Refused(Refusal),
+    Answered,
+}
+
+impl Admission {
+    fn stage(&self) -> MutexGuard<'_, Stage> {
+        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LongPollLimit for Admission {
+    fn admit(&self) -> Result<(), BrokerError> {
+        let admitted = self.limits.long_polls.admit(self.slot.as_deref());
+        let error =
+            admitted.as_ref().err().map(|full| BrokerError::Limit { what: full.what, max: full.max as u64 });
+        *self.stage() = admitted.map_or_else(Stage::Refused, Stage::LongPoll);
+        error.map_or(Ok(()), Err)
+    }
+}
+
 async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
-    let Ok(_request_permit) = limits.requests.try_acquire() else {
+    let Some(permit) = limits.admit_request(request.headers()) else {
         limits.stats.refusals().record("concurrent HTTP requests", limits.requests_max as u64);
         let detail =
             format!("the listener's limit of {} concurrent requests is reached", limits.requests_max);
@@ -62,32 +125,42 @@ async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next
     if announced.is_some_and(|bytes| bytes > limits.body_bytes_max as u64) {
         return too_large(&limits);
     }
-    let slot = request.extensions().get::<StreamSlot>().cloned();
+    let (slot, stage) = (request.extensions().get().cloned(), Mutex::new(Stage::Request { _permit: permit }));
+    let admission = Arc::new(Admission { limits, slot, stage });
+    let (limits, slot) = (&*admission.limits, admission.slot.as_deref());
     let max = limits.body_bytes_max;
     let handler = next.run(request.map(|body| Body::new(Limited::new(body, max))));
+    let handler = with_long_poll_limit(admission.clone(), handler);
     let Some(response) = with_timeout(limits.timeout, handler).await else {
         let detail = format!("the request timed out after {} ms", limits.timeout.as_millis());
         return problem(StatusCode::GATEWAY_TIMEOUT, "timeout", &detail);
     };
     if response.status() == StatusCode::PAYLOAD_TOO_LARGE && is_plain(response.headers()) {
-        return too_large(&limits);
+        return too_large(limits);
     }
-    let upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    if !upgraded && !is_event_stream(response.headers()) {
-        return response;
-    }
-    let Ok(permit) = Arc::clone(&limits.streams).try_acquire_owned() else {
-        limits.stats.refusals().record("HTTP streams", limits.streams_max as u64);
-        let detail = format!("{} streams are open, which is the limit of this listener", limits.streams_max);
-        return problem(StatusCode::SERVICE_UNAVAILABLE, "too_many_streams", &detail);
+    let stage = std::mem::replace(&mut *admission.stage(), Stage::Answered);
+    let admitted = match stage {
+        // A long poll may also wait in its body.
+        Stage::LongPoll(permit) => Ok(permit),
+        Stage::Refused(refusal) => Err(refusal),
+        _ if starts_stream(&response) => limits.streams.admit(slot),
+        _ => return response,
     };
-    match slot {
-        Some(slot) if upgraded => {
-            *slot.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(permit);
+    match (admitted, slot) {
+        (Err(refusal), _) => refusal.replace(&response, &limits.stats),
+        (Ok(permit), Some(slot)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            slot.hold_stream(permit);
             response
         }
-        _ => response.map(|body| Body::new(CountedBody { body, _permit: permit })),
+        (Ok(permit), _) => response.map(|body| Body::new(CountedBody { body, _permit: permit })),
     }
+}
+
+fn asks_for_stream(headers: &HeaderMap) -> bool {
+    let has = |name, value: &str| {
+        headers.get(name).is_some_and(|found| found.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
+    };
+    has(header::UPGRADE, "websocket") || has(header::ACCEPT, "text/event-stream")
 }
 
 fn too_large(limits: &Limits) -> Response {
@@ -145,7 +218,7 @@ mod tests {
             request_timeout_ms: 60_000,
             body_bytes_max: 1024,
             requests_max: 1,
-            streams_max: 1,
+            streams_max: Some(1),
             ..HttpSection::default()
         }
     }
@@ -203,6 +276,26 @@ mod tests {
         assert_eq!(first.await.expect("join failed").expect("response").status(), StatusCode::OK);
         let third = router.oneshot(request("GET", "/other", Body::empty())).await.expect("response");
         assert_eq!(third.status(), StatusCode::OK);
+    }
+
+    #[tokio::test]
+    async fn subscribers_that_are_connecting_leave_request_slots() {
+        let router =
+            Router::new().route("/never", get(std::future::pending::<()>)).route("/", post(|| async {}));
+        let section = HttpSection { requests_max: 4, ..section() };
+        let router = apply(router, &section, &Arc::new(ListenerStats::new("toy")));
+        let subscribe = || {
+            let mut request = request("GET", "/never", Body::empty());
+            request.headers_mut().insert(header::ACCEPT, "text/event-stream".parse().expect("a value"));
+            Box::pin(router.clone().oneshot(request))
+        };
+        let mut connecting = [subscribe(), subscribe(), subscribe()];
+        for request in &mut connecting {
+            assert!(futures_util::FutureExt::now_or_never(request).is_none());
+        }
+        assert_eq!(code(subscribe().await.expect("response")).await, (503, "overloaded".to_owned()));
+        let publish = router.clone().oneshot(request("POST", "/", Body::empty())).await.expect("response");
+        assert_eq!(publish.status(), StatusCode::OK);
     }
 
     #[tokio::test(start_paused = true)]

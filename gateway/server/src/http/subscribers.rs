@@ -1,0 +1,62 @@
+//! Admits subscribers: the event streams, WebSockets and long polls, which occupy a connection for long.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use framegate_adaptor_api::problem;
+
+use super::event_stream::is_event_stream;
+use crate::listeners::{ConnectionSlot, ListenerStats};
+
+/// The extension of a response after which its connection closes, to make room for other clients.
+#[derive(Clone, Copy)]
+pub(super) struct RefusedConnection;
+
+/// The limit that a subscriber has reached.
+#[derive(Clone, Copy)]
+pub(super) struct Refusal {
+    pub(super) what: &'static str,
+    pub(super) max: usize,
+    closes_connection: bool,
+}
+
+impl Refusal {
+    pub(super) fn of_listener(what: &'static str, max: usize) -> Self {
+        Self { what, max, closes_connection: false }
+    }
+
+    /// Counts the refusal, and returns its response in place of the route's.
+    pub(super) fn replace(self, replaced: &Response, stats: &ListenerStats) -> Response {
+        let Self { what, max, closes_connection } = self;
+        stats.refusals().record(what, max as u64);
+        let detail = format!("the limit of {max} {what} is reached");
+        let mut response = problem(StatusCode::SERVICE_UNAVAILABLE, "too_many_streams", &detail);
+        // Without these, a page of another origin could not read the refusal.
+        for (name, value) in replaced.headers() {
+            if name == header::VARY || name.as_str().starts_with("access-control-") {
+                response.headers_mut().append(name, value.clone());
+            }
+        }
+        if closes_connection {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            response.extensions_mut().insert(RefusedConnection);
+        }
+        response
+    }
+}
+
+/// Returns whether a response starts an event stream or a WebSocket.
+pub(super) fn starts_stream(response: &Response) -> bool {
+    response.status() == StatusCode::SWITCHING_PROTOCOLS || is_event_stream(response.headers())
+}
+
+/// Counts a connection against the subscribers' share of all connections.
+pub(super) fn admit_connection(slot: Option<&ConnectionSlot>) -> Result<(), Refusal> {
+    match slot {
+        Some(slot) if !slot.try_subscribe() => Err(Refusal {
+            what: "subscriber connections",
+            max: slot.limiter().subscribers_max(),
+            closes_connection: true,
+        }),
+        _ => Ok(()),
+    }
+}
