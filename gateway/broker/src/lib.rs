@@ -99,7 +99,9 @@ pub use types::principal::{AccessRules, Grant, LoginValidator, Principal, Revoca
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;
-pub use types::statistics::{Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, Traffic};
+pub use types::statistics::{
+    Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, TopicSummary, Traffic,
+};
 pub use types::topic_grant::TopicGrant;
 pub use types::transfer::{Transfer, TransferPath};
 #[cfg(feature = "measure")]

@@ -96,6 +96,10 @@ pub const SCHEDULE_CHECK_MS: u64 = 10_000;
 pub const EVENTS_KEPT_MAX: usize = 10_000;
 /// Maximum number of broker events in one reply.
 pub const EVENTS_PAGE_MAX: usize = 1000;
+/// A vhost with more topics is *large*: monitoring reports its totals, and lists select from it.
+pub const TOPICS_LISTED_MAX: usize = 10_000;
+/// The most topics whose statistics the shard reads at once.
+pub(crate) const TOPIC_SLICE_MAX: usize = 1000;
 
 /// Configurable resource limits.
 ///

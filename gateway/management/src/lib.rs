@@ -25,6 +25,7 @@ mod rates;
 mod sampler;
 mod service;
 mod shards;
+mod topic_lists;
 mod vhost;
 
 pub use caller::{Caller, Role};
@@ -33,4 +34,5 @@ pub use model::*;
 pub use plugin::{AdminRoutes, VhostSelector};
 pub use service::Management;
 pub use shards::{ShardCall, ShardService, Shards, Transport};
+pub use topic_lists::{TopicCount, TopicList, TopicOrder, TopicQuery};
 pub use vhost::VhostAdmin;

@@ -122,8 +122,14 @@ impl ShardCall for Summarize {
             other => return Err(Error::unexpected(&other)),
         };
         let table = shard.state().get::<RateTable>();
-        let statistics = shard.broker().statistics(caller.principal(), selected.as_ref()).await?;
+        let statistics = shard.broker().summary(caller.principal(), selected.as_ref()).await?;
+        let mut summed = Vec::new();
         for (object, mut counts) in counts(statistics) {
+            match &object {
+                Object::AllTopics(vhost) => summed.push(vhost.clone()),
+                Object::Topic(vhost, _) if summed.contains(vhost) => continue,
+                _ => {}
+            }
             let mut rates = table.get(&object);
             if matches!(object, Object::Group(..)) {
                 // The group's topic has counted these publishes.
@@ -171,7 +177,7 @@ impl Caller {
         Binding::list(self, vhost).await
     }
 
-    /// Lists the topics and streams.
+    /// Lists all topics and streams. [`Self::select_topics`] is bounded instead.
     pub async fn topics(&self, vhost: Option<&Name>) -> Result<Vec<Topic>, Error> {
         Topic::list(self, vhost).await
     }

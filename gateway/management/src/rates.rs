@@ -1,10 +1,12 @@
 //! The rates and backlogs of a shard's latest sample.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Statistics, TransferPath};
 
 use crate::{Counts, Rates};
@@ -17,6 +19,8 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) enum Object {
     Queue(Name, Name),
     Topic(Name, Name),
+    /// All topics of a large vhost, including those that are also objects of their own.
+    AllTopics(Name),
     Group(Name, Name, Name),
     /// Counts what the route reads as published, and what it forwards as delivered.
     Route(Name, String),
@@ -24,15 +28,18 @@ pub(crate) enum Object {
 
 impl Object {
     pub(crate) fn vhost(&self) -> &Name {
-        let (Self::Queue(vhost, _) | Self::Topic(vhost, _) | Self::Group(vhost, ..) | Self::Route(vhost, _)) =
-            self;
+        let (Self::Queue(vhost, _)
+        | Self::Topic(vhost, _)
+        | Self::Group(vhost, ..)
+        | Self::Route(vhost, _)
+        | Self::AllTopics(vhost)) = self;
         vhost
     }
 }
 
-/// Returns the counts of every object in `statistics`.
+/// Returns the counts of every object in `statistics`. [`Object::AllTopics`] precedes the single topics.
 pub(crate) fn counts(statistics: Statistics) -> impl Iterator<Item = (Object, Counts)> {
-    let Statistics { queues, topics, groups, .. } = statistics;
+    let Statistics { queues, topics, groups, topic_summaries, .. } = statistics;
     let queues =
         queues.into_iter().map(|queue| (Object::Queue(queue.vhost, queue.name), queue.traffic.into()));
     let topics = topics
@@ -41,7 +48,11 @@ pub(crate) fn counts(statistics: Statistics) -> impl Iterator<Item = (Object, Co
     let groups = groups
         .into_iter()
         .map(|group| (Object::Group(group.vhost, group.topic, group.name), group.traffic.into()));
-    queues.chain(topics).chain(groups)
+    let large = topic_summaries
+        .into_iter()
+        .filter(|summary| summary.is_large && summary.is_unrestricted)
+        .map(|summary| (Object::AllTopics(summary.vhost), Counts::published(summary.published)));
+    queues.chain(large).chain(topics).chain(groups)
 }
 
 pub(crate) fn per_second(messages: u64, elapsed: Duration) -> f64 {
@@ -96,6 +107,19 @@ impl Sample {
 
     pub(crate) fn paths(&self, vhost: &Name) -> &[PathRate] {
         self.paths.get(vhost).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the names of the topics with the highest publish rates.
+    pub(crate) fn busiest_topics(&self, vhost: &Name, max: usize) -> Vec<Name> {
+        let rate = |(object, rates): (&Object, &Rates)| match object {
+            Object::Topic(of, name) if of == vhost => {
+                Some((Reverse((rates.published * 100.0) as u64), name.clone()))
+            }
+            _ => None,
+        };
+        let mut ranked: Vec<_> = self.rates.iter().filter_map(rate).collect();
+        ranked.shared_sort();
+        ranked.into_iter().take(max).map(|(_, name)| name).collect()
     }
 
     pub(crate) fn interval_ms(&self) -> u64 {

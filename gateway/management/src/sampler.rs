@@ -1,6 +1,6 @@
 //! Samples the broker in the background, for the current rates and the history.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use std::time::Duration;
 use framegate_adaptor_api::now_ms;
 use framegate_broker::routes::Routes;
 use framegate_broker::{
-    Broker, BrokerError, ConsumerInfo, Name, Principal, Statistics, Transfer, TransferPath,
+    Broker, BrokerError, ConsumerInfo, Name, Principal, Statistics, TopicStats, Transfer, TransferPath,
 };
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::history::HistoryTable;
-use crate::rates::{Backlog, INTERVAL, Object, PathRate, RateTable, Sample, counts, per_second};
+use crate::rates::{Backlog, INTERVAL, Object, PathRate, RateTable, Sample, counts, per_second, round};
 use crate::{Counts, Management, Rates};
 
 /// The interval grows with every such number of objects, which bounds the share of the shard's time.
@@ -34,6 +34,8 @@ pub(crate) struct Sampler {
     /// Whether the latest sample can change without activity, for example because a message expires.
     is_volatile: bool,
     has_groups: bool,
+    /// The vhosts that had too many topics to read them all.
+    large_vhosts: HashSet<Name>,
     interval: Duration,
 }
 
@@ -50,6 +52,7 @@ impl Sampler {
             activity: None,
             is_volatile: false,
             has_groups: false,
+            large_vhosts: HashSet::new(),
             interval: INTERVAL,
         }
     }
@@ -71,11 +74,12 @@ impl Sampler {
         let previous = self.rates.latest();
         let activity = Some(read_activity(&self.broker));
         let is_idle = std::mem::replace(&mut self.activity, activity) == activity && !self.is_volatile;
-        let (rates, backlogs) = match is_idle {
+        let (mut rates, backlogs) = match is_idle {
             true => (HashMap::new(), Arc::clone(&previous.backlogs)),
             false => self.read_objects(elapsed).await?,
         };
         let paths = self.read_paths(elapsed).await?;
+        self.add_unlisted_topics(&mut rates, &paths);
         let sample = Sample { interval: self.interval, rates, backlogs, paths };
         self.history.record(&sample, &self.broker.vhosts(), elapsed, time_ms);
         self.rates.replace(sample);
@@ -86,19 +90,49 @@ impl Sampler {
         &mut self,
         elapsed: Duration,
     ) -> Result<(HashMap<Object, Rates>, Arc<HashMap<Object, Backlog>>), BrokerError> {
-        let statistics = self.broker.statistics(&self.principal, None).await?;
+        let statistics = self.broker.summary(&self.principal, None).await?;
         let objects = statistics.queues.len() + statistics.topics.len() + statistics.groups.len();
         self.interval = INTERVAL * u32::try_from(objects.div_ceil(OBJECTS_PER_INTERVAL)).unwrap_or(1).max(1);
-        self.is_volatile =
-            statistics.queues.iter().any(|queue| queue.ready + queue.unacked + queue.delayed > 0)
-                || statistics.groups.iter().any(|group| group.unacked > 0);
+        let large = statistics.topic_summaries.iter().filter(|summary| summary.is_large);
+        let was_large =
+            std::mem::replace(&mut self.large_vhosts, large.map(|large| large.vhost.clone()).collect());
+        self.is_volatile = !self.large_vhosts.is_empty()
+            || statistics.queues.iter().any(|queue| queue.ready + queue.unacked + queue.delayed > 0)
+            || statistics.groups.iter().any(|group| group.unacked > 0);
         self.has_groups = !statistics.groups.is_empty();
-        let backlogs = Arc::new(backlogs(&statistics));
+        let mut backlogs = backlogs(&statistics);
+        for vhost in &self.large_vhosts {
+            // The vhost may have been deleted meanwhile.
+            let followed =
+                self.broker.named_topics(&self.principal, vhost, &self.history.followed_topics(vhost)).await;
+            backlogs.extend(followed.unwrap_or_default().iter().map(topic_backlog));
+        }
         if let Ok(counts) = timeout(ROUTES_TIMEOUT, self.read_routes()).await {
             self.route_counts = counts;
         }
-        let counts = counts(statistics).chain(self.route_counts.iter().cloned());
-        Ok((self.counts.update(counts, elapsed), backlogs))
+        let counts: Vec<_> = counts(statistics).chain(self.route_counts.iter().cloned()).collect();
+        for (object, counts) in &counts {
+            let is_selected = |vhost| self.large_vhosts.contains(vhost) || was_large.contains(vhost);
+            if matches!(object, Object::Topic(vhost, _) | Object::AllTopics(vhost) if is_selected(vhost)) {
+                self.counts.resume(object, *counts);
+            }
+        }
+        Ok((self.counts.update(counts.into_iter(), elapsed), Arc::new(backlogs)))
+    }
+
+    /// Takes the rates of the topics that a large vhost does not list from the paths of their publishers.
+    fn add_unlisted_topics(&self, rates: &mut HashMap<Object, Rates>, paths: &HashMap<Name, Vec<PathRate>>) {
+        let mut published = HashMap::<_, f64>::new();
+        for (vhost, paths) in paths.iter().filter(|(vhost, _)| self.large_vhosts.contains(*vhost)) {
+            for path in paths {
+                if let TransferPath::ToTopic { topic, .. } = &path.path {
+                    *published.entry(Object::Topic(vhost.clone(), topic.clone())).or_default() += path.rate;
+                }
+            }
+        }
+        for (topic, rate) in published {
+            rates.entry(topic).or_insert(Rates { published: round(rate), ..Rates::default() });
+        }
     }
 
     async fn read_routes(&self) -> Vec<(Object, Counts)> {
@@ -160,19 +194,18 @@ fn backlogs(statistics: &Statistics) -> HashMap<Object, Backlog> {
         .queues
         .iter()
         .map(|queue| (Object::Queue(queue.vhost.clone(), queue.name.clone()), queue.ready, queue.unacked));
-    let topics = statistics.topics.iter().map(|topic| {
-        (
-            Object::Topic(topic.vhost.clone(), topic.name.clone()),
-            topic.next.0.saturating_sub(topic.first.0),
-            0,
-        )
-    });
     let groups = statistics.groups.iter().map(|group| {
         let object = Object::Group(group.vhost.clone(), group.topic.clone(), group.name.clone());
         (object, group.lag.saturating_sub(group.unacked), group.unacked)
     });
-    let nonempty = queues.chain(topics).chain(groups).filter(|(_, ready, unacked)| ready + unacked > 0);
-    nonempty.map(|(object, ready, unacked)| (object, Backlog { ready, unacked })).collect()
+    let all = queues.chain(groups).map(|(object, ready, unacked)| (object, Backlog { ready, unacked }));
+    let all = all.chain(statistics.topics.iter().map(topic_backlog));
+    all.filter(|(_, backlog)| *backlog != Backlog::default()).collect()
+}
+
+fn topic_backlog(topic: &TopicStats) -> (Object, Backlog) {
+    let ready = topic.next.0.saturating_sub(topic.first.0);
+    (Object::Topic(topic.vhost.clone(), topic.name.clone()), Backlog { ready, unacked: 0 })
 }
 
 /// The counts of the previous sample. An object that is missing had none.
@@ -180,6 +213,12 @@ fn backlogs(statistics: &Statistics) -> HashMap<Object, Backlog> {
 struct PreviousCounts(HashMap<Object, Counts>);
 
 impl PreviousCounts {
+    /// Keeps a count from appearing as traffic if it was not read last time, or has lost a deleted topic.
+    fn resume(&mut self, object: &Object, counts: Counts) {
+        let previous = self.0.entry(object.clone()).or_insert(counts);
+        previous.published = previous.published.min(counts.published);
+    }
+
     fn update(
         &mut self,
         sample: impl Iterator<Item = (Object, Counts)>,

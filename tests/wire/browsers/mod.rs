@@ -7,6 +7,7 @@ mod cookies;
 mod feeds;
 mod history;
 mod identity;
+mod large_vhosts;
 mod last_events;
 mod origins;
 mod presence;

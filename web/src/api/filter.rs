@@ -26,6 +26,11 @@ impl Filter {
         })
     }
 
+    /// Returns whether every row passes.
+    pub(super) fn is_empty(&self) -> bool {
+        self.name.is_none() && !self.nonempty && !self.unused && self.kind.is_none()
+    }
+
     fn name_matches(&self, name: &str) -> bool {
         self.name.as_deref().is_none_or(|pattern| glob_matches(pattern, name))
     }

@@ -4,13 +4,14 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{get, post};
+use framegate_broker::limits::TOPICS_LISTED_MAX;
 use framegate_broker::{Define, GroupStart, Offset};
-use framegate_management::Error;
+use framegate_management::{Error, TopicList, TopicOrder, TopicQuery};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::filter::Filter;
-use super::input::{TopicBody, body, nullable};
+use super::input::{TopicBody, body, integer, nullable};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json, name};
 
@@ -24,10 +25,41 @@ pub(super) fn routes() -> Router {
 }
 
 async fn list(admin: Admin) -> ApiResult {
-    let mut topics = admin.caller.topics(admin.scope()?.as_ref()).await?;
-    let filter = Filter::read(&admin.query, &["name", "nonempty", "unused"])?;
-    topics.retain(|topic| filter.topic(topic));
-    Listing::new("topics", &["name"]).respond(&admin.query, topics)
+    let (query, listing) = (&admin.query, Listing::new("topics", &["name"]));
+    let (scope, filter) = (admin.scope()?, Filter::read(query, &["name", "nonempty", "unused"])?);
+    let parameter = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
+    let order = match parameter("sort") {
+        None => Some(TopicOrder::Vhost),
+        Some("name") => Some(TopicOrder::Name),
+        Some("-name") => Some(TopicOrder::NameDescending),
+        Some(_) => None,
+    };
+    let offset: usize = integer(query, "offset")?.unwrap_or(0);
+    let max: usize = integer(query, "max")?.unwrap_or(usize::MAX);
+    let end = offset.saturating_add(max.min(TOPICS_LISTED_MAX));
+    let selection = match order.filter(|_| filter.is_empty() && parameter("search").is_none()) {
+        Some(order) => TopicQuery::Page(order, offset..end),
+        None => {
+            let texts = parameter("name")
+                .into_iter()
+                .flat_map(|pattern| pattern.split('*'))
+                .chain(parameter("search"));
+            TopicQuery::Containing(texts.filter(|text| !text.is_empty()).map(str::to_owned).collect())
+        }
+    };
+    let TopicList { mut topics, page_of, mut is_partial, .. } =
+        admin.caller.select_topics(scope.as_ref(), selection).await?;
+    let mut response = if let Some(total) = page_of {
+        is_partial = max > TOPICS_LISTED_MAX && end < total;
+        Json::ok(json!({"topics": topics, "total": total}))
+    } else {
+        topics.retain(|topic| filter.topic(topic));
+        listing.respond(query, topics)?
+    };
+    if is_partial {
+        response.1["partial"] = true.into();
+    }
+    Ok(response)
 }
 
 async fn show(admin: Admin, Path(topic): Path<String>) -> ApiResult {

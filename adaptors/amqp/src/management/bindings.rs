@@ -8,13 +8,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};
-use framegate_management::Error;
+use framegate_management::{Error, TopicQuery};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::error::{ApiError, ApiResult, no_content};
 use super::fields::Fields;
+use super::listing::mark_partial;
 use super::queues::find;
 use super::request::Call;
 use super::tables::{OwnedTable, arguments_to_json};
@@ -32,9 +33,11 @@ pub(super) async fn list(call: Call) -> ApiResult {
     let scope = call.scope()?;
     let source = call.parameter("source").map(|_| call.exchange("source")).transpose()?;
     let target = target(&call)?;
-    let mut rows = Vec::new();
+    let (mut rows, mut is_partial) = (Vec::new(), false);
     if source.as_ref().is_none_or(|source| source.is_empty()) {
-        for (vhost, queue) in default_destinations(&call, scope.as_ref(), target.as_ref()).await? {
+        for (vhost, queue) in
+            default_destinations(&call, scope.as_ref(), target.as_ref(), &mut is_partial).await?
+        {
             rows.push(row(&vhost, "", ("queue", &queue), &queue, Map::new()));
         }
     }
@@ -49,7 +52,7 @@ pub(super) async fn list(call: Call) -> ApiResult {
             rows.push(row(&binding.vhost, &binding.exchange, found, &binding.key, binding.arguments));
         }
     }
-    call.list(rows)
+    Ok(mark_partial(call.list(rows)?, is_partial))
 }
 
 /// Returns the vhost and name of the selected queues, each of which is bound to the default exchange.
@@ -57,6 +60,7 @@ async fn default_destinations(
     call: &Call,
     scope: Option<&Name>,
     target: Option<&BindTarget>,
+    is_partial: &mut bool,
 ) -> ApiResult<Vec<(String, String)>> {
     match target {
         Some(BindTarget::Queue(name)) => {
@@ -67,7 +71,9 @@ async fn default_destinations(
         Some(_) => Ok(Vec::new()),
         None => {
             let queues = call.caller.queues(scope).await?.into_iter().map(|queue| (queue.vhost, queue.name));
-            let topics = call.caller.topics(scope).await?.into_iter().map(|topic| (topic.vhost, topic.name));
+            let list = call.caller.select_topics(scope, TopicQuery::Containing(Vec::new())).await?;
+            *is_partial = list.is_partial;
+            let topics = list.topics.into_iter().map(|topic| (topic.vhost, topic.name));
             let mut names: Vec<_> = queues.chain(topics).collect();
             names.shared_sort();
             names.dedup();

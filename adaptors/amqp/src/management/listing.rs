@@ -2,10 +2,13 @@
 //! `use_regex`.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
 use framegate_adaptor_api::http::Query;
 use framegate_broker::sort::SharedSort as _;
+use framegate_management::TopicOrder;
 use regex_lite::RegexBuilder;
 use serde_json::{Map, Value, json};
 
@@ -26,30 +29,85 @@ pub(super) fn list(mut rows: Vec<Value>, query: &Query) -> ApiResult<Value> {
     if query.get("sort_reverse") == Some("true") {
         rows.reverse();
     }
-    let Some(page) = page_parameter(query, "page", usize::MAX)? else {
+    let Some(page) = Page::parse(query)? else {
         return Ok(rows.into_iter().map(|row| columns.select(row)).collect());
     };
-    let page_size = page_parameter(query, "page_size", PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_DEFAULT);
     let total_count = rows.len();
     filter_by_name(&mut rows, query)?;
     let filtered_count = rows.len();
-    let page_count = filtered_count.div_ceil(page_size);
-    if page > page_count.max(1) {
-        let reason = format!("Page out of range, page: {page} page size: {page_size}, len: {filtered_count}");
-        return Err(ApiError::new(StatusCode::BAD_REQUEST, "page_out_of_range", reason));
+    let rows = rows.into_iter().skip(page.rows().start).take(page.size).collect();
+    page.to_json(rows, &columns, filtered_count, total_count)
+}
+
+/// The parameters `page` and `page_size`.
+#[derive(Clone, Copy)]
+pub(super) struct Page {
+    number: usize,
+    size: usize,
+}
+
+impl Page {
+    pub(super) fn parse(query: &Query) -> ApiResult<Option<Self>> {
+        let Some(number) = page_parameter(query, "page", usize::MAX)? else { return Ok(None) };
+        let size = page_parameter(query, "page_size", PAGE_SIZE_MAX)?.unwrap_or(PAGE_SIZE_DEFAULT);
+        Ok(Some(Self { number, size }))
     }
-    let rows = rows.into_iter().skip((page - 1) * page_size).take(page_size);
-    let items: Vec<Value> = rows.map(|row| columns.select(row)).collect();
-    let mut result = json!({
-        "page": page,
-        "page_count": page_count,
-        "page_size": page_size,
-        "item_count": items.len(),
-        "filtered_count": filtered_count,
-        "total_count": total_count,
-    });
-    result["items"] = items.into();
-    Ok(result)
+
+    /// Returns the positions of the page's rows.
+    pub(super) fn rows(self) -> Range<usize> {
+        (self.number - 1).saturating_mul(self.size)..self.number.saturating_mul(self.size)
+    }
+
+    pub(super) fn to_json(
+        self,
+        rows: Vec<Value>,
+        columns: &Columns<'_>,
+        filtered_count: usize,
+        total_count: usize,
+    ) -> ApiResult<Value> {
+        let Self { number: page, size: page_size } = self;
+        let page_count = filtered_count.div_ceil(page_size);
+        if page > page_count.max(1) {
+            let reason =
+                format!("Page out of range, page: {page} page size: {page_size}, len: {filtered_count}");
+            return Err(ApiError::new(StatusCode::BAD_REQUEST, "page_out_of_range", reason));
+        }
+        let mut result = json!({
+            "page": page,
+            "page_count": page_count,
+            "page_size": page_size,
+            "item_count": rows.len(),
+            "filtered_count": filtered_count,
+            "total_count": total_count,
+        });
+        result["items"] = rows.into_iter().map(|row| columns.select(row)).collect();
+        Ok(result)
+    }
+}
+
+/// Returns the order of a list that is not filtered, if it is one in which topics are indexed.
+pub(super) fn plain_order(query: &Query) -> Option<TopicOrder> {
+    if parameter(query, "name").is_some() || query.get("sort_reverse") == Some("true") {
+        return None;
+    }
+    match parameter(query, "sort") {
+        None | Some("vhost") => Some(TopicOrder::Vhost),
+        Some("name") => Some(TopicOrder::Name),
+        Some(_) => None,
+    }
+}
+
+/// Returns the text that the names on a page must contain, unless the filter is a pattern.
+pub(super) fn searched_text(query: &Query) -> Option<&str> {
+    parameter(query, "name").filter(|_| query.get("use_regex") != Some("true"))
+}
+
+/// Says in a header that a list omits topics of a large vhost, because RabbitMQ's formats have no place for it.
+pub(super) fn mark_partial(mut response: Response, is_partial: bool) -> Response {
+    if is_partial {
+        response.headers_mut().insert("framegate-partial", HeaderValue::from_static("true"));
+    }
+    response
 }
 
 /// Returns a parameter unless it is empty. Some clients send `?sort=`.

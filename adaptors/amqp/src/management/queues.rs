@@ -6,12 +6,13 @@ use framegate_broker::{
     BrokerError, Define, Kind, Name, Query, QueueInfo, QueueSpec, QueueType, Reply, Request, TopicInfo,
     TopicSpec,
 };
-use framegate_management::{Error, Queue, Topic, VhostAdmin};
+use framegate_management::{Error, Queue, Topic, TopicOrder, TopicQuery, VhostAdmin};
 use serde_json::{Value, json};
 
 use super::connections::consumer_rows;
 use super::error::{ApiError, ApiResult, changed, no_content};
 use super::fields::Fields;
+use super::listing::{Page, mark_partial, plain_order, searched_text};
 use super::request::Call;
 use super::statistics::{Depth, message_stats};
 use super::tables::OwnedTable;
@@ -46,13 +47,55 @@ pub(super) async fn find(admin: &VhostAdmin, name: &Name) -> ApiResult<Option<Qu
 pub(super) async fn list(call: Call) -> ApiResult {
     let scope = call.scope()?;
     let queues = call.caller.queues(scope.as_ref()).await?;
-    let topics = call.caller.topics(scope.as_ref()).await?;
-    let queues = queues.iter().map(|queue| ((&queue.vhost, &queue.name), queue_row(&call, queue)));
-    let topics = topics.iter().map(|topic| ((&topic.vhost, &topic.name), stream_row(&call, topic)));
-    let mut rows: Vec<_> = queues.chain(topics).collect();
-    rows.shared_sort_by_key(|(key, _)| *key);
-    rows.dedup_by_key(|(key, _)| *key);
-    call.list(rows.into_iter().map(|(_, row)| row))
+    let page = Page::parse(&call.query)?;
+    let (order, selection) = match page.zip(plain_order(&call.query)) {
+        // Any number of the queues may precede the page.
+        Some((page, order)) => {
+            let rows = page.rows();
+            (order, TopicQuery::Page(order, rows.start.saturating_sub(queues.len())..rows.end))
+        }
+        None => {
+            let text = page.and_then(|_| searched_text(&call.query));
+            (TopicOrder::Vhost, TopicQuery::Containing(text.into_iter().map(str::to_owned).collect()))
+        }
+    };
+    let list = call.caller.select_topics(scope.as_ref(), selection).await?;
+    let mut rows: Vec<_> = queues.iter().map(Row::Queue).chain(list.topics.iter().map(Row::Stream)).collect();
+    let Some((page, topics)) = page.zip(list.page_of) else {
+        rows.shared_sort_by_key(|row| row.key(TopicOrder::Vhost));
+        rows.dedup_by_key(|row| row.key(TopicOrder::Vhost));
+        return Ok(mark_partial(call.list(rows.iter().map(|row| row.to_json(&call)))?, list.is_partial));
+    };
+    // Counting the topics that were not read, each row from the page's start onwards is in its position.
+    let unread = page.rows().start.saturating_sub(queues.len());
+    rows.shared_sort_by_key(|row| row.key(order));
+    let mut rows: Vec<_> =
+        rows.into_iter().skip(page.rows().start - unread).take(page.rows().len()).collect();
+    rows.dedup_by_key(|row| row.key(order));
+    let (items, total) = (rows.iter().map(|row| row.to_json(&call)).collect(), queues.len() + topics);
+    call.page(page, items, total)
+}
+
+enum Row<'a> {
+    Queue(&'a Queue),
+    Stream(&'a Topic),
+}
+
+impl<'a> Row<'a> {
+    fn key(&self, order: TopicOrder) -> (&'a str, &'a str) {
+        let (vhost, name) = match *self {
+            Self::Queue(queue) => (queue.vhost.as_str(), queue.name.as_str()),
+            Self::Stream(topic) => (topic.vhost.as_str(), topic.name.as_str()),
+        };
+        if order == TopicOrder::Vhost { (vhost, name) } else { (name, vhost) }
+    }
+
+    fn to_json(&self, call: &Call) -> Value {
+        match self {
+            Self::Queue(queue) => queue_row(call, queue),
+            Self::Stream(topic) => stream_row(call, topic),
+        }
+    }
 }
 
 pub(super) async fn get(call: Call) -> ApiResult {

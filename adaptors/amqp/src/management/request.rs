@@ -167,6 +167,11 @@ impl Call {
         Ok(json_response(StatusCode::OK, &listing::list(rows.into_iter().collect(), &self.query)?))
     }
 
+    /// Responds with a page that the caller has selected from `total` rows.
+    pub(super) fn page(&self, page: listing::Page, rows: Vec<Value>, total: usize) -> ApiResult {
+        Ok(json_response(StatusCode::OK, &page.to_json(rows, &Columns::parse(&self.query)?, total, total)?))
+    }
+
     /// Responds with one object, reduced to the requested columns.
     pub(super) fn object(&self, row: Value) -> ApiResult {
         Ok(json_response(StatusCode::OK, &Columns::parse(&self.query)?.select(row)))

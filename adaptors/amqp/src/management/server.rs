@@ -22,17 +22,17 @@ const EXCHANGE_TYPES: [&str; 6] =
 /// Sums up what the user may see. The service's totals are per shard, so they include other vhosts.
 pub(super) async fn overview(call: Call) -> ApiResult {
     let caller = &call.caller;
-    let (queues, topics) = (caller.queues(None).await?, caller.topics(None).await?);
+    let (queues, topics) = (caller.queues(None).await?, caller.count_topics(None).await?);
     let (exchanges, clients) = (caller.exchanges(None).await?, Client::gather(&call, None).await?);
     let traffic = caller.overview(None).await?;
     let mut depth = Depth::default();
     queues
         .iter()
         .map(Depth::of_queue)
-        .chain(topics.iter().map(Depth::of_stream))
+        .chain(topics.iter().map(Depth::of_streams))
         .for_each(|one| depth.add(one));
-    let consumers =
-        queues.iter().map(|queue| queue.consumers).chain(topics.iter().map(|topic| topic.subscribers));
+    let consumers: u64 = queues.iter().map(|queue| u64::from(queue.consumers)).sum();
+    let subscribers: Option<u64> = topics.iter().map(|count| count.subscribers).sum();
     let mut overview = json!({
         "rabbitmq_version": VERSION,
         "management_version": VERSION,
@@ -45,8 +45,8 @@ pub(super) async fn overview(call: Call) -> ApiResult {
             "connections": clients.len(),
             "channels": clients.iter().map(Client::channel_count).sum::<usize>(),
             "exchanges": exchanges.len(),
-            "queues": queues.len() + topics.len(),
-            "consumers": consumers.map(u64::from).sum::<u64>(),
+            "queues": queues.len() as u64 + topics.iter().map(|count| count.topics).sum::<u64>(),
+            "consumers": consumers + subscribers.unwrap_or(traffic.totals.subscriptions),
         },
         "message_stats": message_stats(traffic.messages, traffic.rates),
         "listeners": if caller.has_role(Role::Monitor) { listeners(&call) } else { Vec::new() },

@@ -1,6 +1,6 @@
 //! Message counts and rates in RabbitMQ's format.
 
-use framegate_management::{Counts, Queue, Rates, Topic};
+use framegate_management::{Counts, Queue, Rates, Topic, TopicCount};
 use serde_json::{Map, Value, json};
 
 /// Returns `message_stats`: each counter, and its rate per second in `NAME_details`.
@@ -34,6 +34,10 @@ impl Depth {
 
     pub(super) fn of_stream(topic: &Topic) -> Self {
         Self { ready: topic.events, unacked: 0 }
+    }
+
+    pub(super) fn of_streams(count: &TopicCount) -> Self {
+        Self { ready: count.events, unacked: 0 }
     }
 
     pub(super) fn add(&mut self, other: Self) {

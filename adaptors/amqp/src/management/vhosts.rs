@@ -79,8 +79,8 @@ async fn depths(call: &Call, vhost: Option<&Name>) -> ApiResult<HashMap<String, 
     for queue in call.caller.queues(vhost).await? {
         depths.entry(queue.vhost.clone()).or_default().add(Depth::of_queue(&queue));
     }
-    for topic in call.caller.topics(vhost).await? {
-        depths.entry(topic.vhost.clone()).or_default().add(Depth::of_stream(&topic));
+    for count in call.caller.count_topics(vhost).await? {
+        depths.entry(count.vhost.clone()).or_default().add(Depth::of_streams(&count));
     }
     Ok(depths)
 }

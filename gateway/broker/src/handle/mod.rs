@@ -15,6 +15,7 @@ mod policy;
 mod presence;
 mod route;
 mod startup;
+mod topic_lists;
 mod transfers;
 mod vhosts;
 

@@ -1,6 +1,7 @@
 //! Reads statistics, consumers, alarms and latencies.
 
 use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Broker;
@@ -11,7 +12,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::refusals::LimitRefusals;
-use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics};
+use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
 impl Broker {
     /// Returns the counts of the clients that a limit has refused since startup.
@@ -21,7 +22,8 @@ impl Broker {
     }
 
     /// Returns the statistics of the queues, topics and groups that the principal may see, in one vhost or in
-    /// all that it may access. The cost does not depend on the number of messages.
+    /// all that it may access. The cost does not depend on the number of messages. Topics are read in slices,
+    /// between which the shard serves other requests.
     ///
     /// # Errors
     /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal has no access to it.
@@ -30,16 +32,55 @@ impl Broker {
         principal: &Principal,
         vhost: Option<&Name>,
     ) -> Result<Statistics, BrokerError> {
-        let vhosts = self.select_vhosts(principal, vhost)?;
-        let mut stats =
-            self.ask(|reply| Command::Monitor(MonitorRequest::Statistics { vhosts, reply })).await?;
-        stats.queues.retain(|queue| principal.may_see(Kind::Queue, &queue.name, &queue.vhost));
-        stats.topics.retain(|topic| principal.may_see(Kind::Topic, &topic.name, &topic.vhost));
-        stats.groups.retain(|group| principal.may_see(Kind::Topic, &group.topic, &group.vhost));
-        stats.queues.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-        stats.topics.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-        stats.groups.shared_sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));
-        Ok(stats)
+        self.read_statistics(principal, vhost, true).await
+    }
+
+    /// Like [`statistics`](Self::statistics), at a cost that does not grow with a [large](TopicSummary::is_large)
+    /// vhost. Of such a vhost, it lists at most 1,000 topics: those that are declared or have groups.
+    ///
+    /// # Errors
+    /// As for [`statistics`](Self::statistics).
+    pub async fn summary(
+        &self,
+        principal: &Principal,
+        vhost: Option<&Name>,
+    ) -> Result<Statistics, BrokerError> {
+        self.read_statistics(principal, vhost, false).await
+    }
+
+    fn read_statistics<'a>(
+        &'a self,
+        principal: &'a Principal,
+        vhost: Option<&'a Name>,
+        lists_all: bool,
+    ) -> Pin<Box<dyn Future<Output = Result<Statistics, BrokerError>> + Send + 'a>> {
+        Box::pin(async move {
+            let vhosts = self.select_vhosts(principal, vhost)?;
+            let (mut stats, mut remaining) =
+                self.ask(|reply| Command::Monitor(MonitorRequest::Statistics { vhosts, reply })).await?;
+            for summary in stats.topic_summaries.iter().filter(|summary| summary.is_large && lists_all) {
+                stats.topics.retain(|topic| topic.vhost != summary.vhost);
+                remaining.push(summary.vhost.clone());
+            }
+            stats.queues.retain(|queue| principal.may_see(Kind::Queue, &queue.name, &queue.vhost));
+            stats.topics.retain(|topic| principal.may_see(Kind::Topic, &topic.name, &topic.vhost));
+            stats.groups.retain(|group| principal.may_see(Kind::Topic, &group.topic, &group.vhost));
+            for vhost in &remaining {
+                stats.topics.append(&mut self.read_topic_range(principal, vhost, 0..usize::MAX).await?);
+            }
+            stats.queues.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+            stats.topics.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+            stats
+                .groups
+                .shared_sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));
+            for summary in &mut stats.topic_summaries {
+                summary.is_unrestricted = principal.may_see_all_topics(&summary.vhost);
+                if !summary.is_unrestricted || !summary.is_large {
+                    sum_listed(summary, &stats.topics);
+                }
+            }
+            Ok(stats)
+        })
     }
 
     /// Returns the statistics of one queue.
@@ -115,4 +156,13 @@ impl Broker {
         let served = self.shared().served_vhosts.all();
         Ok(served.into_iter().filter(|vhost| principal.may_enter(vhost)).collect())
     }
+}
+
+/// Sets the totals to those of the vhost's entries in `topics`, which is sorted by vhost.
+fn sum_listed(summary: &mut TopicSummary, topics: &[TopicStats]) {
+    let topics = &topics[topics.partition_point(|topic| topic.vhost < summary.vhost)..];
+    let topics = &topics[..topics.partition_point(|topic| topic.vhost == summary.vhost)];
+    summary.topics = topics.len() as u64;
+    summary.events = topics.iter().map(|topic| topic.next.0.saturating_sub(topic.first.0)).sum();
+    summary.published = topics.iter().map(|topic| topic.published).sum();
 }

@@ -6,7 +6,7 @@ use foldhash::HashMap;
 
 use super::Broker;
 use crate::shard::command::{RoutedPublish, Task};
-use crate::shared::{Meter, Path, Tally};
+use crate::shared::{KeyHint, Meter, Path, Tally};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::ConnectionId;
 use crate::types::message::Delivery;
@@ -24,17 +24,20 @@ impl Broker {
     pub fn take_transfers(&self) -> Vec<Transfer> {
         let counts = self.shared().meter.take();
         let topology = self.shared().topology.load_full();
-        let mut names = HashMap::default();
+        let mut queue_names = HashMap::default();
         let mut transfers = Vec::with_capacity(counts.len());
         for ((vhost, protocol), path, messages) in counts {
-            let names = names.entry(vhost.clone()).or_insert_with(|| topology.names(&vhost));
             let path = match path {
                 Path::Named(path) => Some(path),
                 Path::ToQueue(exchange, id) => {
-                    names.queues.get(&id).cloned().map(|queue| TransferPath::ToQueue { exchange, queue })
+                    let names =
+                        queue_names.entry(vhost.clone()).or_insert_with(|| topology.queue_names(&vhost));
+                    names.get(&id).cloned().map(|queue| TransferPath::ToQueue { exchange, queue })
                 }
-                Path::ToTopic(exchange, id) => {
-                    names.topics.get(&id).cloned().map(|topic| TransferPath::ToTopic { exchange, topic })
+                Path::ToTopic(exchange, id, KeyHint(keys)) => {
+                    let named = keys.iter().find(|key| topology.topic(&vhost, key) == Some(id));
+                    let topic = named.or_else(|| topology.topic_name(&vhost, id));
+                    topic.cloned().map(|topic| TransferPath::ToTopic { exchange, topic })
                 }
             };
             transfers.extend(path.map(|path| Transfer { vhost, protocol, path, messages }));
@@ -154,7 +157,7 @@ fn add_publishes(tally: &mut Tally<'_>, routed: &RoutedPublish, messages: usize)
         tally.add(Path::ToQueue(exchange(), queue), messages);
     }
     for &topic in &routed.targets.topics {
-        tally.add(Path::ToTopic(exchange(), topic), messages);
+        tally.add(Path::ToTopic(exchange(), topic, KeyHint(routed.publish.keys.clone())), messages);
     }
     if let Some(name) = created(routed).cloned() {
         let path = match routed.publish.create_topic {

@@ -85,20 +85,11 @@ pub(super) enum Table {
     ConsistentHash(ConsistentHash),
 }
 
-/// The names of a vhost's queues and topics, by id.
-#[derive(Default)]
-pub(crate) struct Names {
-    pub(crate) queues: HashMap<QueueId, Name>,
-    pub(crate) topics: HashMap<TopicId, Name>,
-}
-
 impl Topology {
-    /// Builds the reverse index of a vhost, which takes time in proportion to its size.
-    pub(crate) fn names(&self, vhost: &str) -> Names {
-        self.vhosts.get(vhost).map_or_else(Names::default, |tables| Names {
-            queues: tables.queues.iter().map(|(name, id)| (*id, name.clone())).collect(),
-            topics: tables.topics.iter().map(|(name, id)| (*id, name.clone())).collect(),
-        })
+    /// Builds the reverse index of a vhost's queues, which takes time in proportion to their number.
+    pub(crate) fn queue_names(&self, vhost: &str) -> HashMap<QueueId, Name> {
+        let queues = self.vhosts.get(vhost).into_iter().flat_map(|tables| tables.queues.iter());
+        queues.map(|(name, id)| (*id, name.clone())).collect()
     }
 
     /// Lists the queues and exchanges of a vhost. The ids are sorted.

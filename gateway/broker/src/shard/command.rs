@@ -29,7 +29,7 @@ use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
-use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics};
+use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics, TopicStats};
 
 /// The sending half of a one-off reply.
 pub(crate) type ReplyTo<T = Reply> = oneshot::Sender<Result<T, BrokerError>>;
@@ -140,7 +140,20 @@ pub(crate) enum VhostChange {
 pub(crate) enum MonitorRequest {
     Statistics {
         vhosts: BTreeSet<Name>,
-        reply: ReplyTo<Statistics>,
+        /// The statistics, and the vhosts that are not large but whose topics did not fit into this slice.
+        reply: ReplyTo<(Statistics, Vec<Name>)>,
+    },
+    Topics {
+        vhost: Name,
+        slice: TopicSlice,
+        reply: ReplyTo<Vec<TopicStats>>,
+    },
+    /// Lists up to `max` topic names, in order.
+    TopicNames {
+        vhost: Name,
+        after: Option<Name>,
+        max: usize,
+        reply: ReplyTo<Vec<Name>>,
     },
     Queue {
         vhost: Name,
@@ -153,6 +166,15 @@ pub(crate) enum MonitorRequest {
     },
     /// Counts the messages, events and schedules of each vhost, whether it is served or not.
     StoredItems(ReplyTo<BTreeMap<Name, u64>>),
+}
+
+/// The topics that one monitoring request reads. Ranges are in name order.
+pub(crate) enum TopicSlice {
+    /// Starts after a name.
+    After(Name, usize),
+    /// Starts after a number of topics.
+    Skip(usize, usize),
+    Named(Vec<Name>),
 }
 
 /// Requests from one connection, in order.

@@ -1,11 +1,13 @@
 //! Counts messages by protocol and path. Client tasks do the counting, so it costs the shard nothing.
 
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::HashMap;
 
 use crate::types::ids::{ConnectionId, QueueId, TopicId};
+use crate::types::message::Keys;
 use crate::types::name::Name;
 use crate::types::transfer::TransferPath;
 
@@ -21,7 +23,24 @@ pub(crate) enum Path {
     /// The exchange and the queue.
     ToQueue(Name, QueueId),
     /// The exchange and the topic.
-    ToTopic(Name, TopicId),
+    ToTopic(Name, TopicId, KeyHint),
+}
+
+/// The routing keys of the first message on a path, which name its topic unless a binding led there. All hints
+/// are equal, so that they do not split a path.
+#[derive(Debug)]
+pub(crate) struct KeyHint(pub(crate) Keys);
+
+impl PartialEq for KeyHint {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for KeyHint {}
+
+impl Hash for KeyHint {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 /// A vhost and a protocol.
@@ -31,6 +50,8 @@ pub(crate) type Scope = (Name, &'static str);
 pub(crate) struct Meter {
     stripes: [Mutex<Stripe>; STRIPES],
     subscriptions: Mutex<HashMap<(Scope, TransferPath), Arc<AtomicU64>>>,
+    /// The topics that the shard has read for statistics and lists.
+    pub(crate) topics_inspected: AtomicU64,
 }
 
 #[derive(Default)]

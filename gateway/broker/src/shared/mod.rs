@@ -38,7 +38,7 @@ use crate::types::removal::MessageCounters;
 
 pub(crate) use admission::{Admission, Permit};
 pub(crate) use arguments::{ArgumentRecord, ArgumentRecords};
-pub(crate) use meter::{Meter, Path, Tally};
+pub(crate) use meter::{KeyHint, Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
 pub(crate) use sinks::{SinkSlot, Sinks};

@@ -13,6 +13,26 @@ pub struct Statistics {
     pub topics: Vec<TopicStats>,
     /// Consumer groups.
     pub groups: Vec<GroupStats>,
+    /// The totals of each vhost that has topics.
+    pub topic_summaries: Vec<TopicSummary>,
+}
+
+/// The totals of the topics in one vhost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicSummary {
+    /// The vhost.
+    pub vhost: Name,
+    /// The number of topics.
+    pub topics: u64,
+    /// The retained events.
+    pub events: u64,
+    /// The events that were appended.
+    pub published: u64,
+    /// Whether the vhost has too many topics for a [summary](crate::Broker::summary) to list them all.
+    pub is_large: bool,
+    /// Whether the principal may see every topic. Otherwise the totals cover only the listed topics.
+    pub is_unrestricted: bool,
 }
 
 /// Monotonic counters of a queue or consumer group, since its declaration or the broker's start.
@@ -83,6 +103,10 @@ pub struct TopicStats {
     pub idle_ms: Option<u64>,
     /// Events appended since the topic was created.
     pub published: u64,
+    /// The age limit in force.
+    pub age_ms_max: u64,
+    /// The size limit in force.
+    pub bytes_max: u64,
 }
 
 /// The statistics of a consumer group.

@@ -25,7 +25,14 @@ impl VhostAdmin {
             return Err(Error::invalid(format!("invalid max {max}: expected 1 to {NODES_MAX}")));
         }
         let (shard, principal, vhost) = (self.caller().management(), self.caller().principal(), self.name());
-        let statistics = shard.broker().statistics(principal, Some(vhost)).await?;
+        let sample = shard.state().get::<RateTable>().latest();
+        let mut statistics = self.summary().await?;
+        let large = statistics.topic_summaries.pop().filter(|summary| summary.is_large);
+        if large.is_some() {
+            let mut busiest = sample.busiest_topics(vhost, max);
+            busiest.retain(|name| statistics.topics.binary_search_by(|topic| topic.name.cmp(name)).is_err());
+            statistics.topics.append(&mut shard.broker().named_topics(principal, vhost, &busiest).await?);
+        }
         let consumers = shard.broker().consumers(principal, Some(vhost)).await?;
         let routes = shard.state().get::<Routes>().list(principal, vhost).await?;
         let bindings = match self.query(Query::Bindings { exchange: None, queue: None }).await? {
@@ -33,14 +40,18 @@ impl VhostAdmin {
             other => return Err(Error::unexpected(&other)),
         };
 
-        let sample = shard.state().get::<RateTable>().latest();
         let mut builder = Builder { graph: Graph::default(), sample: &sample, vhost, groups: HashMap::new() };
         builder.add_objects(&statistics);
-        sample.paths(vhost).iter().for_each(|path| builder.add_path(path));
+        let is_idle = |path: &&PathRate| large.is_some() && path.rate == 0.0;
+        let (idle, active): (Vec<_>, Vec<_>) = sample.paths(vhost).iter().partition(is_idle);
+        active.iter().chain(idle.iter().take(max)).for_each(|path| builder.add_path(path));
         routes.iter().for_each(|route| builder.add_route(route));
         bindings.iter().for_each(|binding| builder.add_binding(binding));
         builder.add_consumers(&consumers, &shard.state().get());
-        Ok(builder.graph.reduce(max, sample.interval_ms()))
+        let mut flow = builder.graph.reduce(max, sample.interval_ms());
+        flow.omitted.nodes +=
+            large.map_or(0, |large| (large.topics as usize).saturating_sub(statistics.topics.len()));
+        Ok(flow)
     }
 }
 

@@ -130,6 +130,15 @@ impl HistoryTable {
         table.objects.get(object).map(|followed| table.read(&followed.series, since_ms).0).unwrap_or_default()
     }
 
+    /// Returns the names of a vhost's topics that are followed.
+    pub(crate) fn followed_topics(&self, vhost: &Name) -> Vec<Name> {
+        let name = |object: &Object| match object {
+            Object::Topic(of, name) if of == vhost => Some(name.clone()),
+            _ => None,
+        };
+        self.lock().objects.keys().filter_map(name).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -187,7 +196,8 @@ fn totals(sample: &Sample) -> HashMap<&Name, Point> {
     for (object, &rates) in &sample.rates {
         let total = totals.entry(object.vhost()).or_default();
         match object {
-            Object::Queue(..) | Object::Topic(..) => total.add(rates),
+            Object::Topic(vhost, _) if sample.rates.contains_key(&Object::AllTopics(vhost.clone())) => {}
+            Object::Queue(..) | Object::Topic(..) | Object::AllTopics(_) => total.add(rates),
             // The group's topic has counted these publishes.
             Object::Group(..) => total.add(Rates { published: 0.0, ..rates }),
             Object::Route(..) => {}
@@ -229,7 +239,8 @@ fn add_paths(
 /// Returns the busiest and the deepest objects.
 fn leaders(sample: &Sample) -> Vec<&Object> {
     let rate = |rates: &Rates| ((rates.published + rates.delivered + rates.fetched) * 100.0) as u64;
-    let busy = sample.rates.iter().filter(|(object, _)| !matches!(object, Object::Route(..)));
+    let busy =
+        sample.rates.iter().filter(|(object, _)| !matches!(object, Object::Route(..) | Object::AllTopics(_)));
     let busy = busy.map(|(object, rates)| (Reverse(rate(rates)), object)).collect();
     let deep =
         sample.backlogs.iter().map(|(object, backlog)| (Reverse(backlog.ready + backlog.unacked), object));

@@ -3,7 +3,7 @@
 use framegate_broker::policy::{Applied, Policy};
 use framegate_broker::{
     BindTarget, BindingInfo, ExchangeInfo, GroupInfo, GroupStats, HeaderValue, Name, Overflow, PriorityMode,
-    QueueInfo, QueueProperties, QueueStats, TopicInfo, TopicStats,
+    QueueInfo, QueueProperties, QueueStats, TopicStats,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -274,23 +274,23 @@ pub struct Topic {
 }
 
 impl Topic {
-    pub(crate) fn new(vhost: &str, info: &TopicInfo, stats: Option<&TopicStats>, applied: Applied) -> Self {
+    pub(crate) fn new(stats: &TopicStats, applied: Applied) -> Self {
         Self {
-            vhost: vhost.to_owned(),
-            name: info.name.to_string(),
+            vhost: stats.vhost.to_string(),
+            name: stats.name.to_string(),
             node: String::new(),
-            first_offset: info.first.0,
-            next_offset: info.next.0,
-            events: info.next.0.saturating_sub(info.first.0),
-            bytes: info.bytes,
-            subscribers: info.subscribers,
-            age_ms_max: info.age_ms_max,
-            bytes_max: info.bytes_max,
+            first_offset: stats.first.0,
+            next_offset: stats.next.0,
+            events: stats.next.0.saturating_sub(stats.first.0),
+            bytes: stats.bytes,
+            subscribers: stats.subscribers,
+            age_ms_max: stats.age_ms_max,
+            bytes_max: stats.bytes_max,
             policy: text(applied.policy),
             operator_policy: text(applied.operator_policy),
             effective_policy: applied.definition,
-            oldest_age_ms: stats.and_then(|stats| stats.oldest_age_ms),
-            counts: Counts::published(stats.map_or(0, |stats| stats.published)),
+            oldest_age_ms: stats.oldest_age_ms,
+            counts: Counts::published(stats.published),
             rates: Rates::default(),
         }
     }

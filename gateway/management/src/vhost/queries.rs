@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use framegate_broker::policy::{Policies, PolicyKind};
 use framegate_broker::{
-    Define, GroupInfo, Name, Query, QueueInfo, QueueStats, Reply, Request, Statistics, TopicInfo,
+    Define, GroupInfo, Name, Query, QueueInfo, QueueStats, Reply, Request, Statistics, TopicStats,
 };
 
 use super::VhostAdmin;
@@ -32,10 +32,12 @@ impl VhostAdmin {
 
     /// Returns a topic or stream.
     pub async fn topic(&self, name: &Name) -> Result<Topic, Error> {
-        match self.query(Query::Topic(name.clone())).await? {
-            Reply::Topic(info) => Ok(self.describe_topics(vec![info]).await?.remove(0)),
-            other => Err(Error::unexpected(&other)),
-        }
+        // The query fails if the topic is missing or hidden.
+        self.query(Query::Topic(name.clone())).await?;
+        let topic = self.named_topics(std::slice::from_ref(name)).await?.pop();
+        topic.ok_or_else(|| {
+            Error::not_found(format!("topic '{name}' does not exist in vhost '{}'", self.name()))
+        })
     }
 
     /// Returns a consumer group.
@@ -81,7 +83,7 @@ impl VhostAdmin {
             Reply::Queues(infos) => infos,
             other => return Err(Error::unexpected(&other)),
         };
-        let statistics = self.statistics().await?;
+        let statistics = self.summary().await?;
         let by_name: HashMap<_, _> = statistics.queues.iter().map(|stats| (&stats.name, stats)).collect();
         let describe = |info: QueueInfo| {
             let stats = by_name.get(&info.name).copied();
@@ -101,10 +103,14 @@ impl VhostAdmin {
     }
 
     pub(crate) async fn topics(&self) -> Result<Vec<Topic>, Error> {
-        match self.query(Query::Topics).await? {
-            Reply::Topics(infos) => self.describe_topics(infos).await,
-            other => Err(Error::unexpected(&other)),
-        }
+        let statistics = self.client.broker.statistics(&self.client.principal, Some(self.name())).await?;
+        Ok(self.describe_topics(&statistics.topics))
+    }
+
+    pub(crate) async fn named_topics(&self, names: &[Name]) -> Result<Vec<Topic>, Error> {
+        Ok(self.describe_topics(
+            &self.client.broker.named_topics(&self.client.principal, self.name(), names).await?,
+        ))
     }
 
     pub(crate) fn policies(&self, kind: PolicyKind) -> Vec<PolicyEntry> {
@@ -130,8 +136,8 @@ impl VhostAdmin {
         Error::not_found(format!("policy {name:?} does not exist in vhost '{}'", self.name()))
     }
 
-    async fn statistics(&self) -> Result<Statistics, Error> {
-        Ok(self.client.broker.statistics(&self.client.principal, Some(self.name())).await?)
+    pub(crate) async fn summary(&self) -> Result<Statistics, Error> {
+        Ok(self.client.broker.summary(&self.client.principal, Some(self.name())).await?)
     }
 
     fn rates(&self, object: &Object) -> Rates {
@@ -148,22 +154,21 @@ impl VhostAdmin {
         Queue { node: self.node(), rates, ..Queue::new(self.name(), info, stats, applied) }
     }
 
-    async fn describe_topics(&self, infos: Vec<TopicInfo>) -> Result<Vec<Topic>, Error> {
-        let (statistics, policies) = (self.statistics().await?, self.policy_store());
-        let by_name: HashMap<_, _> = statistics.topics.iter().map(|stats| (&stats.name, stats)).collect();
-        let describe = |info: &TopicInfo| {
-            let (stats, applied) = (by_name.get(&info.name).copied(), policies.applied_to_topic(&info.name));
-            let rates = self.rates(&Object::Topic(self.name().clone(), info.name.clone()));
-            Topic { node: self.node(), rates, ..Topic::new(self.name(), info, stats, applied) }
+    pub(crate) fn describe_topics(&self, topics: &[TopicStats]) -> Vec<Topic> {
+        let (policies, sample) =
+            (self.policy_store(), self.caller.management().state().get::<RateTable>().latest());
+        let describe = |stats: &TopicStats| {
+            let rates = sample.rates(&Object::Topic(self.name().clone(), stats.name.clone()));
+            Topic { node: self.node(), rates, ..Topic::new(stats, policies.applied_to_topic(&stats.name)) }
         };
-        Ok(infos.iter().map(describe).collect())
+        topics.iter().map(describe).collect()
     }
 
     async fn describe_groups(&self, infos: Vec<GroupInfo>) -> Result<Vec<Group>, Error> {
         if infos.is_empty() {
             return Ok(Vec::new());
         }
-        let statistics = self.statistics().await?;
+        let statistics = self.summary().await?;
         let by_name: HashMap<_, _> =
             statistics.groups.iter().map(|stats| ((&stats.topic, &stats.name), stats)).collect();
         let describe = |info: GroupInfo| {

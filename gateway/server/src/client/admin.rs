@@ -98,7 +98,12 @@ impl Admin {
 
     /// Fetches a list and prints its rows as a table.
     pub(super) fn list(&self, path: &str, columns: &Columns) -> Result<Exit, FatalError> {
-        self.show(&self.get(path)?, |response| table(rows(response), columns))
+        self.show(&self.get(path)?, |response| {
+            let note =
+                "There are too many rows to list or sort them all. Narrow the list with a name pattern.";
+            let note = (response["partial"] == true).then(|| note.to_owned());
+            table(rows(response), columns).into_iter().chain(note).collect()
+        })
     }
 
     /// Like [`Self::list`], with the order, length and vhosts that `options` select.

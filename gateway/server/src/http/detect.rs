@@ -100,10 +100,6 @@ impl HttpStream {
         self.half_close.clone()
     }
 
-    pub(super) fn socket(&self) -> &AcceptedStream {
-        &self.stream
-    }
-
     /// Returns the socket, dropping any bytes that were not replayed.
     pub(super) fn into_socket(self) -> AcceptedStream {
         self.stream

@@ -50,6 +50,7 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));
     }
     collect_refusals(samples, broker.limit_refusals());
+    samples.counter("topics_inspected", "Topics read for statistics and lists", broker.topics_inspected());
     collect_storage(samples, shard);
     for engine in shard.bridges().snapshot() {
         samples.with_label("engine", &engine.name, |samples| engines::collect(samples, &engine));

@@ -67,13 +67,13 @@ const GROUP_FAMILIES: &[Family<GroupStats>] = &[
 
 /// Adds the totals of one shard. They contain no names.
 pub(super) fn collect_totals(samples: &mut Samples, statistics: &Statistics) {
-    let Statistics { queues, topics, groups, .. } = statistics;
+    let Statistics { queues, topic_summaries, groups, .. } = statistics;
     let sum = |read: fn(&QueueStats) -> u64| queues.iter().map(read).sum::<u64>();
     let members: u64 = groups.iter().map(|group| u64::from(group.consumers)).sum();
     let lag = groups.iter().map(|group| group.lag).sum();
     for (name, help, value) in [
         ("queues", "Queues, including job queues", queues.len() as u64),
-        ("topics", "Topics, including streams", topics.len() as u64),
+        ("topics", "Topics, including streams", topic_summaries.iter().map(|summary| summary.topics).sum()),
         ("groups", "Consumer groups of all topics", groups.len() as u64),
         ("messages_ready", "Messages that wait for a consumer, in all queues", sum(|q| q.ready)),
         ("messages_unacked", "Messages delivered and not yet settled, in all queues", sum(|q| q.unacked)),
@@ -100,6 +100,8 @@ pub(super) struct Selection<'a> {
     queues: Selected<'a, QueueStats>,
     topics: Selected<'a, TopicStats>,
     groups: Selected<'a, GroupStats>,
+    /// The topics of large vhosts that were not read.
+    unlisted_topics: u64,
 }
 
 impl<'a> Selection<'a> {
@@ -119,7 +121,18 @@ impl<'a> Selection<'a> {
         let groups = all()
             .flat_map(|statistics| &statistics.groups)
             .filter(|group| is_visible(Kind::Topic, &group.topic, &group.vhost));
+        let unlisted_topics = all()
+            .flat_map(|statistics| {
+                statistics.topic_summaries.iter().map(move |summary| (statistics, summary))
+            })
+            .filter(|(_, summary)| summary.is_large && principal.may_see_all_topics(&summary.vhost))
+            .map(|(statistics, summary)| {
+                let listed = statistics.topics.iter().filter(|topic| topic.vhost == summary.vhost).count();
+                summary.topics.saturating_sub(listed as u64)
+            })
+            .sum();
         Self {
+            unlisted_topics,
             queues: Selected::new(
                 queues,
                 max,
@@ -142,10 +155,13 @@ impl<'a> Selection<'a> {
     }
 
     pub(super) fn collect_omitted(&self, samples: &mut Samples) {
-        let help = "Objects that have no series of their own because of the limit objects_max";
-        for (kind, omitted) in
-            [("queue", self.queues.omitted), ("topic", self.topics.omitted), ("group", self.groups.omitted)]
-        {
+        let help =
+            "Objects that have no series of their own because of objects_max or the size of their vhost";
+        for (kind, omitted) in [
+            ("queue", self.queues.omitted),
+            ("topic", self.topics.omitted + self.unlisted_topics),
+            ("group", self.groups.omitted),
+        ] {
             samples
                 .with_label("kind", kind, |samples| samples.gauge("scrape_omitted_objects", help, omitted));
         }

@@ -50,8 +50,7 @@ impl Sampler {
         let brokers: Vec<_> =
             node.shards.local().map(|shard| (shard.index(), shard.broker().clone())).collect();
         for (index, broker) in brokers {
-            if let Ok(Ok(stats)) = timeout_at(started_at + TIMEOUT, broker.statistics(&principal, None)).await
-            {
+            if let Ok(Ok(stats)) = timeout_at(started_at + TIMEOUT, broker.summary(&principal, None)).await {
                 objects += stats.queues.len() + stats.topics.len() + stats.groups.len();
                 shards.push((index, stats));
             }

@@ -173,7 +173,7 @@ interface View {
 function Rows<T>(props: ListProps<T> & { view: View; max: number; onChange: (view: Partial<View>) => void }) {
   const { view, max, onChange } = props;
   const { offset, search, sort } = view;
-  const resource = useResource<Record<string, unknown> & { total: number }>(props.path, {
+  const resource = useResource<Record<string, unknown> & { total: number; partial?: boolean }>(props.path, {
     ...props.params,
     search,
     sort,
@@ -192,10 +192,17 @@ function Rows<T>(props: ListProps<T> & { view: View; max: number; onChange: (vie
     <Loaded resource={resource}>
       {(page) => {
         const rows = page[props.member ?? props.path] as T[];
+        const note = page.partial && (
+          <p class="notice warn" role="status">
+            There are too many {noun} to sort or filter them all. Search to narrow the list.
+          </p>
+        );
+        if (rows.length === 0 && note) return note;
         if (rows.length === 0 && search) return <Empty title={`No ${noun} match “${search}”`} />;
         if (rows.length === 0) return <Empty title={`No ${noun}`}>{props.emptyHint}</Empty>;
         return (
           <div aria-busy={resource.isLoading}>
+            {note}
             <Table
               {...props}
               rows={rows}

@@ -217,7 +217,13 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
         Returns::Ok(name) => (&[200], schema(name)),
         Returns::Created(name) => (&[201], schema(name)),
         Returns::Stored(name) => (&[200, 201], schema(name)),
-        Returns::Page(member, name) => (&[200], record(&[(list(schema(name)), member), (count(), "total")])),
+        Returns::Page(member, name) => {
+            let mut page = record(&[(list(schema(name)), member), (count(), "total")]);
+            if member == "topics" {
+                page["properties"]["partial"] = boolean();
+            }
+            (&[200], page)
+        }
     };
     for &status in statuses {
         let description = if status == 201 { "Created" } else { "Success" };

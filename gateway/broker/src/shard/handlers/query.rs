@@ -1,8 +1,10 @@
 //! Read-only queries about definitions, connections and totals.
 
+use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, arguments, exchange, group, not_found, topic};
+use super::{Shard, arguments, exchange, group, not_found, statistics, topic};
+use crate::limits::TOPICS_LISTED_MAX;
 use crate::shard::command::Peer;
 use crate::shard::consumer::Consumers;
 use crate::shard::queue::{Queue, is_hidden};
@@ -36,12 +38,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Bindings { exchange, queue } => {
             Reply::Bindings(shard.topology.bindings(vhost, exchange.as_deref(), queue.as_ref()))
         }
-        Query::Topics => {
-            let states = shard.log.logged().topics().filter(|topic| topic.vhost == *vhost);
-            let mut topics: Vec<_> = states.map(|topic| topic_info(shard, topic)).collect();
-            topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
-            Reply::Topics(topics)
-        }
+        Query::Topics => Reply::Topics(topics(shard, vhost)),
         Query::Topic(name) => Reply::Topic(topic_info(shard, topic::resolve(shard, vhost, &name)?)),
         Query::Events { after, max } => Reply::Events(shard.events.recent(vhost, after, max as usize)),
         Query::Groups(topic) => group::list(shard, vhost, topic.as_ref())?,
@@ -62,12 +59,26 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
     })
 }
 
+/// Lists the topics by name. Of a large vhost, it lists the first ones and all that are declared.
+fn topics(shard: &Shard, vhost: &Name) -> Vec<TopicInfo> {
+    let (state, is_large) = (shard.log.logged(), statistics::is_large(shard, vhost));
+    let max = if is_large { TOPICS_LISTED_MAX } else { usize::MAX };
+    let mut topics: Vec<_> = state.topics_by_name(vhost, Bound::Unbounded).take(max).collect();
+    if is_large {
+        topics.extend(state.declared_topics(vhost));
+        topics.shared_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+        topics.dedup_by_key(|topic| topic.id);
+    }
+    statistics::count_inspected(shard, topics.len());
+    topics.into_iter().map(|topic| topic_info(shard, topic)).collect()
+}
+
 fn stats(shard: &Shard) -> Stats {
     let shared = &shard.ctx.shared;
     let vhosts = shared.served_vhosts.all();
     let mut stats = Stats {
         connections: shard.outboxes.client_count() as u64,
-        topics: shard.log.logged().topics().count() as u64,
+        topics: shard.log.logged().all_topic_totals().topics,
         subscriptions: shared.subscriptions.load(Ordering::Relaxed),
         exchanges: vhosts.iter().map(|vhost| shard.topology.exchanges(vhost).len() as u64).sum(),
         ..Stats::default()

@@ -1,30 +1,37 @@
 //! Collects statistics for monitoring. The caller filters and sorts them, off the shard's thread.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::atomic::Ordering;
 
 use super::{Shard, not_found};
-use crate::shard::command::MonitorRequest;
+use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
+use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::{Queue, is_hidden};
 use crate::state::{GroupState, QueueState, TopicState};
 use crate::types::error::Kind;
 use crate::types::ids::{Offset, Seq};
 use crate::types::name::Name;
-use crate::types::statistics::{GroupStats, QueueStats, Statistics, TopicStats};
+use crate::types::statistics::{GroupStats, QueueStats, Statistics, TopicStats, TopicSummary};
+
+/// With a `topics_max` up to this, no vhost is large.
+const TOPICS_ALWAYS_LISTED_MAX: usize = 100_000;
 
 pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
     // A failed send means that the caller has stopped waiting.
     match request {
         MonitorRequest::Statistics { vhosts, reply } => {
-            let state = shard.log.logged();
-            let queues =
-                shard.log.queues().filter(|queue| vhosts.contains(&queue.vhost) && !is_hidden(queue));
-            let topics = state.topics().filter(|topic| vhosts.contains(&topic.vhost));
-            let groups = state.groups().filter(|group| vhosts.contains(&group.vhost));
-            let _ = reply.send(Ok(Statistics {
-                queues: queues.filter_map(|queue| queue_stats(shard, queue)).collect(),
-                topics: topics.map(|topic| topic_stats(shard, topic)).collect(),
-                groups: groups.filter_map(|group| group_stats(shard, group)).collect(),
-            }));
+            let _ = reply.send(Ok(statistics(shard, &vhosts)));
+        }
+        MonitorRequest::Topics { vhost, slice, reply } => {
+            let _ = reply.send(Ok(topic_slice(shard, &vhost, slice)));
+        }
+        MonitorRequest::TopicNames { vhost, after, max, reply } => {
+            let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let topics = shard.log.logged().topics_by_name(&vhost, from).take(max);
+            let names: Vec<_> = topics.map(|topic| topic.spec.name.clone()).collect();
+            count_inspected(shard, names.len());
+            let _ = reply.send(Ok(names));
         }
         MonitorRequest::Queue { vhost, name, reply } => {
             let state = shard.topology.current().queue(&vhost, &name).and_then(|id| shard.log.queue(id));
@@ -38,6 +45,80 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
         }
         MonitorRequest::StoredItems(reply) => drop(reply.send(Ok(stored_items(shard)))),
     }
+}
+
+fn statistics(shard: &Shard, vhosts: &BTreeSet<Name>) -> (Statistics, Vec<Name>) {
+    let state = shard.log.logged();
+    let queues = shard.log.queues().filter(|queue| vhosts.contains(&queue.vhost) && !is_hidden(queue));
+    let groups = state.groups().filter(|group| vhosts.contains(&group.vhost));
+    let mut statistics = Statistics {
+        queues: queues.filter_map(|queue| queue_stats(shard, queue)).collect(),
+        groups: groups.filter_map(|group| group_stats(shard, group)).collect(),
+        ..Statistics::default()
+    };
+    let mut remaining = Vec::new();
+    for vhost in state.topic_vhosts().filter(|vhost| vhosts.contains(*vhost)) {
+        let (totals, is_large) = (state.topic_totals(vhost), is_large(shard, vhost));
+        if is_large {
+            statistics.topics.extend(prominent_topics(shard, vhost).map(|topic| topic_stats(shard, topic)));
+        } else if statistics.topics.len() as u64 + totals.topics <= TOPIC_SLICE_MAX as u64 {
+            statistics.topics.extend(topic_slice(shard, vhost, TopicSlice::Skip(0, TOPIC_SLICE_MAX)));
+        } else {
+            remaining.push(vhost.clone());
+        }
+        statistics.topic_summaries.push(TopicSummary {
+            vhost: vhost.clone(),
+            topics: totals.topics,
+            events: totals.events,
+            published: totals.appended,
+            is_large,
+            is_unrestricted: true,
+        });
+    }
+    (statistics, remaining)
+}
+
+/// Returns whether a vhost has too many topics to report each.
+pub(super) fn is_large(shard: &Shard, vhost: &Name) -> bool {
+    shard.ctx.shared.limits.topics_max > TOPICS_ALWAYS_LISTED_MAX
+        && shard.log.logged().topic_totals(vhost).topics > TOPICS_LISTED_MAX as u64
+}
+
+/// Selects the topics that an operator has declared, and then those with groups. The selection is stable, so it
+/// does not create ever new metric series.
+fn prominent_topics<'a>(shard: &'a Shard, vhost: &'a Name) -> impl Iterator<Item = &'a TopicState> {
+    let (state, mut seen) = (shard.log.logged(), BTreeSet::new());
+    let with_groups = state
+        .groups()
+        .filter(move |group| group.vhost == *vhost)
+        .filter_map(|group| state.topic(group.topic));
+    state
+        .declared_topics(vhost)
+        .chain(with_groups)
+        .filter(move |topic| seen.insert(topic.id))
+        .take(TOPIC_SLICE_MAX)
+}
+
+fn topic_slice(shard: &Shard, vhost: &Name, slice: TopicSlice) -> Vec<TopicStats> {
+    let state = shard.log.logged();
+    let range = |from: Bound<&str>, max: usize| -> Vec<_> {
+        state.topics_by_name(vhost, from).take(max).map(|topic| topic_stats(shard, topic)).collect()
+    };
+    match slice {
+        TopicSlice::After(name, max) => range(Bound::Excluded(&name), max),
+        TopicSlice::Skip(count, max) => state
+            .topic_at(vhost, count)
+            .map_or_else(Vec::new, |first| range(Bound::Included(&first.spec.name), max)),
+        TopicSlice::Named(names) => {
+            let topics =
+                names.iter().filter_map(|name| state.topic(shard.topology.current().topic(vhost, name)?));
+            topics.map(|topic| topic_stats(shard, topic)).collect()
+        }
+    }
+}
+
+pub(super) fn count_inspected(shard: &Shard, topics: usize) {
+    shard.ctx.shared.meter.topics_inspected.fetch_add(topics as u64, Ordering::Relaxed);
 }
 
 fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
@@ -71,7 +152,8 @@ fn oldest_due_ms(state: &QueueState, queue: &Queue) -> Option<u64> {
 }
 
 fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
-    let (first, next) = (topic.entries.first(), topic.entries.next());
+    count_inspected(shard, 1);
+    let (first, next, limits) = (topic.entries.first(), topic.entries.next(), &shard.ctx.shared.limits);
     TopicStats {
         vhost: topic.vhost.clone(),
         name: topic.spec.name.clone(),
@@ -82,6 +164,8 @@ fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
         oldest_age_ms: event_age_ms(shard, topic, first),
         idle_ms: event_age_ms(shard, topic, next.saturating_sub(1)),
         published: topic.appended(),
+        age_ms_max: topic.age_ms_max(limits),
+        bytes_max: topic.bytes_max(limits),
     }
 }
 
@@ -113,7 +197,7 @@ fn age_ms(shard: &Shard, time_ms: u64) -> u64 {
 fn stored_items(shard: &Shard) -> BTreeMap<Name, u64> {
     let state = shard.log.logged();
     let messages = state.queues().map(|queue| (&queue.vhost, queue.count));
-    let events = state.topics().map(|topic| (&topic.vhost, topic.count));
+    let events = state.topic_vhosts().map(|vhost| (vhost, state.topic_totals(vhost).events));
     let schedules = state.schedules.iter().map(|((vhost, _), _)| (vhost, 1));
     let mut items = BTreeMap::new();
     for (vhost, count) in messages.chain(events).chain(schedules) {

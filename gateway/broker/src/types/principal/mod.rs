@@ -5,6 +5,7 @@ mod grant;
 mod key_rules;
 mod login;
 mod overlap;
+mod visibility;
 
 use std::sync::Arc;
 
