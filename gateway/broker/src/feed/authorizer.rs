@@ -8,6 +8,7 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 
 /// Checks a user's read permission for each topic.
+#[derive(Clone)]
 pub(crate) struct TopicAuthorizer {
     principal: Principal,
     vhost: Name,
@@ -25,7 +26,7 @@ impl TopicAuthorizer {
     }
 
     /// Whether the user may read the topic.
-    pub(super) fn may_read(&mut self, topic: &Name) -> bool {
+    pub(crate) fn may_read(&mut self, topic: &Name) -> bool {
         if let Some((_, allowed)) = self.last.as_ref().filter(|(name, _)| name == topic) {
             return *allowed;
         }

@@ -10,6 +10,7 @@ use std::task::{Poll, Waker};
 
 use tokio::sync::Notify;
 
+use super::waiters::Wakers;
 use super::watch::Watch;
 
 /// The number of waiters up to which the caller wakes them directly, which takes about 5 µs.
@@ -54,7 +55,7 @@ impl Hub {
     /// Runs the hub. Dropping the future performs all pending wake-ups.
     pub(crate) async fn run(self) {
         let running = RunnerGuard::new(&self.0);
-        let mut pending = PendingWakers(Vec::new());
+        let mut pending = PendingWakers(Wakers::new());
         loop {
             running.0.not_empty.notified().await;
             while let Some(watch) = running.0.next() {
@@ -110,7 +111,7 @@ impl Drop for RunnerGuard<'_> {
 }
 
 /// Wakers that are guaranteed to be woken, at the latest on drop.
-struct PendingWakers(Vec<Waker>);
+struct PendingWakers(Wakers);
 
 impl PendingWakers {
     /// Wakes up to `count` tasks and returns whether any remain.

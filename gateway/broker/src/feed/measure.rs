@@ -6,7 +6,8 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{Generation, Lsn};
 
 use super::{
-    Cursor, FeedEvent, Hub, Page, PageFuture, Replay, Start, Subscription, SubscriptionParts, Watch,
+    Cursor, FeedEvent, Hub, Page, PageFuture, PageQuery, Replay, Start, Subscription, SubscriptionParts,
+    Watch,
 };
 use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
@@ -23,7 +24,7 @@ pub struct Feed {
 struct NoStore;
 
 impl Replay for NoStore {
-    fn page(&self, _: WatchId, _: Lsn, _: Lsn, _: usize, _: usize) -> PageFuture {
+    fn page(&self, _: PageQuery) -> PageFuture {
         Box::pin(async { Ok(Page::default()) })
     }
 }
@@ -60,7 +61,7 @@ impl Feed {
     /// Publishes one event and wakes subscribers, through the hub or directly.
     pub fn publish(&mut self, by_hub: bool) {
         let event = self.event();
-        self.watch.push([event]);
+        self.watch.push(event);
         if by_hub {
             self.hub.wake(&self.watch);
         } else {

@@ -3,16 +3,18 @@
 //! Subscribers read shared events at their own pace, outside the shard. They do not acknowledge events and
 //! never block publishers or each other.
 //!
-//! Subscriptions to the same topic patterns share a *watch*, which keeps the most recent matching events in a
-//! ring buffer. Older retained events are replayed from the store.
+//! Subscriptions to the same topic patterns share a *watch*, whose ring buffer keeps each matching event
+//! until they have all read it. Other retained events are replayed from the store.
 
 mod authorizer;
+mod budget;
 mod hub;
 mod loss_table;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub mod measure;
 mod parts;
+mod plan;
 mod replay;
 mod ring;
 mod runs;
@@ -34,9 +36,11 @@ pub use subscribe::{From, Subscribe};
 pub use subscription::Subscription;
 
 pub(crate) use authorizer::TopicAuthorizer;
+pub(crate) use budget::{Pool, RingBudget};
 pub(crate) use hub::Hub;
 pub(crate) use loss_table::{LossKey, LossTable, NAMES_MAX};
 pub(crate) use parts::{Start, SubscriptionParts};
-pub(crate) use replay::{Page, PageFuture, Replay};
+pub(crate) use plan::Plan;
+pub(crate) use replay::{Page, PageFuture, PageQuery, Replay};
 pub(crate) use runs::{Run, Runs};
-pub(crate) use watch::{RingBudget, Watch};
+pub(crate) use watch::Watch;

@@ -21,6 +21,9 @@ pub(crate) enum Start {
     Live,
     /// The first retained event after this position.
     After(Lsn),
+    /// The last event that each topic had at position `at`, and then every later event. All of those last
+    /// events follow `after`.
+    LastEvents { after: Lsn, at: Lsn },
 }
 
 /// The inputs of a new subscription.

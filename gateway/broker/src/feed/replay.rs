@@ -1,15 +1,41 @@
-//! The interface through which a subscription reads events that were evicted from the in-memory ring buffer.
+//! The interface through which a subscription reads events that are not in the in-memory ring buffer.
 //!
 //! A *watch* owns that buffer and identifies the subscription's topic patterns.
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use framegate_storage::Lsn;
 
+use super::authorizer::TopicAuthorizer;
+use super::plan::Plan;
 use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
+
+/// A request for the next retained events of a subscription.
+pub(crate) struct PageQuery {
+    pub(crate) watch: WatchId,
+    pub(crate) after: Lsn,
+    /// The previous page's `reported_to`, so that each loss is reported once.
+    pub(crate) reported_to: Lsn,
+    /// If set, the page has only the last event that each topic had at this position, and reports no loss.
+    pub(crate) last_events_at: Option<Lsn>,
+    pub(crate) events_max: usize,
+    /// The page ends once it has this many frame bytes.
+    pub(crate) bytes_max: usize,
+    /// Excludes the topics that the user may not read, together with their losses.
+    pub(crate) authorizer: Option<Box<TopicAuthorizer>>,
+    /// What the shard keeps between the pages of one replay.
+    pub(super) plan: Arc<Mutex<Option<Plan>>>,
+}
+
+impl PageQuery {
+    pub(crate) fn plan(&self) -> MutexGuard<'_, Option<Plan>> {
+        self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// A page of events read from the store.
 #[derive(Debug, Default)]
@@ -30,20 +56,16 @@ pub(crate) type PageFuture = Pin<Box<dyn Future<Output = Result<Page, BrokerErro
 
 /// Reads retained events from the store.
 pub(crate) trait Replay: Send + Sync {
-    /// Reads up to `events_max` events after a position, stopping once `bytes_max` is exceeded. At least one
-    /// event is returned if any exists.
-    ///
-    /// Pass the previous page's `reported_to` so that each loss is reported once. The future holds no lock
-    /// and may be dropped.
+    /// Reads a page that advances beyond the query's position, if the log does. The future holds no lock and
+    /// may be dropped.
     ///
     /// # Errors
     /// Fails if the broker is stopping or storage has failed. Either ends the subscription.
-    fn page(
-        &self,
-        watch: WatchId,
-        after: Lsn,
-        reported_to: Lsn,
-        events_max: usize,
-        bytes_max: usize,
-    ) -> PageFuture;
+    fn page(&self, query: PageQuery) -> PageFuture;
+
+    /// If `position` is too old to prove that a subscriber has missed nothing, returns a position up to which
+    /// all events have been pushed to their watches.
+    fn renew_position(&self, _position: Lsn) -> Option<Lsn> {
+        None
+    }
 }

@@ -1,28 +1,45 @@
-//! A bounded buffer of the most recent events that match one set of topic patterns.
+//! A bounded buffer of the events of one set of topic patterns that some subscriber has yet to read.
 //!
 //! A *retained* event is stored by a topic and can be replayed. A *live-only* event exists only here.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
+use super::budget::RingBudget;
 use crate::limits::{RING_BYTES_MAX, RING_FRAMES_MAX};
+use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 
-/// The size to which a ring is limited while the global budget is exceeded.
-pub(super) const OVER_BUDGET_BYTES_MAX: usize = 64 * 1024;
+/// The number of entries for which an empty ring keeps its table.
+const CAPACITY_MIN: usize = 4;
 
 #[derive(Debug)]
 struct Entry {
     event: SharedEvent,
     /// The number of live-only events pushed before this one.
     live_only_before: u64,
+    /// The entry's place among those of all rings.
+    number: u64,
+    /// The number of readers that need this entry and no earlier one.
+    readers: u32,
 }
+
+/// A subscriber's claim on the entries from an index on. It follows the oldest entry if they are evicted.
+#[derive(Debug)]
+pub(super) struct Reader(u64);
 
 /// A ring buffer indexed by the number of events pushed before each entry.
 #[derive(Debug)]
 pub(super) struct Ring {
+    id: WatchId,
+    budget: Arc<RingBudget>,
+    /// The ring's key in the budget's list, while it has entries.
+    listed: Option<u64>,
     entries: VecDeque<Entry>,
+    /// The number of readers that have read every entry.
+    readers_at_end: u32,
     /// The index of the oldest entry.
     first: u64,
     /// The total frame size of the entries.
@@ -37,8 +54,23 @@ pub(super) struct Ring {
 
 impl Ring {
     /// Creates an empty ring that will receive every retained event after the log position `floor`.
-    pub(super) fn new(floor: Lsn) -> Self {
-        Self { entries: VecDeque::new(), first: 0, bytes: 0, live_only_count: 0, floor, head: floor }
+    pub(super) fn new(id: WatchId, floor: Lsn, budget: &Arc<RingBudget>) -> Self {
+        Self {
+            id,
+            budget: Arc::clone(budget),
+            listed: None,
+            entries: VecDeque::new(),
+            readers_at_end: 0,
+            first: 0,
+            bytes: 0,
+            live_only_count: 0,
+            floor,
+            head: floor,
+        }
+    }
+
+    pub(super) fn budget(&self) -> &RingBudget {
+        &self.budget
     }
 
     pub(super) fn first(&self) -> u64 {
@@ -56,10 +88,6 @@ impl Ring {
 
     pub(super) fn head(&self) -> Lsn {
         self.head
-    }
-
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
     }
 
     /// Returns the number of live-only events before `index`, which must be at least `first`.
@@ -84,31 +112,86 @@ impl Ring {
         self.first + self.entries.partition_point(|entry| entry.event.cursor.position <= position) as u64
     }
 
-    /// Appends an event and evicts old ones to stay within the limits. The new event stays, whatever its size.
-    pub(super) fn push(&mut self, event: SharedEvent, over_budget: bool) {
+    /// Appends an event and evicts old ones to stay within the limits. The new event stays, whatever its size,
+    /// if the ring has a reader.
+    pub(super) fn push(&mut self, event: SharedEvent) {
         self.bytes += frame_len(&event);
         self.head = self.head.max(event.cursor.position);
         let live_only_before = self.live_only_count;
         self.live_only_count += u64::from(event.kept.is_none());
-        self.entries.push_back(Entry { event, live_only_before });
-        let bytes_max = if over_budget { OVER_BUDGET_BYTES_MAX } else { RING_BYTES_MAX };
-        self.evict(bytes_max, 1);
-    }
-
-    /// Evicts events, including the newest, until the ring has its size for an exceeded budget.
-    pub(super) fn shrink(&mut self) {
-        self.evict(OVER_BUDGET_BYTES_MAX, 0);
-    }
-
-    fn evict(&mut self, bytes_max: usize, kept_min: usize) {
-        while self.entries.len() > kept_min
-            && (self.entries.len() > RING_FRAMES_MAX || self.bytes > bytes_max)
+        let (number, readers) = (self.budget.add(&event), std::mem::take(&mut self.readers_at_end));
+        self.entries.push_back(Entry { event, live_only_before, number, readers });
+        while self.entries.len() > 1 && (self.entries.len() > RING_FRAMES_MAX || self.bytes > RING_BYTES_MAX)
         {
-            let Some(Entry { event, .. }) = self.entries.pop_front() else { break };
-            self.first += 1;
-            self.bytes -= frame_len(&event);
-            self.floor = self.floor.max(event.cursor.position);
+            self.pop();
         }
+        self.drop_read_entries();
+    }
+
+    /// Adds a reader of the events that will be pushed.
+    pub(super) fn add_reader(&mut self) -> Reader {
+        self.readers_at_end += 1;
+        Reader(self.end())
+    }
+
+    /// Records that a reader needs the entries from `index` on, which must be between `first` and `end`.
+    pub(super) fn move_reader(&mut self, reader: &mut Reader, index: u64) {
+        if reader.0 != index {
+            *self.readers_at(index) += 1;
+            self.remove_reader(reader);
+            reader.0 = index;
+        }
+    }
+
+    pub(super) fn remove_reader(&mut self, reader: &Reader) {
+        *self.readers_at(reader.0) -= 1;
+        self.drop_read_entries();
+    }
+
+    /// Handles the ring's turn in the budget's list, from which `key` has been removed. If the entry with that
+    /// number has been read meanwhile, the ring only moves to its proper place.
+    pub(super) fn evict_listed(&mut self, key: u64) {
+        if self.listed.take_if(|listed| *listed == key).is_some() {
+            if self.entries.front().is_some_and(|entry| entry.number == key) {
+                self.pop();
+            }
+            self.drop_read_entries();
+        }
+    }
+
+    fn readers_at(&mut self, index: u64) -> &mut u32 {
+        let entry = self.entries.get_mut(index.saturating_sub(self.first) as usize);
+        entry.map_or(&mut self.readers_at_end, |entry| &mut entry.readers)
+    }
+
+    /// Drops the entries that no reader needs, and updates the budget's list.
+    fn drop_read_entries(&mut self) {
+        while self.entries.front().is_some_and(|entry| entry.readers == 0) {
+            self.pop();
+        }
+        if self.entries.capacity() > CAPACITY_MIN.max(4 * self.entries.len()) {
+            self.entries.shrink_to(CAPACITY_MIN.max(2 * self.entries.len()));
+        }
+        match (self.listed, self.entries.front()) {
+            (None, Some(oldest)) => {
+                self.budget.rings().insert(oldest.number, self.id);
+                self.listed = Some(oldest.number);
+            }
+            (Some(key), None) => {
+                self.budget.rings().remove(&key);
+                self.listed = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn pop(&mut self) {
+        let Some(Entry { event, readers, .. }) = self.entries.pop_front() else { return };
+        self.first += 1;
+        *self.readers_at(self.first) += readers;
+        self.bytes -= frame_len(&event);
+        self.floor = self.floor.max(event.cursor.position);
+        self.budget.remove(&event);
     }
 }
 

@@ -1,6 +1,6 @@
 //! A subscription, which replays retained events and then follows live ones.
 //!
-//! A *watch* is shared by all subscriptions to the same patterns and keeps their recent events in a *ring*.
+//! A *watch* is shared by all subscriptions to the same patterns and keeps their unread events in a *ring*.
 //! A subscription switches from replaying to live once the ring holds every event after its position, and
 //! back if its position is evicted. It ends when the watch closes or a page cannot be read.
 //!
@@ -14,6 +14,8 @@
 //! With a lossy `SlowConsumerPolicy`, replay stops at the position where the subscription joined. It then
 //! stays live and skips events when it falls behind.
 
+mod replaying;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -22,14 +24,15 @@ use std::task::{Context, Poll, ready};
 
 use framegate_storage::Lsn;
 
+use self::replaying::Replaying;
 use super::authorizer::TopicAuthorizer;
 use super::parts::{Start, SubscriptionParts};
-use super::replay::{Page, PageFuture, Replay};
+use super::replay::Replay;
+use super::ring::Reader;
 use super::runs::Runs;
 use super::slow::{SlowConsumerPolicy, latest_per_topic};
 use super::waiters::Slot;
 use super::watch::Watch;
-use crate::limits::READ_AHEAD_BYTES;
 use crate::presence::{Attendance, PresenceWatcher};
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
@@ -37,8 +40,6 @@ use crate::types::fence::{Fence, Wait};
 use crate::types::ids::WatchId;
 use crate::types::principal::Principal;
 
-/// The maximum number of events per replay page.
-const PAGE_EVENTS_MAX: usize = 256;
 /// The number of consecutive, fully filtered batches after which the task yields.
 const FILTERED_BATCHES_MAX: usize = 16;
 
@@ -47,6 +48,8 @@ pub struct Subscription {
     watch: Arc<Watch>,
     replay: Arc<dyn Replay>,
     slot: Slot,
+    /// Keeps the events from `next` in the ring, or those from `live_from` during a replay.
+    reader: Reader,
     phase: Phase,
     /// Items waiting to be returned.
     ready: VecDeque<FeedItem>,
@@ -82,11 +85,7 @@ pub struct Subscription {
 }
 
 enum Phase {
-    Replaying {
-        page: Option<PageFuture>,
-        /// Whether a loss of live-only events has already been reported in this phase.
-        loss_reported: bool,
-    },
+    Replaying(Box<Replaying>),
     Live,
     Ended,
 }
@@ -113,15 +112,15 @@ impl Subscription {
             generation,
             on_drop,
         } = parts;
-        let slot = watch.join();
-        let (live_from, live_only_seen, head) = {
-            let state = watch.state();
-            let end = state.ring.end();
-            (end, state.ring.live_only_before(end), state.ring.head())
+        let (slot, reader, live_from, live_only_seen, head) = {
+            let mut state = watch.state();
+            let (slot, reader, end) = (state.waiters.join(), state.ring.add_reader(), state.ring.end());
+            (slot, reader, end, state.ring.live_only_before(end), state.ring.head())
         };
         let (position, phase) = match start {
             Start::Live => (head, Phase::Live),
-            Start::After(position) => (position, Phase::Replaying { page: None, loss_reported: false }),
+            Start::After(position) => (position, Replaying::start(&watch, None)),
+            Start::LastEvents { after, at } => (after, Replaying::start(&watch, Some(at))),
         };
         let resumed_exactly = lost.is_none();
         let notice = lost.map(|(requested, resumed_from)| FeedItem::Lost { requested, resumed_from });
@@ -131,6 +130,7 @@ impl Subscription {
             watch,
             replay,
             slot,
+            reader,
             phase,
             ready,
             position,
@@ -231,11 +231,11 @@ impl Subscription {
                     }
                     RingPoll::Empty => return Poll::Pending,
                     RingPoll::Lagged if self.policy.is_lossy() => {}
-                    RingPoll::Lagged => self.phase = Phase::Replaying { page: None, loss_reported: false },
+                    RingPoll::Lagged => self.phase = Replaying::start(&self.watch, None),
                     RingPoll::Closed => self.phase = Phase::Ended,
                 },
-                Phase::Replaying { page, .. } => {
-                    let result = match page {
+                Phase::Replaying(replaying) => {
+                    let result = match &mut replaying.page {
                         Some(page) => page.as_mut().poll(context),
                         None => {
                             self.request_page_or_go_live();
@@ -274,6 +274,13 @@ impl Subscription {
     /// notice once the skipped events have expired.
     pub fn position(&mut self) -> Cursor {
         if self.ready.is_empty() {
+            // The ring is checked last, so that it has every event up to the new position.
+            if matches!(self.phase, Phase::Live)
+                && let Some(position) = self.replay.renew_position(self.position)
+                && self.watch.state().ring.end() == self.next
+            {
+                self.position = self.position.max(position);
+            }
             self.cursor = self.cursor_at(self.position);
         }
         self.cursor
@@ -293,6 +300,9 @@ impl Subscription {
     pub fn set_principal(&mut self, principal: &Principal) {
         if let Some(authorizer) = &mut self.authorizer {
             authorizer.set_principal(principal);
+            if let Phase::Replaying(replaying) = &mut self.phase {
+                replaying.forget_plan();
+            }
         }
     }
 
@@ -305,7 +315,7 @@ impl Subscription {
     /// Returns whether a replay page is being read.
     #[cfg(test)]
     pub(crate) fn is_replaying(&self) -> bool {
-        matches!(self.phase, Phase::Replaying { page: Some(_), .. })
+        matches!(&self.phase, Phase::Replaying(replaying) if replaying.page.is_some())
     }
 
     /// Counts the items that a successful poll returns.
@@ -332,6 +342,9 @@ impl Subscription {
                 self.cursor = cursor;
             }
             items.push(item);
+        }
+        if self.ready.is_empty() {
+            self.ready = VecDeque::new();
         }
     }
 
@@ -419,6 +432,7 @@ impl Subscription {
             }
         }
         self.live_from = self.live_from.max(self.next);
+        state.ring.move_reader(&mut self.reader, self.next);
         if items.len() > full - max {
             RingPoll::Ready
         } else if state.closed {
@@ -427,69 +441,6 @@ impl Subscription {
             state.waiters.wait(self.slot, context.waker(), true);
             RingPoll::Empty
         }
-    }
-
-    /// Goes live if the ring holds every event after the position, and otherwise requests the next page.
-    fn request_page_or_go_live(&mut self) {
-        let (first, live_only_before, above, floor, closed) = {
-            let state = self.watch.state();
-            let ring = &state.ring;
-            let first = ring.first();
-            (first, ring.live_only_before(first), ring.index_above(self.position), ring.floor(), state.closed)
-        };
-        let Phase::Replaying { page, loss_reported } = &mut self.phase else { return };
-        let mut lost = false;
-        if first > self.live_from {
-            lost = live_only_before > self.live_only_seen && !std::mem::replace(loss_reported, true);
-            (self.live_from, self.live_only_seen) = (first, live_only_before);
-        }
-        if self.position >= floor || (self.policy.is_lossy() && self.position >= self.joined_at.0) {
-            self.next = above.min(self.live_from);
-            self.phase = Phase::Live;
-            if self.position < floor {
-                self.position = floor;
-                lost = true;
-            }
-        } else if closed {
-            self.phase = Phase::Ended;
-        } else {
-            let (id, reported_to) = (self.watch.id(), self.reported_to);
-            *page = Some(self.replay.page(id, self.position, reported_to, PAGE_EVENTS_MAX, READ_AHEAD_BYTES));
-        }
-        if lost {
-            self.report_loss();
-        }
-    }
-
-    fn apply_page(&mut self, page: Page) {
-        let before = self.position;
-        if let Some(trimmed_to) = page.trimmed_to {
-            self.position = before.max(trimmed_to);
-            self.report_loss();
-        }
-        self.reported_to = self.reported_to.max(page.reported_to);
-        // Read events above the floor from the ring instead, to share their cached encodings.
-        let floor = self.watch.state().ring.floor();
-        let upto = page.complete_to.min(floor);
-        for event in page.events {
-            let position = event.cursor.position;
-            if position > self.position && position <= upto {
-                self.position = position;
-                if self.authorizer.as_mut().is_none_or(|authorizer| authorizer.may_read(&event.topic)) {
-                    self.ready.push_back(FeedItem::Event(event));
-                }
-            }
-        }
-        self.position = self.position.max(upto);
-        if self.position == before && before < floor {
-            // The store lacks events that the ring evicted. Report a loss rather than retry forever.
-            self.position = floor;
-            self.report_loss();
-        }
-        self.phase = Phase::Replaying {
-            page: None,
-            loss_reported: matches!(self.phase, Phase::Replaying { loss_reported: true, .. }),
-        };
     }
 
     /// Queues a loss notice at the current position, merging it with an adjacent one.
@@ -505,7 +456,10 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.watch.leave(self.slot);
+        let mut state = self.watch.state();
+        state.waiters.leave(self.slot);
+        state.ring.remove_reader(&self.reader);
+        drop(state);
         if let Some(on_drop) = self.on_drop.take() {
             on_drop(self.watch.id());
         }

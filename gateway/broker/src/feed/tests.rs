@@ -13,7 +13,7 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{Generation, Lsn};
 
 use super::{
-    Cursor, FeedEvent, FeedItem, Hub, Page, PageFuture, Replay, RingBudget, Start, Subscription,
+    Cursor, FeedEvent, FeedItem, Hub, Page, PageFuture, PageQuery, Replay, Start, Subscription,
     SubscriptionParts, Watch,
 };
 use crate::tests::rng::TestRng;
@@ -24,6 +24,7 @@ use crate::types::name::Name;
 
 mod encoding;
 mod filtering;
+mod memory;
 
 const GENERATION: Generation = Generation(9);
 /// Four frames of this size fill a ring.
@@ -137,7 +138,8 @@ impl Future for PendingPage {
 }
 
 impl Replay for Store {
-    fn page(&self, watch: WatchId, after: Lsn, reported_to: Lsn, events_max: usize, _: usize) -> PageFuture {
+    fn page(&self, query: PageQuery) -> PageFuture {
+        let PageQuery { watch, after, reported_to, events_max, .. } = query;
         assert_eq!(watch, WatchId(1));
         let early = self
             .with(|store| store.paused && store.pages % 2 == 0)
@@ -237,7 +239,7 @@ impl Fixture {
             store.visible = self.position;
             store.retained.extend(retained.then(|| Arc::clone(&event)));
         });
-        assert_eq!(self.watch.push([Arc::clone(&event)]), 1);
+        self.watch.push(Arc::clone(&event));
         self.published.push(event);
     }
 
@@ -267,7 +269,7 @@ impl Fixture {
         });
         let start = match start {
             Start::Live => self.position,
-            Start::After(position) => position.0,
+            Start::After(after) | Start::LastEvents { after, .. } => after.0,
         };
         assert_eq!(subscription.cursor(), Cursor { generation: GENERATION, position: Lsn(start) });
         let woken = Arc::new(Flag(AtomicBool::new(true)));
@@ -367,8 +369,9 @@ fn random_interleavings_never_drop_duplicate_or_reorder_events() {
 }
 
 #[test]
-fn recent_cursor_resumes_from_the_ring() {
+fn recent_cursor_resumes_from_the_ring_of_a_slow_subscriber() {
     let mut feed = Fixture::new();
+    let _slow = feed.subscribe(Start::Live);
     feed.publish_retained(20);
     let cursor = feed.retained_after(0)[17];
     let mut reader = feed.subscribe(Start::After(Lsn(cursor)));
@@ -483,6 +486,7 @@ fn unavailable_start_is_reported_first() {
 #[test]
 fn store_error_ends_the_subscription_and_empty_pages_do_not_spin() {
     let mut feed = Fixture::new();
+    let _keeps_the_ring_full = feed.subscribe(Start::Live);
     feed.publish_retained(10);
     feed.store.with(|store| store.fails = true);
     let mut reader = feed.subscribe(Start::After(Lsn(0)));
@@ -523,20 +527,6 @@ fn waiter_slots_are_reused() {
     reader.read_all();
     assert_eq!(reader.seqs, [1]);
     assert_eq!(feed.ended.load(Ordering::Relaxed), 100);
-}
-
-#[test]
-fn all_rings_together_stay_within_their_budget() {
-    let budget = Arc::new(RingBudget::default());
-    let watches: Vec<_> = (0..100).map(|id| Watch::new(WatchId(id), Lsn(0), &budget)).collect();
-    for position in 1..=8 {
-        let shared = Arc::new(event(position, true));
-        watches.iter().for_each(|watch| assert_eq!(watch.push([Arc::clone(&shared)]), 1));
-    }
-    // Each ring always keeps one frame, which here already exceeds the budget.
-    assert!(budget.bytes() <= 101 * (FRAME_BYTES + 100), "{}", budget.bytes());
-    drop(watches);
-    assert_eq!(budget.bytes(), 0);
 }
 
 #[test]

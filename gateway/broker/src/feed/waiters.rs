@@ -3,6 +3,11 @@
 
 use std::task::Waker;
 
+use smallvec::SmallVec;
+
+/// Wakers that have been taken from a watch. Those that the shard wakes itself need no allocation.
+pub(super) type Wakers = SmallVec<[Waker; 64]>;
+
 /// A subscription's index in [`Waiters`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot(u32);
@@ -14,13 +19,13 @@ struct Entry {
     is_waiting: bool,
 }
 
-/// Wakers by slot.
+/// Wakers by slot. A watch with one subscription allocates nothing here.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    entries: Vec<Entry>,
-    free: Vec<u32>,
+    entries: SmallVec<[Entry; 1]>,
+    free: SmallVec<[u32; 2]>,
     /// Slots to wake for the next event.
-    waiting: Vec<u32>,
+    waiting: SmallVec<[u32; 2]>,
 }
 
 impl Waiters {
@@ -57,7 +62,7 @@ impl Waiters {
     }
 
     /// Moves the wakers that are waiting for an event to `wakers`.
-    pub(super) fn take_waiting(&mut self, wakers: &mut Vec<Waker>) {
+    pub(super) fn take_waiting(&mut self, wakers: &mut Wakers) {
         // Slots roughly follow the order in which connections were allocated, so a large fan-out then has
         // fewer cache and TLB misses.
         self.waiting.sort_unstable();
@@ -69,7 +74,7 @@ impl Waiters {
     }
 
     /// Moves all wakers to `wakers`.
-    pub(super) fn take_all(&mut self, wakers: &mut Vec<Waker>) {
+    pub(super) fn take_all(&mut self, wakers: &mut Wakers) {
         self.take_waiting(wakers);
         wakers.extend(self.entries.iter_mut().filter_map(|entry| entry.waker.take()));
     }

@@ -270,12 +270,12 @@ impl TopologyEditor {
     pub(crate) fn add_watch(&mut self, vhost: &Name, patterns: &[Name]) -> (WatchId, bool) {
         let (id, new) = self.watches.add(vhost, patterns);
         if let (true, Some(watch)) = (new, self.watches.get(id)) {
-            let patterns = watch.patterns.clone();
+            let patterns = Arc::clone(&watch.patterns);
             if let Some(tables) = self.edit(vhost) {
-                for pattern in patterns {
+                for pattern in patterns.iter() {
                     tables
                         .watches
-                        .bind(&pattern, Entry { order: id.0.into(), destination: Destination::Watch(id) });
+                        .bind(pattern, Entry { order: id.0.into(), destination: Destination::Watch(id) });
                 }
             }
         }
@@ -286,7 +286,7 @@ impl TopologyEditor {
     pub(crate) fn remove_watch(&mut self, id: WatchId) -> bool {
         let Some(watch) = self.watches.remove(id) else { return false };
         if let Some(tables) = self.edit(&watch.vhost) {
-            for pattern in &watch.patterns {
+            for pattern in watch.patterns.iter() {
                 tables.watches.unbind(pattern, id.0.into());
             }
         }

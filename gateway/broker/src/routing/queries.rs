@@ -5,10 +5,9 @@
 use std::sync::Arc;
 
 use super::editor::TopologyEditor;
-use super::pattern::pattern_matches;
 use super::route::Matches;
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
-use crate::types::ids::{TopicId, WatchId};
+use crate::types::ids::WatchId;
 use crate::types::name::Name;
 use crate::types::request::BindingInfo;
 
@@ -24,22 +23,8 @@ pub(crate) struct Counts {
 
 impl TopologyEditor {
     /// Returns the vhost and sorted patterns of a watch.
-    #[cfg(test)]
     pub(crate) fn watch(&self, id: WatchId) -> Option<(&Name, &[Name])> {
-        self.watches.get(id).map(|watch| (&watch.vhost, watch.patterns.as_slice()))
-    }
-
-    /// Returns the topics that match a watch, in arbitrary order.
-    pub(crate) fn topics_of(&self, id: WatchId) -> Vec<(Name, TopicId)> {
-        let Some(watch) = self.watches.get(id) else { return Vec::new() };
-        let Some(tables) = self.current.vhosts.get(&watch.vhost) else { return Vec::new() };
-        let is_pattern = |pattern: &Name| pattern.contains(['*', '#']);
-        if !watch.patterns.iter().any(is_pattern) {
-            let named = |name: &Name| Some((name.clone(), *tables.topics.get(&**name)?));
-            return watch.patterns.iter().filter_map(named).collect();
-        }
-        let matches = |name: &Name| watch.patterns.iter().any(|pattern| pattern_matches(pattern, name));
-        tables.topics.iter().filter(|(name, _)| matches(name)).map(|(name, id)| (name.clone(), *id)).collect()
+        self.watches.get(id).map(|watch| (&watch.vhost, &*watch.patterns))
     }
 
     /// Counts the live subscriptions that match a topic name.

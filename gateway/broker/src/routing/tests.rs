@@ -285,8 +285,6 @@ fn amq_topic_routes_to_the_named_topic_and_matching_watches() {
     assert_eq!(watches.as_slice(), [all, exact]);
     assert_eq!((editor.subscribers(VHOST, "orders.eu"), editor.subscribers(VHOST, "orders.us")), (3, 2));
     assert_eq!(editor.counts(VHOST).watches, 2);
-    assert_eq!(editor.topics_of(all), [(name("orders.eu"), TopicId(4))]);
-    assert_eq!(editor.topics_of(exact), [(name("orders.eu"), TopicId(4))]);
     assert!(!editor.remove_watch(all) && editor.remove_watch(all) && !editor.remove_watch(all));
     assert!(editor.watch(all).is_none() && editor.watch(exact).is_some());
     let topology = editor.publish().unwrap();

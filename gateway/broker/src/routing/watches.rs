@@ -1,5 +1,8 @@
 //! Reference-counted sets of subscription patterns. Subscriptions with the same set share one watch.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use foldhash::HashMap;
 
 use crate::sort::SharedSort as _;
@@ -11,15 +14,15 @@ use crate::types::name::Name;
 pub(super) struct Patterns {
     pub(super) vhost: Name,
     /// Sorted and deduplicated.
-    pub(super) patterns: Vec<Name>,
+    pub(super) patterns: Arc<[Name]>,
     subscribers: u32,
 }
 
-/// All active watches.
+/// All active watches. Unlike hash tables, the trees never stop the shard to grow.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    by_id: HashMap<WatchId, Patterns>,
-    ids: HashMap<(Name, Vec<Name>), WatchId>,
+    by_id: BTreeMap<WatchId, Patterns>,
+    ids: BTreeMap<(Name, Arc<[Name]>), WatchId>,
     counts: HashMap<Name, usize>,
     last: u32,
 }
@@ -44,7 +47,7 @@ impl Watches {
         let mut patterns = patterns.to_vec();
         patterns.shared_sort();
         patterns.dedup();
-        let key = (vhost.clone(), patterns);
+        let key = (vhost.clone(), Arc::<[Name]>::from(patterns));
         if let Some(id) = self.ids.get(&key).copied()
             && let Some(watch) = self.by_id.get_mut(&id)
         {
@@ -59,7 +62,8 @@ impl Watches {
             }
         }
         let id = WatchId(self.last);
-        self.by_id.insert(id, Patterns { vhost: vhost.clone(), patterns: key.1.clone(), subscribers: 1 });
+        self.by_id
+            .insert(id, Patterns { vhost: vhost.clone(), patterns: Arc::clone(&key.1), subscribers: 1 });
         self.ids.insert(key, id);
         *self.counts.entry(vhost.clone()).or_default() += 1;
         (id, true)
@@ -68,8 +72,12 @@ impl Watches {
     /// Removes all watches of a vhost, and returns their ids.
     pub(super) fn remove_vhost(&mut self, vhost: &Name) -> Vec<WatchId> {
         self.counts.remove(vhost);
-        self.ids.retain(|(owner, _), _| owner != vhost);
-        self.by_id.extract_if(|_, watch| watch.vhost == *vhost).map(|(id, _)| id).collect()
+        let keys = self.ids.range((vhost.clone(), Arc::<[Name]>::from([]))..);
+        let ids: Vec<_> = keys.take_while(|((owner, _), _)| owner == vhost).map(|(_, id)| *id).collect();
+        for watch in ids.iter().filter_map(|id| self.by_id.remove(id)) {
+            self.ids.remove(&(watch.vhost, watch.patterns));
+        }
+        ids
     }
 
     /// Removes a subscription. Returns the watch's patterns if it was the last.
@@ -80,7 +88,7 @@ impl Watches {
             return None;
         }
         let watch = self.by_id.remove(&id)?;
-        self.ids.remove(&(watch.vhost.clone(), watch.patterns.clone()));
+        self.ids.remove(&(watch.vhost.clone(), Arc::clone(&watch.patterns)));
         if let Some(count) = self.counts.get_mut(&watch.vhost) {
             *count -= 1;
         }

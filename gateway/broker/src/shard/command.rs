@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
 use bytes::Bytes;
-use framegate_storage::{BodyRef, Lsn, Report, StoreError, StoredBody};
+use framegate_storage::{BodyRef, Report, StoreError, StoredBody};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -15,7 +15,7 @@ use super::log::pin::PinnedState;
 use super::log::segment_usage::LiveBody;
 pub(crate) use crate::destination::RoutedPublish;
 use crate::destination::{Authorized, AuthorizedSubscribe};
-use crate::feed::Page;
+use crate::feed::{Page, PageQuery};
 use crate::shared::{Permit, Window};
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
@@ -237,14 +237,9 @@ pub(crate) struct BlobWrite {
     pub(crate) reply: oneshot::Sender<Option<StoredBody>>,
 }
 
-/// A subscription's request for the retained events that follow the position `after`.
+/// A subscription's request for its next retained events.
 pub(crate) struct PageRequest {
-    pub(crate) watch: WatchId,
-    pub(crate) after: Lsn,
-    /// Losses up to this record have already been reported to the subscriber.
-    pub(crate) reported: Lsn,
-    pub(crate) events_max: usize,
-    pub(crate) bytes_max: usize,
+    pub(crate) query: PageQuery,
     pub(crate) reply: ReplyTo<Page>,
 }
 

@@ -49,3 +49,5 @@ mod work;
 mod worker;
 
 pub(crate) use handlers::Shard;
+#[cfg(test)]
+pub(crate) use topic::{STEPS_MAX, TOPICS_VISITED};

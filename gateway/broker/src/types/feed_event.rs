@@ -1,15 +1,25 @@
 //! Feed events, which are shared between subscribers and encoded once per output format.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
-use framegate_frame::Frame;
+use framegate_frame::{Frame, Limits};
 use smallvec::SmallVec;
 
 use crate::types::cursor::Cursor;
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
+
+/// The approximate cost of an allocation beyond its contents, including the header of a shared buffer.
+const ALLOCATION_BYTES: usize = 48;
+/// The most that one event is charged, so that a message larger than the budget can still be delivered.
+const CHARGE_BYTES_MAX: u64 = 32 * 1024 * 1024;
+/// A frame of this size fills much of any buffer that it shares.
+const DETACH_BYTES_MAX: usize = 128 * 1024;
+/// The unit of the number of holders in `Charge::state`. The bits below it hold the size.
+const HOLDER: u64 = 1 << 36;
 
 /// An immutable event shared by all subscribers.
 #[derive(Debug)]
@@ -28,6 +38,28 @@ pub struct FeedEvent {
     pub origin: Origin,
     /// The cached encodings, by format name.
     encodings: Mutex<SmallVec<[(&'static str, Bytes); 2]>>,
+    charge: Charge,
+}
+
+/// Counts an event's memory once for as long as any ring buffer holds it.
+#[derive(Debug)]
+struct Charge {
+    /// The number of holders and the size, which change together without a lock. The lock on the encodings
+    /// would make the shard wait for an encoder.
+    state: AtomicU64,
+    total: OnceLock<Arc<AtomicI64>>,
+}
+
+impl Charge {
+    /// Adds `change` to the state, wrapping, and the resulting difference to the total.
+    fn change(&self, change: u64) {
+        let charged = |state: u64| if state < HOLDER { 0 } else { (state % HOLDER).min(CHARGE_BYTES_MAX) };
+        let before = self.state.fetch_add(change, Ordering::AcqRel);
+        let difference = charged(before.wrapping_add(change)).cast_signed() - charged(before).cast_signed();
+        if let Some(total) = self.total.get().filter(|_| difference != 0) {
+            total.fetch_add(difference, Ordering::Relaxed);
+        }
+    }
 }
 
 impl FeedEvent {
@@ -41,7 +73,11 @@ impl FeedEvent {
         frame: Frame,
         origin: Origin,
     ) -> Self {
-        Self { topic, kept, cursor, envelope, frame, origin, encodings: Mutex::default() }
+        let keys: usize = envelope.keys.iter().map(|key| key.len() + ALLOCATION_BYTES).sum();
+        let metadata = size_of::<Self>() + size_of_val(envelope.deaths.as_slice()) + keys;
+        let bytes = metadata + frame.as_bytes().len() + 2 * ALLOCATION_BYTES;
+        let charge = Charge { state: AtomicU64::new(bytes as u64), total: OnceLock::new() };
+        Self { topic, kept, cursor, envelope, frame, origin, encodings: Mutex::default(), charge }
     }
 
     /// Returns the cached encoding for `format`, calling `encode` on first use. Concurrent callers wait for
@@ -53,10 +89,39 @@ impl FeedEvent {
         if let Some((_, bytes)) = encodings.iter().find(|(name, _)| *name == format) {
             return bytes.clone();
         }
-        let bytes = encode(self);
+        // An encoder's buffer often has spare capacity.
+        let (capacity, bytes) = match encode(self).try_into_mut() {
+            Ok(buffer) => (buffer.capacity(), buffer.freeze()),
+            Err(shared) => (shared.len(), shared),
+        };
+        self.charge.change((capacity + ALLOCATION_BYTES) as u64);
         encodings.push((format, bytes.clone()));
         bytes
     }
+
+    /// Returns the memory of the event, with its frame and its cached encodings.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        (self.charge.state.load(Ordering::Relaxed) % HOLDER) as usize
+    }
+
+    /// Counts the event's memory in `total` until every such call is matched by [`release`](Self::release).
+    pub(crate) fn hold(&self, total: &Arc<AtomicI64>) {
+        self.charge.total.get_or_init(|| Arc::clone(total));
+        self.charge.change(HOLDER);
+    }
+
+    pub(crate) fn release(&self) {
+        self.charge.change(HOLDER.wrapping_neg());
+    }
+}
+
+/// Copies a small frame for an event. It may be a slice of a much larger read buffer, which the event would
+/// keep alive without counting it.
+pub(crate) fn detach(frame: Frame) -> Frame {
+    if frame.as_bytes().len() >= DETACH_BYTES_MAX {
+        return frame;
+    }
+    Frame::parse(Bytes::copy_from_slice(frame.as_bytes()), &Limits::GATEWAY).unwrap_or(frame)
 }
 
 /// An item yielded by a subscription.

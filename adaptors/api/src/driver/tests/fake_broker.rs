@@ -30,6 +30,7 @@ struct State {
     batches: VecDeque<Vec<(RequestId, Request)>>,
     effects: Option<mpsc::UnboundedSender<Vec<Effect>>>,
     feeds: Vec<mpsc::UnboundedSender<FeedItem>>,
+    feed_polls: usize,
     log: Vec<String>,
     written: usize,
     open_connections: usize,
@@ -50,6 +51,10 @@ impl FakeBroker {
 
     pub(super) fn open_connections(&self) -> usize {
         self.state().open_connections
+    }
+
+    pub(super) fn take_feed_polls(&self) -> usize {
+        std::mem::take(&mut self.state().feed_polls)
     }
 
     pub(super) fn written(&self) -> usize {
@@ -170,7 +175,7 @@ impl Port for FakeBroker {
             let (sender, items) = mpsc::unbounded_channel();
             broker.state().feeds.push(sender);
             broker.state().log.push(format!("subscribe {}", principal.name()));
-            Ok(FakeFeed { items })
+            Ok(FakeFeed { items, broker })
         })
     }
 }
@@ -211,10 +216,12 @@ impl Drop for FakeConnection {
 
 pub(super) struct FakeFeed {
     items: mpsc::UnboundedReceiver<FeedItem>,
+    broker: FakeBroker,
 }
 
 impl Feed for FakeFeed {
     fn poll_next(&mut self, cx: &mut Context<'_>, into: &mut Vec<FeedItem>, max: usize) -> Poll<bool> {
+        self.broker.state().feed_polls += 1;
         self.items.poll_recv_many(cx, into, max).map(|count| count > 0)
     }
 

@@ -46,6 +46,36 @@ async fn paused_subscription_keeps_its_position() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn event_polls_only_its_own_subscription_among_many() {
+    let mut fixture = Fixture::start();
+    for id in 1..=100 {
+        fixture.send("sub t\n").await;
+        fixture.expect(&format!("subscribed {id}\n")).await;
+    }
+    assert_no_output(&mut fixture).await;
+    for index in [0, 57, 99] {
+        fixture.broker.take_feed_polls();
+        fixture.broker.publish(index, "event");
+        fixture.expect(&format!("{}: event\n", index + 1)).await;
+        assert_no_output(&mut fixture).await;
+        assert_eq!(
+            fixture.broker.take_feed_polls(),
+            2,
+            "one poll takes the event, and one waits for the next"
+        );
+    }
+
+    fixture.send("unsub 1\npause\necho paused\n").await;
+    fixture.expect("paused\n").await;
+    fixture.broker.publish(7, "a");
+    fixture.expect("8: a\n").await;
+    fixture.broker.publish(7, "b");
+    assert_no_output(&mut fixture).await;
+    fixture.send("resume 8\n").await;
+    fixture.expect("8: b\n").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn subscription_errors_reach_the_session() {
     let mut fixture = Fixture::start();
     fixture.send("sub secret\n").await;

@@ -75,3 +75,26 @@ fn unauthorized_topics_are_filtered_live_and_in_replay() {
         assert!(!reader.poll(1), "the subscription stays open");
     }
 }
+
+#[test]
+fn position_passes_unreadable_events_and_a_renewal_widens_the_subscription() {
+    let reader_of = |pattern: &str| {
+        let read = regex_lite::Regex::new(pattern).ok();
+        let grant = Grant { vhost: Name::from_static("/"), configure: None, write: None, read };
+        Principal::new(Name::from_static("ann"), Vec::new(), vec![grant])
+    };
+    let mut feed = Fixture::new();
+    let mut reader = feed.subscribe(Start::Live);
+    let authorizer = TopicAuthorizer::new(reader_of("^u$"), Name::from_static("/"));
+    reader.subscription = reader.subscription.with_authorizer(Some(authorizer));
+    feed.publish_retained(2);
+    reader.read_all();
+    assert_eq!((reader.seqs.len(), reader.subscription.position().position), (0, Lsn(feed.position)));
+
+    reader.subscription.set_principal(&reader_of("^[tu]$"));
+    let before = Lsn(feed.position);
+    feed.publish_retained(1);
+    assert_eq!(reader.subscription.position().position, before, "an unread event is not passed");
+    reader.read_all();
+    assert_eq!(reader.seqs, [3]);
+}

@@ -18,7 +18,7 @@ use crate::shared::{BodySource, LARGE_BYTES_MIN, Shared};
 use crate::state::StoredValue;
 use crate::types::cursor::Cursor;
 use crate::types::error::BrokerError;
-use crate::types::feed_event::FeedEvent;
+use crate::types::feed_event::{FeedEvent, detach};
 use crate::types::group::History;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::kv::KvEntry;
@@ -323,7 +323,7 @@ impl Reader {
             page.complete_to = Lsn(position.0 - 1);
         }
         if skipped {
-            page.trimmed_to.get_or_insert(request.after);
+            page.trimmed_to.get_or_insert(request.query.after);
         }
         let _ = request.reply.send(Ok(page));
     }
@@ -340,7 +340,8 @@ impl Reader {
                 BodyRead::Frame(frame) => {
                     alarm.clear(BodySource::Topic(topic), offset.0);
                     let is_large = frame.as_bytes().len() >= LARGE_BYTES_MIN;
-                    let frame = if is_large { self.shared.unread.charge(frame, Some(body)) } else { frame };
+                    let frame =
+                        if is_large { self.shared.unread.charge(frame, Some(body)) } else { detach(frame) };
                     let name = origin.name.clone();
                     let event = FeedEvent::new(name, Some((topic, offset)), cursor, envelope, frame, origin);
                     read.events.push(Arc::new(event));

@@ -137,7 +137,10 @@ impl Shard {
 
     /// Returns whether another pass is needed even without a command or timer.
     pub(crate) fn has_more(&self) -> bool {
-        self.queues.has_dirty() || self.policies.has_sweeps() || self.has_unfinished_work()
+        self.queues.has_dirty()
+            || self.topics.has_scans()
+            || self.policies.has_sweeps()
+            || self.has_unfinished_work()
     }
 
     fn has_unfinished_work(&self) -> bool {

@@ -56,6 +56,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
 
 /// Ends a pass: dispatches messages, hands the open block to the store and flushes effects.
 pub(super) fn end(shard: &mut Shard) {
+    topic::continue_scan(shard);
     // After the final block, the only remaining work is to flush effects.
     if !shard.log.is_closing() {
         policy::continue_work(shard);
@@ -71,7 +72,7 @@ pub(super) fn end(shard: &mut Shard) {
     if shard.log.is_writable() {
         storage::commit(shard);
     }
-    shard.topics.release_up_to(shard.log.durable_lsn(), &shard.topology, &shard.ctx.shared);
+    shard.topics.release(&shard.log, &shard.topology, &shard.ctx.shared);
     let metrics = &shard.ctx.shared.metrics;
     metrics.slots_looked_at.store(shard.queues.slots_scanned(), Ordering::Relaxed);
     shard.outboxes.flush();

@@ -12,6 +12,7 @@ use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{PageRequest, ReplyTo};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::ShardLog;
+use crate::shard::topic::{PageSelection, PendingSubscription, Scan};
 use crate::shared::ObjectKind;
 use crate::state::TopicState;
 use crate::types::definition::TopicSpec;
@@ -144,43 +145,86 @@ pub(super) fn apply_retention(shard: &mut Shard) {
 
 pub(super) fn subscribe(
     shard: &mut Shard,
-    vhost: &Name,
-    request: &AuthorizedSubscribe,
+    vhost: Name,
+    request: AuthorizedSubscribe,
     reply: ReplyTo<SubscriptionParts>,
 ) {
-    if let Err(Ok(parts)) = reply.send(start_subscription(shard, vhost, request)) {
+    match create_named_topics(shard, &vhost, &request) {
+        Ok(()) => {
+            let pending = shard.topics.prepare(vhost, request, &shard.log, &shard.ctx);
+            advance_subscription(shard, pending, reply);
+        }
+        Err(error) => drop(reply.send(Err(error))),
+    }
+}
+
+fn check_serving(shard: &Shard, vhost: &Name) -> Result<(), BrokerError> {
+    if shard.log.has_failed() {
+        return Err(BrokerError::StorageFailed);
+    }
+    shard.ctx.shared.served_vhosts.check(vhost)
+}
+
+fn create_named_topics(
+    shard: &mut Shard,
+    vhost: &Name,
+    request: &AuthorizedSubscribe,
+) -> Result<(), BrokerError> {
+    check_serving(shard, vhost)?;
+    for name in request.topics() {
+        topic_limit::create_for_subscriber(shard, vhost, name, request)?;
+    }
+    Ok(())
+}
+
+/// Continues the search for a subscription's start, and starts it if that completes the search.
+fn advance_subscription(
+    shard: &mut Shard,
+    mut pending: Box<PendingSubscription>,
+    reply: ReplyTo<SubscriptionParts>,
+) {
+    if let Err(error) = check_serving(shard, &pending.vhost) {
+        return drop(reply.send(Err(error)));
+    }
+    if !pending.search.advance(&shard.log) {
+        return shard.topics.push_scan(Scan::Start(pending, reply));
+    }
+    let parts = shard.topics.subscribe(*pending, &mut shard.topology, &shard.log, &shard.ctx);
+    // The caller may publish to its subscription as soon as it has the reply.
+    define::publish_topology(shard);
+    if let Err(Ok(parts)) = reply.send(Ok(parts)) {
         // The caller is gone, so no `Subscription` will exist to unsubscribe when it is dropped.
         shard.ctx.shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
         shard.topics.unsubscribe(parts.watch.id(), &mut shard.topology);
     }
 }
 
-fn start_subscription(
-    shard: &mut Shard,
-    vhost: &Name,
-    request: &AuthorizedSubscribe,
-) -> Result<SubscriptionParts, BrokerError> {
-    if shard.log.has_failed() {
-        return Err(BrokerError::StorageFailed);
+pub(super) fn read_page(shard: &mut Shard, request: PageRequest) {
+    match shard.topics.page(&request.query, &shard.topology, &shard.log) {
+        PageSelection::Ready(read) => shard.bodies.readers().page(request, read),
+        PageSelection::NeedsScan(scan) => shard.topics.push_scan(Scan::Page(scan, request)),
+        PageSelection::InOpenBlock => match shard.deferred_reads.check_capacity() {
+            Ok(()) => shard.deferred_reads.push(DeferredRead::Page(request)),
+            Err(error) => drop(request.reply.send(Err(error))),
+        },
     }
-    shard.ctx.shared.served_vhosts.check(vhost)?;
-    for name in request.topics() {
-        topic_limit::create_for_subscriber(shard, vhost, name, request)?;
-    }
-    let parts = shard.topics.subscribe(vhost, request, &mut shard.topology, &shard.log, &shard.ctx);
-    // The caller may publish to its subscription as soon as it has the reply.
-    define::publish_topology(shard);
-    Ok(parts)
 }
 
-pub(super) fn read_page(shard: &mut Shard, request: PageRequest) {
-    let topics = shard.topology.topics_of(request.watch);
-    if let Some(read) = shard.topics.replay(&shard.log).page(&topics, &request) {
-        shard.bodies.readers().page(request, read);
-    } else if let Err(error) = shard.deferred_reads.check_capacity() {
-        let _ = request.reply.send(Err(error));
-    } else {
-        shard.deferred_reads.push(DeferredRead::Page(request));
+/// Runs one slice of the next scan over many topics, unless its subscriber is gone.
+pub(super) fn continue_scan(shard: &mut Shard) {
+    match shard.topics.pop_scan() {
+        Some(Scan::Start(pending, reply)) if !reply.is_closed() => {
+            advance_subscription(shard, pending, reply);
+        }
+        Some(Scan::Page(mut scan, request)) if !request.reply.is_closed() => {
+            if scan.advance(&request.query, &shard.log) {
+                scan.finish(&request.query);
+                read_page(shard, request);
+            } else {
+                shard.topics.push_scan(Scan::Page(scan, request));
+            }
+        }
+        _ => {}
     }
 }
 

@@ -6,9 +6,11 @@
 //! An *unretained* event goes to live subscribers but is stored in no topic, so it cannot be replayed.
 
 mod cursors;
+mod matching;
 mod page_client;
 mod replay;
 mod retention;
+mod start;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,27 +21,52 @@ use framegate_storage::Lsn;
 use smallvec::SmallVec;
 
 use self::cursors::Cursors;
+#[cfg(test)]
+pub(crate) use self::matching::{STEPS_MAX, TOPICS_VISITED};
 use self::page_client::PageClient;
-use self::replay::ReplayPlanner;
+pub(crate) use self::replay::PageSelection;
+use self::replay::{PageScan, ReplayPlanner};
 pub(crate) use self::retention::excess_offsets;
 use self::retention::{Retention, RetentionPlan};
+use self::start::{StartPosition, StartSearch};
 use crate::destination::AuthorizedSubscribe;
-use crate::feed::{RingBudget, Start, SubscriptionParts, Watch};
+use crate::feed::{PageQuery, Pool, Replay, RingBudget, SubscriptionParts, Watch};
 use crate::metrics::Metrics;
 use crate::routing::{Targets, TopologyEditor};
-use crate::shard::command::{Command, CommandSender};
+use crate::shard::command::{CommandSender, PageRequest, ReplyTo};
 use crate::shard::context::Context;
-use crate::shard::ids::IdSet;
 use crate::shard::log::ShardLog;
 use crate::shared::Shared;
 use crate::state::TopicState;
 use crate::types::cursor::Cursor;
-use crate::types::feed_event::FeedEvent;
+use crate::types::feed_event::{FeedEvent, detach};
 use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin};
 use crate::types::name::Name;
 
 pub(crate) use replay::offset_at;
+
+/// The memory of all plans for replays over many topics.
+const PLANS_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// A subscription whose start is being searched.
+pub(crate) struct PendingSubscription {
+    pub(crate) vhost: Name,
+    pub(crate) request: AuthorizedSubscribe,
+    pub(crate) search: StartSearch,
+}
+
+/// A request that looks at more topics than one pass allows.
+pub(crate) enum Scan {
+    Start(Box<PendingSubscription>, ReplyTo<SubscriptionParts>),
+    Page(Box<PageScan>, PageRequest),
+}
+
+struct WatchEntry {
+    watch: Arc<Watch>,
+    /// Whether the watch is in `Topics::to_wake`.
+    has_new_events: bool,
+}
 
 /// An event that becomes visible once `gate` is durable.
 struct GatedEvent {
@@ -55,15 +82,18 @@ struct GatedEvent {
 
 /// The subscriptions of all topics, and the events that are not visible to them yet.
 pub(crate) struct Topics {
-    watches: BTreeMap<WatchId, Arc<Watch>>,
+    watches: BTreeMap<WatchId, WatchEntry>,
     /// The memory budget that the event buffers of all watches share.
     ring_budget: Arc<RingBudget>,
     gated: VecDeque<GatedEvent>,
     cursors: Cursors,
     /// A reusable buffer for the watches that received events in this pass.
-    to_wake: Vec<Arc<Watch>>,
+    to_wake: Vec<WatchId>,
+    /// The scans take turns, one per pass. A subscription has at most one.
+    scans: VecDeque<Scan>,
+    plan_pool: Arc<Pool>,
     retention: Retention,
-    commands: CommandSender,
+    client: Arc<PageClient>,
 }
 
 impl Topics {
@@ -74,8 +104,10 @@ impl Topics {
             gated: VecDeque::new(),
             cursors: Cursors::start_run(log, ctx),
             to_wake: Vec::new(),
+            scans: VecDeque::new(),
+            plan_pool: Pool::new(PLANS_BYTES_MAX),
             retention: Retention::start(log.logged(), ctx),
-            commands,
+            client: Arc::new(PageClient::new(Arc::clone(&ctx.shared), commands)),
         }
     }
 
@@ -121,9 +153,11 @@ impl Topics {
         }
     }
 
-    /// Pushes the events up to `lsn` to their watches, in order, and wakes the subscribers.
-    pub(crate) fn release_up_to(&mut self, lsn: Lsn, topology: &TopologyEditor, shared: &Shared) {
-        let mut has_shrunk = false;
+    /// Pushes the durable events to their watches, in order, and wakes the subscribers.
+    pub(crate) fn release(&mut self, log: &ShardLog, topology: &TopologyEditor, shared: &Shared) {
+        // This comes first, because subscribers have had no chance to read the new events.
+        self.ring_budget.enforce(|id| self.watches.get(&id).map(|entry| &*entry.watch));
+        let lsn = log.durable_lsn();
         while let Some(event) = self.gated.pop_front_if(|event| event.gate <= lsn) {
             let GatedEvent { gate, vhost, name, retained, envelope, frame } = event;
             let cursor = match retained {
@@ -136,73 +170,99 @@ impl Topics {
             if matches.is_empty() {
                 continue;
             }
-            if !has_shrunk && self.ring_budget.needs_room_for(frame.as_bytes().len()) {
-                has_shrunk = true;
-                // Subscribers have had no chance to read the events of this pass.
-                let unread: IdSet<_> = self.to_wake.iter().map(|watch| watch.id()).collect();
-                self.watches
-                    .values()
-                    .filter(|watch| !unread.contains(&watch.id()))
-                    .for_each(|watch| watch.shrink());
-            }
             // An unretained event has no offset. Its cursor's generation is unique, even across restarts.
             let (id, seq) = retained.map_or((0, cursor.generation.0), |(id, offset)| (id.0, offset.0));
             let origin = Origin { vhost, name: name.clone(), id, seq };
-            let event = Arc::new(FeedEvent::new(name, retained, cursor, envelope, frame, origin));
-            for watch in matches.iter().filter_map(|id| self.watches.get(id)) {
-                watch.push([Arc::clone(&event)]);
+            let event = Arc::new(FeedEvent::new(name, retained, cursor, envelope, detach(frame), origin));
+            for id in matches {
+                let Some(entry) = self.watches.get_mut(&id) else { continue };
+                entry.watch.push(Arc::clone(&event));
                 Metrics::add(&shared.metrics.feed_events, 1);
-                if !self.to_wake.iter().any(|other| other.id() == watch.id()) {
-                    self.to_wake.push(Arc::clone(watch));
+                if !std::mem::replace(&mut entry.has_new_events, true) {
+                    self.to_wake.push(id);
                 }
             }
         }
-        for watch in self.to_wake.drain(..) {
-            shared.hub.wake(&watch);
+        for id in self.to_wake.drain(..) {
+            let Some(entry) = self.watches.get_mut(&id) else { continue };
+            entry.has_new_events = false;
+            shared.hub.wake(&entry.watch);
+        }
+        if let Some(forgotten_to) = log.logged().feeds.deleted.get(&None) {
+            self.client.publish_positions(forgotten_to, self.cursors.visible());
         }
     }
 
-    /// Starts a subscription, and returns what the subscriber's task needs to read it.
+    /// Begins the search for a subscription's start.
+    pub(crate) fn prepare(
+        &self,
+        vhost: Name,
+        request: AuthorizedSubscribe,
+        log: &ShardLog,
+        ctx: &Context,
+    ) -> Box<PendingSubscription> {
+        let search = StartSearch::new(&vhost, &request, self.cursors.visible(), log, ctx.now.wall_ms);
+        Box::new(PendingSubscription { vhost, request, search })
+    }
+
+    /// Starts a subscription whose search is complete, and returns what the subscriber's task needs to read it.
     pub(crate) fn subscribe(
         &mut self,
-        vhost: &Name,
-        authorized: &AuthorizedSubscribe,
+        pending: PendingSubscription,
         topology: &mut TopologyEditor,
         log: &ShardLog,
         ctx: &Context,
     ) -> SubscriptionParts {
-        let request = authorized.request();
-        let (id, _) = topology.add_watch(vhost, &request.patterns);
-        let visible = self.cursors.visible();
-        let watch =
-            Arc::clone(self.watches.entry(id).or_insert_with(|| Watch::new(id, visible, &self.ring_budget)));
-        let start = self.replay(log).start_position(&topology.topics_of(id), vhost, request, ctx.now.wall_ms);
-        let cursor = start.after.unwrap_or_else(|| self.cursors.live());
-        let (shared, commands) = (Arc::clone(&ctx.shared), self.commands.clone());
-        shared.subscriptions.fetch_add(1, Ordering::Relaxed);
+        let PendingSubscription { vhost, request, search } = pending;
+        let (id, _) = topology.add_watch(&vhost, &request.request().patterns);
+        let entry = self.watches.entry(id).or_insert_with(|| WatchEntry {
+            watch: Watch::new(id, self.cursors.visible(), &self.ring_budget),
+            has_new_events: false,
+        });
+        let StartPosition { start, cursor, inexact_cursor, reported_to } =
+            search.finish(&vhost, request.request(), &self.cursors, log);
+        ctx.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
+        let client = Arc::clone(&self.client);
         SubscriptionParts {
-            watch,
-            replay: Arc::new(PageClient::new(Arc::clone(&shared), commands.clone())),
-            start: start.after.map_or(Start::Live, |cursor| Start::After(cursor.position)),
-            authorizer: authorized.authorizer(vhost),
-            lost: start.inexact_cursor.map(|requested| (Some(requested), cursor)),
-            reported_to: log.last_lsn(),
+            watch: Arc::clone(&entry.watch),
+            replay: Arc::clone(&client) as Arc<dyn Replay>,
+            start,
+            authorizer: request.authorizer(&vhost),
+            lost: inexact_cursor.map(|requested| (Some(requested), cursor)),
+            reported_to,
             runs: self.cursors.runs().clone(),
             generation: cursor.generation,
-            on_drop: Box::new(move |id| {
-                shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
-                commands.send(Command::Unsubscribe(id));
-            }),
+            on_drop: Box::new(move |id| client.unsubscribe(id)),
         }
     }
 
     /// Ends a subscription, and closes its watch if it was the last one.
     pub(crate) fn unsubscribe(&mut self, id: WatchId, topology: &mut TopologyEditor) {
         if topology.remove_watch(id)
-            && let Some(watch) = self.watches.remove(&id)
+            && let Some(entry) = self.watches.remove(&id)
         {
-            watch.close();
+            entry.watch.close();
         }
+    }
+
+    /// Selects the next retained events of a subscription. There are none if its vhost has been deleted.
+    pub(crate) fn page(&self, query: &PageQuery, topology: &TopologyEditor, log: &ShardLog) -> PageSelection {
+        let no_vhost = Name::default();
+        let (vhost, patterns) = topology.watch(query.watch).unwrap_or((&no_vhost, &[]));
+        self.replay(log).page(vhost, patterns, query, &self.plan_pool)
+    }
+
+    /// Queues a scan for a later pass.
+    pub(crate) fn push_scan(&mut self, scan: Scan) {
+        self.scans.push_back(scan);
+    }
+
+    pub(crate) fn pop_scan(&mut self) -> Option<Scan> {
+        self.scans.pop_front()
+    }
+
+    pub(crate) fn has_scans(&self) -> bool {
+        !self.scans.is_empty()
     }
 
     /// Returns a view that selects retained events for subscriptions and history queries.
@@ -232,21 +292,32 @@ impl Topics {
     /// Ends the subscriptions of a deleted vhost, and discards its pending events.
     pub(crate) fn remove_vhost(&mut self, vhost: &Name, watches: &[WatchId]) {
         self.gated.retain(|event| event.vhost != *vhost);
-        for watch in watches.iter().filter_map(|id| self.watches.remove(id)) {
-            watch.close();
+        for entry in watches.iter().filter_map(|id| self.watches.remove(id)) {
+            entry.watch.close();
         }
     }
 
     /// Ends all subscriptions, and discards pending events.
     pub(crate) fn close(&mut self) {
         self.gated.clear();
-        for watch in self.watches.values() {
-            watch.close();
+        self.scans.clear();
+        for entry in self.watches.values() {
+            entry.watch.close();
         }
     }
 
     #[cfg(test)]
     pub(crate) fn gated_count(&self) -> usize {
         self.gated.len()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn ring_bytes(&self) -> usize {
+        self.ring_budget.bytes()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn plan_pool(&self) -> &Arc<Pool> {
+        &self.plan_pool
     }
 }

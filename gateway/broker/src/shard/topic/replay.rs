@@ -1,32 +1,79 @@
-//! Selects retained events: where a subscription starts, its pages, and the results of history queries.
+//! Selects retained events: the pages of a subscription, and the results of history queries.
 //!
 //! A *position* is an LSN. A *loss* is a range of events that a subscriber can no longer read, for example
-//! because retention removed them.
+//! because retention removed them. A topic's *head* is the first event that a page would take from it.
+//!
+//! A page of a few topics looks at all of them. For more, a scan over several passes first builds a [`Plan`].
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
 use super::cursors::Cursors;
-use crate::feed::{From, Page, Subscribe};
+use super::matching::MatchingTopics;
+use crate::feed::{Page, PageQuery, Plan, Pool};
 use crate::limits::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX};
 use crate::shard::bodies::{HistoryRead, PageRead, StoredEvent};
-use crate::shard::command::PageRequest;
 use crate::shard::log::ShardLog;
 use crate::state::{OPEN_BLOCK, TopicEntry, TopicState};
-use crate::types::cursor::Cursor;
 use crate::types::group::{GroupStart, HistoryQuery};
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::Origin;
 use crate::types::name::Name;
 
-/// Where a subscription starts.
-pub(super) struct StartPosition {
-    /// The cursor to replay from, or `None` to start with live events.
-    pub(super) after: Option<Cursor>,
-    /// The requested cursor, if events after it were lost.
-    pub(super) inexact_cursor: Option<String>,
+/// The outcome of selecting the events of a page.
+pub(crate) enum PageSelection {
+    Ready(PageRead),
+    /// The body of the first event is in the open block.
+    InOpenBlock,
+    /// The page has too many topics for one pass. Select it again once the scan is complete.
+    NeedsScan(Box<PageScan>),
+}
+
+/// A scan in progress, which builds the plan for a query.
+pub(crate) struct PageScan {
+    topics: MatchingTopics,
+    plan: Plan,
+}
+
+impl PageScan {
+    /// Looks at the next topics. Returns `true` when the scan is complete.
+    pub(crate) fn advance(&mut self, query: &PageQuery, log: &ShardLog) -> bool {
+        self.plan.update_memory();
+        self.topics.visit(log.logged(), &mut |topic| {
+            if has_new_loss(topic, query) {
+                self.plan.record_loss(query.after);
+            }
+            if let Some((lsn, _)) = head(topic, query) {
+                self.plan.insert(lsn, topic.id);
+            }
+        })
+    }
+
+    /// Stores the result of a complete scan with its query.
+    pub(crate) fn finish(mut self, query: &PageQuery) {
+        self.plan.update_memory();
+        *query.plan() = Some(self.plan);
+    }
+}
+
+/// Returns the position and offset of a topic's head.
+fn head(topic: &TopicState, query: &PageQuery) -> Option<(Lsn, u64)> {
+    let (offset, entry) = match query.last_events_at {
+        Some(at) => {
+            let offset = topic.after(at).checked_sub(1)?;
+            (offset, topic.entries.get(offset)?)
+        }
+        None => topic.entries.at_or_after(topic.after(query.after))?,
+    };
+    (entry.lsn > query.after.0).then_some((Lsn(entry.lsn), offset))
+}
+
+/// Returns whether the query's subscriber has lost events of this topic, and has not been told.
+fn has_new_loss(topic: &TopicState, query: &PageQuery) -> bool {
+    query.last_events_at.is_none() && topic.trimmed_to > query.after && topic.trimmed_at > query.reported_to
 }
 
 /// A read-only view of the retained events that are visible to subscribers.
@@ -40,125 +87,99 @@ impl<'a> ReplayPlanner<'a> {
         Self { log, cursors }
     }
 
-    fn states(&self, topics: &[(Name, TopicId)]) -> impl Iterator<Item = &'a TopicState> {
-        topics.iter().filter_map(|(_, id)| self.log.logged().topic(*id))
-    }
-
-    /// Returns the cursor at which a subscription starts, and whether events after a requested cursor were
-    /// lost.
-    pub(super) fn start_position(
+    /// Selects the next events of the topics that match `patterns`. A plan is charged to `pool`.
+    pub(super) fn page(
         &self,
-        topics: &[(Name, TopicId)],
         vhost: &Name,
-        request: &Subscribe,
-        now_ms: u64,
-    ) -> StartPosition {
-        let removed_to = self.states(topics).map(|topic| topic.trimmed_to).max().unwrap_or(Lsn(0));
-        // Start after the removed events, unless another topic retains an older one.
-        let earliest = removed_to.min(self.position_before(topics, |topic| topic.entries.first()));
-        let mut inexact_cursor = None;
-        let position = match &request.from {
-            From::Latest => return StartPosition { after: None, inexact_cursor },
-            From::Earliest => earliest,
-            From::Time(time_ms) => self.position_before(topics, |topic| topic.since(*time_ms)),
-            From::Ago(ms) => self.position_before(topics, |topic| topic.since(now_ms.saturating_sub(*ms))),
-            From::Offset(offset) => self.position_before(topics, |topic| offset.0.max(topic.entries.first())),
-            From::Last(count) => self.position_before_last(topics, *count),
-            From::After(requested) => {
-                let cursor = requested.parse::<Cursor>().ok();
-                let has_gap =
-                    cursor.and_then(|c| self.cursors.has_gap(vhost, &request.patterns, c, self.log));
-                let before_next = |lsn| self.position_before(topics, |topic| topic.after(lsn));
-                let position = match cursor.map(|cursor| cursor.position).zip(has_gap) {
-                    Some((lsn, false)) if lsn >= removed_to => {
-                        return StartPosition { after: cursor, inexact_cursor };
-                    }
-                    // Events that are still retained after the cursor follow the loss notice.
-                    Some((lsn, false)) => lsn.max(removed_to.min(before_next(lsn))),
-                    Some((lsn, true)) => lsn.max(before_next(lsn)),
-                    None => earliest,
-                };
-                inexact_cursor = Some(requested.clone());
-                position
-            }
-        };
-        let is_at_end = position == self.cursors.visible();
-        let cursor = if is_at_end { self.cursors.live() } else { self.cursors.at(position) };
-        StartPosition { after: Some(cursor), inexact_cursor }
-    }
-
-    /// Returns the position just before the earliest event at or after `offset` in any of the topics.
-    fn position_before(&self, topics: &[(Name, TopicId)], offset: impl Fn(&TopicState) -> u64) -> Lsn {
-        self.states(topics)
-            .filter_map(|topic| topic.entries.at_or_after(offset(topic)))
-            .map(|(_, entry)| Lsn(entry.lsn - 1))
-            .fold(self.cursors.visible(), Lsn::min)
-    }
-
-    /// Returns the position just before the last `count` visible events. Later ones arrive live.
-    fn position_before_last(&self, topics: &[(Name, TopicId)], count: u32) -> Lsn {
-        let mut newest = BinaryHeap::new();
-        for topic in self.states(topics) {
-            let end = topic.after(self.cursors.visible());
-            for offset in end.saturating_sub(count.into()).max(topic.entries.first())..end {
-                newest.extend(topic.entries.get(offset).map(|entry| Reverse(entry.lsn)));
-                if newest.len() > count as usize {
-                    newest.pop();
-                }
-            }
+        patterns: &[Name],
+        query: &PageQuery,
+        pool: &Arc<Pool>,
+    ) -> PageSelection {
+        let mut plan = query.plan();
+        plan.take_if(|plan| !plan.covers(query.after));
+        if let Some(plan) = &mut *plan {
+            return self.planned_page(plan, query).map_or(PageSelection::InOpenBlock, PageSelection::Ready);
         }
-        newest.peek().map_or(self.cursors.visible(), |Reverse(lsn)| Lsn(lsn - 1))
+        let end = query.last_events_at.unwrap_or(self.cursors.visible());
+        // Last events report no losses, so those of later events must stay unreported.
+        let reported_to = query.last_events_at.map_or(self.log.last_lsn(), |_| query.reported_to);
+        let matching = || MatchingTopics::new(vhost, patterns, query.authorizer.as_deref().cloned());
+        let (mut heads, mut removed_to, mut has_loss) = (Vec::new(), query.after, false);
+        let is_complete = matching().visit(self.log.logged(), &mut |topic| {
+            removed_to = removed_to.max(topic.trimmed_to);
+            has_loss |= has_new_loss(topic, query);
+            heads.extend(head(topic, query).map(|(lsn, offset)| Reverse((lsn, topic.id, offset))));
+        });
+        if !is_complete {
+            let plan = Plan::new(query.after, end, reported_to, pool);
+            return PageSelection::NeedsScan(Box::new(PageScan { topics: matching(), plan }));
+        }
+        // A loss in one topic must not skip events that another one retains.
+        let removed_to = heads.iter().map(|Reverse((lsn, ..))| Lsn(lsn.0 - 1)).fold(removed_to, Lsn::min);
+        let page = Page { trimmed_to: has_loss.then_some(removed_to), reported_to, ..Page::default() };
+        self.merge(heads, end, query, page).map_or(PageSelection::InOpenBlock, PageSelection::Ready)
     }
 
-    /// Merges the topics' events into one page, in log order.
+    /// Selects a page from the first topics of a plan. They stay in the plan until a later query has passed
+    /// them, because the subscriber may not get or use the whole page.
+    fn planned_page(&self, plan: &mut Plan, query: &PageQuery) -> Option<PageRead> {
+        let refresh = |plan: &mut Plan, position| {
+            let mut heads = Vec::new();
+            while let Some((planned, id)) = plan.pop_up_to(position) {
+                let topic = self.log.logged().topic(id);
+                // Retention or a deletion may have removed the head, or later events, since it was planned.
+                let removed_to = topic.map_or(planned, |topic| topic.trimmed_to);
+                let is_lost = removed_to >= planned && removed_to > query.after;
+                if is_lost && query.last_events_at.is_none() {
+                    plan.record_loss(query.after);
+                }
+                let head = topic.and_then(|topic| head(topic, query));
+                heads.extend(head.map(|(lsn, offset)| Reverse((lsn, id, offset))));
+            }
+            heads.iter().for_each(|Reverse((lsn, id, _))| plan.insert(*lsn, *id));
+            heads
+        };
+        refresh(plan, query.after);
+        let end = plan.end_of(query.events_max.max(1));
+        let heads = refresh(plan, end);
+        let trimmed_to = plan.has_loss(query.after).then_some(query.after);
+        self.merge(heads, end, query, Page { trimmed_to, reported_to: plan.reported_to(), ..Page::default() })
+    }
+
+    /// Merges the topics' events up to `end` in log order, and completes `page` for them.
     ///
     /// The page ends before any event whose body is in the open block. Returns `None` if that is the first.
-    pub(crate) fn page(&self, topics: &[(Name, TopicId)], request: &PageRequest) -> Option<PageRead> {
-        let (after, visible) = (request.after, self.cursors.visible());
-        let head = |topic: &TopicState, offset| {
-            topic.entries.at_or_after(offset).map(|(offset, entry)| Reverse((entry.lsn, topic.id, offset)))
-        };
-        let (mut removed_to, mut has_new_loss) = (after, false);
-        let mut heads = BinaryHeap::new();
-        for topic in self.states(topics) {
-            removed_to = removed_to.max(topic.trimmed_to);
-            has_new_loss |= topic.trimmed_to > after && topic.trimmed_at > request.reported;
-            heads.extend(head(topic, topic.after(after)));
-        }
-        if let Some(&Reverse((lsn, ..))) = heads.peek() {
-            // A loss in one topic must not skip events that another one retains.
-            removed_to = removed_to.min(Lsn(lsn - 1));
-        }
-
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        let mut complete_to = visible.max(after);
+    fn merge(
+        &self,
+        heads: Vec<Reverse<(Lsn, TopicId, u64)>>,
+        end: Lsn,
+        query: &PageQuery,
+        mut page: Page,
+    ) -> Option<PageRead> {
+        let (mut heads, mut events, mut bytes) = (BinaryHeap::from(heads), Vec::new(), 0);
+        page.complete_to = end.max(query.after);
         while let Some(Reverse((lsn, id, offset))) = heads.pop()
-            && lsn <= visible.0
+            && lsn <= end
         {
             let Some(topic) = self.log.logged().topic(id) else { continue };
             let Some(entry) = topic.entries.get(offset) else { continue };
-            let is_full = events.len() >= request.events_max.max(1) || bytes >= request.bytes_max;
+            let is_full = events.len() >= query.events_max.max(1) || bytes >= query.bytes_max;
             if is_full || entry.block == OPEN_BLOCK {
                 if !is_full && events.is_empty() {
                     return None;
                 }
-                complete_to = Lsn(lsn - 1);
+                page.complete_to = Lsn(lsn.0 - 1);
                 break;
             }
             bytes += entry.len as usize;
             events.push(self.stored_event(topic, offset, entry));
-            heads.extend(head(topic, offset + 1));
+            let next = topic.entries.at_or_after(offset + 1);
+            heads.extend(next.map(|(offset, entry)| Reverse((Lsn(entry.lsn), id, offset))));
         }
-        let page = Page {
-            events: Vec::new(),
-            complete_to,
-            trimmed_to: has_new_loss.then_some(removed_to),
-            reported_to: self.log.last_lsn(),
-        };
         Some(PageRead { events, page })
     }
 
-    /// Selects the events of a history query. Treats the open block as [`page`](Self::page) does.
+    /// Selects the events of a history query. Treats the open block as [`merge`](Self::merge) does.
     pub(crate) fn history(&self, topic: &TopicState, query: &HistoryQuery) -> Option<HistoryRead> {
         let max = u64::from(query.max.clamp(1, HISTORY_EVENTS_MAX));
         let until = query.until_ms.map_or(u64::MAX, |ms| topic.since(ms.saturating_add(1)));

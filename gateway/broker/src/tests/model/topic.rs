@@ -179,6 +179,10 @@ impl Model {
                     self.events[*index].retained.is_some_and(|position| position.offset >= offset.0)
                 });
             }
+            From::After(_) if from.is_last_per_topic() => {
+                let last = |topic: &Topic| topic.events.iter().copied().rfind(|index| *index < visible);
+                retained.retain(|index| topics.iter().any(|topic| last(topic) == Some(*index)));
+            }
             From::After(text) => {
                 let cursor_index = self
                     .events

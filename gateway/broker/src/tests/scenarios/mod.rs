@@ -10,6 +10,7 @@ mod delayed;
 mod events;
 mod exchanges;
 mod executor;
+mod feed_scans;
 mod feeds;
 mod flow_control;
 mod flows;

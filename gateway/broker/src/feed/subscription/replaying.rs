@@ -1,0 +1,129 @@
+//! The phase in which a subscription reads pages of retained events, until its ring has the rest.
+
+use std::sync::{Arc, Mutex};
+
+use framegate_storage::Lsn;
+
+use super::{Phase, Subscription};
+use crate::feed::budget::Reservation;
+use crate::feed::{FeedItem, Page, PageFuture, PageQuery, Plan, Watch};
+use crate::limits::READ_AHEAD_BYTES;
+
+/// The maximum events and frame bytes of a page.
+const FULL_PAGE: (usize, usize) = (256, READ_AHEAD_BYTES);
+/// The same while the pages of other subscribers use up their budget.
+const SMALL_PAGE: (usize, usize) = (8, 4096);
+/// The memory that is reserved while a full page is being read.
+const FULL_PAGE_BYTES: usize = 2 * READ_AHEAD_BYTES;
+
+pub(super) struct Replaying {
+    /// The page that is being read.
+    pub(super) page: Option<PageFuture>,
+    /// Whether a loss of live-only events has already been reported in this phase.
+    loss_reported: bool,
+    /// Up to this position, only the last event of each topic is replayed.
+    last_events_at: Option<Lsn>,
+    plan: Arc<Mutex<Option<Plan>>>,
+    /// The memory of the latest page, until the subscriber has taken its events.
+    memory: Reservation,
+}
+
+impl Replaying {
+    pub(super) fn start(watch: &Watch, last_events_at: Option<Lsn>) -> Phase {
+        let memory = Reservation::new(&watch.state().ring.budget().pages);
+        let plan = Arc::default();
+        Phase::Replaying(Box::new(Self { page: None, loss_reported: false, last_events_at, plan, memory }))
+    }
+
+    /// Makes the next page select its topics anew.
+    pub(super) fn forget_plan(&mut self) {
+        self.plan = Arc::default();
+    }
+
+    /// Returns the limits of the next page, and reserves its memory.
+    fn reserve_page(&mut self) -> (usize, usize) {
+        let is_full = self.memory.available_bytes() >= FULL_PAGE_BYTES;
+        self.memory.resize(if is_full { FULL_PAGE_BYTES } else { 0 });
+        if is_full { FULL_PAGE } else { SMALL_PAGE }
+    }
+}
+
+impl Subscription {
+    /// Goes live if the ring holds every event after the position, and otherwise requests the next page.
+    pub(super) fn request_page_or_go_live(&mut self) {
+        let Phase::Replaying(replaying) = &mut self.phase else { return };
+        replaying.last_events_at.take_if(|at| *at <= self.position);
+        let mut state = self.watch.state();
+        let (first, floor) = (state.ring.first(), state.ring.floor());
+        let mut lost = false;
+        if first > self.live_from {
+            let live_only_before = state.ring.live_only_before(first);
+            lost = live_only_before > self.live_only_seen
+                && !std::mem::replace(&mut replaying.loss_reported, true);
+            (self.live_from, self.live_only_seen) = (first, live_only_before);
+        }
+        let may_skip = self.policy.is_lossy() && self.position >= self.joined_at.0;
+        if replaying.last_events_at.is_none() && (self.position >= floor || may_skip) {
+            self.next = state.ring.index_above(self.position).min(self.live_from);
+            // Under the same lock, so that other subscribers cannot release these events first.
+            state.ring.move_reader(&mut self.reader, self.next);
+            drop(state);
+            self.phase = Phase::Live;
+            if self.position < floor {
+                self.position = floor;
+                lost = true;
+            }
+        } else if state.closed {
+            drop(state);
+            self.phase = Phase::Ended;
+        } else {
+            drop(state);
+            let (events_max, bytes_max) = replaying.reserve_page();
+            replaying.page = Some(self.replay.page(PageQuery {
+                watch: self.watch.id(),
+                after: self.position,
+                reported_to: self.reported_to,
+                last_events_at: replaying.last_events_at,
+                events_max,
+                bytes_max,
+                authorizer: self.authorizer.clone(),
+                plan: Arc::clone(&replaying.plan),
+            }));
+        }
+        if lost {
+            self.report_loss();
+        }
+    }
+
+    pub(super) fn apply_page(&mut self, page: Page) {
+        let Phase::Replaying(replaying) = &mut self.phase else { return };
+        replaying.page = None;
+        let bytes: usize = page.events.iter().map(|event| event.memory_bytes()).sum();
+        // Large frames count against the budget for unread deliveries instead.
+        replaying.memory.resize(bytes.min(FULL_PAGE_BYTES));
+        // Read events above the floor from the ring instead, to share their cached encodings.
+        let end = replaying.last_events_at.unwrap_or_else(|| self.watch.state().ring.floor());
+        let before = self.position;
+        if let Some(trimmed_to) = page.trimmed_to {
+            self.position = before.max(trimmed_to);
+            self.report_loss();
+        }
+        self.reported_to = self.reported_to.max(page.reported_to);
+        let upto = page.complete_to.min(end);
+        for event in page.events {
+            let position = event.cursor.position;
+            if position > self.position && position <= upto {
+                self.position = position;
+                if self.authorizer.as_mut().is_none_or(|authorizer| authorizer.may_read(&event.topic)) {
+                    self.ready.push_back(FeedItem::Event(event));
+                }
+            }
+        }
+        self.position = self.position.max(upto);
+        if self.position == before && before < end {
+            // The store lacks events that the ring evicted. Report a loss rather than retry forever.
+            self.position = end;
+            self.report_loss();
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Finds the position at which a subscription starts.
+//!
+//! A *position* is an LSN. The search over many topics takes several passes. Its result is never after the
+//! events that were visible when it began, so the replay covers whatever is published meanwhile.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use framegate_storage::Lsn;
+
+use super::cursors::Cursors;
+use super::matching::MatchingTopics;
+use crate::destination::AuthorizedSubscribe;
+use crate::feed::{From, Start, Subscribe};
+use crate::shard::log::ShardLog;
+use crate::state::TopicState;
+use crate::types::cursor::Cursor;
+use crate::types::name::Name;
+
+/// Where a subscription starts.
+pub(super) struct StartPosition {
+    pub(super) start: Start,
+    pub(super) cursor: Cursor,
+    /// The requested cursor, if events after it were lost.
+    pub(super) inexact_cursor: Option<String>,
+    /// The start takes account of the losses up to this record.
+    pub(super) reported_to: Lsn,
+}
+
+/// Selects the first event to replay from each topic.
+#[derive(Clone, Copy)]
+enum FirstEvent {
+    Oldest,
+    Since(u64),
+    AtOffset(u64),
+    After(Lsn),
+    /// The last visible event.
+    Last,
+    /// One of this many last events of all topics together.
+    AmongLast(usize),
+}
+
+/// A search in progress.
+pub(crate) struct StartSearch {
+    topics: MatchingTopics,
+    first_event: FirstEvent,
+    visible: Lsn,
+    reported_to: Lsn,
+    /// The newest event that retention has removed from any topic.
+    removed_to: Lsn,
+    /// The position before the oldest event of all topics.
+    before_oldest: Lsn,
+    /// The position before the earliest event that `first_event` selects.
+    before_first: Lsn,
+    /// The positions of the newest events, for `AmongLast`.
+    newest: BinaryHeap<Reverse<u64>>,
+}
+
+impl StartSearch {
+    pub(super) fn new(
+        vhost: &Name,
+        authorized: &AuthorizedSubscribe,
+        visible: Lsn,
+        log: &ShardLog,
+        now_ms: u64,
+    ) -> Self {
+        let Subscribe { patterns, from } = authorized.request();
+        let first_event = match from {
+            From::Latest | From::Earliest => FirstEvent::Oldest,
+            From::Time(time_ms) => FirstEvent::Since(*time_ms),
+            From::Ago(ms) => FirstEvent::Since(now_ms.saturating_sub(*ms)),
+            From::Offset(offset) => FirstEvent::AtOffset(offset.0),
+            From::Last(count) => FirstEvent::AmongLast(*count as usize),
+            From::After(_) if from.is_last_per_topic() => FirstEvent::Last,
+            From::After(text) => {
+                text.parse::<Cursor>().map_or(FirstEvent::Oldest, |cursor| FirstEvent::After(cursor.position))
+            }
+        };
+        let patterns = if *from == From::Latest { &[][..] } else { patterns.as_slice() };
+        Self {
+            topics: MatchingTopics::new(vhost, patterns, authorized.authorizer(vhost)),
+            first_event,
+            visible,
+            reported_to: log.last_lsn(),
+            removed_to: Lsn(0),
+            before_oldest: visible,
+            before_first: visible,
+            newest: BinaryHeap::new(),
+        }
+    }
+
+    /// Looks at the next topics. Returns `true` when the search is complete.
+    pub(crate) fn advance(&mut self, log: &ShardLog) -> bool {
+        let visible = self.visible;
+        let before = |topic: &TopicState, offset: u64| {
+            let next = topic.entries.at_or_after(offset.max(topic.entries.first()));
+            next.map_or(visible, |(_, entry)| Lsn(entry.lsn - 1))
+        };
+        self.topics.visit(log.logged(), &mut |topic| {
+            self.removed_to = self.removed_to.max(topic.trimmed_to);
+            self.before_oldest = self.before_oldest.min(before(topic, 0));
+            let offset = match self.first_event {
+                FirstEvent::Oldest => return,
+                FirstEvent::Since(time_ms) => topic.since(time_ms),
+                FirstEvent::AtOffset(offset) => offset,
+                FirstEvent::After(position) => topic.after(position),
+                FirstEvent::Last => topic.after(visible).saturating_sub(1),
+                FirstEvent::AmongLast(count) => return keep_newest(&mut self.newest, count, topic, visible),
+            };
+            self.before_first = self.before_first.min(before(topic, offset));
+        })
+    }
+
+    /// Returns the result of a complete search.
+    pub(super) fn finish(
+        self,
+        vhost: &Name,
+        request: &Subscribe,
+        cursors: &Cursors,
+        log: &ShardLog,
+    ) -> StartPosition {
+        let Self { visible, reported_to, removed_to, before_first, .. } = self;
+        let result = |start, cursor| StartPosition { start, cursor, inexact_cursor: None, reported_to };
+        let cursor_at =
+            |position| if position == cursors.visible() { cursors.live() } else { cursors.at(position) };
+        let after = |position| result(Start::After(position), cursor_at(position));
+        // Start after the removed events, unless another topic retains an older one.
+        let earliest = removed_to.min(self.before_oldest);
+        match &request.from {
+            From::Latest => result(Start::Live, cursors.live()),
+            From::Earliest => after(earliest),
+            From::Time(_) | From::Ago(_) | From::Offset(_) => after(before_first),
+            From::Last(_) => after(self.newest.peek().map_or(visible, |Reverse(lsn)| Lsn(lsn - 1))),
+            from @ From::After(_) if from.is_last_per_topic() => {
+                result(Start::LastEvents { after: before_first, at: visible }, cursor_at(before_first))
+            }
+            From::After(requested) => {
+                let cursor = requested.parse::<Cursor>().ok();
+                let has_gap =
+                    cursor.and_then(|cursor| cursors.has_gap(vhost, &request.patterns, cursor, log));
+                let position = match cursor.zip(has_gap) {
+                    Some((cursor, false)) if cursor.position >= removed_to => {
+                        return result(Start::After(cursor.position), cursor);
+                    }
+                    // Events that are still retained after the cursor follow the loss notice.
+                    Some((cursor, false)) => cursor.position.max(removed_to.min(before_first)),
+                    Some((cursor, true)) => cursor.position.max(before_first),
+                    None => earliest,
+                };
+                StartPosition { inexact_cursor: Some(requested.clone()), ..after(position) }
+            }
+        }
+    }
+}
+
+/// Adds a topic's events up to `visible` to the `count` newest ones.
+fn keep_newest(newest: &mut BinaryHeap<Reverse<u64>>, count: usize, topic: &TopicState, visible: Lsn) {
+    let offsets = (topic.entries.first()..topic.after(visible)).rev();
+    for entry in offsets.filter_map(|offset| topic.entries.get(offset)) {
+        newest.push(Reverse(entry.lsn));
+        if newest.len() > count && newest.pop() == Some(Reverse(entry.lsn)) {
+            return;
+        }
+    }
+}
