@@ -1,9 +1,11 @@
-//! The console's embedded static files, which `web/console/build` generates. They contain no broker data, so
-//! they need no credentials.
+//! The embedded static files, which `web/console/build` and `web/client/build` generate. They contain no
+//! broker data, so they need no credentials.
+
+use std::hash::{DefaultHasher, Hasher};
 
 use axum::Router;
-use axum::http::header;
-use axum::response::IntoResponse;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 
 /// Allows only the server's own files and requests. Trusted Types make the browser refuse to parse a string
@@ -13,9 +15,12 @@ const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; f
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
+const CLIENT: &str = include_str!("../static/client.js");
 
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    let tag = entity_tag(CLIENT);
     Router::new()
+        .route("/v1/client.js", get(move |request: HeaderMap| async move { client(&request, &tag) }))
         .route("/", get(|| file("text/html; charset=utf-8", include_str!("../static/index.html"))))
         .route("/console/app.js", get(|| file(SCRIPT, include_str!("../static/app.js"))))
         .route("/console/style.css", get(|| file(STYLE, include_str!("../static/style.css"))))
@@ -37,10 +42,40 @@ async fn file(content_type: &'static str, text: &'static str) -> impl IntoRespon
     (headers, text)
 }
 
+fn entity_tag(text: &str) -> String {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(text.as_bytes());
+    format!("\"{:016x}\"", hasher.finish())
+}
+
+/// Serves the JavaScript client to pages of any origin. Browsers revalidate it, because it must match the
+/// server's release.
+fn client(request: &HeaderMap, tag: &str) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, SCRIPT),
+        (header::ETAG, tag),
+        (header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    // A proxy that compresses the response makes its tag weak.
+    let is_cached = request
+        .get_all(header::IF_NONE_MATCH)
+        .iter()
+        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
+        .map(|cached| cached.trim().trim_start_matches("W/"))
+        .any(|cached| cached == tag || cached == "*");
+    if is_cached {
+        (StatusCode::NOT_MODIFIED, headers).into_response()
+    } else {
+        (headers, CLIENT).into_response()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use axum::http::{Request, StatusCode};
+    use axum::http::Request;
     use tower::ServiceExt;
 
     use super::*;

@@ -1,0 +1,208 @@
+// The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
+import { closedError, type FramegateError } from "./error.js";
+import { type Call, Http, TIMEOUT_MS } from "./http.js";
+import { SseTransport } from "./sse.js";
+import { type Handler, type Source, Subscriber, type Transport } from "./subscriber.js";
+import { checkRange } from "./timers.js";
+import type { Need } from "./tokens.js";
+import type {
+  ClientOptions,
+  CloudEvent,
+  ConsumeOptions,
+  ConsumeSource,
+  Delivery,
+  HistoryOptions,
+  HistoryPage,
+  Presence,
+  Published,
+  PublishOptions,
+  State,
+  SubscribeOptions,
+  Subscription,
+  Target,
+} from "./types.js";
+import { WebSocketTransport } from "./websocket.js";
+
+/** The server's limits for one WebSocket and for one event stream. */
+const SUBSCRIPTIONS_MAX = { websocket: 1000, sse: 100 };
+/** The server's longest wait for a reply, and half of the time for which it recognizes a repeated publish. */
+const TIMEOUT_MAX_MS = 300_000;
+/** The extra time in which the server's own timeout of a request can arrive. */
+const REPLY_GRACE_MS = 1000;
+
+/** A client of one framegate server. It is connected while it has subscriptions. */
+export class Client {
+  readonly transport: "websocket" | "sse";
+  readonly #options: ClientOptions;
+  readonly #http: Http;
+  readonly #transport: Transport;
+  readonly #subscribers = new Set<Subscriber>();
+  /** The end of the latest publish to each target. */
+  readonly #publishes = new Map<string, Promise<unknown>>();
+  readonly #onOnline = () => this.#http.timers.expire();
+  #state: State = "idle";
+
+  constructor(options: ClientOptions = {}) {
+    const Socket = options.WebSocket ?? globalThis.WebSocket;
+    const { transport = Socket ? "websocket" : "sse" } = options;
+    this.#options = options;
+    this.#http = new Http(options);
+    if (transport === "sse") this.#transport = new SseTransport(this.#http);
+    else if (transport !== "websocket") throw new TypeError(`invalid transport "${transport}": expected websocket or sse`);
+    else if (Socket) this.#transport = new WebSocketTransport(this.#http, Socket);
+    else throw new TypeError("there is no global WebSocket: pass a constructor as the option WebSocket");
+    this.transport = transport;
+    globalThis.addEventListener?.("online", this.#onOnline);
+  }
+
+  get state(): State {
+    return this.#state;
+  }
+
+  /** Calls `handler` once for each event of a topic or pattern, in order, and awaits it before the next. */
+  subscribe<T = unknown>(
+    topic: string,
+    handler: (event: CloudEvent<T>) => unknown,
+    { from, filter, onLoss, onPresence, onError }: SubscribeOptions = {},
+  ): Subscription {
+    if (onPresence && /[*#]/.test(topic)) throw new TypeError(`onPresence needs a topic without wildcards, not "${topic}"`);
+    return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
+  }
+
+  /** Consumes a queue or a consumer group. An event is acknowledged when `handler` ends, and returned if it throws. */
+  consume<T = unknown>(
+    source: ConsumeSource,
+    handler: (event: CloudEvent<T>, delivery: Delivery) => unknown,
+    { concurrency = 1, retryDelay = 1000, onError }: ConsumeOptions = {},
+  ): Subscription {
+    const { from, filter, ...names } = source as Source & SubscribeOptions;
+    if (!names.queue && !names.group) throw new TypeError("consume needs a queue, or a topic and a group");
+    checkRange("concurrency", concurrency, 1, 1000);
+    checkRange("retryDelay", retryDelay, 0, 86_400_000);
+    return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
+  }
+
+  /** Publishes an event, and resolves once it is durable. Retries are deduplicated, and keep a target's order. */
+  async publish(target: Target, data?: unknown, { attributes, timeout = TIMEOUT_MS }: PublishOptions = {}): Promise<Published> {
+    const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
+    const [need, path] = route(target, "events");
+    const call = { path, ...encode(data, attributes) };
+    const send = () => this.#http.call<Published>(need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
+    const published = this.#publishes.get(path)?.then(send, send) ?? send();
+    this.#publishes.set(path, published);
+    try {
+      return (await published)[0];
+    } finally {
+      if (this.#publishes.get(path) === published) this.#publishes.delete(path);
+    }
+  }
+
+  /** Publishes an event and resolves with the first reply. It is not repeated after a network failure. */
+  async request<T = unknown>(
+    target: Target,
+    data?: unknown,
+    { attributes, timeout = TIMEOUT_MS }: PublishOptions = {},
+  ): Promise<CloudEvent<T>> {
+    const seconds = Math.ceil(checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS) / 1000);
+    const [need, path] = route(target, "request");
+    const { body, headers } = encode(data, attributes);
+    const call = { path, body, headers: { ...headers, prefer: `wait=${seconds}` }, once: true };
+    return (await this.#http.call<CloudEvent<T>>(need, { ...call, timeoutMs: seconds * 1000 + REPLY_GRACE_MS }))[0];
+  }
+
+  /** Answers a request, which may come from any protocol. */
+  async reply(request: CloudEvent, data?: unknown, options: PublishOptions = {}): Promise<Published> {
+    const { id, replyto, emcorrelationid } = request;
+    if (typeof replyto !== "string") throw new TypeError(`event "${id}" is not a request: it has no replyto`);
+    const attributes = { ...options.attributes, emcorrelationid: emcorrelationid as string };
+    return this.publish(replyto, data, { ...options, attributes });
+  }
+
+  /** Reads a page of a topic's retained events. */
+  async history<T = unknown>(topic: string, options: HistoryOptions = {}): Promise<HistoryPage<T>> {
+    const [need, path] = route(topic, "history");
+    const [events, headers] = await this.#http.call<HistoryPage<T>["events"]>(need, { path, query: { ...options } });
+    const next = headers.get("framegate-next");
+    return { events, next: next ? `offset:${next}` : undefined };
+  }
+
+  /** Lists a page of the users who subscribe to a topic. */
+  async presence(topic: string, options: { limit?: number; after?: string } = {}): Promise<Presence> {
+    const [need, path] = route(topic, "presence");
+    return (await this.#http.call<Presence>(need, { path, query: options }))[0];
+  }
+
+  /** Ends all subscriptions and calls. The client cannot be used again. */
+  close(): void {
+    this.#http.isClosed = true;
+    globalThis.removeEventListener?.("online", this.#onOnline);
+    for (const subscriber of this.#subscribers) subscriber.end();
+    this.#http.timers.expire();
+    this.#updateState();
+  }
+
+  #add(source: Source, handler: Handler, options: SubscribeOptions & ConsumeOptions): Subscription {
+    if (this.#http.isClosed) throw closedError("client");
+    checkName(source.queue ?? source.topic);
+    if (typeof handler !== "function") throw new TypeError("the handler is not a function");
+    checkRange("number of subscriptions", this.#subscribers.size + 1, 1, SUBSCRIPTIONS_MAX[this.transport]);
+    const { tokens } = this.#http;
+    const report = options.onError ?? this.#options.onError ?? console.error;
+    const onError = (error: FramegateError) => guard(() => report(error));
+    const subscriber = new Subscriber(source, handler, { ...options, onError }, tokens.serial, (error) => {
+      if (subscriber.isEnded) {
+        this.#subscribers.delete(subscriber);
+        tokens.needs.delete(source);
+        this.#transport.remove(subscriber);
+      }
+      this.#updateState(error);
+    });
+    this.#subscribers.add(subscriber);
+    tokens.needs.add(source);
+    this.#transport.add(subscriber);
+    this.#updateState();
+    return subscriber;
+  }
+
+  #updateState(error?: FramegateError): void {
+    const states = new Set([...this.#subscribers].map(({ state }) => state));
+    let state: State = error ? "failed" : "idle";
+    if (states.has("new")) state = "connecting";
+    if (states.has("up")) state = "connected";
+    if (states.has("down")) state = "reconnecting";
+    if (this.#http.isClosed) state = "closed";
+    if (state === this.#state) return;
+    this.#state = state;
+    guard(() => this.#options.onState?.(state, error));
+  }
+}
+
+/** Runs a callback whose exception has nowhere else to go. */
+function guard(callback: () => void): void {
+  try {
+    callback();
+  } catch (error) {
+    console.error(error);
+  }
+}
+
+function checkName(name: unknown): string {
+  // A URL would treat a name of one or two dots as a relative path.
+  if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
+  throw new TypeError(`invalid topic or queue name ${JSON.stringify(name)}`);
+}
+
+function route(target: Target, action: string): [Need, string] {
+  const [kind, name] = typeof target === "string" ? ["topic", target] : ["queue", target?.queue];
+  return [{ [kind]: name }, `${kind}s/${encodeURIComponent(checkName(name))}/${action}`];
+}
+
+/** Encodes a structured CloudEvent. Its random id lets the server recognize a retry. */
+function encode(data: unknown, attributes: PublishOptions["attributes"]): Pick<Call, "body" | "headers"> {
+  // `crypto.randomUUID` exists only on secure pages.
+  const id = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36)).join("-");
+  const event = { specversion: "1.0", source: "/clients/js", type: "message", ...attributes, id: attributes?.id ?? id };
+  const payload =
+    data instanceof Uint8Array ? { data_base64: btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join("")) } : { data };
+  return { body: JSON.stringify({ ...event, ...payload }), headers: { "content-type": "application/cloudevents+json" } };
+}

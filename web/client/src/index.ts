@@ -1,0 +1,4 @@
+// The client's public interface. docs/javascript.md describes it.
+export { Client } from "./client.js";
+export { FramegateError } from "./error.js";
+export type * from "./types.js";

@@ -1,0 +1,77 @@
+// What an event stream and a WebSocket have in common: a token that is renewed while they stay open.
+import { asError, type FramegateError, fromProblem, networkError, type Problem } from "./error.js";
+import type { Http } from "./http.js";
+import { Backoff } from "./timers.js";
+import type { Token } from "./tokens.js";
+
+export abstract class Link {
+  /** Why the connection has ended. */
+  error?: FramegateError;
+  token: Token;
+  protected readonly http: Http;
+  #adoption: Promise<unknown> = Promise.resolve();
+  #cancelWatchdog?: () => void;
+
+  constructor(http: Http, token: Token) {
+    this.http = http;
+    this.token = token;
+  }
+
+  /** Presents another token to the server. */
+  protected abstract refresh(token: Token): Promise<unknown>;
+
+  protected abstract disconnect(error: FramegateError): void;
+
+  close(error = networkError("the connection was closed")): void {
+    if (this.error) return;
+    this.error = error;
+    this.watch(false);
+    this.disconnect(error);
+  }
+
+  /** Starts, restarts or stops the wait after which a silent connection is closed. */
+  protected watch(isWaiting = true): void {
+    const { timers } = this.http;
+    this.#cancelWatchdog?.();
+    if (!isWaiting || this.error) return;
+    this.#cancelWatchdog = timers.after(timers.silenceMs, () => this.close(networkError("the server is silent")));
+  }
+
+  /** Handles the server's last message. Whether it still accepts the client shows at the next login. */
+  protected onClosing({ code, detail }: Problem): void {
+    if (code === "token_expired") this.http.tokens.discard(this.token);
+    this.close(fromProblem({ code, detail }));
+  }
+
+  /** Switches to the client's current token. If the server refuses that, a new connection must take over. */
+  adopt(): Promise<void> {
+    const adoption = this.#adoption.then(async () => {
+      if (this.error) throw this.error;
+      const token = await this.http.tokens.get();
+      if (token === this.token) return;
+      try {
+        // Without a value, the callback has renewed a cookie.
+        if (!token.value || token.value !== this.token.value) await this.refresh(token);
+      } catch (cause) {
+        const error = asError(cause);
+        if (!error.retryable) this.close(networkError(`the new token needs a new connection: ${error.message}`));
+        throw this.error ?? error;
+      }
+      this.token = token;
+    });
+    this.#adoption = adoption.catch(() => {});
+    return adoption;
+  }
+
+  /** Handles the expiry warning. The callback may fail, or return the old token, for as long as that is valid. */
+  protected async onExpiring(): Promise<void> {
+    const { tokens, timers } = this.http;
+    const [expiring, backoff] = [this.token, new Backoff(timers)];
+    const isRenewed = () => (expiring.value ? this.token.value !== expiring.value : this.token !== expiring);
+    while (tokens.isRenewable && !this.error && !isRenewed()) {
+      tokens.discard(this.token);
+      await this.adopt().catch(() => {});
+      if (!this.error && !isRenewed()) await backoff.wait();
+    }
+  }
+}

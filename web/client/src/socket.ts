@@ -1,0 +1,106 @@
+// One WebSocket with the subprotocol `framegate.v1.json`, which is the server's default.
+import { type FramegateError, fromProblem, networkError, type Problem } from "./error.js";
+import type { Http } from "./http.js";
+import { Link } from "./link.js";
+import type { Token } from "./tokens.js";
+import type { ClientOptions, CloudEvent, PresenceChange } from "./types.js";
+
+export type SocketConstructor = NonNullable<ClientOptions["WebSocket"]>;
+
+/** The union of the members of the server's messages. */
+export interface Message extends Problem, PresenceChange {
+  op: string;
+  id?: number;
+  sub?: string;
+  closing?: boolean;
+  lost?: boolean;
+  cursor: string;
+  resumedFrom: string;
+  event: CloudEvent;
+  ackId: string;
+  attempt: number;
+}
+
+export class Socket extends Link {
+  /** The receivers of the messages of each subscription, by its name. */
+  readonly listeners = new Map<string, (message: Message) => void>();
+  readonly welcomed: Promise<void>;
+  readonly closed: Promise<FramegateError>;
+  readonly #socket: WebSocket;
+  readonly #pending = new Map<number, (response: Message | undefined) => void>();
+  #lastId = 0;
+  #isWelcomed = false;
+  #pingTimer?: ReturnType<typeof setTimeout>;
+  #onClosed!: (error: FramegateError) => void;
+
+  constructor(http: Http, token: Token, Constructor: SocketConstructor) {
+    super(http, token);
+    const socket = (this.#socket = new Constructor(http.url("ws").replace("http", "ws")) as WebSocket);
+    this.closed = new Promise((resolve) => (this.#onClosed = resolve));
+    this.welcomed = new Promise((resolve, reject) => {
+      const onWelcome = () => (token.wasAccepted = this.#isWelcomed = true);
+      socket.onopen = () => this.call({ op: "hello", token: token.value }, onWelcome).then(resolve, reject);
+      void this.closed.then(reject);
+    });
+    socket.onmessage = ({ data }) => this.#onMessage(data);
+    socket.onclose = ({ code }) => this.close(networkError(`the WebSocket was closed with ${code}`));
+    socket.onerror = (event) => this.close(networkError(`the WebSocket failed: ${(event as ErrorEvent).message ?? 1006}`));
+    this.watch();
+  }
+
+  /** Sends an operation and waits for its response. `onSuccess` runs before any later message is handled. */
+  call(operation: object, onSuccess?: (response: Message) => void): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (this.error) return reject(this.error);
+      this.#pending.set(++this.#lastId, (response) => {
+        if (!response || response.op === "error") return reject(response ? fromProblem(response) : this.error);
+        onSuccess?.(response);
+        resolve();
+      });
+      this.send({ ...operation, id: this.#lastId });
+    });
+  }
+
+  send(operation: object): void {
+    if (!this.error) this.#socket.send(JSON.stringify(operation));
+  }
+
+  #onMessage(data: string): void {
+    if (this.error) return;
+    this.watch();
+    // Scripts cannot see the server's pings, so the client sends its own.
+    clearTimeout(this.#pingTimer);
+    this.#pingTimer = setTimeout(() => this.send({ op: "ping" }), this.http.timers.silenceMs / 3);
+    let message: Message;
+    try {
+      message = JSON.parse(data);
+    } catch (cause) {
+      return this.close(networkError("the server sent invalid JSON", cause));
+    }
+    const { op, id, sub } = message;
+    if (op === "error" && !this.#isWelcomed) this.close(fromProblem(message));
+    else if (id) {
+      this.#pending.get(id)?.(message);
+      this.#pending.delete(id);
+    } else if (sub) this.listeners.get(sub)?.(message);
+    // A refused login is decided by its error, which may follow the notice.
+    else if (message.closing && this.#isWelcomed) this.onClosing(message);
+    else if (message.code === "token_expiring") void this.onExpiring();
+  }
+
+  protected async refresh({ value }: Token): Promise<void> {
+    // A browser sends its cookies only with the handshake.
+    if (!value) this.close(networkError("the new cookie needs a new connection"));
+    return this.call({ op: "refresh", token: value });
+  }
+
+  protected disconnect(error: FramegateError): void {
+    clearTimeout(this.#pingTimer);
+    // `close` of the package ws waits for the peer, which may be unreachable.
+    const socket = this.#socket as WebSocket & { terminate?(): void };
+    if (socket.terminate) socket.terminate();
+    else socket.close();
+    for (const respond of this.#pending.values()) respond(undefined);
+    this.#onClosed(error);
+  }
+}

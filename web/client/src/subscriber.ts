@@ -1,0 +1,221 @@
+// A subscription's position, its state and its bounded queue of events, independent of the transport.
+import { asError, closedError, FramegateError } from "./error.js";
+import { isCursor } from "./positions.js";
+import type { Need } from "./tokens.js";
+import type {
+  CloudEvent,
+  ConsumeOptions,
+  Delivery,
+  Filter,
+  From,
+  PresenceChange,
+  SubscribeOptions,
+  Subscription,
+  User,
+} from "./types.js";
+
+/** The number of events that may wait for the handler of a topic subscription. */
+export const WAITING_MAX = 256;
+/** A third of the server's lease, so that one late extension does no harm. */
+const EXTEND_EVERY_MS = 10_000;
+
+export interface Source extends Need {
+  group?: string;
+  member?: string;
+  distribution?: string;
+}
+
+export type Handler = (event: CloudEvent, delivery: Delivery) => unknown;
+export type Settle = (op: "ack" | "nack" | "extend", details?: object) => Promise<unknown>;
+export type Settings = SubscribeOptions & ConsumeOptions & Required<Pick<SubscribeOptions, "onError">>;
+
+/** Carries subscriptions over one kind of connection. */
+export interface Transport {
+  add(subscriber: Subscriber): void;
+  remove(subscriber: Subscriber): void;
+}
+
+export class Subscriber implements Subscription {
+  readonly ready: Promise<void>;
+  cursor: string | undefined;
+  readonly source: Source;
+  readonly filter: Filter | undefined;
+  readonly wantsPresence: boolean;
+  /** The number of unsettled events of a queue or group. Topic subscriptions have none. */
+  readonly credit: number | undefined;
+  /** The token serial when the subscription was made. */
+  readonly since: number;
+  /** Where the next connection starts. It is ahead of `cursor` while events wait for the handler. */
+  from: From;
+  state: "new" | "up" | "down" | "ended" = "new";
+
+  readonly #handler: Handler;
+  readonly #settings: Settings;
+  readonly #onState: (error?: FramegateError) => void;
+  #settleReady!: (error?: FramegateError) => void;
+  #waiting: (() => Promise<void>)[] = [];
+  #running = 0;
+  #isClosing = false;
+  #space?: Promise<void>;
+  #onSpace?: () => void;
+  #users = new Map<string, User>();
+  #userCount = 0;
+
+  constructor(source: Source, handler: Handler, settings: Settings, since: number, onState: (error?: FramegateError) => void) {
+    this.source = source;
+    this.filter = settings.filter;
+    this.wantsPresence = !!settings.onPresence;
+    this.credit = settings.concurrency;
+    this.since = since;
+    this.from = settings.from ?? "latest";
+    if (isCursor(this.from)) this.cursor = this.from;
+    this.#handler = handler;
+    this.#settings = settings;
+    this.#onState = onState;
+    this.ready = new Promise((resolve, reject) => (this.#settleReady = (error) => (error ? reject(error) : resolve())));
+    // Awaiting `ready` is optional, because `onError` gets the same error.
+    this.ready.catch(() => {});
+  }
+
+  get isEnded(): boolean {
+    return this.state === "ended";
+  }
+
+  close(): void {
+    this.#isClosing = true;
+    // Leaving a queue or group returns its unsettled events, so running handlers finish first.
+    if (!this.credit || !this.#running) this.end();
+  }
+
+  /** Ends the subscription at once, with the refusal that caused it. */
+  end(refusal?: FramegateError): void {
+    if (this.isEnded) return;
+    const error = refusal && this.#error(refusal.code, refusal.message, refusal);
+    this.state = "ended";
+    this.#isClosing = true;
+    this.#waiting = [];
+    this.#onSpace?.();
+    this.#settleReady(error ?? closedError("subscription"));
+    this.#onState(error);
+    if (error) this.#settings.onError(error);
+  }
+
+  onUp(): void {
+    if (this.isEnded) return;
+    this.state = "up";
+    this.#settleReady();
+    this.#onState();
+  }
+
+  onDown(error: FramegateError): void {
+    if (this.isEnded) return;
+    this.state = "down";
+    // The server delivers these again.
+    if (this.credit) this.#waiting = [];
+    this.#onState(error);
+  }
+
+  /** Returns a promise if the transport must wait before it accepts more events. */
+  space(): Promise<void> | undefined {
+    if (this.credit || this.#waiting.length < WAITING_MAX) return;
+    return (this.#space ??= new Promise((resolve) => (this.#onSpace = resolve)));
+  }
+
+  /** Records that every event up to `cursor` has been received. */
+  advance(cursor: string): void {
+    if (this.isEnded) return;
+    this.from = cursor;
+    if (!this.#running) this.cursor = cursor;
+  }
+
+  onEvent(event: CloudEvent, cursor: string, onHandled?: () => void): void {
+    this.#enqueueAt(cursor, async () => {
+      await this.#run(() => (this.#handler as (event: CloudEvent) => unknown)({ ...event, framegatecursor: cursor }));
+      onHandled?.();
+    });
+  }
+
+  onLoss(cursor: string): void {
+    const { onLoss, onError } = this.#settings;
+    const report = onLoss ?? (() => onError(this.#error("lost", "events may have been lost")));
+    this.#enqueueAt(cursor, () => this.#run(report));
+  }
+
+  onDelivery(event: CloudEvent, settle: Settle): void {
+    // The server leases only `credit` events at a time, so the lease of the oldest has ended.
+    if (this.#waiting.length >= this.credit!) this.#waiting.shift();
+    this.#enqueue(async () => {
+      const extender = setInterval(() => {
+        if (this.isEnded || outcome) clearInterval(extender);
+        else settle("extend").catch(() => {});
+      }, EXTEND_EVERY_MS);
+      let outcome: Promise<void> | undefined;
+      const finish = (op: "ack" | "nack", details?: object) => {
+        outcome ??= settle(op, details).then(() => {});
+        // The handler need not await it: a failure is reported below.
+        outcome.catch(() => {});
+        return outcome;
+      };
+      const delivery: Delivery = { ack: () => finish("ack"), nack: (details) => finish("nack", details) };
+      const isHandled = await this.#run(() => this.#handler(event, delivery));
+      clearInterval(extender);
+      await (isHandled ? finish("ack") : finish("nack", { delay: this.#settings.retryDelay })).catch((cause) => {
+        const error = asError(cause);
+        const message = `event "${event.id}" may be delivered again: ${error.message}`;
+        if (!this.isEnded) this.#settings.onError(this.#error(error.code, message, error));
+      });
+    });
+  }
+
+  onPresence(change: PresenceChange["change"], { user, name, users = [], userCount }: Partial<PresenceChange>): void {
+    if (change === "sync") this.#users = new Map(users.map(({ user, name }) => [user, { user, name }]));
+    else if (change === "join") this.#users.set(user!, { user: user!, name });
+    else this.#users.delete(user!);
+    this.#userCount = change === "sync" ? (userCount ?? 0) : this.#userCount + (change === "join" ? 1 : -1);
+    const update = { change, user, name, users: [...this.#users.values()], userCount: this.#userCount };
+    if (!this.isEnded) void this.#run(() => this.#settings.onPresence?.(update));
+  }
+
+  #enqueueAt(cursor: string, task: () => Promise<unknown>): void {
+    this.#enqueue(async () => {
+      await task();
+      this.cursor = cursor;
+    });
+    this.advance(cursor);
+  }
+
+  #enqueue(task: () => Promise<void>): void {
+    if (this.#isClosing) return;
+    this.#waiting.push(task);
+    if (this.#running < (this.credit ?? 1)) void this.#work();
+  }
+
+  async #work(): Promise<void> {
+    this.#running++;
+    for (let task; !this.#isClosing && (task = this.#waiting.shift()); ) {
+      this.#onSpace?.();
+      this.#space = this.#onSpace = undefined;
+      await task();
+    }
+    this.#running--;
+    if (this.#isClosing) this.close();
+    else if (isCursor(this.from)) this.cursor = this.from;
+  }
+
+  /** Runs one of the application's callbacks, and returns whether it succeeded. */
+  async #run(callback: () => unknown): Promise<boolean> {
+    try {
+      await callback();
+      return true;
+    } catch (cause) {
+      const reason = cause instanceof Error ? cause.message : "see its cause";
+      this.#settings.onError(this.#error("handler", `the handler failed: ${reason}`, { cause }));
+      return false;
+    }
+  }
+
+  #error(code: string, message: string, details?: Partial<FramegateError>): FramegateError {
+    const target = this.source.queue ?? this.source.topic;
+    return new FramegateError(code, `${target}: ${message}`, { ...details, target });
+  }
+}

@@ -1,0 +1,66 @@
+// Timeouts and the delays between attempts.
+import { type FramegateError, isDenial } from "./error.js";
+import type { ClientOptions } from "./types.js";
+
+/** The timers of one client. */
+export class Timers {
+  readonly silenceMs: number;
+  readonly minMs: number;
+  readonly maxMs: number;
+  readonly #pending = new Set<() => void>();
+
+  constructor({ silenceTimeout = 45_000, backoff: { min = 500, max = 15_000 } = {} }: ClientOptions) {
+    this.silenceMs = checkRange("silenceTimeout", silenceTimeout, 1, 2e9);
+    this.minMs = checkRange("backoff.min", min, 1, 2e9);
+    this.maxMs = checkRange("backoff.max", max, 1, 2e9);
+  }
+
+  /** Calls `action` after a delay. Returns a function that cancels it. */
+  after(ms: number, action: () => void): () => void {
+    const cancel = () => {
+      clearTimeout(timer);
+      this.#pending.delete(fire);
+    };
+    const fire = () => {
+      cancel();
+      action();
+    };
+    const timer = setTimeout(fire, ms);
+    this.#pending.add(fire);
+    return cancel;
+  }
+
+  /** Ends every delay and timeout now, which abandons the current connections. */
+  expire(): void {
+    for (const fire of [...this.#pending]) fire();
+  }
+}
+
+/** Exponential backoff with jitter for one series of attempts. */
+export class Backoff {
+  readonly #timers: Timers;
+  #failures = 0;
+  #attemptedAt = Date.now();
+
+  constructor(timers: Timers) {
+    this.#timers = timers;
+  }
+
+  async wait(error?: FramegateError, limitMs = Infinity): Promise<void> {
+    const { minMs, maxMs } = this.#timers;
+    // Only a connection that lasted starts a new series, so that one that fails at once is not retried at once.
+    if (Date.now() - this.#attemptedAt > maxMs) this.#failures = 0;
+    const ceilingMs = Math.min(maxMs, minMs * 2 ** this.#failures);
+    const delayMs = (ceilingMs * (1 + Math.random())) / 2 + (error?.retryAfter ?? 0);
+    // The attempt after a denial has another token, and need not wait.
+    if (this.#failures++ || !error || !isDenial(error)) {
+      await new Promise<void>((resolve) => this.#timers.after(Math.min(delayMs, limitMs), resolve));
+    }
+    this.#attemptedAt = Date.now();
+  }
+}
+
+export function checkRange(name: string, value: number, min: number, max: number): number {
+  if (value >= min && value <= max) return value;
+  throw new RangeError(`invalid ${name} ${value}: expected ${min} to ${max}`);
+}

@@ -1,0 +1,171 @@
+// The public types. Durations are in milliseconds.
+import type { FramegateError } from "./error.js";
+
+export interface ClientOptions {
+  /** The server's HTTP address, with any path prefix. Defaults to the server that served this module. */
+  url?: string | URL;
+  /** A token, or a function that gets a new one whenever the client needs it. */
+  token?: string | TokenCallback;
+  /** Sends the browser's cookies with HTTP requests. */
+  cookies?: boolean;
+  /** The transport of subscriptions. Defaults to `websocket` if there is a constructor for it. */
+  transport?: "websocket" | "sse";
+  /** Replaces the global `WebSocket`, which Node.js 20 lacks. */
+  WebSocket?: new (url: string) => unknown;
+  vhost?: string;
+  /** The silence after which a connection is replaced. It must exceed the server's `heartbeat_s`. Default 45,000. */
+  silenceTimeout?: number;
+  /** The first and the longest delay between attempts. Defaults 500 and 15,000. */
+  backoff?: { min?: number; max?: number };
+  /** Receives each change of `state`, and the error that caused it. */
+  onState?: (state: State, error?: FramegateError) => void;
+  /** Receives the errors of subscriptions that have no `onError`. Defaults to `console.error`. */
+  onError?: (error: FramegateError) => void;
+}
+
+/** Gets a token for the names in use. Returning `undefined` logs in with a cookie, or anonymously. */
+export type TokenCallback = (names: {
+  topics: string[];
+  queues: string[];
+}) => string | undefined | Promise<string | undefined>;
+
+/** `idle` has no subscriptions, and `failed` has none because the server refused the last one. */
+export type State = "idle" | "connecting" | "connected" | "reconnecting" | "failed" | "closed";
+
+/** A topic's name, or a queue. */
+export type Target = string | { queue: string };
+
+export interface CloudEvent<T = unknown> {
+  specversion: string;
+  id: string;
+  source: string;
+  type: string;
+  subject?: string;
+  time?: string;
+  datacontenttype?: string;
+  data?: T;
+  data_base64?: string;
+  /** The topic to which the event was published. */
+  framegatetopic: string;
+  /** The publisher, as the server authenticated it. */
+  framegateuser?: string;
+  /** The `from` that continues after this event. Events of queues and groups have none. */
+  framegatecursor?: string;
+  /** The delivery attempt of a queue or group, starting at 1. */
+  framegateattempt?: number;
+  [extension: string]: unknown;
+}
+
+/** A filter of the CloudEvents Subscriptions API. */
+export type Filter =
+  | { exact: Record<string, string> }
+  | { prefix: Record<string, string> }
+  | { suffix: Record<string, string> }
+  | { all: Filter[] }
+  | { any: Filter[] }
+  | { not: Filter }
+  | { sql: string };
+
+/** A start position. Other strings are a cursor, an RFC 3339 time or `offset:N`. */
+export type From = "latest" | "earliest" | "last_per_topic" | (string & {}) | { last: number };
+
+export interface SubscribeOptions {
+  from?: From;
+  filter?: Filter;
+  /** Called in order with the events where some may be missing. Without it, a loss goes to `onError`. */
+  onLoss?: () => unknown;
+  /** Follows the users of a topic without wildcards. */
+  onPresence?: (change: PresenceChange) => void;
+  onError?: (error: FramegateError) => void;
+}
+
+export type ConsumeSource =
+  | { queue: string }
+  | {
+      topic: string;
+      group: string;
+      /** The start of a new group: `latest`, `earliest`, an RFC 3339 time or `offset:N`. */
+      from?: string;
+      member?: string;
+      distribution?: "balanced" | "sticky" | "filtered";
+      filter?: Filter;
+    };
+
+export interface ConsumeOptions {
+  /** The number of events that are handled at once: 1 by default and at most 1,000. */
+  concurrency?: number;
+  /** The delay before an event whose handler threw is delivered again. Default 1,000. */
+  retryDelay?: number;
+  onError?: (error: FramegateError) => void;
+}
+
+/** Settles an event before its handler ends. Only the first call counts. */
+export interface Delivery {
+  ack(): Promise<void>;
+  /** Returns the event after `delay`, or dead-letters it if `requeue` is false. */
+  nack(options?: { delay?: number; requeue?: boolean }): Promise<void>;
+}
+
+export interface Subscription {
+  /** Resolves once the server has accepted the subscription, and rejects if it ends before that. */
+  readonly ready: Promise<void>;
+  /** The `from` that continues after the last handled event of a topic subscription. */
+  readonly cursor: string | undefined;
+  /** Starts no more handlers. A consumer still settles the events whose handlers are running. */
+  close(): void;
+}
+
+export interface PublishOptions {
+  /** CloudEvents attributes, such as `type`, `subject` or an `id` for deduplication. */
+  attributes?: Record<string, string | number | boolean>;
+  /** How long to retry a publish, or to wait for a reply. Default 30,000, and at most 300,000. */
+  timeout?: number;
+}
+
+export interface Published {
+  id: string;
+  source: string;
+  offset: number | null;
+  /** Whether the server already had an event with this `source` and `id`. */
+  duplicate: boolean;
+  cursor?: string;
+}
+
+export interface HistoryOptions {
+  /** `earliest` (default), `latest` for the newest page, an RFC 3339 time, `offset:N` or a page's `next`. */
+  from?: string;
+  before?: number;
+  until?: string;
+  limit?: number;
+  reverse?: boolean;
+}
+
+export interface HistoryPage<T = unknown> {
+  events: (CloudEvent<T> & { framegatecursor: string; framegateoffset: string; framegatetime: string })[];
+  /** The `from` of the next page, unless this is the last. */
+  next?: string;
+}
+
+export interface User {
+  user: string;
+  /** The `name` claim of the user's token. */
+  name?: string;
+}
+
+export interface Presence {
+  topic: string;
+  subscribers: number;
+  /** Anonymous readers see no users. */
+  users?: (User & { connections: number; since: string })[];
+  userCount?: number;
+  /** The `after` of the next page. */
+  next?: string | null;
+}
+
+export interface PresenceChange extends Partial<User> {
+  /** `sync` replaces the list, at the start and after each reconnection. */
+  change: "sync" | "join" | "leave";
+  /** The users after this change. A `sync` lists at most 1,000. */
+  users: User[];
+  userCount: number;
+}
