@@ -48,7 +48,8 @@ export class Client {
     this.#options = options;
     this.#http = new Http(options);
     if (transport === "sse") this.#transport = new SseTransport(this.#http);
-    else if (transport !== "websocket") throw new TypeError(`invalid transport "${transport}": expected websocket or sse`);
+    else if (transport !== "websocket")
+      throw new TypeError(`invalid transport "${transport}": expected websocket or sse`);
     else if (Socket) this.#transport = new WebSocketTransport(this.#http, Socket);
     else throw new TypeError("there is no global WebSocket: pass a constructor as the option WebSocket");
     this.transport = transport;
@@ -65,7 +66,8 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     { from, filter, onLoss, onPresence, onError }: SubscribeOptions = {},
   ): Subscription {
-    if (onPresence && /[*#]/.test(topic)) throw new TypeError(`onPresence needs a topic without wildcards, not "${topic}"`);
+    if (onPresence && /[*#]/.test(topic))
+      throw new TypeError(`onPresence needs a topic without wildcards, not "${topic}"`);
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
 
@@ -83,7 +85,11 @@ export class Client {
   }
 
   /** Publishes an event, and resolves once it is durable. Retries are deduplicated, and keep a target's order. */
-  async publish(target: Target, data?: unknown, { attributes, timeout = TIMEOUT_MS }: PublishOptions = {}): Promise<Published> {
+  async publish(
+    target: Target,
+    data?: unknown,
+    { attributes, timeout = TIMEOUT_MS }: PublishOptions = {},
+  ): Promise<Published> {
     const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
     const [need, path] = route(target, "events");
     const call = { path, ...encode(data, attributes) };
@@ -203,6 +209,11 @@ function encode(data: unknown, attributes: PublishOptions["attributes"]): Pick<C
   const id = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36)).join("-");
   const event = { specversion: "1.0", source: "/clients/js", type: "message", ...attributes, id: attributes?.id ?? id };
   const payload =
-    data instanceof Uint8Array ? { data_base64: btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join("")) } : { data };
-  return { body: JSON.stringify({ ...event, ...payload }), headers: { "content-type": "application/cloudevents+json" } };
+    data instanceof Uint8Array
+      ? { data_base64: btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join("")) }
+      : { data };
+  return {
+    body: JSON.stringify({ ...event, ...payload }),
+    headers: { "content-type": "application/cloudevents+json" },
+  };
 }

@@ -27,7 +27,9 @@ export function matches(pattern: string, topic: string): boolean {
   for (const part of pattern.split(".")) {
     const [before, first] = [reached, reached.indexOf(true)];
     if (first < 0) return false;
-    reached = before.map((_, n) => (part === "#" ? n >= first : !!before[n - 1] && (part === "*" || part === words[n - 1])));
+    reached = before.map((_, n) =>
+      part === "#" ? n >= first : !!before[n - 1] && (part === "*" || part === words[n - 1]),
+    );
   }
   return !!reached[words.length];
 }

@@ -44,7 +44,8 @@ export class Socket extends Link {
     });
     socket.onmessage = ({ data }) => this.#onMessage(data);
     socket.onclose = ({ code }) => this.close(networkError(`the WebSocket was closed with ${code}`));
-    socket.onerror = (event) => this.close(networkError(`the WebSocket failed: ${(event as ErrorEvent).message ?? 1006}`));
+    socket.onerror = (event) =>
+      this.close(networkError(`the WebSocket failed: ${(event as ErrorEvent).message ?? 1006}`));
     this.watch();
   }
 

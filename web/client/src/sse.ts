@@ -150,7 +150,6 @@ class Lane {
    * waiting for the change.
    */
   async #deliver(stream: Stream, subscribers: Subscriber[], isReplaying: boolean, end?: string): Promise<boolean> {
-    const hasOneTopic = topicsOf(subscribers).length < 2;
     for (;;) {
       for (const subscriber of subscribers) {
         const space = subscriber.space();
@@ -165,13 +164,13 @@ class Lane {
         if (control?.lost) for (const subscriber of subscribers) subscriber.onLoss(end);
         return true;
       }
-      for (const subscriber of subscribers) this.#dispatch(message, subscriber, hasOneTopic);
+      for (const subscriber of subscribers) this.#dispatch(message, subscriber);
       if (end && (control?.live || (id === end && !control))) return true;
       if (control?.live) isReplaying = false;
     }
   }
 
-  #dispatch({ id, event, control }: Message, subscriber: Subscriber, hasOneTopic: boolean): void {
+  #dispatch({ id, topic, event, control }: Message, subscriber: Subscriber): void {
     const { source } = subscriber;
     if (subscriber.credit) {
       if (!event) return;
@@ -180,7 +179,7 @@ class Lane {
         const body = JSON.stringify({ [`${op}s`]: [op === "ack" ? id : { ...details, id }] });
         return this.#http.call({ ...source }, { path: "acks", headers: { "content-type": "application/json" }, body });
       });
-    } else if (event && (hasOneTopic || matches(source.topic!, event.framegatetopic))) subscriber.onEvent(event, id!);
+    } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) subscriber.onEvent(event, id!);
     else if (control?.lost) subscriber.onLoss(id!);
     else if (control?.presence && control.topic === source.topic) subscriber.onPresence(control.presence, control);
     else if (id) subscriber.advance(id);

@@ -18,6 +18,8 @@ export interface Control extends Problem, Partial<PresenceChange> {
 export interface Message {
   id?: string;
   event?: CloudEvent;
+  /** The event's topic, if it came through a binding and so has a routing key in `framegatetopic`. */
+  topic?: string;
   control?: Control;
 }
 
@@ -37,7 +39,7 @@ export class Stream extends Link {
 
   /** Returns the next message, or throws once the stream has ended. */
   async next(): Promise<Message> {
-    let id: string | undefined, name: string | undefined, data: string | undefined;
+    let id: string | undefined, name: string | undefined, topic: string | undefined, data: string | undefined;
     for (;;) {
       if (this.error) throw this.error;
       const line = this.#lines.pop();
@@ -45,8 +47,9 @@ export class Stream extends Link {
       else if (line.startsWith("data:")) data = `${data ?? ""}${line.slice(5)}\n`;
       else if (line.startsWith("id:")) id = line.slice(3).trim();
       else if (line.startsWith("event:")) name = line.slice(6).trim();
+      else if (line.startsWith(": topic ")) topic = JSON.parse(line.slice(8));
       else if (!line && data) {
-        if (name !== "framegate") return { id, event: JSON.parse(data) };
+        if (name !== "framegate") return { id, topic, event: JSON.parse(data) };
         const control: Control = JSON.parse(data);
         if (control.closing) {
           this.onClosing(control);
@@ -84,7 +87,11 @@ export class Stream extends Link {
   }
 
   protected refresh(token: Token): Promise<unknown> {
-    return this.http.fetch({ path: "sse/refresh", query: { stream: this.#id }, body: "" }, token, this.#controller.signal);
+    return this.http.fetch(
+      { path: "sse/refresh", query: { stream: this.#id }, body: "" },
+      token,
+      this.#controller.signal,
+    );
   }
 
   protected disconnect(error: FramegateError): void {

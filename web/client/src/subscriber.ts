@@ -61,7 +61,13 @@ export class Subscriber implements Subscription {
   #users = new Map<string, User>();
   #userCount = 0;
 
-  constructor(source: Source, handler: Handler, settings: Settings, since: number, onState: (error?: FramegateError) => void) {
+  constructor(
+    source: Source,
+    handler: Handler,
+    settings: Settings,
+    since: number,
+    onState: (error?: FramegateError) => void,
+  ) {
     this.source = source;
     this.filter = settings.filter;
     this.wantsPresence = !!settings.onPresence;
@@ -192,7 +198,7 @@ export class Subscriber implements Subscription {
 
   async #work(): Promise<void> {
     this.#running++;
-    for (let task; !this.#isClosing && (task = this.#waiting.shift()); ) {
+    for (let task; !this.#isClosing && (task = this.#waiting.shift());) {
       this.#onSpace?.();
       this.#space = this.#onSpace = undefined;
       await task();

@@ -63,7 +63,9 @@ export class Tokens {
     let cancel!: () => void;
     try {
       const value = await Promise.race([
-        new Promise<never>((_, reject) => (cancel = this.#timers.after(this.#timers.silenceMs, () => reject("timeout")))),
+        new Promise<never>(
+          (_, reject) => (cancel = this.#timers.after(this.#timers.silenceMs, () => reject("timeout"))),
+        ),
         (async () => source({ topics: names("topic"), queues: names("queue") }))(),
       ]);
       if (value != null && typeof value !== "string") throw new TypeError(`expected a string, not ${typeof value}`);

@@ -45,7 +45,7 @@ export interface CloudEvent<T = unknown> {
   datacontenttype?: string;
   data?: T;
   data_base64?: string;
-  /** The topic to which the event was published. */
+  /** The topic or routing key with which the event was published. */
   framegatetopic: string;
   /** The publisher, as the server authenticated it. */
   framegateuser?: string;

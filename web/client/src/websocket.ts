@@ -74,7 +74,7 @@ export class WebSocketTransport implements Transport {
     const [sub, backoff] = [this.#names.get(subscriber)!, new Backoff(timers)];
     const { source, filter, credit, wantsPresence } = subscriber;
     const isWanted = () => !socket.error && !subscriber.isEnded;
-    for (let needsToken = false; isWanted(); ) {
+    for (let needsToken = false; isWanted();) {
       let token = socket.token;
       try {
         if (needsToken) await socket.adopt();
