@@ -1,6 +1,7 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
 import { closedError, type FramegateError } from "./error.js";
 import { type Call, Http, TIMEOUT_MS } from "./http.js";
+import { isPattern } from "./positions.js";
 import { SseTransport } from "./sse.js";
 import { type Handler, type Source, Subscriber, type Transport } from "./subscriber.js";
 import { checkRange } from "./timers.js";
@@ -66,7 +67,7 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     { from, filter, onLoss, onPresence, onError }: SubscribeOptions = {},
   ): Subscription {
-    if (onPresence && /[*#]/.test(topic))
+    if (onPresence && isPattern(topic))
       throw new TypeError(`onPresence needs a topic without wildcards, not "${topic}"`);
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
@@ -165,6 +166,8 @@ export class Client {
     });
     this.#subscribers.add(subscriber);
     tokens.needs.add(source);
+    // The server does not refuse a pattern for missing rights. It skips the topics that the token may not read.
+    if (isPattern(source.topic)) tokens.discard();
     this.#transport.add(subscriber);
     this.#updateState();
     return subscriber;

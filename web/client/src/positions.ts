@@ -18,9 +18,11 @@ export function isAfter(a: string, b: string): boolean {
 const number = (cursor: string, part: number): bigint =>
   [...(CURSOR.exec(cursor)?.[part] ?? "")].reduce((sum, digit) => sum * 36n + BigInt(parseInt(digit, 36)), 0n);
 
+export const isPattern = (topic = ""): boolean => /[*#]/.test(topic);
+
 /** Returns whether a topic matches a pattern, in which `*` is one word and `#` any number of words. */
 export function matches(pattern: string, topic: string): boolean {
-  if (pattern === topic || !/[*#]/.test(pattern)) return pattern === topic;
+  if (pattern === topic || !isPattern(pattern)) return pattern === topic;
   const words = topic ? topic.split(".") : [];
   // `reached[n]` says whether the pattern so far matches the first n words.
   let reached = [true, ...words.map(() => false)];

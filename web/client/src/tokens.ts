@@ -36,9 +36,9 @@ export class Tokens {
     return (this.#current ??= this.#request(++this.serial));
   }
 
-  /** Makes `get` request another token, unless it already has. */
-  discard(token: Token): void {
-    if (token.serial === this.serial) this.#current = undefined;
+  /** Makes `get` request another token, unless it has done so since `token`. */
+  discard(token?: Token): void {
+    if (this.isRenewable && (!token || token.serial === this.serial)) this.#current = undefined;
   }
 
   /**

@@ -3,7 +3,7 @@ import type { FramegateError } from "./error.js";
 
 export interface ClientOptions {
   /** The server's HTTP address, with any path prefix. Defaults to the server that served this module. */
-  url?: string | URL;
+  url?: string;
   /** A token, or a function that gets a new one whenever the client needs it. */
   token?: string | TokenCallback;
   /** Sends the browser's cookies with HTTP requests. */

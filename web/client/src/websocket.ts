@@ -1,6 +1,7 @@
 // Subscriptions over one WebSocket, which is open while there are any.
 import { asError, fromProblem, isDenial } from "./error.js";
 import type { Http } from "./http.js";
+import { isPattern } from "./positions.js";
 import { type Message, Socket, type SocketConstructor } from "./socket.js";
 import { type Subscriber, type Transport, WAITING_MAX } from "./subscriber.js";
 import { Backoff } from "./timers.js";
@@ -74,7 +75,7 @@ export class WebSocketTransport implements Transport {
     const [sub, backoff] = [this.#names.get(subscriber)!, new Backoff(timers)];
     const { source, filter, credit, wantsPresence } = subscriber;
     const isWanted = () => !socket.error && !subscriber.isEnded;
-    for (let needsToken = false; isWanted();) {
+    for (let needsToken = isPattern(source.topic); isWanted();) {
       let token = socket.token;
       try {
         if (needsToken) await socket.adopt();
