@@ -184,6 +184,7 @@ fn invalid_operations_get_errors_without_closing() {
         assert_eq!(code(json!({"op": op, "topic": "none"})), "not_found");
     }
     client.send_binary(b"x");
+    assert_eq!(client.message()["code"], "protocol_error");
     assert_eq!(client.receive().expect_err("expected a close frame"), 1003);
 }
 
@@ -194,13 +195,8 @@ fn third_invalid_json_message_closes_the_connection() {
     for _ in 0..3 {
         client.send_text("{");
     }
-    let code = loop {
-        match client.receive() {
-            Ok(message) => assert_eq!(message["op"], "error", "{message}"),
-            Err(code) => break code,
-        }
-    };
-    assert!(code == 4400 || code == 1007, "{code}");
+    assert_eq!([(); 4].map(|()| client.message()["op"].clone()), ["error", "error", "error", "notice"]);
+    assert_eq!(client.receive(), Err(4400));
 }
 
 #[test]
@@ -208,6 +204,7 @@ fn oversized_message_closes_with_1009() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
     client.send_text(&"x".repeat(1_200_000));
+    assert_eq!(client.message()["code"], "too_large");
     assert_eq!(client.receive().expect_err("expected a close frame"), 1009);
 }
 

@@ -25,6 +25,7 @@
 mod adaptor;
 mod codec;
 mod event;
+mod expiry;
 mod filter;
 mod http;
 mod ignored;

@@ -30,7 +30,13 @@ pub(crate) const OPS_MAX: usize = 1000;
 /// Outstanding broker requests per WebSocket.
 pub(crate) const INFLIGHT_MAX: usize = 1000;
 /// Subscriptions per WebSocket.
-pub(crate) const SUBSCRIPTIONS_MAX: usize = 100;
+pub(crate) const SUBSCRIPTIONS_MAX: usize = 1000;
+/// The subscriptions of a WebSocket that are not charged to the server's budget.
+pub(crate) const SUBSCRIPTIONS_UNCHARGED: usize = 100;
+/// The memory that a subscription is charged besides its filters, including the broker's share.
+pub(crate) const SUBSCRIPTION_BYTES: usize = 2048;
+/// How long before its token expires a client is warned.
+pub(crate) const EXPIRY_WARNING_MS: u64 = 30_000;
 /// The name that a WebSocket client gives itself is cut to this length.
 pub(crate) const CLIENT_NAME_CHARS_MAX: usize = 128;
 /// Unacknowledged deliveries per subscription.

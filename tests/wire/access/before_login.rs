@@ -52,6 +52,7 @@ fn websocket_input_is_limited_before_authentication() {
         |query| Ws::try_connect(&gateway.address("http"), query, "framegate.v1.json").expect("connect");
     let mut socket = connect("");
     socket.send(large.clone());
+    assert_eq!(socket.message()["code"], "too_large");
     assert_eq!(socket.receive(), Err(1009));
     assert_eq!(connect("?access_token=bob").call(large.clone())["op"], "pong");
     let mut socket = connect("");

@@ -1,1 +1,136 @@
-//! Token expiry and renewal on open streams.
+//! The expiry of a stream's token, and its renewal without reconnecting.
+
+use framegate_adaptor_api::now_ms;
+use harness::sse::Sse;
+use harness::websocket::Ws;
+use harness::{Options, http};
+use serde_json::{Value, json};
+
+use super::streams::{EVERYTHING, Site, assert_socket_closes, assert_stream_closes, control, jwt, jwt_until};
+
+fn refresh(site: &Site, stream: &Sse, token: &str) -> http::Response {
+    refresh_id(site, stream.header("framegate-stream").unwrap_or_default(), token)
+}
+
+fn refresh_id(site: &Site, id: &str, token: &str) -> http::Response {
+    let (path, bearer) = (format!("/v1/sse/refresh?stream={id}"), format!("Bearer {token}"));
+    http::request(&site.address, "POST", &path, &[("Authorization", &bearer)], b"")
+}
+
+/// Opens a socket that subscribes to `news` and then sends `more`. Returns `None` if its token expires first.
+fn try_socket(site: &Site, token: &str, more: &Value) -> Option<Ws> {
+    let mut socket = Ws::connect(&site.address);
+    let subscribe = json!({"op": "subscribe", "sub": "s", "topic": "news"});
+    socket.send_text(&json!([{"op": "hello", "token": token}, subscribe, more]).to_string());
+    while socket.receive().ok()?["id"] != more["id"] {}
+    Some(socket)
+}
+
+#[test]
+fn expiry_is_announced_and_closes_only_what_was_not_renewed() {
+    let site = Site::start(Options::default());
+    let lasting = jwt("ann", EVERYTHING);
+    // Everything up to the warnings must happen before the token expires. A busy machine gets a longer one.
+    let prepare = |life_s: u64| {
+        let exp = now_ms() / 1000 + life_s;
+        let token = jwt_until("ann", EVERYTHING, exp);
+        let renewed = ["topic=news", "queue=work"].map(|source| site.stream(source, &token));
+        renewed.iter().all(|stream| refresh(&site, stream, &lasting).status == 204).then_some(())?;
+        let renewed_socket = try_socket(&site, &token, &json!({"op": "refresh", "id": 1, "token": lasting}))?;
+        // This one starts with the lasting token, so its warning is for a renewed one.
+        let shortened = site.stream("topic=news&group=g", &lasting);
+        (refresh(&site, &shortened, &token).status == 204).then_some(())?;
+        let mut expiring = [site.stream("topic=news", &token), shortened];
+        let mut socket = try_socket(&site, &token, &json!({"op": "ping", "id": 1}))?;
+        for stream in &mut expiring {
+            let warning = control(stream, "expiring")?.json();
+            let id = stream.header("framegate-stream");
+            assert_eq!(warning, json!({"expiring": true, "expiresAt": exp * 1000, "stream": id}));
+        }
+        let warning = socket.receive().ok().filter(|notice| notice["code"] == "token_expiring")?;
+        assert_eq!(warning, json!({"op": "notice", "code": "token_expiring", "expiresAt": exp * 1000}));
+        Some((token, renewed, renewed_socket, expiring, socket))
+    };
+    let (token, [mut topic, mut queue], mut renewed_socket, mut expiring, mut socket) =
+        [3, 8, 25].into_iter().find_map(prepare).expect("warnings before the expiry");
+
+    for stream in &mut expiring {
+        assert_eq!(assert_stream_closes(stream, "token_expired"), "the token has expired");
+    }
+    assert_socket_closes(&mut socket, "token_expired", 4401);
+    site.publish("news", "later", &Value::Null);
+    assert_eq!(topic.next_event().json()["id"], "later");
+    let mut messages = std::iter::repeat_with(|| renewed_socket.message());
+    assert_eq!(messages.find(|message| message["op"] == "event").unwrap()["event"]["id"], "later");
+    site.messagex().publish("work", &json!("job"));
+    assert!(queue.next_event().data.contains("job"));
+
+    assert_eq!(refresh(&site, &expiring[0], &lasting).status, 404);
+    let mut refused = harness::wait_until("the token to be refused", || {
+        Some(site.stream("topic=news&errors=inband", &token))
+            .filter(|s| s.header("framegate-stream").is_none())
+    });
+    let error = control(&mut refused, "error").expect("an error").json();
+    assert_eq!((&error["reason"], &error["retryable"]), (&json!("token_expired"), &json!(false)), "{error}");
+    assert_eq!(refused.retry, Some(2_147_483_647), "the browser must not retry the same URL");
+    assert_eq!(refresh(&site, &topic, &token).json()["reason"], "token_expired");
+    assert_eq!(renewed_socket.call(json!({"op": "refresh", "token": token}))["reason"], "token_expired");
+}
+
+#[test]
+fn added_rights_apply_at_once_and_lost_rights_are_refused() {
+    let site = Site::start(Options::default());
+    let (narrow, wide) = (jwt("ann", "read:topic:room.a"), jwt("ann", "read:topic:room.b read:topic:room.a"));
+    let mut stream = site.stream("topic=room.*", &narrow);
+    let mut socket = site.socket(&narrow);
+    socket.subscribe("rooms", "room.*");
+    site.publish("room.b", "hidden", &Value::Null);
+    site.publish("room.a", "1", &Value::Null);
+    assert_eq!(stream.next_event().json()["id"], "1");
+    assert_eq!(socket.message()["event"]["id"], "1");
+
+    assert_eq!(refresh(&site, &stream, &jwt("bob", EVERYTHING)).status, 404);
+    assert_eq!(refresh_id(&site, "1-0", &wide).status, 404);
+    assert_eq!(refresh(&site, &stream, &wide).status, 204);
+    let join = json!({"op": "subscribe", "id": "join", "sub": "b", "topic": "room.b", "filters": [{"exact": {"id": "none"}}]});
+    socket.send_text(&json!([{"op": "refresh", "id": "new", "token": wide}, join]).to_string());
+    assert_eq!([socket.message(), socket.message()].map(|response| response["op"].clone()), ["ok", "ok"]);
+    let refusal = refresh(&site, &stream, &narrow);
+    assert_eq!((refusal.status, &refusal.json()["reason"]), (403, &json!("rights_lost")));
+    site.publish("room.b", "2", &Value::Null);
+    assert_eq!(stream.next_event().json()["id"], "2");
+    assert_eq!(socket.message()["event"]["id"], "2");
+
+    assert_eq!(socket.call(json!({"op": "refresh", "token": narrow}))["reason"], "rights_lost");
+    assert_socket_closes(&mut socket, "forbidden", 4403);
+    let other = json!({"op": "refresh", "token": jwt("bob", EVERYTHING)});
+    assert_eq!(site.socket(&narrow).call(other)["reason"], "another_user");
+}
+
+#[test]
+fn renewal_keeps_unacknowledged_deliveries() {
+    let site = Site::start(Options::default());
+    let (token, mut publisher) = (jwt("ann", EVERYTHING), site.messagex());
+    let mut socket = site.socket(&token);
+    assert_eq!(
+        socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work", "ack": "explicit"}))["op"],
+        "ok"
+    );
+    publisher.publish("work", &json!("first"));
+    let first = socket.message();
+    assert_eq!(socket.call(json!({"op": "refresh", "token": token}))["op"], "ok");
+    assert_eq!(socket.call(json!({"op": "ack", "sub": "s", "ackIds": [first["ackId"]]}))["op"], "ok");
+    assert_eq!(socket.call(json!({"op": "unsubscribe", "sub": "s"}))["op"], "ok");
+
+    let mut stream = site.stream("queue=work&ack=explicit", &token);
+    publisher.publish("work", &json!("second"));
+    let second = stream.next_event();
+    assert!(second.data.contains("second"), "{second:?}");
+    assert_eq!(refresh(&site, &stream, &token).status, 204);
+    let (path, acks) =
+        (format!("/v1/acks?access_token={token}"), json!({"acks": [second.json()["framegateackid"]]}));
+    assert_eq!(
+        http::request(&site.address, "POST", &path, &[], acks.to_string().as_bytes()).json()["settled"],
+        1
+    );
+}

@@ -129,6 +129,7 @@ fn websocket_message() {
         client.send_text(&with_tiny_values(&template, MIB));
         assert_eq!(client.receive().unwrap()["op"], "ok");
         client.send_text(&with_tiny_values(&template, MIB + 1));
+        assert_eq!(client.message()["code"], "too_large");
         assert_eq!(client.receive(), Err(1009));
     });
 }

@@ -7,7 +7,8 @@ use std::task::{Context, Poll, Waker};
 use framegate_broker::{ConnectionId, Name, Principal};
 use tokio::sync::oneshot;
 
-use super::http::{HttpDetails, OpenStream};
+use super::http::HttpDetails;
+use super::stream::OpenStream;
 use super::{ClientId, ConnectionDetails, ConnectionStatus, Disconnect, Endpoint, Transport};
 
 /// Bits of `Entry::signals`.
@@ -19,7 +20,7 @@ pub(super) struct Entry {
     pub(super) id: ClientId,
     pub(super) endpoint: Endpoint,
     pub(super) transport: Transport,
-    connected_at_ms: u64,
+    pub(super) connected_at_ms: u64,
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
     /// What the task has yet to handle. It lets the task skip the lock on every ordinary poll.
@@ -40,7 +41,7 @@ pub(super) struct State {
     pub(super) inquiries: Vec<oneshot::Sender<ConnectionDetails>>,
     /// The details of a connection that has no session to ask.
     pub(super) http: Option<Box<HttpDetails>>,
-    /// A response body to drop on close, because nothing polls it while the peer is not reading.
+    /// A response body to disconnect on close, because nothing polls it while the peer is not reading.
     pub(super) stream: Weak<OpenStream>,
     pub(super) has_ended: bool,
 }
@@ -90,7 +91,7 @@ impl Entry {
         let stream = state.stream.upgrade();
         self.signal(CLOSE, state);
         if let Some(stream) = stream {
-            stream.release();
+            stream.release(self);
         }
         true
     }

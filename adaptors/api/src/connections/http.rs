@@ -2,22 +2,19 @@
 
 use std::future::poll_fn;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Extensions, HeaderMap, HeaderValue, Response, header};
-use bytes::Bytes;
 use framegate_broker::{Access, BrokerError, ConnectionId, Kind, Name};
-use http_body::Frame;
 
 use super::details::NAME_BYTES_MAX;
+use super::stream::{ControlledBody, OpenStream, PlainBody};
 use super::{
-    ConnectionDetails, ConnectionHandle, Disconnect, Endpoint, LoginStage, Registration, Severity, Transport,
-    truncate,
+    ConnectionDetails, Disconnect, Endpoint, LoginStage, Registration, Severity, Transport, truncate,
 };
 use crate::http::{FORWARDED_PROTO, unwatch_login};
 use crate::{Client, LoginError, ServerState};
@@ -185,73 +182,24 @@ impl Tracked {
     /// Ties the registration to an event stream.
     ///
     /// Closing the connection drops the body at once, which must release its leases. The client receives a
-    /// comment with the reason. The response gets a [`ConnectionHandle`] extension, with which the server
-    /// closes a socket that is not being read.
+    /// comment with the reason. The response gets a [`ConnectionHandle`](super::ConnectionHandle) extension,
+    /// with which the server closes a socket that is not being read.
     #[must_use]
     pub fn stream(self, response: Response<Body>) -> Response<Body> {
+        self.controlled_stream(response.map(|body| Box::new(PlainBody(Some(body))) as _))
+    }
+
+    /// Like [`stream`](Self::stream), for a body that sends its own last events before the comment.
+    #[must_use]
+    pub fn controlled_stream(self, response: Response<Box<dyn ControlledBody>>) -> Response<Body> {
         unwatch_login();
-        let handle = self.0.handle();
-        let (mut parts, body) = response.into_parts();
-        let stream = Arc::new(OpenStream(Mutex::new(Some((body, self.0)))));
-        handle.0.state().stream = Arc::downgrade(&stream);
-        if !handle.is_open() {
-            stream.release();
-        }
-        parts.extensions.insert(handle.clone());
-        Response::from_parts(parts, Body::new(TrackedBody { stream, handle, is_between_events: true }))
-    }
-}
-
-/// The body of an event stream and its registration, until the stream ends or is closed.
-pub(super) struct OpenStream(Mutex<Option<(Body, Registration)>>);
-
-impl OpenStream {
-    pub(super) fn release(&self) {
-        let open = self.lock().take();
-        drop(open);
+        OpenStream::start(self.0, response)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<(Body, Registration)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Returns whether a chunk ends with a blank line or with a comment, such as a heartbeat.
-fn ends_between_events(chunk: &[u8]) -> bool {
-    let Some(lines) = chunk.strip_suffix(b"\n") else { return false };
-    lines.ends_with(b"\n")
-        || lines.rsplit(|byte| *byte == b'\n').next().is_some_and(|line| line.starts_with(b":"))
-}
-
-struct TrackedBody {
-    stream: Arc<OpenStream>,
-    handle: ConnectionHandle,
-    /// Whether the last chunk ended an event. Otherwise a comment would complete a truncated one.
-    is_between_events: bool,
-}
-
-impl http_body::Body for TrackedBody {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let this = self.get_mut();
-        if let Some((body, registration)) = &mut *this.stream.lock()
-            && registration.poll_signals(cx).is_none_or(|signals| signals.disconnect.is_none())
-        {
-            let frame = ready!(Pin::new(body).poll_frame(cx));
-            if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
-                registration.add_bytes_out(data.len());
-                this.is_between_events = ends_between_events(data);
-            }
-            return Poll::Ready(frame);
-        }
-        this.stream.release();
-        let Poll::Ready(disconnect) = this.handle.poll_disconnect(cx) else { return Poll::Ready(None) };
-        let comment = || Ok(Frame::data(format!(": connection closed: {disconnect}\n\n").into()));
-        Poll::Ready(std::mem::take(&mut this.is_between_events).then(comment))
+    /// Returns the id with which the client [renews](super::Connections::renew_stream) its stream. It is not
+    /// a secret.
+    #[must_use]
+    pub fn stream_id(&self) -> String {
+        self.0.entry.stream_id()
     }
 }

@@ -18,21 +18,25 @@ mod details;
 mod entry;
 mod http;
 mod log;
+mod notice;
 mod registration;
 mod registry;
 mod status;
+mod stream;
 
 pub use details::ConnectionDetails;
 pub use entry::ConnectionHandle;
 pub use http::{HttpPeer, Tracked};
 pub use log::LogLimit;
 pub(crate) use log::Severity;
+pub use notice::CloseNotice;
 pub(crate) use registration::{Registration, wait_for_expiry};
 pub(crate) use registry::LoginStage;
 pub use registry::{Connections, VHOST_CONNECTIONS};
 pub use status::{
     ClientId, ConnectionEnd, ConnectionStatus, Disconnect, DisconnectCause, Endpoint, Transport,
 };
+pub use stream::{ControlledBody, RenewalError};
 
 /// Returns the longest prefix of `text` that has at most `bytes_max` bytes.
 pub(crate) fn truncate(text: &str, bytes_max: usize) -> &str {

@@ -173,6 +173,8 @@ impl Connections {
     ) -> Result<(), BrokerError> {
         let limits = self.limits.get().filter(|_| stage == LoginStage::Final);
         let vhost_max = limits.and_then(|(vhost_limit, _)| vhost_limit(vhost));
+        // Half of the vhost's connections remain for users who log in.
+        let vhost_max = vhost_max.map(|max| if principal.is_anonymous_reader() { max / 2 } else { max });
         let result = self.table().log_in(entry, principal, vhost, stage, vhost_max);
         if let (Err(error), Some((_, refusals))) = (&result, limits) {
             refusals.observe(error);
@@ -189,7 +191,7 @@ impl Connections {
         self.table().entries.values().cloned().collect()
     }
 
-    fn entry(&self, id: ClientId) -> Option<Arc<Entry>> {
+    pub(super) fn entry(&self, id: ClientId) -> Option<Arc<Entry>> {
         self.table().entries.get(&id).cloned()
     }
 

@@ -289,9 +289,8 @@ where
             batching.expire(now);
         }
         let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        if due(self.blocked_since.map(|since| since + WRITE_TIMEOUT)) {
-            DriverMetrics::add(&self.metrics.slow_closed_total, 1);
-            self.abort(CloseReason::SlowConsumer { unwritten: self.transport.unwritten() });
+        if due(self.blocked_since.map(|since| since + WRITE_TIMEOUT)) && !due(self.abort_at) {
+            self.close_slow_consumer(now);
             return true;
         }
         match self.phase {
@@ -346,10 +345,9 @@ where
     fn poll_stop(&mut self, cx: &mut Context<'_>) {
         if self.is_live() && self.stop.as_mut().is_some_and(|stop| stop.poll_unpin(cx).is_ready()) {
             self.stop = None;
-            self.session.drain(&mut self.out);
             let now = Instant::now();
             self.tick_at = Some(now);
-            self.apply_output(Ok(()), now);
+            self.drain(now);
         }
     }
 
@@ -554,7 +552,8 @@ where
         for (consumer, request) in std::mem::take(&mut self.out.subscribe) {
             match self.uplink.principal() {
                 Some((principal, vhost)) => {
-                    self.feeds.start(self.uplink.port(), principal, vhost, consumer, request);
+                    let max = self.session.subscriptions_max();
+                    self.feeds.start(self.uplink.port(), principal, vhost, consumer, request, max);
                 }
                 None => before_login = true,
             }

@@ -14,7 +14,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
-use super::limits::{FEED_ITEMS_MAX, SUBSCRIPTIONS_MAX};
+use super::limits::FEED_ITEMS_MAX;
 use super::port::{Feed, Port};
 use super::woken_feeds::{FeedWaker, WokenFeeds};
 use crate::session::outbound::Outbound;
@@ -155,12 +155,13 @@ impl<F: Feed + 'static> Feeds<F> {
         vhost: &Name,
         consumer: ConsumerId,
         request: Subscribe,
+        subscriptions_max: usize,
     ) {
         if self.index_of(consumer).is_ok() || self.pending.iter().any(|entry| entry.consumer == consumer) {
             return self.rejected.push((consumer, BrokerError::ConsumerExists));
         }
-        if self.active.len() + self.starting.len() >= SUBSCRIPTIONS_MAX {
-            let max = SUBSCRIPTIONS_MAX as u64;
+        if self.active.len() + self.starting.len() >= subscriptions_max {
+            let max = subscriptions_max as u64;
             let limit = BrokerError::Limit { what: "subscriptions per connection", max };
             return self.rejected.push((consumer, limit));
         }

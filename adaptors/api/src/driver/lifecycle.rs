@@ -5,7 +5,7 @@ use std::io;
 use framegate_broker::{BrokerError, ConnectionEvent};
 use tokio::time::Instant;
 
-use crate::connections::{ConnectionEnd, Disconnect};
+use crate::connections::{CloseNotice, ConnectionEnd, Disconnect};
 use crate::session::outbound::Close;
 
 #[derive(Debug)]
@@ -110,6 +110,23 @@ impl CloseReason {
             }
         };
         ConnectionEnd::new(reason, self.is_warning() || matches!(self, Self::Failed(_)))
+    }
+
+    /// Describes the reason for the client, unless it has closed the connection itself.
+    pub(super) fn to_notice(&self, close: &Close) -> Option<CloseNotice> {
+        let code = match self {
+            Self::Peer | Self::Failed(_) => return None,
+            Self::Forced(disconnect) => return Some(disconnect.into()),
+            Self::Broker(BrokerError::StorageFailed) => "storage_failed",
+            Self::Broker(_) => "draining",
+            Self::Session(_) => "closed",
+            Self::ProtocolError(_) if close.code == 1009 => "too_large",
+            Self::ProtocolError(_) if close.code == 4408 => "heartbeat_lost",
+            Self::ProtocolError(_) | Self::Unfinished { .. } => "protocol_error",
+            Self::SlowConsumer { .. } => "slow_consumer",
+            Self::RequestBeforeLogin => "internal",
+        };
+        Some(CloseNotice::new(code, close.reason.as_str()))
     }
 
     /// Returns whether an operator should notice. A reset socket is too common for that.

@@ -22,8 +22,8 @@ pub(super) const EFFECT_BATCHES_MAX: usize = 16;
 pub(super) const SLICES_MAX: usize = 64;
 /// Effects are not processed while this many requests are queued.
 pub(super) const REQUESTS_WAITING_MAX: usize = 1024;
-/// The most topic subscriptions of one connection, including those that are starting. A further one fails
-/// with `BrokerError::Limit`.
+/// The default limit on the topic subscriptions of one connection, including those that are starting. A
+/// further one fails with `BrokerError::Limit`.
 pub const SUBSCRIPTIONS_MAX: usize = 100;
 /// Items per poll of a subscription.
 pub(super) const FEED_ITEMS_MAX: usize = 128;

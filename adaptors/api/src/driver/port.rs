@@ -11,6 +11,7 @@ use framegate_broker::{
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 
+use crate::connections::CloseNotice;
 use crate::session::auth::Authenticator;
 use crate::session::{Credentials, LoginError};
 
@@ -39,6 +40,10 @@ pub(super) trait Port: Send {
     ) -> BoxFuture<'static, Result<Self::Feed, BrokerError>>;
 
     fn report_failed_login(&self, _vhost: &Name, _label: &str, _user: &str, _error: &LoginError) {}
+
+    fn storage_failure(&self) -> Option<CloseNotice> {
+        None
+    }
 }
 
 /// An open broker connection. Dropping it releases its leases.
@@ -121,6 +126,10 @@ impl Port for BrokerPort {
 
     fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, error: &LoginError) {
         self.broker.report_failed_login(vhost, label, user, &error.to_string());
+    }
+
+    fn storage_failure(&self) -> Option<CloseNotice> {
+        CloseNotice::storage_failure(&self.broker)
     }
 }
 

@@ -352,7 +352,10 @@ impl<P: Port> Uplink<P> {
 
     fn keeps_access(&self, principal: &Principal, vhost: &Name) -> bool {
         self.principal().is_some_and(|(earlier, earlier_vhost)| {
-            earlier.name() == principal.name() && earlier_vhost == vhost && principal.covers(earlier, vhost)
+            // A visitor who logs in keeps its subscriptions, which takes a new broker connection.
+            let is_same_client =
+                earlier.name() == principal.name() || (earlier.is_anonymous_reader() && !self.is_renewal);
+            is_same_client && earlier_vhost == vhost && principal.covers(earlier, vhost)
         })
     }
 }

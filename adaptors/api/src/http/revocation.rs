@@ -17,7 +17,7 @@ use http_body::Frame;
 use tokio::sync::watch;
 use tokio::task::unconstrained;
 
-use super::problem::problem;
+use super::problem::problem_with_reason;
 use crate::connections::wait_for_expiry;
 
 tokio::task_local! {
@@ -106,7 +106,13 @@ pub async fn until_revoked(handler: impl Future<Output = Response>) -> Response 
 }
 
 fn refusal(revocation: Revocation) -> Response {
-    let mut response = problem(StatusCode::UNAUTHORIZED, "unauthorized", &revocation.to_string());
+    let reason = match revocation {
+        Revocation::Expired => "token_expired",
+        Revocation::LoginRequired => "missing",
+        _ => "invalid",
+    };
+    let detail = revocation.to_string();
+    let mut response = problem_with_reason(StatusCode::UNAUTHORIZED, "unauthorized", &detail, Some(reason));
     response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     response
 }

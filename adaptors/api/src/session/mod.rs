@@ -20,7 +20,7 @@ use framegate_broker::{
 };
 
 pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, TokenFault, Welcome};
-use crate::connections::{ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect};
+use crate::connections::{CloseNotice, ConnectionDetails, ConnectionEnd, ConnectionHandle, Disconnect};
 use crate::plugin::registry::Adaptors;
 use crate::plugin::state::ServerState;
 use crate::session::budget::UnfinishedBudget;
@@ -318,6 +318,14 @@ pub trait Session: Send {
         let _ = (disconnect, out);
     }
 
+    /// Lets the session write a last message before the server closes the connection, for any reason. Only
+    /// the bytes in `out` are used. It may be called twice, and the first notice is then the cause.
+    ///
+    /// A peer that has stopped reading gets 30 more seconds to read such a message.
+    fn closing(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        let _ = (notice, out);
+    }
+
     /// The last call to a session that was opened, however its connection ends, unless it panicked.
     ///
     /// Requests in `out`, such as a last will, are submitted without a reply. They are dropped if the user
@@ -348,6 +356,12 @@ pub trait Session: Send {
     /// Returns the size above which a WebSocket message closes the connection with 1009. Called once.
     fn message_bytes_max(&self) -> usize {
         MESSAGE_BYTES_MAX
+    }
+
+    /// Returns how many topic subscriptions the connection may have. A session that allows more than
+    /// [`SUBSCRIPTIONS_MAX`](crate::SUBSCRIPTIONS_MAX) must budget their memory.
+    fn subscriptions_max(&self) -> usize {
+        crate::SUBSCRIPTIONS_MAX
     }
 
     /// Returns the bytes of incomplete messages that the session buffers itself. They count towards the

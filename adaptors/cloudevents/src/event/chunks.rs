@@ -41,6 +41,12 @@ impl DataChunks {
         Self { encoding, prefix: Some(prefix), remaining: data, suffix: Some(suffix) }
     }
 
+    /// Yields only the data: text and JSON as they are, and binary data in base64.
+    pub(super) fn bare(encoding: ChunkEncoding, data: Bytes) -> Self {
+        let encoding = if encoding == ChunkEncoding::Text { ChunkEncoding::Json } else { encoding };
+        Self { encoding, prefix: None, remaining: data, suffix: None }
+    }
+
     /// Joins the chunks into a buffer that all consumers of the same data share.
     pub(crate) fn into_shared(self, converter: &Converter) -> Bytes {
         let data = self.remaining.clone();

@@ -148,6 +148,27 @@ impl DataFormat {
     }
 }
 
+/// An event's data without the event, as text.
+pub(crate) struct BareData {
+    pub(crate) chunks: DataChunks,
+    pub(crate) is_json: bool,
+}
+
+impl BareData {
+    pub(crate) fn new(frame: &Frame) -> Result<Self, AdaptError> {
+        require_event(frame)?;
+        let slice = |bytes: &[u8]| frame.data_bytes().slice_ref(bytes);
+        let (encoding, data) = match Payload::new(frame).data {
+            DataMember::Absent => (ChunkEncoding::Text, Bytes::new()),
+            DataMember::Json(json) => (ChunkEncoding::Json, slice(json.get().as_bytes())),
+            DataMember::Transcoded(json) => (ChunkEncoding::Json, json.get().to_owned().into()),
+            DataMember::Text(text) => (ChunkEncoding::Text, slice(text.as_bytes())),
+            DataMember::Base64(bytes) => (ChunkEncoding::Base64, slice(bytes)),
+        };
+        Ok(Self { chunks: DataChunks::bare(encoding, data), is_json: encoding == ChunkEncoding::Json })
+    }
+}
+
 /// Joins encoded events into a JSON array without parsing them again.
 pub(crate) fn join_batch<'a>(events: impl Iterator<Item = &'a Bytes> + Clone) -> Bytes {
     let mut out = Vec::with_capacity(events.clone().map(|event| event.len() + 1).sum::<usize>() + 2);

@@ -24,6 +24,7 @@ const PARAMETERS: &[&str] = &[
     "buffer",
     "credit",
     "distribution",
+    "encoding",
     "errors",
     "event",
     "filter",
@@ -35,15 +36,18 @@ const PARAMETERS: &[&str] = &[
     "lastEventId",
     "lease",
     "limit",
+    "live",
     "max",
     "member",
     "mode",
     "pad",
+    "presence",
     "queue",
     "reverse",
     "rewind",
     "since",
     "slow",
+    "stream",
     "topic",
     "until",
     "vhost",
@@ -85,6 +89,11 @@ impl Query {
         self.get("accept")
             .map_or(Ok(Accept::Default), str::parse)
             .map_err(|_| self.invalid("accept", "json or original"))
+    }
+
+    /// Parses a boolean that is false by default.
+    pub(crate) fn flag(&self, name: &'static str) -> Result<bool, Problem> {
+        self.get(name).map_or(Ok(false), str::parse).map_err(|_| self.invalid(name, "true or false"))
     }
 
     /// Parses an optional integer in `min..=max`.

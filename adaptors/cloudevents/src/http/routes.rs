@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{LongPoll, extend_timeout};
@@ -22,7 +22,7 @@ use super::resource::{Resource, decoded};
 use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
 use super::topic_info::{HistoryRequest, PresenceRequest, history, presence};
-use super::{Context, acks, body, call, cors, poll};
+use super::{Context, acks, body, call, poll};
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
 use crate::{sse, webhook};
@@ -45,10 +45,8 @@ inventory::submit! {
 }
 
 async fn serve(State(context): State<Arc<Context>>, request: Request) -> Response<Body> {
-    // The handler consumes the request. Only cross-origin requests need their headers afterwards.
-    let cors_headers = request.headers().contains_key(header::ORIGIN).then(|| request.headers().clone());
     let path = request.uri().path().to_owned();
-    let mut response = match Resource::find(RESOURCES, path.trim_end_matches('/')) {
+    match Resource::find(RESOURCES, path.trim_end_matches('/')) {
         None => Problem::new(404, "not_found", format!("no route for {path}")).response(),
         Some((resource, _)) if request.method() == Method::OPTIONS => {
             options(resource, request.headers(), &context.settings)
@@ -67,11 +65,7 @@ async fn serve(State(context): State<Arc<Context>>, request: Request) -> Respons
                 }
             }
         },
-    };
-    if let Some(headers) = cors_headers {
-        cors::decorate(&context.settings.cors_origins, &headers, response.headers_mut());
     }
-    response
 }
 
 /// Authenticates a request and runs its action. `name` is the topic, queue or exchange in the path, and is
@@ -84,8 +78,9 @@ async fn dispatch(
     request: Request,
 ) -> Result<Response<Body>, Problem> {
     let codec = &context.codec;
-    cors::check(&context.settings.cors_origins, request.headers())?;
-    let mut client = context.http.client(request.headers(), query.get("access_token")).await?;
+    let is_read = matches!(action, Action::Stream | Action::StreamHead | Action::History | Action::Presence);
+    let mut client =
+        super::access::log_in(context, request.headers(), request.extensions(), query, is_read).await?;
     query.warn_misspelled(codec);
     query.warn_unused(codec, |parameter| may_use(action, parameter));
     if let Some(vhost) = query.vhost()? {
@@ -142,10 +137,10 @@ async fn dispatch(
         }
         Action::Stream => {
             let tracked = track(context, &client, &request, Transport::EventStream)?;
-            let response = sse::open(context, client, &tracked, request.headers(), query).await?;
-            Ok(tracked.stream(response))
+            sse::open(context, client, tracked, request.headers(), query).await
         }
         Action::StreamHead => sse::head(request.headers(), query),
+        Action::RefreshStream => sse::refresh(context, &client, query),
         Action::Describe => Ok(typed_response("application/json", context.openapi.clone())),
     }
 }
@@ -166,6 +161,7 @@ fn may_use(action: Action, parameter: &str) -> bool {
     match action {
         Action::PublishBySubject => parameter == "topic",
         Action::PublishToExchange => parameter == "key",
+        Action::RefreshStream => parameter == "stream",
         Action::Call | Action::CallQueue => parameter == "accept",
         Action::Presence => matches!(parameter, "limit" | "after"),
         Action::History => {

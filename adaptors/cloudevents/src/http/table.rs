@@ -22,6 +22,8 @@ pub(crate) enum Action {
     Stream,
     /// Validates a stream request without subscribing.
     StreamHead,
+    /// Replaces the credentials of a running stream.
+    RefreshStream,
     /// Serves the OpenAPI document.
     Describe,
 }
@@ -57,5 +59,6 @@ pub(crate) const RESOURCES: &[Resource<Action>] = &[
     Resource { path: "/v1/events", actions: &[("POST", Action::PublishBySubject)] },
     Resource { path: "/v1/acks", actions: &[("POST", Action::Settle)] },
     Resource { path: "/v1/sse", actions: &[("GET", Action::Stream), ("HEAD", Action::StreamHead)] },
+    Resource { path: "/v1/sse/refresh", actions: &[("POST", Action::RefreshStream)] },
     Resource { path: "/v1/openapi.json", actions: &[("GET", Action::Describe)] },
 ];

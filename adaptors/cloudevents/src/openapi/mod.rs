@@ -106,8 +106,10 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             QUEUE,
             schemas::name(),
         ),
-        Action::Presence => topic_operation("presence", "Lists the current consumers of a topic")
-            .response(200, "The subscriber count and the consumer group members", [(JSON, presence())])
+        Action::Presence => topic_operation("presence", "Lists the current users and consumers of a topic")
+            .query("limit", "Maximum number of users", with_default(number(1, 1000), 100))
+            .query("after", "Lists the users after this one; the `next` of the previous page", json!({"type": "string"}))
+            .response(200, "The users, the subscriber count and the consumer group members", [(JSON, presence())])
             .error_responses("Refused", COMMON_ERRORS)
             .error_responses("Refused", &[404]),
         Action::History => history(),
@@ -118,7 +120,14 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             .error_responses("Refused", &[404, 413]),
         Action::Stream => stream("stream", "Streams events from topics, a queue or a consumer group")
             .response(200, "An event stream; control messages are named `framegate`", [(STREAM, json!({}))])
+            .response_header(200, "Framegate-Stream", "The id for `/v1/sse/refresh`", json!({"type": "string"}))
             .error_responses("Refused", &[404, 409]),
+        Action::RefreshStream => Operation::new("refreshStream", "Renews the token of a running stream")
+            .description("The request's credentials replace the stream's. They must have the same user and lose no right.")
+            .required_query("stream", "The stream's `Framegate-Stream` header", json!({"type": "string"}))
+            .response(204, "The stream continues with the new credentials", [])
+            .error_responses("Refused", COMMON_ERRORS)
+            .error_responses("Refused", &[404]),
         Action::StreamHead => stream("streamHead", "Validates a stream request without subscribing")
             .response(200, "The request is valid", []),
         Action::Describe => Operation::new("describe", "This document")
@@ -216,7 +225,11 @@ fn history() -> Operation {
         .query("limit", "Maximum number of events", with_default(max, HISTORY_EVENTS_DEFAULT))
         .query("accept", ACCEPT, schemas::accept())
         .query("reverse", "Returns the page newest first", json!({"type": "boolean"}))
-        .response(200, "Zero or more events", [(BATCH, events())])
+        .response(
+            200,
+            "Zero or more events, each with `framegateoffset`, `framegatecursor` and `framegatetime`",
+            [(BATCH, events())],
+        )
         .response_header(
             200,
             "Framegate-Next",
@@ -229,7 +242,7 @@ fn history() -> Operation {
 
 fn stream(id: &str, summary: &str) -> Operation {
     let cursor = json!({"type": "string", "maxLength": CURSOR_BYTES_MAX});
-    let from = json!({"anyOf": [schemas::start_position(), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
+    let from = json!({"anyOf": [schemas::start_position(), one_of(&["last_per_topic"]), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
     Operation::new(id, summary)
         .description(
             "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
@@ -240,7 +253,7 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("group", "A consumer group to join; requires exactly one topic", schemas::name())
         .query("member", "Name of the member", schemas::name())
         .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "filtered"]))
-        .query("from", "Start position of a subscription or a new group; a group takes no cursor", from)
+        .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)
         .query("ack", "`explicit`: each event is settled by `/v1/acks`", one_of(&["auto", "explicit"]))
         .query("credit", "Maximum number of unacknowledged events", number(1, CREDIT_MAX.into()))
         .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
@@ -250,6 +263,9 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("since", "A time to start at", time())
         .query("rewind", "Number of past events to start with", number(0, REWIND_MAX.into()))
         .query("event", "Name events by their type", one_of(&["type"]))
+        .query("encoding", "`data` sends only each event's data; not with `ack=explicit`", one_of(&["structured", "data"]))
+        .query("presence", "Adds join and leave events; requires a topic without wildcards", json!({"type": "boolean"}))
+        .query("live", "Announces the end of the replay of topics", json!({"type": "boolean"}))
         .query("accept", ACCEPT, schemas::accept())
         .query("pad", "Bytes of initial padding, for buffering proxies", number(0, PAD_BYTES_MAX as u64))
         .query("errors", "Reports errors as events with status 200, for browsers", one_of(&["inband"]))
@@ -291,7 +307,13 @@ fn presence() -> Value {
         "unacked": count, "assigned": count, "state": one_of(&["healthy", "slow"]),
     });
     let member = closed(&["group", "name", "client", "user", "since", "unacked", "state"], members);
-    let properties =
-        json!({"topic": text, "subscribers": count, "members": {"type": "array", "items": member}});
-    closed(&["topic", "subscribers", "members"], properties)
+    let user = closed(
+        &["user", "connections", "since"],
+        json!({"user": text, "name": text, "connections": count, "since": time()}),
+    );
+    let properties = json!({
+        "topic": text, "subscribers": count, "members": {"type": "array", "items": member},
+        "users": {"type": "array", "items": user}, "userCount": count, "next": {"type": ["string", "null"]},
+    });
+    closed(&["topic", "subscribers", "members", "users", "userCount", "next"], properties)
 }

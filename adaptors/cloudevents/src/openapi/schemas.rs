@@ -56,6 +56,7 @@ pub(crate) fn event(subject: Value) -> Value {
     let json_type = format!("^ *{MEDIA_TOKEN}/(?:{MEDIA_TOKEN}\\+)?[Jj][Ss][Oo][Nn] *(?:;|$)");
     json!({
         "type": "object",
+        "description": "Only the server sets the attribute framegateuser, which names the publisher.",
         "required": ["specversion", "id", "source", "type"],
         "properties": {
             "specversion": {"const": "1.0"},
@@ -137,6 +138,7 @@ pub(crate) fn problem() -> Value {
             "status": number(400, 599),
             "detail": text,
             "code": {"type": "string", "pattern": "^[a-z_]+$", "description": "A stable, machine-readable code."},
+            "reason": {"type": "string", "pattern": "^[a-z_]+$", "description": "Why credentials were refused, such as token_expired."},
             "retryable": {"type": "boolean", "description": "The same request may work later."},
             "errors": {"type": "array", "items": violation},
         },

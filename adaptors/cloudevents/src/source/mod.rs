@@ -24,6 +24,19 @@ pub(crate) enum Source {
     Leased(Leased),
 }
 
+impl Source {
+    /// Checks that the source has a topic whose users can be reported.
+    pub(crate) fn check_presence(&self) -> Result<(), Problem> {
+        match self {
+            Self::Topics(patterns, ..) if patterns.iter().any(|name| !name.contains(['*', '#'])) => Ok(()),
+            _ => Err(Problem::at(
+                Location::Query("presence"),
+                "requires a topic without wildcards, and applies to no queue or group",
+            )),
+        }
+    }
+}
+
 /// Parses the `filter` parameters. Each holds a JSON filter or an array of filters.
 pub(crate) fn filters(query: &Query) -> Result<Filters, Problem> {
     let mut all = Vec::new();

@@ -10,6 +10,8 @@ use crate::http::problem::Problem;
 use crate::http::query::{CURSOR_PARAMETERS, Query};
 use crate::limits::{CURSOR_BYTES_MAX, REWIND_MAX};
 
+const LAST_PER_TOPIC: &str = "last_per_topic";
+
 /// Returns the requested start position, which defaults to the latest event.
 ///
 /// The precedence is `Last-Event-ID`, its query parameters, `from`, `since` and `rewind`.
@@ -48,12 +50,14 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
 /// Fails with 400 if the value is malformed.
 pub(crate) fn from_parameter(query: &Query) -> Result<Option<From>, Problem> {
     match query.get("from").map(parse_position).transpose()? {
-        Some(From::After(text)) if text.parse::<Cursor>().is_err() => Err(Problem::at(
-            Location::Query("from"),
-            &format!(
-                "{text:?} is invalid: expected latest, earliest, a cursor, offset:N or an RFC 3339 time"
-            ),
-        )),
+        Some(From::After(text)) if text != LAST_PER_TOPIC && text.parse::<Cursor>().is_err() => {
+            Err(Problem::at(
+                Location::Query("from"),
+                &format!(
+                    "{text:?} is invalid: expected latest, earliest, last_per_topic, a cursor, offset:N or an RFC 3339 time"
+                ),
+            ))
+        }
         from => Ok(from),
     }
 }
@@ -72,7 +76,7 @@ pub(crate) fn check_topics(from: &From, patterns: &[Name]) -> Result<(), Problem
     }
 }
 
-/// Parses `latest`, `earliest`, `offset:N` or a time. Any other text is treated as a cursor.
+/// Parses `latest`, `earliest`, `last_per_topic`, `offset:N` or a time. Any other text is treated as a cursor.
 ///
 /// # Errors
 /// Fails with 400 for a cursor that is too long.
@@ -82,6 +86,7 @@ pub(crate) fn parse_position(text: &str) -> Result<From, Problem> {
         Some(GroupStart::Latest) => Ok(From::Latest),
         Some(GroupStart::Offset(offset)) => Ok(From::Offset(offset)),
         Some(GroupStart::Time(ms)) => Ok(From::Time(ms)),
+        None if text == LAST_PER_TOPIC => Ok(From::last_per_topic()),
         None if text.len() > CURSOR_BYTES_MAX => {
             let detail = format!("a cursor of {} bytes is longer than {CURSOR_BYTES_MAX}", text.len());
             Err(Problem::new(400, "bad_request", detail))

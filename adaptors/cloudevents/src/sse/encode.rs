@@ -6,51 +6,136 @@ use std::iter::once;
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::http::sse::{Event, put_retry};
-use framegate_adaptor_api::metadata::DEFAULT_TYPE;
+use framegate_adaptor_api::metadata::{self, DEFAULT_TYPE};
+use framegate_adaptor_api::{AdaptError, Egress};
 use framegate_broker::FeedEvent;
 use framegate_frame::Frame;
 use framegate_frame::names::TYPE;
-use serde_json::{Value, json};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde_json::Value;
 
 use crate::codec::{ChunkedEvent, Codec};
+use crate::event::{BareData, DataChunks, Receipt, check_value};
 use crate::limits::STREAM_COALESCE_BYTES;
 
 /// The keep-alive comment. It has no trailing blank line, because some clients would report an empty message.
 pub(super) const HEARTBEAT: &[u8] = b": heartbeat\n";
 
+/// Event names that only the server may use: control messages, and what `EventSource` fires itself.
+const RESERVED_NAMES: [&str; 3] = [CONTROL_NAME, "error", "open"];
+const CONTROL_NAME: &str = "framegate";
+/// Precedes a type that cannot be an event name, when the data does not repeat it.
+const ESCAPE_PREFIX: &str = "type:";
+
 /// The options that affect an event's bytes. Each format is cached separately.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
-    /// Events have no name, so that `onmessage` receives them.
-    Unnamed,
-    /// Events are named by their CloudEvents type.
-    Typed,
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Format {
+    /// Whether events are named by their CloudEvents type. Otherwise `onmessage` receives them.
+    pub(crate) is_typed: bool,
+    /// Whether only the data of an event is sent.
+    pub(crate) is_bare: bool,
 }
 
 impl Format {
-    /// Returns the SSE event name.
-    pub(super) fn name<'f>(self, frame: &'f Frame, codec: &Codec) -> Option<Cow<'f, str>> {
-        (self == Self::Typed).then(|| match codec.unwrap_event(frame) {
+    /// Returns the encoding that all subscribers share. It is empty if the event is undeliverable.
+    pub(super) fn shared(self, event: &FeedEvent, codec: &Codec) -> Bytes {
+        let cache_key = match (self.is_bare, self.is_typed, codec.wants_json()) {
+            (false, false, false) => "cloudevents/sse",
+            (false, false, true) => "cloudevents/sse+json",
+            (false, true, false) => "cloudevents/sse+type",
+            (false, true, true) => "cloudevents/sse+type+json",
+            (true, false, false) => "cloudevents/sse+data",
+            (true, false, true) => "cloudevents/sse+data+json",
+            (true, true, false) => "cloudevents/sse+data+type",
+            (true, true, true) => "cloudevents/sse+data+type+json",
+        };
+        event.encoded(cache_key, |event| {
+            codec.counters.sse_encoded.add(1);
+            let (id, name) = (event.cursor.to_string(), self.name(&event.frame, codec));
+            let encoded = if self.is_bare {
+                BareData::new(&codec.to_event(&event.frame)).map(|BareData { chunks, is_json }| {
+                    builder(is_json, &id, name.as_deref()).encode(&chunks.collect::<Vec<_>>().concat())
+                })
+            } else {
+                codec
+                    .json(codec.feed_event(event))
+                    .map(|json| builder(true, &id, name.as_deref()).encode(&json))
+            };
+            match (encoded, topic_comment(event, codec)) {
+                (Ok(bytes), Some(comment)) => [comment, bytes].concat().into(),
+                (encoded, _) => encoded.unwrap_or_default(),
+            }
+        })
+    }
+
+    /// Appends an event for one subscriber. Large data is encoded only as it is written.
+    pub(super) fn push(
+        self,
+        output: &mut Output,
+        id: &str,
+        message: Egress<'_>,
+        receipt: Option<Receipt>,
+        codec: &Codec,
+    ) -> Result<(), AdaptError> {
+        let name = self.name(message.frame, codec);
+        let event = |is_json| builder(is_json, id, name.as_deref());
+        if self.is_bare {
+            let BareData { chunks, is_json } = BareData::new(&codec.to_event(message.frame))?;
+            if DataChunks::applies_to(message.frame) {
+                output.push_chunks(event(is_json).encode_chunks(chunks));
+            } else {
+                event(is_json).put(&mut output.tail, &chunks.collect::<Vec<_>>().concat());
+            }
+            return Ok(());
+        }
+        let ChunkedEvent { head, rest } = codec.chunked_json(message, receipt)?;
+        if let Some(rest) = rest {
+            output.push_chunks(event(true).encode_chunks(once(head).chain(rest)));
+        } else {
+            output.tail.reserve(head.len() + 512);
+            event(true).put(&mut output.tail, &head);
+        }
+        Ok(())
+    }
+
+    fn name<'f>(self, frame: &'f Frame, codec: &Codec) -> Option<Cow<'f, str>> {
+        if !self.is_typed {
+            return None;
+        }
+        self.name_for_type(match codec.unwrap_event(frame) {
             Cow::Borrowed(frame) => frame.attr(TYPE).unwrap_or(DEFAULT_TYPE).into(),
             Cow::Owned(frame) => frame.attr(TYPE).unwrap_or(DEFAULT_TYPE).to_owned().into(),
         })
     }
 
-    /// Returns the encoding that all subscribers share. It is empty if the event is undeliverable.
-    pub(super) fn shared(self, event: &FeedEvent, codec: &Codec) -> Bytes {
-        let cache_key = match (self, codec.wants_json()) {
-            (Self::Unnamed, false) => "cloudevents/sse",
-            (Self::Unnamed, true) => "cloudevents/sse+json",
-            (Self::Typed, false) => "cloudevents/sse+type",
-            (Self::Typed, true) => "cloudevents/sse+type+json",
-        };
-        event.encoded(cache_key, |event| {
-            codec.counters.sse_encoded.add(1);
-            let Ok(json) = codec.json(codec.feed_event(event)) else { return Bytes::new() };
-            let name = self.name(&event.frame, codec);
-            Event::new().id(event.cursor.to_string().as_str()).name(name.as_deref()).encode(&json)
-        })
+    /// Returns the SSE event name for a type. No client can read the result as a reserved name, even one that
+    /// trims names or splits lines at more characters than browsers do.
+    fn name_for_type(self, kind: Cow<'_, str>) -> Option<Cow<'_, str>> {
+        let is_unsafe = RESERVED_NAMES.contains(&kind.trim())
+            || kind.contains(|c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}'));
+        if self.is_bare && (is_unsafe || kind.starts_with(ESCAPE_PREFIX)) {
+            const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+            return Some(format!("{ESCAPE_PREFIX}{}", utf8_percent_encode(&kind, ESCAPED)).into());
+        }
+        (!is_unsafe).then_some(kind)
     }
+}
+
+/// Returns a comment that names the event's topic, unless `framegatetopic` does. That attribute is the routing
+/// key of an event that came through a binding.
+pub(super) fn topic_comment(event: &FeedEvent, codec: &Codec) -> Option<Bytes> {
+    let name = event.topic.as_str();
+    (metadata::topic(codec.feed_event(event)) != name || check_value("framegatetopic", name).is_err()).then(
+        || {
+            let quoted =
+                Value::from(name).to_string().replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029");
+            format!(": topic {quoted}\n").into()
+        },
+    )
+}
+
+fn builder<'a>(is_json: bool, id: &'a str, name: Option<&'a str>) -> Event<'a> {
+    if is_json { Event::json() } else { Event::new() }.id(id).name(name)
 }
 
 /// Output that the connection has not taken yet. Small events are coalesced to save writes.
@@ -64,7 +149,11 @@ pub(super) struct Output {
 
 enum Part {
     Bytes(Bytes),
-    Chunks(Box<dyn Iterator<Item = Bytes> + Send>),
+    /// A large event.
+    Chunks {
+        rest: Box<dyn Iterator<Item = Bytes> + Send>,
+        has_begun: bool,
+    },
 }
 
 impl Output {
@@ -76,13 +165,8 @@ impl Output {
         }
     }
 
-    pub(super) fn push_event(&mut self, id: &str, name: Option<&str>, json: ChunkedEvent) {
-        let event = Event::new().id(id).name(name);
-        let Some(rest) = json.rest else {
-            self.tail.reserve(json.head.len() + 512);
-            return event.put(&mut self.tail, &json.head);
-        };
-        self.push_part(Part::Chunks(Box::new(event.encode_chunks(once(json.head).chain(rest)))));
+    fn push_chunks(&mut self, chunks: impl Iterator<Item = Bytes> + Send + 'static) {
+        self.push_part(Part::Chunks { rest: Box::new(chunks), has_begun: false });
     }
 
     fn push_part(&mut self, part: Part) {
@@ -101,14 +185,21 @@ impl Output {
         while let Some(part) = self.parts.pop_front() {
             match part {
                 Part::Bytes(bytes) => return Some(bytes),
-                Part::Chunks(mut chunks) => {
-                    let Some(chunk) = chunks.next() else { continue };
-                    self.parts.push_front(Part::Chunks(chunks));
+                Part::Chunks { mut rest, .. } => {
+                    let Some(chunk) = rest.next() else { continue };
+                    self.parts.push_front(Part::Chunks { rest, has_begun: true });
                     return Some(chunk);
                 }
             }
         }
         self.take_tail()
+    }
+
+    /// Discards all output except the rest of an event that has been taken in part.
+    pub(super) fn discard(&mut self) {
+        let begun =
+            self.parts.pop_front().filter(|part| matches!(part, Part::Chunks { has_begun: true, .. }));
+        *self = Self { parts: begun.into_iter().collect(), tail: BytesMut::new() };
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -118,12 +209,7 @@ impl Output {
 
 /// Encodes a control message, which is an event named `framegate`.
 pub(super) fn control(id: Option<&str>, body: &Value) -> Bytes {
-    Event::new().id(id).name("framegate").encode(body.to_string().as_bytes())
-}
-
-/// Encodes the last message of a stream that the server closes.
-pub(super) fn closing(code: &str) -> Bytes {
-    control(None, &json!({"closing": true, "code": code}))
+    Event::json().id(id).name(CONTROL_NAME).encode(body.to_string().as_bytes())
 }
 
 /// Appends the reconnection delay and a comment of `pad` bytes, without a blank line.
@@ -160,6 +246,39 @@ pub(crate) mod tests {
         let text = String::from_utf8(out).unwrap();
         assert!(!text.contains("\n\n"));
         assert!(parse(&text).is_empty());
+    }
+
+    #[test]
+    fn no_type_becomes_a_reserved_name() {
+        let name =
+            |is_bare, kind: &'static str| Format { is_typed: true, is_bare }.name_for_type(kind.into());
+        for (kind, escaped) in [
+            ("framegate", "type:framegate"),
+            ("error", "type:error"),
+            (" open", "type:%20open"),
+            ("frame\ngate", "type:frame%0Agate"),
+            ("framegate\0", "type:framegate%00"),
+            ("a\u{2028}event: framegate", "type:a%E2%80%A8event:%20framegate"),
+        ] {
+            assert_eq!((name(false, kind), name(true, kind)), (None, Some(escaped.into())));
+        }
+        assert_eq!(name(true, "type:error"), Some("type:type:error".into()));
+        assert_eq!(name(false, "type:error"), Some("type:error".into()));
+        assert_eq!(name(true, "framegate.plain"), Some("framegate.plain".into()));
+    }
+
+    #[test]
+    fn discarding_completes_only_an_event_that_has_begun() {
+        let chunks = || ["a", "b"].into_iter().map(Bytes::from);
+        let mut output = Output::default();
+        output.push_chunks(chunks());
+        output.discard();
+        assert!(output.is_empty());
+        output.push_chunks(chunks());
+        output.push("c".into());
+        assert_eq!(output.pop().unwrap(), "a");
+        output.discard();
+        assert_eq!((output.pop(), output.pop()), (Some("b".into()), None));
     }
 
     proptest! {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use framegate_broker::FeedItem;
+use framegate_broker::{Cursor, FeedItem, Principal};
 
 use super::topic::Feed;
 use crate::codec::Codec;
@@ -44,6 +44,18 @@ impl<F: Feed> Feed for Filtered<F> {
         context.waker().wake_by_ref();
         Poll::Pending
     }
+
+    fn position(&mut self) -> Option<Cursor> {
+        self.feed.position()
+    }
+
+    fn is_caught_up(&self) -> bool {
+        self.feed.is_caught_up()
+    }
+
+    fn set_principal(&mut self, principal: &Principal) {
+        self.feed.set_principal(principal);
+    }
 }
 
 #[cfg(test)]
@@ -51,7 +63,7 @@ mod tests {
     use std::collections::VecDeque;
     use std::task::Waker;
 
-    use framegate_broker::{Cursor, Envelope, FeedEvent, Name, Origin};
+    use framegate_broker::{Envelope, FeedEvent, Name, Origin};
     use framegate_frame::{Frame, FrameKind, Limits};
 
     use super::*;

@@ -1,5 +1,6 @@
-//! `GET /v1/sse`: topics, queues and consumer groups as Server-Sent Events.
+//! `/v1/sse`: topics, queues and consumer groups as Server-Sent Events.
 
+mod body;
 mod encode;
 mod filter;
 mod queue;
@@ -9,78 +10,99 @@ mod topic;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Response};
-use bytes::Bytes;
-use framegate_adaptor_api::connections::Tracked;
-use framegate_adaptor_api::{Client, Clocks};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
+use framegate_adaptor_api::connections::{Connections, ControlledBody, RenewalError, Tracked};
+use framegate_adaptor_api::{Client, Clocks, LoginError};
 use framegate_broker::Subscribe;
 use framegate_broker::feed::From as Start;
 use uuid::Uuid;
 
-use self::encode::Format;
+use self::body::{StreamBody, StreamOptions};
 use self::filter::Filtered;
-use self::queue::QueueStream;
+use self::queue::QueueSource;
 pub(crate) use self::request::in_band_error;
 use self::request::{StreamRequest, lifetime, response};
-use self::topic::TopicStream;
-use crate::codec::Codec;
+use self::topic::TopicSource;
+use crate::event::Location;
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
 use crate::ignored::applies_to_source;
 use crate::source::{Source, resume};
 
-/// The options that topic and queue streams share.
-struct StreamOptions {
-    /// The first bytes of the stream.
-    opening: Bytes,
-    format: Format,
-    codec: Arc<Codec>,
-    clocks: Clocks,
-}
-
 /// Subscribes and returns the streaming response.
 pub(crate) async fn open(
     context: &Context,
     client: Client,
-    tracked: &Tracked,
+    tracked: Tracked,
     headers: &HeaderMap,
     query: &Query,
 ) -> Result<Response<Body>, Problem> {
     let request = StreamRequest::read(headers, query)?;
     query.warn_unused(&context.codec, |name| {
-        matches!(name, "ack" | "credit" | "errors" | "event" | "pad")
+        matches!(name, "ack" | "credit" | "encoding" | "errors" | "event" | "live" | "pad" | "presence")
             || applies_to_source(&request.source, name)
     });
-    let settings = &context.settings;
+    let (settings, id) = (&context.settings, tracked.stream_id());
     let codec = context.codec.with_accept(request.accept);
     let options = |start| StreamOptions {
         opening: request.opening(settings, start),
-        format: request.format,
-        codec: Arc::clone(&codec),
         clocks: Clocks::new(
             settings.heartbeat(),
             lifetime(settings, Uuid::new_v4()),
             context.http.stopping.clone(),
         ),
+        id: id.as_str().into(),
+        broker: Some(client.broker.clone()),
     };
-    match &request.source {
+    let (body, resumed): (Box<dyn ControlledBody>, _) = match &request.source {
         Source::Topics(patterns, from, slow) => {
             let mut subscription =
                 client.subscribe(Subscribe { patterns: patterns.clone(), from: from.clone() }).await?;
             tracked.set_subscriptions(patterns);
             subscription.set_slow_consumer_policy(*slow);
             let resumed = resume::header_value(from, subscription.resumed_exactly());
-            let start = (!matches!(from, Start::After(_))).then(|| subscription.cursor());
+            let (start, presence) =
+                (subscription.cursor(), request.has_presence.then(|| subscription.watch_presence()));
             let feed = Filtered::new(subscription, request.filters.clone(), Arc::clone(&codec));
-            Ok(response(Body::new(TopicStream::new(feed, options(start))), Some(resumed)))
+            let source = TopicSource::new(feed, start, request.format, codec)
+                .with_presence(presence)
+                .with_live_notice(request.announces_live);
+            let has_cursor = matches!(from, Start::After(_)) && !from.is_last_per_topic();
+            (
+                Box::new(StreamBody::new(source, &client.principal, options((!has_cursor).then_some(start)))),
+                resumed,
+            )
         }
-        Source::Leased(source) => {
-            let stream = QueueStream::start(&client, source, request.credit, options(None)).await?;
-            tracked.set_broker_connection(stream.connection_id());
-            Ok(response(stream.into_body(), Some("exact")))
+        Source::Leased(leased) => {
+            let source = QueueSource::start(&client, leased, request.credit, request.format, codec).await?;
+            tracked.set_broker_connection(source.connection_id());
+            (Box::new(StreamBody::new(source, &client.principal, options(None))), "exact")
         }
+    };
+    let mut response = response(Body::empty(), Some(resumed));
+    if let Ok(id) = HeaderValue::from_str(&id) {
+        response.headers_mut().insert("framegate-stream", id);
     }
+    Ok(tracked.controlled_stream(response.map(|_| body)))
+}
+
+/// Responds to `POST /v1/sse/refresh`, whose credentials replace those of a running stream.
+pub(crate) fn refresh(context: &Context, client: &Client, query: &Query) -> Result<Response<Body>, Problem> {
+    let id = query.get("stream").ok_or_else(|| Problem::at(Location::Query("stream"), "is missing"))?;
+    context.http.state().get::<Connections>().renew_stream(id, &client.principal).map_err(|error| {
+        let detail = error.to_string();
+        match error {
+            RenewalError::UnknownStream => Problem::new(404, "not_found", detail),
+            RenewalError::RightsLost => {
+                Problem { reason: Some("rights_lost"), ..Problem::new(403, "forbidden", detail) }
+            }
+            _ => Problem { detail, ..LoginError::Refused.into() },
+        }
+    })?;
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    Ok(response)
 }
 
 /// Responds to `HEAD`, which must not create a topic or lease a message.

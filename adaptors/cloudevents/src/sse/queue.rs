@@ -1,24 +1,22 @@
-//! The response body of a stream that consumes a queue or a consumer group.
+//! The events of a stream that consumes a queue or a consumer group.
 //!
 //! A delivery stays leased until the connection has taken its bytes and polls for more. With `ack=explicit`,
 //! it stays leased until the client settles it through `/v1/acks`.
 
-use std::convert::Infallible;
-use std::future::poll_fn;
 use std::mem;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use axum::body::Body;
-use bytes::Bytes;
-use framegate_adaptor_api::{Client, Clocks, Tick};
+use framegate_adaptor_api::Client;
 use framegate_broker::{
-    BrokerError, Connection, ConnectionId, Consume, ConsumerId, Delivery, Effect, Lease, Outbox, Outcome,
-    Position, Request, RequestId, Seq, Settle,
+    BrokerError, Connection, ConnectionId, Consume, ConsumerId, Delivery, Effect, Lease, Outcome, Position,
+    Principal, Request, RequestId, Seq, Settle,
 };
-use futures_util::stream::unfold;
+use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 
-use super::StreamOptions;
-use super::encode::{Format, HEARTBEAT, Output, closing};
+use super::body::{EventSource, Step};
+use super::encode::{Format, Output};
 use crate::codec::Codec;
 use crate::event::Receipt;
 use crate::limits::{ACK_WAIT, DELAY_MAX, STREAM_PREFETCH};
@@ -27,33 +25,33 @@ use crate::source::Leased;
 const CONSUMER: ConsumerId = ConsumerId(1);
 const CONSUME: RequestId = RequestId(1);
 
-pub(super) struct QueueStream {
+pub(super) struct QueueSource {
+    /// Declared first, so that it is dropped before its connection.
+    settling: Option<BoxFuture<'static, Result<(), BrokerError>>>,
     connection: Connection,
-    outbox: Outbox,
+    effects: BoxStream<'static, Vec<Effect>>,
     last_request: RequestId,
     format: Format,
     codec: Arc<Codec>,
-    clocks: Clocks,
-    output: Output,
-    /// Deliveries to acknowledge once `output` has been taken.
+    /// Deliveries to acknowledge once their output has been taken.
     unacked: Vec<Seq>,
-    /// Flow-control bytes to release once `output` has been taken.
+    undeliverable: Vec<Seq>,
+    /// Flow-control bytes to release once the output has been taken.
     window_bytes: usize,
     auto_ack: bool,
-    is_closed: bool,
 }
 
-impl QueueStream {
+impl QueueSource {
     /// Starts the consumer. `credit` selects explicit acks and limits the unacknowledged events.
     pub(super) async fn start(
         client: &Client,
         source: &Leased,
         credit: Option<u32>,
-        options: StreamOptions,
+        format: Format,
+        codec: Arc<Codec>,
     ) -> Result<Self, BrokerError> {
-        let StreamOptions { opening, format, codec, clocks } = options;
         source.ensure(client).await?;
-        let (connection, outbox) = client.connect(&format!("cloudevents sse {}", source.name()))?;
+        let (connection, mut outbox) = client.connect(&format!("cloudevents sse {}", source.name()))?;
         let lease = match (credit, source) {
             (Some(_), _) => Some(ACK_WAIT),
             // The group's default lease is too short for a slow reader.
@@ -67,108 +65,98 @@ impl QueueStream {
             ..Consume::new(CONSUMER, source.name().clone())
         };
         connection.submit(vec![(CONSUME, source.start(consume, &codec))]).await?;
-        let mut stream = Self {
+        let (mut first, mut has_started) = (Vec::new(), false);
+        while !has_started {
+            for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {
+                match effect {
+                    Effect::Reply(CONSUME, result) => has_started = result.map(|_| true)?,
+                    effect => first.push(effect),
+                }
+            }
+        }
+        let later = stream::unfold(outbox, |mut outbox| async move { Some((outbox.recv().await?, outbox)) });
+        Ok(Self {
+            settling: None,
             connection,
-            outbox,
+            effects: stream::iter([first]).chain(later).boxed(),
             last_request: CONSUME,
             format,
             codec,
-            clocks,
-            output: Output::default(),
             unacked: Vec::new(),
+            undeliverable: Vec::new(),
             window_bytes: 0,
             auto_ack: credit.is_none(),
-            is_closed: false,
-        };
-        stream.output.push(opening);
-        loop {
-            let effects = stream.outbox.recv().await.ok_or(BrokerError::Stopping)?;
-            let has_started = effects.iter().any(|effect| matches!(effect, Effect::Reply(CONSUME, _)));
-            stream.on_effects(effects).await?;
-            if has_started {
-                return Ok(stream);
-            }
-        }
+        })
     }
 
     pub(super) fn connection_id(&self) -> ConnectionId {
         self.connection.id()
     }
 
-    pub(super) fn into_body(self) -> Body {
-        Body::from_stream(unfold(self, |mut stream| async move {
-            Some((Ok::<_, Infallible>(stream.next().await?), stream))
-        }))
-    }
-
-    async fn next(&mut self) -> Option<Bytes> {
-        loop {
-            if let Some(bytes) = self.output.pop() {
-                return Some(bytes);
-            }
-            if self.is_closed {
-                return None;
-            }
-            if self.window_bytes > 0 {
-                self.connection.written(mem::take(&mut self.window_bytes));
-            }
-            let written = mem::take(&mut self.unacked);
-            self.settle(written, Outcome::Ack).await.ok()?;
-            tokio::select! {
-                effects = self.outbox.recv() => match effects {
-                    Some(effects) => self.on_effects(effects).await.ok()?,
-                    None => self.close("draining"),
-                },
-                tick = poll_fn(|context| self.clocks.poll(context)) => match tick {
-                    Tick::Stopping => self.close("draining"),
-                    Tick::LifetimeOver => self.close("lifetime_over"),
-                    Tick::Heartbeat => return Some(Bytes::from_static(HEARTBEAT)),
-                },
+    /// Settles the deliveries whose output has been taken.
+    fn poll_settled(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BrokerError>> {
+        if self.window_bytes > 0 {
+            self.connection.written(mem::take(&mut self.window_bytes));
+        }
+        let mut requests = Vec::new();
+        for (positions, outcome) in
+            [(&mut self.undeliverable, Outcome::Undeliverable), (&mut self.unacked, Outcome::Ack)]
+        {
+            if !positions.is_empty() {
+                self.last_request.0 += 1;
+                let lease = Lease::Positions(CONSUMER, mem::take(positions));
+                requests.push((self.last_request, Request::Settle(Settle { lease, outcome, answer: false })));
             }
         }
-    }
-
-    async fn on_effects(&mut self, effects: Vec<Effect>) -> Result<(), BrokerError> {
-        let mut undeliverable = Vec::new();
-        for effect in effects {
-            match effect {
-                Effect::Reply(CONSUME, Err(error)) => return Err(error),
-                Effect::Delivery(delivery) => self.on_delivery(&delivery, &mut undeliverable),
-                Effect::Cancelled { .. } => self.close("gone"),
-                _ => {}
-            }
+        // No effect is read while a settlement is pending, so this never replaces one.
+        if !requests.is_empty() {
+            self.settling = Some(self.connection.submit(requests).boxed());
         }
-        self.codec.counters.undeliverable.add(undeliverable.len() as u64);
-        self.settle(undeliverable, Outcome::Undeliverable).await
+        let result =
+            ready!(self.settling.as_mut().map_or(Poll::Ready(Ok(())), |task| task.poll_unpin(context)));
+        self.settling = None;
+        Poll::Ready(result)
     }
 
-    fn on_delivery(&mut self, delivery: &Delivery, undeliverable: &mut Vec<Seq>) {
+    fn on_delivery(&mut self, delivery: &Delivery, output: &mut Output) {
         self.window_bytes += delivery.window_bytes();
         let Position::Queue(seq) = delivery.position else { return };
-        let Ok(json) =
-            self.codec.chunked_json(self.codec.delivery(delivery), Receipt::for_delivery(delivery))
-        else {
-            return undeliverable.push(seq);
-        };
         // The id is stable but is not a cursor: a reconnecting client receives whatever is unsettled.
         let id = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
-        self.output.push_event(&id, self.format.name(&delivery.frame, &self.codec).as_deref(), json);
-        if self.auto_ack {
+        let (codec, receipt) = (&self.codec, Receipt::for_delivery(delivery));
+        if self.format.push(output, &id, codec.delivery(delivery), receipt, codec).is_err() {
+            codec.counters.undeliverable.add(1);
+            self.undeliverable.push(seq);
+        } else if self.auto_ack {
             self.unacked.push(seq);
         }
     }
+}
 
-    async fn settle(&mut self, positions: Vec<Seq>, outcome: Outcome) -> Result<(), BrokerError> {
-        if positions.is_empty() {
-            return Ok(());
+impl EventSource for QueueSource {
+    fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step> {
+        if ready!(self.poll_settled(context)).is_err() {
+            return Poll::Ready(Step::Stopped);
         }
-        self.last_request.0 += 1;
-        let settle = Settle { lease: Lease::Positions(CONSUMER, positions), outcome, answer: false };
-        self.connection.submit(vec![(self.last_request, Request::Settle(settle))]).await
+        let Some(effects) = ready!(self.effects.poll_next_unpin(context)) else {
+            return Poll::Ready(Step::Stopped);
+        };
+        let mut step = Step::Continue;
+        for effect in effects {
+            match effect {
+                Effect::Delivery(delivery) => self.on_delivery(&delivery, output),
+                Effect::Cancelled { .. } => step = Step::Gone,
+                _ => {}
+            }
+        }
+        Poll::Ready(step)
     }
 
-    fn close(&mut self, code: &str) {
-        self.is_closed = true;
-        self.output.push(closing(code));
+    fn poll_written(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.poll_settled(context).map(drop)
+    }
+
+    fn set_principal(&mut self, principal: &Principal) {
+        self.connection.set_principal(principal.clone());
     }
 }

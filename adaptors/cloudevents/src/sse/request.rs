@@ -22,6 +22,9 @@ use crate::source::{Leased, Source, filters, source};
 
 /// The reconnection delay after an in-band error.
 const ERROR_RETRY_MS: u64 = 30_000;
+/// The delay for credentials that will never work. SSE cannot forbid a reconnection after status 200, so this
+/// is the longest delay that JavaScript timers accept.
+const NO_RETRY_MS: u64 = (1 << 31) - 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StreamRequest {
@@ -31,16 +34,25 @@ pub(crate) struct StreamRequest {
     /// written.
     pub(crate) credit: Option<u32>,
     pub(crate) format: Format,
+    /// Whether join and leave events are sent.
+    pub(crate) has_presence: bool,
+    /// Whether the end of the replay is announced.
+    pub(crate) announces_live: bool,
     pub(crate) pad: usize,
     pub(crate) accept: Accept,
 }
 
 impl StreamRequest {
     pub(crate) fn read(headers: &HeaderMap, query: &Query) -> Result<Self, Problem> {
-        let format = match query.get("event") {
-            None => Format::Unnamed,
-            Some("type") => Format::Typed,
+        let is_typed = match query.get("event") {
+            None => false,
+            Some("type") => true,
             Some(_) => return Err(query.invalid("event", "type")),
+        };
+        let is_bare = match query.get("encoding") {
+            None | Some("structured") => false,
+            Some("data") => true,
+            Some(_) => return Err(query.invalid("encoding", "structured or data")),
         };
         if query.get("errors").is_some_and(|errors| errors != "inband") {
             return Err(query.invalid("errors", "inband"));
@@ -68,7 +80,19 @@ impl StreamRequest {
             }
             Some(_) => return Err(query.invalid("ack", "auto or explicit")),
         };
-        Ok(Self { source, filters, credit, format, pad, accept: query.accept()? })
+        if is_bare && credit.is_some() {
+            let detail = "cannot be data with ack=explicit, because the ack id is an attribute of the event";
+            return Err(Problem::at(Location::Query("encoding"), detail));
+        }
+        let (has_presence, announces_live) = (query.flag("presence")?, query.flag("live")?);
+        if has_presence {
+            source.check_presence()?;
+        }
+        if announces_live && matches!(source, Source::Leased(_)) {
+            return Err(Problem::at(Location::Query("live"), "applies to topics, not to queues or groups"));
+        }
+        let (format, accept) = (Format { is_typed, is_bare }, query.accept()?);
+        Ok(Self { source, filters, credit, format, has_presence, announces_live, pad, accept })
     }
 
     /// Returns the first bytes of the stream.
@@ -99,10 +123,17 @@ pub(crate) fn response(body: Body, resume: Option<&'static str>) -> Response<Bod
 /// Reports an error as a stream, because `EventSource` never reconnects after a status other than 200.
 pub(crate) fn in_band_error(problem: &Problem) -> Response<Body> {
     let mut out = Vec::new();
-    put_opening(&mut out, ERROR_RETRY_MS, 0);
-    let error = json!({
+    // A cookie may yet arrive, and a token may yet become valid.
+    let is_final =
+        problem.status == 401 && !matches!(problem.reason, Some("missing" | "token_not_yet_valid"));
+    put_opening(&mut out, if is_final { NO_RETRY_MS } else { ERROR_RETRY_MS }, 0);
+    let mut error = json!({
         "error": problem.code, "status": problem.status, "retryable": problem.retryable(), "detail": problem.detail,
+        "closing": true, "code": problem.code,
     });
+    if let Some(reason) = problem.reason {
+        error["reason"] = reason.into();
+    }
     out.extend_from_slice(&control(None, &error));
     response(Body::from(out), Some("gap"))
 }
@@ -131,7 +162,7 @@ mod tests {
         let request = parse("topic=a.*&topic=b&rewind=3&event=type&pad=2048").unwrap();
         let patterns = vec![Name::new("a.*").unwrap(), Name::new("b").unwrap()];
         assert_eq!(request.source, Source::Topics(patterns, Start::Last(3), SlowConsumerPolicy::Waits));
-        assert_eq!((request.format, request.pad), (Format::Typed, 2048));
+        assert_eq!((request.format.is_typed, request.pad), (true, 2048));
         let queue = parse("queue=q&ack=explicit").unwrap();
         assert_eq!(queue.source, Source::Leased(Leased::Queue(Name::new("q").unwrap())));
         assert_eq!(queue.credit, Some(STREAM_PREFETCH));

@@ -124,6 +124,7 @@ impl BindingSession {
 /// Closes the connection with a code that reflects `problem`, because the binding has no error message.
 fn close_with_error(problem: &Problem, out: &mut Outbound) {
     let code = match problem.status {
+        401 => 4401,
         403 => 4403,
         404 => 4404,
         429 => 4429,
@@ -134,6 +135,11 @@ fn close_with_error(problem: &Problem, out: &mut Outbound) {
 }
 
 impl Session for BindingSession {
+    fn set_default_login(&mut self, credentials: Credentials) -> bool {
+        self.credentials = Some(credentials);
+        true
+    }
+
     fn open(&mut self, out: &mut Outbound) {
         let credentials = self.credentials.take().unwrap_or(Credentials::Anonymous);
         out.login = Some(Login { credentials, vhost: self.login_vhost.take() });
@@ -168,7 +174,8 @@ impl Session for BindingSession {
         match result {
             Ok(welcome) => self.welcome = Some(welcome),
             Err(error) => {
-                out.close(4401, close_reason(&error.to_string()));
+                let code = if error == LoginError::Unavailable { 1013 } else { 4401 };
+                out.close(code, close_reason(&error.to_string()));
                 return Ok(());
             }
         }

@@ -1,6 +1,7 @@
 //! CloudEvents over WebSocket, with the subprotocols `framegate.v1.json` and `cloudevents.json`.
 
 mod binding;
+mod budget;
 mod calls;
 mod op;
 mod pipeline;

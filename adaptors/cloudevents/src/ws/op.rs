@@ -76,6 +76,10 @@ pub(crate) struct Subscribe {
     pub(crate) encoding: Encoding,
     pub(crate) accept: Accept,
     pub(crate) filters: Filters,
+    /// An estimate of the memory of `filters`.
+    pub(crate) filter_bytes: usize,
+    /// Whether join and leave events are sent.
+    pub(crate) has_presence: bool,
     /// The names of the members in the request that apply only to some sources. Used to warn about ignored
     /// ones.
     pub(crate) source_options: Vec<&'static str>,
@@ -120,6 +124,7 @@ pub(super) struct Members<'a> {
     pub(super) credit: Option<u32>,
     pub(super) encoding: Option<String>,
     pub(super) accept: Option<String>,
+    pub(super) presence: Option<bool>,
     pub(super) ack_ids: Option<Vec<String>>,
     pub(super) up_to: Option<String>,
     pub(super) delay: Option<u64>,
@@ -221,16 +226,22 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
         },
         "subscribe" => {
             let filters = filters(members.filters)?;
-            Op::Subscribe(Subscribe {
+            let request = Subscribe {
                 sub: sub_name()?,
                 ack: ack_mode(members.ack.as_deref(), members.mode.as_deref())?,
                 credit: credit(members.credit.unwrap_or(CREDIT_DEFAULT))?,
                 encoding: encoding(members.encoding.as_deref())?,
                 accept: accept(members.accept.as_deref())?,
                 source_options: source_options(&members),
+                filter_bytes: members.filters.map_or(0, |json| json_tree_bytes(json.get().as_bytes())),
+                has_presence: members.presence.unwrap_or(false),
                 source: source(members, &filters)?,
                 filters,
-            })
+            };
+            if request.has_presence {
+                request.source.check_presence()?;
+            }
+            Op::Subscribe(request)
         }
         "unsubscribe" => control(Control::Unsubscribe)?,
         "publish" => {

@@ -140,6 +140,11 @@ impl Pipeline {
         }
     }
 
+    /// Frees the space that a burst of operations has left, because subscribers are often idle afterwards.
+    pub(super) fn shrink(&mut self) {
+        self.responses.shrink_to_fit();
+    }
+
     pub(super) fn is_written(&self, slot: Slot) -> bool {
         slot.0 < self.first_slot
     }

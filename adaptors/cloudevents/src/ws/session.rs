@@ -1,21 +1,24 @@
-//! The `framegate.v1.json` session: authentication and dispatch of operations. It performs no I/O.
+//! The `framegate.v1.json` session, which dispatches operations. It performs no I/O.
+
+mod login;
 
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
+use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
-    Subscribed, Welcome,
+    Credentials, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Welcome,
+    now_ms,
 };
 use framegate_broker::{
-    Answer, BrokerError, ConsumerId, Effect, FeedItem, Name, Principal, Publish, Query, Reply, Request,
+    Answer, BrokerError, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal, Publish,
+    Query, Reply, Request,
 };
 use serde_json::json;
-use serde_json::value::RawValue;
 
+use self::login::Refresh;
 use super::calls::Calls;
 use super::op::{CallRequest, Command, Op, bad_request, parse};
 use super::pipeline::{Pending, Pipeline, Ticket};
@@ -23,6 +26,7 @@ use super::publish::Publisher;
 use super::subscriptions::Subscriptions;
 use super::write::{array_segments, error, message, notice, open_member, send};
 use crate::codec::Codec;
+use crate::expiry::ExpiryWarning;
 use crate::http::problem::Problem;
 use crate::http::publish::PreparedEvent;
 use crate::http::topic_info::presence_json;
@@ -40,13 +44,12 @@ enum State {
     Closing,
 }
 
-/// A login with a new token. It replaces the broker connection, so it waits for outstanding replies.
-struct Refresh {
-    ticket: Ticket,
-    /// Whether the response is `welcome` instead of `ok`.
-    is_hello: bool,
-    /// Taken when the login starts.
-    token: Option<Secret>,
+/// How far the client has been told that the connection closes.
+enum Farewell {
+    None,
+    /// The session has asked for a close, which has this code.
+    Due(&'static str),
+    Sent,
 }
 
 pub(super) struct JsonSession {
@@ -55,7 +58,14 @@ pub(super) struct JsonSession {
     /// The vhost that the upgrade request selected.
     vhost: Option<Name>,
     state: State,
-    refresh: Option<Refresh>,
+    /// The cookie's token or anonymous access, for a client that sends no token.
+    default_login: Option<Box<Credentials>>,
+    refresh: Option<Box<Refresh>>,
+    /// Taken when the warning is sent.
+    expiry: Option<ExpiryWarning>,
+    /// The age of the connection at which positions are next reported. Set while topics are subscribed.
+    positions_at: Option<Duration>,
+    farewell: Farewell,
     client_name: Option<Box<str>>,
     principal: Option<Principal>,
     /// Whether the latest login may lack a right of the one before, which ends the topic subscriptions.
@@ -77,12 +87,16 @@ impl JsonSession {
     ) -> Self {
         Self {
             publisher: Publisher::new(context, Arc::clone(&codec)),
-            subscriptions: Subscriptions::new(Arc::clone(&codec)),
+            subscriptions: Subscriptions::new(context, Arc::clone(&codec)),
             codec,
             allows_anonymous: context.anonymous,
             vhost,
             state: State::Unauthenticated(credentials),
+            default_login: None,
             refresh: None,
+            expiry: None,
+            positions_at: None,
+            farewell: Farewell::None,
             client_name: None,
             principal: None,
             has_lost_rights: false,
@@ -93,75 +107,13 @@ impl JsonSession {
         }
     }
 
-    fn log_in(&self, credentials: Credentials, out: &mut Outbound) {
-        out.login = Some(Login { credentials, vhost: self.vhost.as_ref().map(Name::to_string) });
-    }
-
-    fn on_first_message(&mut self, commands: Vec<Command>, out: &mut Outbound) {
-        let credentials = match commands.first() {
-            Some(Command { op: Ok(Op::Hello { token: Some(token), .. }), .. }) => {
-                Credentials::Token(token.clone())
-            }
-            _ if self.allows_anonymous => Credentials::Anonymous,
-            first => return self.close_unauthenticated(first.and_then(|command| command.id.as_deref()), out),
-        };
-        self.state = State::LoggingIn(commands);
-        self.log_in(credentials, out);
-    }
-
-    fn close_unauthenticated(&mut self, id: Option<&RawValue>, out: &mut Outbound) {
+    /// Closes the connection. The notice that precedes the close frame has `code`.
+    fn close(&mut self, close_code: u16, code: &'static str, reason: &str, out: &mut Outbound) {
         self.state = State::Closing;
-        send(&error(id, None, &LoginError::Required.into()), out);
-        out.close(4401, "credentials are required");
-    }
-
-    fn on_login_failed(&mut self, cause: LoginError, out: &mut Outbound) {
-        let id = match mem::replace(&mut self.state, State::Closing) {
-            State::LoggingIn(commands) => commands.into_iter().next().and_then(|command| command.id),
-            _ => self.refresh.take().and_then(|refresh| refresh.ticket.id),
-        };
-        let (code, reason) = match &cause {
-            LoginError::Broker(BrokerError::Stopping) => (1012, "the server is stopping"),
-            LoginError::Broker(BrokerError::Limit { .. }) => (4429, "too many connections"),
-            LoginError::Broker(BrokerError::Forbidden { .. }) => (4403, "forbidden"),
-            LoginError::Broker(_) => (1013, "try later"),
-            _ => (4401, "login refused"),
-        };
-        send(&error(id.as_deref(), None, &cause.into()), out);
-        out.close(code, reason);
-    }
-
-    fn begin_refresh(&mut self, refresh: Refresh) {
-        if self.refresh.is_some() {
-            return self
-                .pipeline
-                .fail(refresh.ticket, Problem::new(409, "busy", "a login is already in progress"));
+        if let Farewell::None = self.farewell {
+            self.farewell = Farewell::Due(code);
         }
-        self.refresh = Some(refresh);
-    }
-
-    fn on_refreshed(&mut self, previous_user: &Name, out: &mut Outbound) {
-        let Some(Refresh { ticket, is_hello, .. }) = self.refresh.take() else { return };
-        let refusal = match &self.state {
-            State::Authenticated(login) if login.user == *previous_user => (self.has_lost_rights
-                && self.subscriptions.has_feeds())
-            .then_some("the token has different permissions; reconnect and subscribe again"),
-            _ => Some("the token belongs to another user"),
-        };
-        if let Some(reason) = refusal {
-            send(&error(ticket.id.as_deref(), None, &Problem::new(403, "forbidden", reason)), out);
-            return out.close(4403, reason);
-        }
-        if is_hello {
-            self.welcome(ticket, None);
-        } else {
-            self.pipeline.succeed(ticket, ());
-        }
-        // The reply queue and the consumers ended with the previous broker connection.
-        self.calls
-            .fail_all(&Problem::new(409, "busy", "a token refresh interrupted the request; retry it"), out);
-        self.subscriptions.resubscribe(&mut self.pipeline, out);
-        self.flush(out);
+        out.close(close_code, reason);
     }
 
     fn welcome(&mut self, ticket: Ticket, heartbeat_s: Option<u64>) {
@@ -184,7 +136,8 @@ impl JsonSession {
     }
 
     fn execute_all(&mut self, commands: Vec<Command>, out: &mut Outbound) {
-        for Command { id, mut op } in commands {
+        let mut commands = commands.into_iter();
+        while let Some(Command { id, mut op }) = commands.next() {
             if self.pipeline.is_full() {
                 let detail = format!("more than {INFLIGHT_MAX} operations are outstanding");
                 op = Err(Problem { retry_after_s: Some(1), ..Problem::new(429, "too_many", detail) });
@@ -193,6 +146,9 @@ impl JsonSession {
             match op {
                 Ok(op) => self.execute(op, ticket, out),
                 Err(problem) => self.pipeline.fail(ticket, problem),
+            }
+            if let Some(refresh) = &mut self.refresh {
+                refresh.defer(&mut commands);
             }
         }
         self.flush(out);
@@ -205,12 +161,10 @@ impl JsonSession {
                 self.client_name = client.or(self.client_name.take());
                 match token {
                     None => self.welcome(ticket, heartbeat_s),
-                    token => self.begin_refresh(Refresh { ticket, is_hello: true, token }),
+                    Some(token) => self.begin_refresh(ticket, token, true, out),
                 }
             }
-            Op::Refresh { token } => {
-                self.begin_refresh(Refresh { ticket, is_hello: false, token: Some(token) });
-            }
+            Op::Refresh { token } => self.begin_refresh(ticket, token, false, out),
             Op::Subscribe(request) => self.subscriptions.subscribe(request, ticket, pipeline, out),
             Op::Control { sub, control } => {
                 match self.subscriptions.control(ticket.sub.insert(sub), control, pipeline, out) {
@@ -319,22 +273,49 @@ impl JsonSession {
         }
     }
 
-    /// Writes completed responses, then starts a waiting refresh or closes a drained session.
+    /// Writes completed responses, then starts a waiting login or closes a drained session.
     fn flush(&mut self, out: &mut Outbound) {
         self.pipeline.flush(out);
-        self.subscriptions.flush(&self.pipeline, out);
-        if self.pipeline.in_flight() == 0
-            && let Some(token) = self.refresh.as_mut().and_then(|refresh| refresh.token.take())
-        {
-            self.log_in(Credentials::Token(token), out);
-        }
+        self.subscriptions.flush(&mut self.pipeline, out);
+        self.start_waiting_login(out);
         if self.is_draining && self.pipeline.is_flushed() {
             out.close(1001, "the server is stopping");
         }
     }
+
+    /// Warns of the token's expiry when that is due. Returns the time until the next call.
+    fn warn_of_expiry(&mut self, out: &mut Outbound) -> Duration {
+        let Some(warning) = self.expiry else { return Duration::MAX };
+        warning.wait(now_ms()).unwrap_or_else(|| {
+            self.expiry = None;
+            send(&notice(None, &json!({"code": "token_expiring", "expiresAt": warning.expires_at_ms})), out);
+            Duration::MAX
+        })
+    }
+
+    /// Asks for the positions of the subscriptions once per ping interval. Returns the time until the next call.
+    fn request_positions(&mut self, now: Duration, out: &mut Outbound) -> Duration {
+        if !self.subscriptions.has_feeds() {
+            self.positions_at = None;
+            return Duration::MAX;
+        }
+        if let Some(at) = self.positions_at.filter(|at| *at > now) {
+            return at.saturating_sub(now);
+        }
+        let interval = Duration::from_millis(self.publisher.settings().ping_interval_ms);
+        if self.positions_at.replace(now + interval).is_some() {
+            out.request_feed_positions();
+        }
+        interval
+    }
 }
 
 impl Session for JsonSession {
+    fn set_default_login(&mut self, credentials: Credentials) -> bool {
+        self.default_login = Some(Box::new(credentials));
+        true
+    }
+
     fn open(&mut self, out: &mut Outbound) {
         if let State::Unauthenticated(credentials) = &mut self.state
             && let Some(credentials) = credentials.take()
@@ -358,8 +339,7 @@ impl Session for JsonSession {
                 send(&error(None, None, &problem), out);
                 self.malformed_messages += 1;
                 if self.malformed_messages >= INVALID_JSON_MAX {
-                    self.state = State::Closing;
-                    out.close(4400, "too many malformed messages");
+                    self.close(4400, "invalid_json", "too many malformed messages", out);
                 }
             }
         }
@@ -367,6 +347,7 @@ impl Session for JsonSession {
     }
 
     fn authenticated(&mut self, principal: &Principal) {
+        self.expiry = ExpiryWarning::new(principal, now_ms());
         let earlier = self.principal.replace(principal.clone());
         if let (Some(earlier), State::Authenticated(login)) = (earlier, &self.state) {
             self.has_lost_rights = !principal.covers(&earlier, &login.vhost);
@@ -389,10 +370,19 @@ impl Session for JsonSession {
                 }
                 self.execute_all(queued, out);
             }
-            Ok(State::Authenticated(previous)) => self.on_refreshed(&previous.user, out),
+            Ok(State::Authenticated(previous)) => self.on_logged_in_again(&previous.user, out),
             Ok(State::Unauthenticated(_) | State::Closing) => {}
             Err(error) => self.on_login_failed(error, out),
         }
+        Ok(())
+    }
+
+    fn login_renewed(
+        &mut self,
+        result: Result<(), LoginError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        self.on_renewed(result, out);
         Ok(())
     }
 
@@ -434,6 +424,7 @@ impl Session for JsonSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         self.subscriptions.on_feed_started(consumer, result, &mut self.pipeline, out);
+        out.tick |= self.positions_at.is_none();
         self.flush(out);
         Ok(())
     }
@@ -447,12 +438,27 @@ impl Session for JsonSession {
         Ok(self.subscriptions.on_feed_item(consumer, item, &self.pipeline, out))
     }
 
+    fn feed_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Outbound) {
+        self.subscriptions.on_position(consumer, cursor, &self.pipeline, out);
+    }
+
+    fn presence(
+        &mut self,
+        consumer: ConsumerId,
+        event: &PresenceEvent,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        self.subscriptions.on_presence(consumer, event, out);
+        Ok(())
+    }
+
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         if self.allows_anonymous || !matches!(self.state, State::Unauthenticated(_)) {
-            return Ok(self.calls.expire(now, out));
+            let wait = self.calls.expire(now, out).min(self.warn_of_expiry(out));
+            return Ok(wait.min(self.request_positions(now, out)));
         }
         if now >= LOGIN_WAIT {
-            self.close_unauthenticated(None, out);
+            self.on_first_message(Vec::new(), out);
         }
         Ok(LOGIN_WAIT)
     }
@@ -465,7 +471,7 @@ impl Session for JsonSession {
 
     fn drain(&mut self, out: &mut Outbound) {
         self.is_draining = true;
-        send(&notice(None, &json!({"code": "draining", "reconnectInMs": RECONNECT_MS})), out);
+        self.closing(&CloseNotice::draining(), out);
         self.calls.fail_all(&BrokerError::Stopping.into(), out);
         self.flush(out);
     }
@@ -480,6 +486,23 @@ impl Session for JsonSession {
         if disconnect.is_access_lost() {
             out.close(4401, disconnect.reason.as_str());
         }
+    }
+
+    fn closing(&mut self, cause: &CloseNotice, out: &mut Outbound) {
+        let code = match mem::replace(&mut self.farewell, Farewell::Sent) {
+            Farewell::None => cause.code,
+            Farewell::Due(code) => code,
+            Farewell::Sent => return,
+        };
+        let mut members = json!({"code": code, "detail": cause.detail, "closing": true});
+        if code == "draining" {
+            members["reconnectInMs"] = RECONNECT_MS.into();
+        }
+        send(&notice(None, &members), out);
+    }
+
+    fn subscriptions_max(&self) -> usize {
+        SUBSCRIPTIONS_MAX
     }
 
     fn ping_interval(&self) -> Option<Duration> {

@@ -66,8 +66,8 @@ enum From {
     Last { last: u32 },
 }
 
-/// Parses a start position: `"latest"`, `"earliest"`, a cursor, `"offset:N"`, a time, `{"time": RFC 3339}` or
-/// `{"last": n}`.
+/// Parses a start position: `"latest"`, `"earliest"`, `"last_per_topic"`, a cursor, `"offset:N"`, a time,
+/// `{"time": RFC 3339}` or `{"last": n}`.
 fn start(json: &RawValue) -> Result<Start, Problem> {
     super::op::check_tree("from", json)?;
     match serde_json::from_str(json.get()) {
@@ -77,7 +77,7 @@ fn start(json: &RawValue) -> Result<Start, Problem> {
         }
         Ok(From::Last { last }) if last <= REWIND_MAX => Ok(Start::Last(last)),
         _ => Err(bad_request(
-            "invalid from: expected a cursor, 'latest', 'earliest', {\"time\"} or {\"last\"}",
+            "invalid from: expected a cursor, 'latest', 'earliest', 'last_per_topic', {\"time\"} or {\"last\"}",
         )),
     }
 }

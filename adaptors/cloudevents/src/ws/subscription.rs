@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{ConsumerId, Seq, SlowConsumerPolicy};
-use serde_json::Value;
+use framegate_broker::{ConsumerId, Cursor, Seq, SlowConsumerPolicy};
 
+use super::budget::Charge;
 use super::op::{AckMode, Encoding, Subscribe};
 use super::pipeline::Slot;
 use super::write::{EventHeader, finish};
@@ -32,8 +32,7 @@ struct Outstanding {
 }
 
 pub(crate) struct Subscription {
-    pub(crate) name: String,
-    quoted_name: String,
+    pub(crate) name: Box<str>,
     pub(crate) consumer: ConsumerId,
     pub(crate) kind: Kind,
     pub(crate) ack: AckMode,
@@ -47,6 +46,12 @@ pub(crate) struct Subscription {
     pub(crate) slow: SlowConsumerPolicy,
     /// The `ok` response that must be written before the first event.
     pub(crate) confirmation: Slot,
+    /// The newest cursor of a topic subscription that the client knows.
+    pub(crate) sent: Option<Cursor>,
+    /// Whether join and leave events are wanted but have not been started.
+    pub(crate) awaits_presence: bool,
+    /// Held until the subscription ends.
+    _charge: Option<Box<Charge>>,
     /// Whether the driver has stopped reading the feed and must be asked to resume.
     is_suspended: bool,
     /// The number of events delivered so far.
@@ -57,20 +62,21 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn new(
+    pub(super) fn new(
         request: Subscribe,
         consumer: ConsumerId,
         confirmation: Slot,
         codec: &Arc<Codec>,
+        charge: Option<Charge>,
     ) -> Self {
-        let Subscribe { sub: name, source, ack, credit, encoding, accept, filters, .. } = request;
+        let Subscribe { sub: name, source, ack, credit, encoding, accept, filters, has_presence, .. } =
+            request;
         let (kind, slow) = match source {
             Source::Topics(_, _, slow) => (Kind::Topic, slow),
             Source::Leased(leased) => (Kind::Leased(leased), SlowConsumerPolicy::default()),
         };
         Self {
-            quoted_name: Value::from(name.as_str()).to_string(),
-            name,
+            name: name.into(),
             consumer,
             kind,
             ack,
@@ -81,6 +87,9 @@ impl Subscription {
             filters,
             slow,
             confirmation,
+            sent: None,
+            awaits_presence: has_presence,
+            _charge: charge.map(Box::new),
             is_suspended: false,
             seq: 0,
             outstanding: VecDeque::new(),
@@ -96,13 +105,8 @@ impl Subscription {
             self.outstanding.retain(|old| old.ack != ack);
             self.outstanding.push_back(Outstanding { ack, cursor: event.cursor.to_string() });
         }
-        let header = EventHeader {
-            sub: &self.quoted_name,
-            cursor: event.cursor,
-            seq: self.seq,
-            ack,
-            attempt: event.attempt,
-        };
+        let header =
+            EventHeader { sub: &self.name, cursor: event.cursor, seq: self.seq, ack, attempt: event.attempt };
         let separator: &[u8] = match self.encoding {
             Encoding::Structured => b",\"event\":",
             Encoding::Data if event.json.head.is_empty() => b"",
@@ -125,7 +129,7 @@ impl Subscription {
         if self.paused && self.kind == Kind::Topic {
             return;
         }
-        for (header, json) in self.buffered.drain(..) {
+        for (header, json) in std::mem::take(&mut self.buffered) {
             out.put(&header);
             finish(json, b"}", out);
         }
@@ -133,6 +137,16 @@ impl Subscription {
             self.is_suspended = false;
             out.resume_feed.push(self.consumer);
         }
+    }
+
+    /// Returns whether `position` is news to the client, which has been sent every event before it.
+    pub(crate) fn advance(&mut self, position: Cursor) -> bool {
+        let is_new =
+            self.buffered.is_empty() && self.sent.is_some_and(|sent| position.position > sent.position);
+        if is_new {
+            self.sent = Some(position);
+        }
+        is_new
     }
 
     /// Returns whether the feed may continue. If not, [`Self::release`] resumes it later.

@@ -2,31 +2,36 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Outbound, Subscribed};
+use framegate_adaptor_api::{Outbound, SessionContext, Subscribed};
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Credit, Delivery, FeedItem, Lease, Outcome, Position, Reply, Request,
-    Settle, SlowConsumerPolicy,
+    BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, FeedItem, Lease, Outcome, Position,
+    PresenceEvent, Reply, Request, Settle, SlowConsumerPolicy,
 };
 use serde_json::json;
 
+use super::budget::SubscriptionBudget;
 use super::op::{AckTarget, Control, Encoding, Subscribe, bad_request};
 use super::pipeline::{Pending, Pipeline, SubscribeStep, Ticket};
 use super::subscription::{Kind, Message, Subscription};
-use super::write::{error, notice, send, shared_json};
+use super::write::{error, message, notice, send, shared_json};
 use crate::codec::Codec;
 use crate::http::problem::Problem;
 use crate::ignored::{applies_to_source, warn_unused};
-use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTIONS_MAX};
+use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_MAX, SUBSCRIPTIONS_UNCHARGED};
 use crate::source::{Leased, Source};
 
 pub(super) struct Subscriptions {
     codec: Arc<Codec>,
+    budget: SubscriptionBudget,
+    /// Sorted by consumer, because each subscription gets a higher id than the one before.
     entries: Vec<Subscription>,
+    /// The subscriptions that `flush` must visit: new ones, and those that the client has just controlled.
+    changed: Vec<ConsumerId>,
 }
 
 impl Subscriptions {
-    pub(super) fn new(codec: Arc<Codec>) -> Self {
-        Self { codec, entries: Vec::new() }
+    pub(super) fn new(context: &SessionContext, codec: Arc<Codec>) -> Self {
+        Self { codec, budget: SubscriptionBudget::new(context), entries: Vec::new(), changed: Vec::new() }
     }
 
     pub(super) fn subscribe(
@@ -37,7 +42,7 @@ impl Subscriptions {
         out: &mut Outbound,
     ) {
         ticket.sub = Some(request.sub.clone());
-        if self.entries.iter().any(|entry| entry.name == request.sub) {
+        if self.entries.iter().any(|entry| *entry.name == *request.sub) {
             return pipeline
                 .fail(ticket, Problem::new(409, "exists", "a subscription with this name already exists"));
         }
@@ -45,6 +50,12 @@ impl Subscriptions {
             let max = SUBSCRIPTIONS_MAX as u64;
             return pipeline.fail(ticket, BrokerError::Limit { what: "subscriptions per connection", max });
         }
+        let is_charged = self.entries.len() >= SUBSCRIPTIONS_UNCHARGED;
+        let charge = is_charged.then(|| self.budget.charge(SUBSCRIPTION_BYTES + request.filter_bytes));
+        let charge = match charge.transpose() {
+            Ok(charge) => charge,
+            Err(error) => return pipeline.fail(ticket, error),
+        };
         let source = request.source.clone();
         // Over WebSocket, `since` applies only to `history`, although SSE streams accept it as a query
         // parameter.
@@ -52,7 +63,7 @@ impl Subscriptions {
             name != "since" && applies_to_source(&source, name)
         });
         let consumer = pipeline.next_consumer();
-        let entry = Subscription::new(request, consumer, ticket.slot, &self.codec);
+        let entry = Subscription::new(request, consumer, ticket.slot, &self.codec, charge);
         let pending = |ticket, step| Pending::Subscribe { ticket, consumer, step };
         match source {
             Source::Topics(patterns, from, _) => {
@@ -66,9 +77,12 @@ impl Subscriptions {
                 pipeline.submit(consume(&entry, &queue), pending(ticket, SubscribeStep::Consume), out);
             }
         }
-        // Most connections have one subscription, and `push` would reserve four.
-        self.entries.reserve_exact(1);
+        if self.entries.len() == self.entries.capacity() {
+            // Most connections have one subscription, and doubling would waste much of a large table.
+            self.entries.reserve_exact(1 + self.entries.len() / 8);
+        }
         self.entries.push(entry);
+        self.changed.push(consumer);
     }
 
     /// Continues starting a queue or group subscription after the broker has replied to `step`.
@@ -124,10 +138,11 @@ impl Subscriptions {
         let Some(ticket) = pipeline.take_feed(consumer) else { return };
         match result {
             Ok(Subscribed { cursor, exact }) => {
-                if let Some(entry) = find(&mut self.entries, consumer)
-                    && entry.slow != SlowConsumerPolicy::default()
-                {
-                    out.slow.push((consumer, entry.slow));
+                if let Some(entry) = find(&mut self.entries, consumer) {
+                    entry.sent = Some(cursor);
+                    if entry.slow != SlowConsumerPolicy::default() {
+                        out.slow.push((consumer, entry.slow));
+                    }
                 }
                 pipeline.succeed(ticket, json!({"cursor": cursor.to_string(), "lost": !exact}));
             }
@@ -149,9 +164,12 @@ impl Subscriptions {
         let entry = self
             .entries
             .iter_mut()
-            .find(|entry| entry.name == name)
+            .find(|entry| *entry.name == *name)
             .ok_or_else(|| Problem::new(404, "not_found", "subscription not found"))?;
         let (consumer, is_leased) = (entry.consumer, entry.kind != Kind::Topic);
+        if !self.changed.contains(&consumer) {
+            self.changed.push(consumer);
+        }
         let settle = |positions, outcome| {
             Ok(is_leased.then_some(Settle {
                 lease: Lease::Positions(consumer, positions),
@@ -221,7 +239,7 @@ impl Subscriptions {
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = (ConsumerId, &str)> {
-        self.entries.iter().map(|entry| (entry.consumer, entry.name.as_str()))
+        self.entries.iter().map(|entry| (entry.consumer, &*entry.name))
     }
 
     /// Returns whether any subscription reads topics directly, instead of a queue or group.
@@ -230,9 +248,44 @@ impl Subscriptions {
     }
 
     /// Writes the buffered events of confirmed subscriptions.
-    pub(super) fn flush(&mut self, pipeline: &Pipeline, out: &mut Outbound) {
-        for entry in self.entries.iter_mut().filter(|entry| pipeline.is_written(entry.confirmation)) {
+    pub(super) fn flush(&mut self, pipeline: &mut Pipeline, out: &mut Outbound) {
+        self.changed.retain(|consumer| {
+            let Some(entry) = find(&mut self.entries, *consumer) else { return false };
+            if !pipeline.is_written(entry.confirmation) {
+                return true;
+            }
             entry.release(out);
+            if std::mem::take(&mut entry.awaits_presence) {
+                out.watch_presence(*consumer);
+            }
+            false
+        });
+        // A new `Vec` has space for four, so more than that is left from a burst.
+        if self.changed.is_empty() && self.changed.capacity() > 4 {
+            self.changed = Vec::new();
+            pipeline.shrink();
+        }
+    }
+
+    /// Tells the client how far a subscription has advanced past events that it skipped.
+    pub(super) fn on_position(
+        &mut self,
+        consumer: ConsumerId,
+        cursor: Cursor,
+        pipeline: &Pipeline,
+        out: &mut Outbound,
+    ) {
+        if let Some(entry) = find(&mut self.entries, consumer)
+            && pipeline.is_written(entry.confirmation)
+            && entry.advance(cursor)
+        {
+            send(&notice(Some(&entry.name), &json!({"code": "position", "cursor": cursor.to_string()})), out);
+        }
+    }
+
+    pub(super) fn on_presence(&mut self, consumer: ConsumerId, event: &PresenceEvent, out: &mut Outbound) {
+        if let Some(entry) = find(&mut self.entries, consumer) {
+            send(&message("presence", None, Some(&entry.name), crate::presence::ws_members(event)), out);
         }
     }
 
@@ -281,6 +334,7 @@ impl Subscriptions {
                 };
                 if let Some(json) = encoded {
                     codec.counters.delivered.add(1);
+                    entry.sent = Some(event.cursor);
                     entry.deliver(
                         Message { json, cursor: &event.cursor, position: None, attempt: 1 },
                         is_confirmed,
@@ -293,6 +347,7 @@ impl Subscriptions {
             // The response to `subscribe` has already reported this loss.
             FeedItem::Lost { requested: Some(_), .. } => {}
             FeedItem::Lost { requested: None, resumed_from } => {
+                entry.sent = Some(*resumed_from);
                 let cursor = resumed_from.to_string();
                 let members = json!({"code": "lost", "lost": true, "requested": null, "resumedFrom": cursor});
                 send(&notice(Some(&entry.name), &members), out);
@@ -302,13 +357,14 @@ impl Subscriptions {
     }
 
     fn remove(&mut self, consumer: ConsumerId) -> Option<Subscription> {
-        let index = self.entries.iter().position(|entry| entry.consumer == consumer)?;
+        let index = self.entries.binary_search_by_key(&consumer, |entry| entry.consumer).ok()?;
         Some(self.entries.remove(index))
     }
 }
 
 fn find(entries: &mut [Subscription], consumer: ConsumerId) -> Option<&mut Subscription> {
-    entries.iter_mut().find(|entry| entry.consumer == consumer)
+    let index = entries.binary_search_by_key(&consumer, |entry| entry.consumer).ok()?;
+    entries.get_mut(index)
 }
 
 fn consume(entry: &Subscription, source: &Leased) -> Request {

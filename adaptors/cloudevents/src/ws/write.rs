@@ -1,6 +1,6 @@
 //! Encoding of the server's `framegate.v1.json` messages.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::Outbound;
 use framegate_broker::FeedEvent;
 use serde::Serialize;
@@ -39,6 +39,9 @@ pub(super) fn error(id: Option<&RawValue>, sub: Option<&str>, problem: &Problem)
         "retryable": problem.retryable(),
         "detail": problem.detail,
     });
+    if let Some(reason) = problem.reason {
+        members["reason"] = reason.into();
+    }
     if !problem.violations.is_empty() {
         members["errors"] = problem.violations.iter().map(violation_json).collect();
     }
@@ -76,7 +79,6 @@ pub(super) fn send(message: &[u8], out: &mut Outbound) {
 
 /// The members of an `event` message that precede the event.
 pub(super) struct EventHeader<'a> {
-    /// The subscription name as a JSON string.
     pub(super) sub: &'a str,
     pub(super) cursor: &'a dyn std::fmt::Display,
     pub(super) seq: u64,
@@ -91,7 +93,9 @@ impl EventHeader<'_> {
 
         let Self { sub, cursor, seq, ack, attempt } = self;
         // Writing to memory cannot fail.
-        let _ = write!(out, r#"{{"op":"event","sub":{sub},"cursor":"{cursor}","seq":{seq}"#);
+        out.extend_from_slice(br#"{"op":"event","sub":"#);
+        let _ = serde_json::to_writer(out.writer(), sub);
+        let _ = write!(out, r#","cursor":"{cursor}","seq":{seq}"#);
         if let Some(ack) = ack {
             let _ = write!(out, r#","ackId":"a{ack}""#);
         }

@@ -19,13 +19,13 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::response::Parts;
 use axum::http::{Response, header};
-use framegate_adaptor_api::connections::ConnectionHandle;
+use framegate_adaptor_api::connections::{ConnectionHandle, Tracked};
 pub(super) use framegate_adaptor_api::http::sse::is_event_stream;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep};
 
 use super::drain::DRAIN_TIMEOUT;
 use crate::shutdown::signalled;
@@ -53,6 +53,8 @@ pub(super) struct EventStream<S> {
     stopping: watch::Receiver<bool>,
     /// The stream's entry in the connection registry, through which it can be closed while the socket is full.
     connection: Option<ConnectionHandle>,
+    /// Limits the time in which a peer that is behind can read why its stream was closed.
+    close_timer: Option<Pin<Box<Sleep>>>,
     /// Armed while the socket is full; fires `DRAIN_TIMEOUT` after shutdown begins.
     stall_timer: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
@@ -62,7 +64,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
         let (mut parts, body) = response.into_parts();
         let connection = parts.extensions.remove();
         let pending = VecDeque::from([Bytes::from(head(&parts))]);
-        Self { socket, body: Some(body), pending, stopping, connection, stall_timer: None }
+        Self { socket, body: Some(body), pending, stopping, connection, close_timer: None, stall_timer: None }
     }
 
     /// Writes until the body ends, the peer disconnects, or the peer stalls during shutdown.
@@ -79,9 +81,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
         }
         loop {
             if self.write_pending(context)?.is_pending() {
-                if let Some(Poll::Ready(order)) = self.connection.as_ref().map(|c| c.poll_disconnect(context))
+                if self
+                    .connection
+                    .take_if(|connection| connection.poll_disconnect(context).is_ready())
+                    .is_some()
                 {
-                    return Poll::Ready(Err(io::Error::other(order)));
+                    self.close_timer = Some(Box::pin(sleep(Tracked::CLOSE_TIMEOUT)));
+                }
+                if self.close_timer.as_mut().is_some_and(|timer| timer.as_mut().poll(context).is_ready()) {
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                 }
                 let stall_timer =
                     self.stall_timer.get_or_insert_with(|| Box::pin(drain_deadline(self.stopping.clone())));

@@ -71,6 +71,7 @@ fn narrower_token_does_not_prolong_a_subscription() {
     let wider = jwt("read:vhost:/", 0);
     assert_eq!(socket.call(json!({"op": "refresh", "token": wider}))["op"], "ok");
     assert_eq!(socket.call(json!({"op": "refresh", "token": jwt("read:topic:news", 0)}))["status"], 403);
+    assert_eq!(socket.message()["closing"], true);
     assert_eq!(socket.receive(), Err(4403));
 }
 

@@ -8,7 +8,10 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::connections::{ConnectionEnd, Disconnect};
 use crate::driver::lifecycle::{CloseReason, Phase};
-use crate::driver::limits::{CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, LINGER_TIMEOUT};
+use crate::driver::limits::{
+    CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, LINGER_TIMEOUT, WRITE_TIMEOUT,
+};
+use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::driver::uplink::Event;
@@ -59,9 +62,32 @@ where
         is_done
     }
 
-    pub(super) fn on_broker_stopped(&mut self, error: Option<BrokerError>, now: Instant) {
+    /// Tells the session that the server or its broker is stopping.
+    pub(super) fn drain(&mut self, now: Instant) {
+        self.feeds.report_positions(&mut *self.session, &mut self.out);
+        if let Some(notice) = self.uplink.port().storage_failure() {
+            self.session.closing(&notice, &mut self.out);
+        }
         self.session.drain(&mut self.out);
         self.apply_output(Ok(()), now);
+    }
+
+    /// Closes a connection whose output has stalled. If the session has a last message, the socket alone stays
+    /// open for another write timeout, so that a peer that resumes reading learns the cause.
+    pub(super) fn close_slow_consumer(&mut self, now: Instant) {
+        DriverMetrics::add(&self.metrics.slow_closed_total, 1);
+        let reason = CloseReason::SlowConsumer { unwritten: self.transport.unwritten() };
+        let close = Close { code: 4408, reason: "the client read nothing for 30 s".to_owned() };
+        if !self.is_live() || !self.announce(&reason, &close) {
+            return self.abort(reason);
+        }
+        self.begin_closing(&reason, close, now);
+        self.blocked_since = None;
+        self.abort_at = Some(now + WRITE_TIMEOUT);
+    }
+
+    pub(super) fn on_broker_stopped(&mut self, error: Option<BrokerError>, now: Instant) {
+        self.drain(now);
         let error = error.unwrap_or(BrokerError::Stopping);
         self.close(CloseReason::Broker(error.clone()), Close { code: 1012, reason: error.to_string() }, now);
     }
@@ -77,10 +103,26 @@ where
 
     /// Starts a graceful close, which first flushes the remaining requests and output.
     pub(super) fn close(&mut self, reason: CloseReason, close: Close, now: Instant) {
-        if !self.is_live() {
-            return;
+        if self.is_live() {
+            self.announce(&reason, &close);
+            self.begin_closing(&reason, close, now);
         }
-        self.end(&reason);
+    }
+
+    /// Lets the session send its positions and the cause of the close. Returns whether it wrote anything.
+    fn announce(&mut self, reason: &CloseReason, close: &Close) -> bool {
+        let Some(notice) = reason.to_notice(close).filter(|_| self.opened) else { return false };
+        self.feeds.report_positions(&mut *self.session, &mut self.out);
+        self.session.closing(&notice, &mut self.out);
+        let has_output = !self.out.is_empty();
+        if has_output {
+            self.transport.enqueue(self.out.take_chunks(), self.out.take_formats());
+        }
+        has_output
+    }
+
+    fn begin_closing(&mut self, reason: &CloseReason, close: Close, now: Instant) {
+        self.end(reason);
         self.phase = Phase::Closing { close, until: Some(now + CLOSING_TIMEOUT) };
         self.transport.discard();
         self.reservation.set(0);

@@ -47,15 +47,16 @@ where
     }
 
     pub(super) fn on_login_renewed(&mut self, result: Result<(), LoginError>, user: &str, now: Instant) {
-        match (&result, self.uplink.principal()) {
-            (Err(error), _) => self.record_failed_login(user, error),
-            (Ok(()), Some((principal, _))) => {
-                self.feeds.set_principal(principal);
-                self.session.authenticated(principal);
-            }
-            (Ok(()), None) => {}
+        let failure = result.as_ref().err().cloned();
+        if let (Ok(()), Some((principal, _))) = (&result, self.uplink.principal()) {
+            self.feeds.set_principal(principal);
+            self.session.authenticated(principal);
         }
         let result = self.session.login_renewed(result, &mut self.out);
+        // The session may try the credentials again as a new login.
+        if let Some(error) = failure.filter(|_| self.out.login.is_none()) {
+            self.record_failed_login(user, &error);
+        }
         // A revocation during the renewal has ended the login, so the session must not continue.
         let revoked = self.uplink.principal().is_none().then(|| SessionError::new("access was revoked"));
         self.resume_after_login(result.and(revoked.map_or(Ok(()), Err)), now);

@@ -1,145 +1,154 @@
-//! The response body of a topic stream.
-//!
-//! The body has no task of its own. It polls the subscription only when the connection can take more data,
-//! and buffers at most the result of one poll.
+//! The events of a topic stream.
 
-use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use framegate_adaptor_api::{Clocks, Tick};
-use framegate_broker::{FeedEvent, FeedItem, Subscription};
-use http_body::{Body, Frame};
+use framegate_broker::{Cursor, FeedEvent, FeedItem, PresenceWatcher, Principal, Subscription};
 use serde_json::json;
 
-use super::StreamOptions;
-use super::encode::{Format, HEARTBEAT, Output, closing, control};
+use super::body::{EventSource, Step};
+use super::encode::{Format, Output, control, topic_comment};
 use crate::codec::Codec;
 use crate::event::DataChunks;
 use crate::limits::STREAM_ITEMS_MAX;
 
 /// A source of topic events.
-pub(crate) trait Feed: Send + 'static {
+pub(crate) trait Feed: Send + Unpin + 'static {
     /// Appends up to `max` items. Returns `false` once the feed has ended.
     fn poll_next(&mut self, context: &mut Context<'_>, into: &mut Vec<FeedItem>, max: usize) -> Poll<bool>;
+
+    /// Returns the cursor after every item that has been returned or skipped.
+    fn position(&mut self) -> Option<Cursor> {
+        None
+    }
+
+    /// Returns whether every event from before the subscription has been returned or skipped.
+    fn is_caught_up(&self) -> bool {
+        true
+    }
+
+    fn set_principal(&mut self, _principal: &Principal) {}
 }
 
 impl Feed for Subscription {
     fn poll_next(&mut self, context: &mut Context<'_>, into: &mut Vec<FeedItem>, max: usize) -> Poll<bool> {
         Subscription::poll_next(self, context, into, max)
     }
-}
 
-pub(super) struct TopicStream<F> {
-    /// `None` once the stream is closing.
-    feed: Option<F>,
-    output: Output,
-    format: Format,
-    codec: Arc<Codec>,
-    clocks: Clocks,
-}
-
-impl<F: Feed> TopicStream<F> {
-    pub(super) fn new(feed: F, options: StreamOptions) -> Self {
-        let StreamOptions { opening, format, codec, clocks } = options;
-        let mut output = Output::default();
-        output.push(opening);
-        Self { feed: Some(feed), output, format, codec, clocks }
+    fn position(&mut self) -> Option<Cursor> {
+        Some(Subscription::position(self))
     }
 
-    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        loop {
-            if let Some(bytes) = self.output.pop() {
-                return Poll::Ready(Some(bytes));
-            }
-            let Some(feed) = &mut self.feed else { return Poll::Ready(None) };
-            if self.clocks.stopping() {
-                self.close("draining");
-                continue;
-            }
-            // Allocate per poll. With many streams, a per-stream buffer would usually have left the CPU
-            // cache.
-            let mut items = Vec::new();
-            match feed.poll_next(context, &mut items, STREAM_ITEMS_MAX) {
-                Poll::Ready(true) => {
-                    if let Some(bytes) = self.encode(items) {
-                        return Poll::Ready(Some(bytes));
-                    }
-                }
-                Poll::Ready(false) => self.close("draining"),
-                Poll::Pending => match ready!(self.clocks.poll(context)) {
-                    Tick::Stopping => self.close("draining"),
-                    Tick::LifetimeOver => self.close("lifetime_over"),
-                    Tick::Heartbeat => return Poll::Ready(Some(Bytes::from_static(HEARTBEAT))),
-                },
-            }
-        }
+    fn is_caught_up(&self) -> bool {
+        Subscription::is_caught_up(self)
+    }
+
+    fn set_principal(&mut self, principal: &Principal) {
+        Subscription::set_principal(self, principal);
+    }
+}
+
+pub(super) struct TopicSource<F> {
+    feed: F,
+    format: Format,
+    codec: Arc<Codec>,
+    /// The newest cursor that the client knows.
+    sent: Cursor,
+    presence: Option<Box<PresenceWatcher>>,
+    /// Whether the client has yet to be told that the replay is complete.
+    announces_live: bool,
+}
+
+impl<F: Feed> TopicSource<F> {
+    pub(super) fn new(feed: F, start: Cursor, format: Format, codec: Arc<Codec>) -> Self {
+        Self { feed, format, codec, sent: start, presence: None, announces_live: false }
+    }
+
+    pub(super) fn with_presence(self, watcher: Option<PresenceWatcher>) -> Self {
+        Self { presence: watcher.map(Box::new), ..self }
+    }
+
+    pub(super) fn with_live_notice(self, announces_live: bool) -> Self {
+        Self { announces_live, ..self }
+    }
+
+    fn take_live_notice(&mut self) -> Option<Step> {
+        (self.announces_live && self.feed.is_caught_up()).then(|| {
+            self.announces_live = false;
+            Step::Write(control(None, &json!({"live": true})))
+        })
     }
 
     /// Appends items to the output. A single shared buffer is returned instead, so that it is not copied.
-    fn encode(&mut self, items: Vec<FeedItem>) -> Option<Bytes> {
+    fn encode(&mut self, items: Vec<FeedItem>, output: &mut Output) -> Step {
         let count = items.len() as u64;
-        let mut single = None;
+        let mut step = Step::Continue;
         let mut skipped = 0;
         for item in items {
-            let bytes = match item {
-                FeedItem::Event(event) if DataChunks::applies_to(&event.frame) => {
-                    skipped += u64::from(!self.push_large(&event));
-                    continue;
-                }
-                FeedItem::Event(event) => self.format.shared(&event, &self.codec),
+            let (cursor, bytes) = match item {
+                FeedItem::Event(event) => (event.cursor, self.encode_event(&event, output)),
                 FeedItem::Lost { requested, resumed_from } => {
                     let cursor = resumed_from.to_string();
-                    control(
-                        Some(&cursor),
-                        &json!({"lost": true, "requested": requested, "resumedFrom": cursor}),
-                    )
+                    let members = json!({"lost": true, "requested": requested, "resumedFrom": cursor});
+                    (resumed_from, Some(control(Some(&cursor), &members)))
                 }
             };
-            if bytes.is_empty() {
+            let Some(bytes) = bytes else {
                 skipped += 1;
-            } else if count == 1 {
-                single = Some(bytes);
+                continue;
+            };
+            self.sent = cursor;
+            if count == 1 && !bytes.is_empty() {
+                step = Step::Write(bytes);
             } else {
-                self.output.push(bytes);
+                output.push(bytes);
             }
         }
         self.codec.counters.delivered.add(count - skipped);
         self.codec.counters.undeliverable.add(skipped);
-        single
+        step
     }
 
-    /// Appends a large event, whose data is encoded in chunks. Returns `false` if it is undeliverable.
-    fn push_large(&mut self, event: &FeedEvent) -> bool {
-        let Ok(json) = self.codec.chunked_json(self.codec.feed_event(event), None) else { return false };
-        self.codec.counters.sse_encoded.add(1);
-        let name = self.format.name(&event.frame, &self.codec);
-        self.output.push_event(&event.cursor.to_string(), name.as_deref(), json);
-        true
-    }
-
-    fn close(&mut self, code: &str) {
-        self.feed = None;
-        self.output.push(closing(code));
+    /// Returns `None` if the event is undeliverable, and no bytes for a large one, which it appends itself.
+    fn encode_event(&self, event: &FeedEvent, output: &mut Output) -> Option<Bytes> {
+        let Self { format, codec, .. } = self;
+        if !DataChunks::applies_to(&event.frame) {
+            return Some(format.shared(event, codec)).filter(|bytes| !bytes.is_empty());
+        }
+        output.push(topic_comment(event, codec).unwrap_or_default());
+        format.push(output, &event.cursor.to_string(), codec.feed_event(event), None, codec).ok()?;
+        codec.counters.sse_encoded.add(1);
+        Some(Bytes::new())
     }
 }
 
-impl<F: Feed + Unpin> Body for TopicStream<F> {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let bytes = ready!(self.get_mut().poll_bytes(context));
-        Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
+impl<F: Feed> EventSource for TopicSource<F> {
+    fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step> {
+        if let Some(Poll::Ready(event)) = self.presence.as_mut().map(|watcher| watcher.poll_next(context)) {
+            return Poll::Ready(Step::Write(control(None, &crate::presence::sse_json(&event))));
+        }
+        if let Some(step) = self.take_live_notice() {
+            return Poll::Ready(step);
+        }
+        // Allocate per poll. With many streams, a per-stream buffer would usually have left the CPU cache.
+        let mut items = Vec::new();
+        let polled = self.feed.poll_next(context, &mut items, STREAM_ITEMS_MAX);
+        if polled.is_pending()
+            && let Some(step) = self.take_live_notice()
+        {
+            return Poll::Ready(step);
+        }
+        Poll::Ready(if ready!(polled) { self.encode(items, output) } else { Step::Stopped })
     }
 
-    fn is_end_stream(&self) -> bool {
-        self.feed.is_none() && self.output.is_empty()
+    fn take_position(&mut self) -> Option<Cursor> {
+        self.sent = self.feed.position().filter(|cursor| cursor.position > self.sent.position)?;
+        Some(self.sent)
+    }
+
+    fn set_principal(&mut self, principal: &Principal) {
+        self.feed.set_principal(principal);
     }
 }
 

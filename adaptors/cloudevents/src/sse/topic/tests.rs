@@ -1,13 +1,17 @@
 //! Tests of the topic stream over a channel instead of a broker.
 
+use std::pin::Pin;
 use std::time::Duration;
 
-use framegate_broker::{Cursor, Envelope, Name, Offset, Origin, TopicId};
+use framegate_adaptor_api::Clocks;
+use framegate_broker::{Envelope, Name, Offset, Origin, TopicId};
 use framegate_frame::{Frame as Message, FrameKind, Limits};
+use http_body::Body as _;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::*;
+use crate::sse::body::{StreamBody, StreamOptions};
 use crate::sse::encode::tests::parse;
 
 /// A feed that ends, as at broker shutdown, when its sender is dropped.
@@ -28,7 +32,7 @@ impl Feed for ChannelFeed {
 }
 
 struct Stream {
-    body: TopicStream<ChannelFeed>,
+    body: StreamBody<TopicSource<ChannelFeed>>,
     items: Option<mpsc::UnboundedSender<FeedItem>>,
     stop: watch::Sender<bool>,
 }
@@ -38,11 +42,15 @@ fn open(heartbeat: Option<u64>, lifetime: Option<u64>) -> Stream {
     let (stop, stopping) = watch::channel(false);
     let options = StreamOptions {
         opening: Bytes::from_static(b"retry: 3000\n:\n"),
-        format: Format::Typed,
-        codec: Codec::for_tests(),
+        id: "1".into(),
+        broker: None,
         clocks: Clocks::new(heartbeat.map(Duration::from_secs), lifetime.map(Duration::from_secs), stopping),
     };
-    Stream { body: TopicStream::new(ChannelFeed(receiver), options), items: Some(items), stop }
+    let format = Format { is_typed: true, is_bare: false };
+    let source =
+        TopicSource::new(ChannelFeed(receiver), "a.0:0".parse().unwrap(), format, Codec::for_tests());
+    let user = Principal::unrestricted(Name::from_static("ann"));
+    Stream { body: StreamBody::new(source, &user, options), items: Some(items), stop }
 }
 
 impl Stream {
@@ -165,7 +173,6 @@ async fn idle_stream_sends_heartbeats_until_its_lifetime_ends() {
     assert_eq!(end[0].0, "framegate");
     assert!(end[0].1.contains("lifetime_over"), "{end:?}");
     assert_eq!(stream.next().await, None);
-    assert!(stream.body.is_end_stream());
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Tests of subscriptions: ordering, credit, acks, pausing, token refresh and shutdown.
 
 use super::*;
+use crate::limits::SUBSCRIPTION_BYTES;
 
 #[test]
 fn topic_subscription_is_confirmed_and_receives_events() {
@@ -233,19 +234,79 @@ fn one_event_is_encoded_once_for_all_subscriptions() {
 }
 
 #[test]
-fn token_refresh_restarts_consumers_and_requires_the_same_user() {
+fn renewal_keeps_consumers_and_precedes_the_rest_of_its_message() {
+    let mut client = Harness::ready();
+    client.subscribe_queue(&json!({"ack": "explicit"}));
+    let subscribe = json!({"op": "subscribe", "id": 6, "sub": "t", "topic": "t"});
+    client.send(&json!([{"op": "refresh", "id": 5, "token": "new"}, subscribe]));
+    assert_eq!(client.out.login.take().unwrap().credentials, Credentials::Token(Secret("new".into())));
+    assert!(client.out.subscribe.is_empty());
+    client.session.login_renewed(Ok(()), &mut client.out).unwrap();
+    assert_eq!(client.message(), json!({"op": "ok", "id": 5}));
+    assert_eq!((client.out.requests.len(), client.out.subscribe.len()), (0, 1));
+}
+
+#[test]
+fn refresh_without_a_key_set_keeps_the_connection() {
+    let mut client = Harness::ready();
+    client.send(&json!({"op": "refresh", "id": 5, "token": "new"}));
+    client.out.login = None;
+    client.session.login_renewed(Err(LoginError::Unavailable), &mut client.out).unwrap();
+    assert_eq!(client.message()["status"], 503);
+    assert!(client.out.close.is_none() && client.out.login.is_none());
+}
+
+#[test]
+fn narrower_token_restarts_consumers_and_requires_the_same_user() {
+    let log_in_again = |client: &mut Harness, user| {
+        client.send(&json!({"op": "refresh", "id": 5, "token": "new"}));
+        client.out.login = None;
+        client.session.login_renewed(Err(LoginError::Refused), &mut client.out).unwrap();
+        client.log_in(user);
+    };
     let mut client = Harness::ready();
     let consumer = client.subscribe_queue(&json!({"ack": "explicit"}));
-    client.send(&json!({"op": "refresh", "id": 5, "token": "new"}));
-    assert_eq!(client.out.login.as_ref().unwrap().credentials, Credentials::Token(Secret("new".into())));
-    client.log_in("guest");
+    log_in_again(&mut client, "guest");
     assert_eq!(client.message(), json!({"op": "ok", "id": 5}));
     let (_, request) = client.request();
     assert!(matches!(request, Request::Consume(consume) if consume.consumer == consumer));
     let mut client = Harness::ready();
-    client.send(&json!({"op": "refresh", "id": 5, "token": "other"}));
-    client.log_in("somebody else");
+    log_in_again(&mut client, "somebody else");
+    assert_eq!(client.message()["reason"], "another_user");
     assert_eq!(client.out.close.as_ref().unwrap().code, 4403);
+}
+
+#[test]
+fn position_waits_for_the_events_of_a_paused_subscription() {
+    let mut client = Harness::ready();
+    let consumer = client.subscribe_topic(&json!({}));
+    client.send(&json!({"op": "pause", "sub": "s"}));
+    client.feed(consumer, 2);
+    client.session.feed_position(consumer, cursor(3), &mut client.out);
+    assert!(client.messages().is_empty());
+    client.send(&json!({"op": "resume", "sub": "s"}));
+    assert_eq!(client.message()["cursor"], "5.0:2");
+    for position in [2, 3, 3] {
+        client.session.feed_position(consumer, cursor(position), &mut client.out);
+    }
+    assert_eq!(client.message(), json!({"op": "notice", "sub": "s", "code": "position", "cursor": "5.0:3"}));
+}
+
+#[test]
+fn subscriptions_beyond_the_first_hundred_share_a_budget() {
+    let context = SessionContext { budget: UnfinishedBudget::new(2 * SUBSCRIPTION_BYTES), ..context(true) };
+    let fill = || {
+        let session = open(&context, &WebSocketRequest::default()).unwrap();
+        let mut client = Harness { session, out: Outbound::default() };
+        let subscribe = |n: usize| json!({"op": "subscribe", "sub": n.to_string(), "topic": "t"});
+        client.send(&(0..110).map(subscribe).collect());
+        client.log_in("guest");
+        client
+    };
+    let first = fill();
+    assert_eq!((first.out.subscribe.len(), fill().out.subscribe.len()), (102, 100));
+    drop(first);
+    assert_eq!(fill().out.subscribe.len(), 102);
 }
 
 #[test]

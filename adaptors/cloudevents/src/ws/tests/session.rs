@@ -19,7 +19,7 @@ fn hello_token_authenticates_the_session() {
         (&welcome["op"], &welcome["id"], &welcome["session"]),
         (&json!("welcome"), &json!("h"), &json!("s9"))
     );
-    assert_eq!(welcome["limits"], json!({"maxMessage": 1_048_576, "maxInflight": 1000, "maxSubs": 100}));
+    assert_eq!(welcome["limits"], json!({"maxMessage": 1_048_576, "maxInflight": 1000, "maxSubs": 1000}));
 }
 
 #[test]
@@ -67,17 +67,6 @@ fn unauthenticated_session_times_out() {
         Duration::MAX,
         "anonymous clients may wait"
     );
-}
-
-#[test]
-fn rejects_unlisted_origins() {
-    let mut context = context(true);
-    context.settings = Arc::new(json!({"cors_origins": ["https://a.example"]}));
-    let from =
-        |origin: &str| WebSocketRequest { origin: Some(origin.to_owned()), ..WebSocketRequest::default() };
-    assert!(open(&context, &from("https://evil.example")).is_err());
-    assert!(open(&context, &from("https://a.example")).is_ok());
-    assert!(open(&context, &WebSocketRequest::default()).is_ok(), "not a browser request");
 }
 
 #[test]

@@ -1,0 +1,51 @@
+//! What a client is told before the server closes its connection.
+
+use framegate_broker::{Broker, BrokerError};
+use framegate_storage::StoreError;
+
+use super::{Disconnect, DisconnectCause};
+
+/// The cause of a close that the server initiates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CloseNotice {
+    /// A stable code in snake case, such as `token_expired`.
+    pub code: &'static str,
+    /// The cause in words.
+    pub detail: String,
+}
+
+impl CloseNotice {
+    /// Creates a notice.
+    #[must_use]
+    pub fn new(code: &'static str, detail: impl Into<String>) -> Self {
+        Self { code, detail: detail.into() }
+    }
+
+    /// Returns the notice for a server that is shutting down or has handed over its shard.
+    #[must_use]
+    pub fn draining() -> Self {
+        Self::new("draining", "the server is stopping")
+    }
+
+    /// Returns the notice for a broker that has stopped because its storage failed, if it has.
+    #[must_use]
+    pub fn storage_failure(broker: &Broker) -> Option<Self> {
+        match *broker.failure().borrow() {
+            // These end the ownership of a shard, which another node takes over.
+            None | Some(StoreError::Fenced { .. } | StoreError::Unavailable { .. }) => None,
+            Some(_) => Some(Self::new("storage_failed", BrokerError::StorageFailed.to_string())),
+        }
+    }
+}
+
+impl From<&Disconnect> for CloseNotice {
+    fn from(disconnect: &Disconnect) -> Self {
+        let code = match disconnect.cause {
+            DisconnectCause::Expired => "token_expired",
+            DisconnectCause::Revoked => "revoked",
+            DisconnectCause::Operator | DisconnectCause::Plugin => "closed",
+        };
+        Self::new(code, disconnect.reason.as_str())
+    }
+}

@@ -1,0 +1,191 @@
+//! The response body of a stream: its output, its timers and its control messages.
+//!
+//! The body has no task of its own. It polls its source only when the connection can take more data, and
+//! buffers at most the result of one poll.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use framegate_adaptor_api::connections::{CloseNotice, ControlledBody, Disconnect};
+use framegate_adaptor_api::{Clocks, Tick, now_ms};
+use framegate_broker::{Broker, Cursor, Principal};
+use http_body::{Body, Frame};
+use serde_json::json;
+use tokio::time::{Sleep, sleep};
+
+use super::encode::{HEARTBEAT, Output, control};
+use crate::expiry::ExpiryWarning;
+
+/// The result of polling a source.
+pub(super) enum Step {
+    /// The source has advanced, and may have appended to the output.
+    Continue,
+    /// A shared buffer that is written without a copy.
+    Write(Bytes),
+    /// The queue or group was deleted.
+    Gone,
+    /// The broker has stopped.
+    Stopped,
+}
+
+/// Produces the events of a stream. Dropping it releases its subscription or its leases.
+pub(super) trait EventSource: Send + Unpin + 'static {
+    /// Acts on the fact that all output has been taken, before the stream may close.
+    fn poll_written(&mut self, _context: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+
+    /// Produces more output. Called when all earlier output has been taken.
+    fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step>;
+
+    /// Returns the cursor to resume from, if skipped events have moved it since the last one was sent.
+    fn take_position(&mut self) -> Option<Cursor> {
+        None
+    }
+
+    fn set_principal(&mut self, principal: &Principal);
+}
+
+/// What every stream starts with.
+pub(super) struct StreamOptions {
+    /// The first bytes of the stream.
+    pub(super) opening: Bytes,
+    pub(super) clocks: Clocks,
+    /// The id with which the client renews its token.
+    pub(super) id: Box<str>,
+    /// Tells a storage failure from a shutdown.
+    pub(super) broker: Option<Broker>,
+}
+
+struct WarningTimer {
+    warning: ExpiryWarning,
+    sleep: Pin<Box<Sleep>>,
+}
+
+pub(super) struct StreamBody<S> {
+    /// `None` once the stream is closing.
+    source: Option<S>,
+    /// Kept apart from `output`, which a close discards.
+    opening: Option<Bytes>,
+    output: Output,
+    clocks: Clocks,
+    expiry: Option<WarningTimer>,
+    id: Box<str>,
+    broker: Option<Broker>,
+}
+
+impl<S: EventSource> StreamBody<S> {
+    pub(super) fn new(source: S, principal: &Principal, options: StreamOptions) -> Self {
+        let StreamOptions { opening, clocks, id, broker } = options;
+        let (source, opening, expiry) = (Some(source), Some(opening), warning_timer(principal));
+        Self { source, opening, output: Output::default(), clocks, expiry, id, broker }
+    }
+
+    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        loop {
+            if let Some(bytes) = self.opening.take().or_else(|| self.output.pop()) {
+                return Poll::Ready(Some(bytes));
+            }
+            if let Some(warning) = self.poll_warning(context) {
+                return Poll::Ready(Some(warning));
+            }
+            let Some(source) = &mut self.source else { return Poll::Ready(None) };
+            if source.poll_written(context).is_ready() && self.clocks.stopping() {
+                self.stop();
+                continue;
+            }
+            match source.poll_step(context, &mut self.output) {
+                Poll::Ready(Step::Continue) => {}
+                Poll::Ready(Step::Write(bytes)) => return Poll::Ready(Some(bytes)),
+                Poll::Ready(Step::Gone) => {
+                    self.close(&CloseNotice::new("gone", "the queue or consumer group was deleted"));
+                }
+                Poll::Ready(Step::Stopped) => self.stop(),
+                Poll::Pending => match ready!(self.clocks.poll(context)) {
+                    Tick::Stopping => self.stop(),
+                    Tick::LifetimeOver => {
+                        self.close(&CloseNotice::new("lifetime_over", "the stream has reached its lifetime"));
+                    }
+                    Tick::Heartbeat => {
+                        self.push_position();
+                        return Poll::Ready(Some(Bytes::from_static(HEARTBEAT)));
+                    }
+                },
+            }
+        }
+    }
+
+    /// Returns the expiry warning once it is due.
+    fn poll_warning(&mut self, context: &mut Context<'_>) -> Option<Bytes> {
+        let WarningTimer { warning, sleep: timer } = self.expiry.as_mut()?;
+        while timer.as_mut().poll(context).is_ready() {
+            let Some(wait) = warning.wait(now_ms()) else {
+                let members =
+                    json!({"expiring": true, "expiresAt": warning.expires_at_ms, "stream": self.id});
+                self.expiry = None;
+                return Some(control(None, &members));
+            };
+            timer.set(sleep(wait));
+        }
+        None
+    }
+
+    fn push_position(&mut self) {
+        if let Some(cursor) = self.source.as_mut().and_then(S::take_position) {
+            self.output.push(control(Some(&cursor.to_string()), &json!({"position": true})));
+        }
+    }
+
+    fn stop(&mut self) {
+        let failure = self.broker.as_ref().and_then(CloseNotice::storage_failure);
+        self.close(&failure.unwrap_or_else(CloseNotice::draining));
+    }
+
+    fn close(&mut self, notice: &CloseNotice) {
+        self.push_position();
+        (self.source, self.expiry) = (None, None);
+        self.output
+            .push(control(None, &json!({"closing": true, "code": notice.code, "detail": notice.detail})));
+    }
+}
+
+/// The timer fires at once, and the first poll sets it.
+fn warning_timer(principal: &Principal) -> Option<WarningTimer> {
+    let warning = ExpiryWarning::new(principal, now_ms())?;
+    Some(WarningTimer { warning, sleep: Box::pin(sleep(Duration::ZERO)) })
+}
+
+impl<S: EventSource> Body for StreamBody<S> {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        self.get_mut().poll_bytes(context).map(|bytes| bytes.map(|bytes| Ok(Frame::data(bytes))))
+    }
+}
+
+impl<S: EventSource> ControlledBody for StreamBody<S> {
+    fn disconnect(&mut self, disconnect: &Disconnect) {
+        if self.source.is_none() {
+            return;
+        }
+        if !self.output.is_empty() {
+            // The source's position lies after the discarded events, so it must not be sent.
+            self.source = None;
+            self.output.discard();
+        }
+        self.close(&disconnect.into());
+    }
+
+    fn renew(&mut self, principal: &Principal) {
+        if let Some(source) = &mut self.source {
+            source.set_principal(principal);
+            self.expiry = warning_timer(principal);
+        }
+    }
+}

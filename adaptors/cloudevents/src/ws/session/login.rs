@@ -1,0 +1,175 @@
+//! The first login of a session, and later ones with a new token.
+//!
+//! A new token is first tried as a renewal, which disturbs nothing but must keep the user and every right.
+//! Otherwise it logs in again, which replaces the broker connection and authorizes the queue consumers anew.
+
+use std::mem;
+
+use framegate_adaptor_api::{Credentials, Login, LoginError, Outbound, Secret};
+use framegate_broker::{BrokerError, Name, Principal};
+use serde_json::value::RawValue;
+
+use super::{JsonSession, State};
+use crate::http::problem::Problem;
+use crate::ws::op::{Command, Op};
+use crate::ws::pipeline::Ticket;
+use crate::ws::write::{error, send};
+
+/// A `refresh`, or a later `hello` with a token.
+pub(super) struct Refresh {
+    ticket: Ticket,
+    token: Secret,
+    /// Whether the response is `welcome` instead of `ok`.
+    is_hello: bool,
+    /// Whether the client was an anonymous reader, who may become any user.
+    was_anonymous: bool,
+    stage: Stage,
+}
+
+enum Stage {
+    /// Holds the rest of the message, whose operations need the new rights. No more is read meanwhile.
+    Renewing(Vec<Command>),
+    /// The replies that are outstanding would be lost with the broker connection.
+    AwaitingReplies,
+    LoggingIn,
+}
+
+impl Refresh {
+    /// Takes the operations that must wait for the renewal.
+    pub(super) fn defer(&mut self, commands: impl Iterator<Item = Command>) {
+        if let Stage::Renewing(deferred) = &mut self.stage {
+            deferred.extend(commands);
+        }
+    }
+}
+
+impl JsonSession {
+    pub(super) fn log_in(&self, credentials: Credentials, out: &mut Outbound) {
+        out.login = Some(Login { credentials, vhost: self.vhost.as_ref().map(Name::to_string) });
+    }
+
+    /// Logs in a client whose upgrade request had no credentials. `commands` is empty if it sent none in time.
+    pub(super) fn on_first_message(&mut self, commands: Vec<Command>, out: &mut Outbound) {
+        let credentials = match (commands.first(), self.default_login.take()) {
+            (Some(Command { op: Ok(Op::Hello { token: Some(token), .. }), .. }), _) => {
+                Credentials::Token(token.clone())
+            }
+            (_, Some(credentials)) => *credentials,
+            _ if self.allows_anonymous => Credentials::Anonymous,
+            (first, None) => {
+                let id = first.and_then(|command| command.id.as_deref());
+                return self.refuse_login(id, LoginError::Required, out);
+            }
+        };
+        self.state = State::LoggingIn(commands);
+        self.log_in(credentials, out);
+    }
+
+    pub(super) fn on_login_failed(&mut self, cause: LoginError, out: &mut Outbound) {
+        let id = match mem::replace(&mut self.state, State::Closing) {
+            State::LoggingIn(commands) => commands.into_iter().next().and_then(|command| command.id),
+            _ => self.refresh.take().and_then(|refresh| refresh.ticket.id),
+        };
+        self.refuse_login(id.as_deref(), cause, out);
+    }
+
+    fn refuse_login(&mut self, id: Option<&RawValue>, cause: LoginError, out: &mut Outbound) {
+        let close_code = login_close_code(&cause);
+        let problem = Problem::from(cause);
+        send(&error(id, None, &problem), out);
+        let code = problem.reason.filter(|reason| *reason == "token_expired").unwrap_or(problem.code);
+        self.close(close_code, code, &problem.detail, out);
+    }
+
+    pub(super) fn begin_refresh(
+        &mut self,
+        ticket: Ticket,
+        token: Secret,
+        is_hello: bool,
+        out: &mut Outbound,
+    ) {
+        if self.refresh.is_some() {
+            return self.pipeline.fail(ticket, Problem::new(409, "busy", "a login is already in progress"));
+        }
+        let was_anonymous = self.principal.as_ref().is_some_and(Principal::is_anonymous_reader);
+        let stage = if was_anonymous {
+            Stage::AwaitingReplies
+        } else {
+            out.renew_login(Credentials::Token(token.clone()));
+            Stage::Renewing(Vec::new())
+        };
+        self.refresh = Some(Box::new(Refresh { ticket, token, is_hello, was_anonymous, stage }));
+    }
+
+    pub(super) fn on_renewed(&mut self, result: Result<(), LoginError>, out: &mut Outbound) {
+        let Some(mut refresh) = self.refresh.take() else { return };
+        let Stage::Renewing(deferred) = mem::replace(&mut refresh.stage, Stage::AwaitingReplies) else {
+            return;
+        };
+        match result {
+            Ok(()) => self.confirm_refresh(*refresh),
+            // The token may be valid, with fewer rights or of another user. A login tells which.
+            Err(LoginError::Refused) => self.refresh = Some(refresh),
+            // The current token still holds, and the client can try again.
+            Err(cause @ LoginError::Unavailable) => self.pipeline.fail(refresh.ticket, cause),
+            Err(cause) => {
+                self.pipeline.flush(out);
+                return self.refuse_login(refresh.ticket.id.as_deref(), cause, out);
+            }
+        }
+        self.execute_all(deferred, out);
+    }
+
+    /// Starts the login of a refresh once no reply is outstanding.
+    pub(super) fn start_waiting_login(&mut self, out: &mut Outbound) {
+        if let Some(refresh) = &mut self.refresh
+            && matches!(refresh.stage, Stage::AwaitingReplies)
+            && self.pipeline.in_flight() == 0
+        {
+            refresh.stage = Stage::LoggingIn;
+            let credentials = Credentials::Token(refresh.token.clone());
+            self.log_in(credentials, out);
+        }
+    }
+
+    pub(super) fn on_logged_in_again(&mut self, previous_user: &Name, out: &mut Outbound) {
+        let Some(refresh) = self.refresh.take() else { return };
+        let is_same_user = matches!(&self.state, State::Authenticated(login) if login.user == *previous_user);
+        let refusal = if !is_same_user && !refresh.was_anonymous {
+            Some(("another_user", "the token belongs to another user"))
+        } else if self.has_lost_rights && self.subscriptions.has_feeds() {
+            Some(("rights_lost", "the token lacks a right of the current one; reconnect and subscribe again"))
+        } else {
+            None
+        };
+        if let Some((reason, detail)) = refusal {
+            let problem = Problem { reason: Some(reason), ..Problem::new(403, "forbidden", detail) };
+            send(&error(refresh.ticket.id.as_deref(), None, &problem), out);
+            return self.close(4403, problem.code, detail, out);
+        }
+        self.confirm_refresh(*refresh);
+        // The reply queue and the consumers ended with the previous broker connection.
+        self.calls
+            .fail_all(&Problem::new(409, "busy", "a token refresh interrupted the request; retry it"), out);
+        self.subscriptions.resubscribe(&mut self.pipeline, out);
+        self.flush(out);
+    }
+
+    fn confirm_refresh(&mut self, refresh: Refresh) {
+        if refresh.is_hello {
+            self.welcome(refresh.ticket, None);
+        } else {
+            self.pipeline.succeed(refresh.ticket, ());
+        }
+    }
+}
+
+fn login_close_code(cause: &LoginError) -> u16 {
+    match cause {
+        LoginError::Broker(BrokerError::Stopping) => 1012,
+        LoginError::Broker(BrokerError::Limit { .. }) => 4429,
+        LoginError::Broker(BrokerError::Forbidden { .. }) => 4403,
+        LoginError::Broker(_) | LoginError::Unavailable => 1013,
+        _ => 4401,
+    }
+}
