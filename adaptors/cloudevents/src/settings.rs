@@ -17,8 +17,7 @@ pub(crate) struct Settings {
     pub(crate) batch_events_max: usize,
     /// Whether malformed escapes in `ce-` headers are rejected.
     pub(crate) strict_headers: bool,
-    /// Allowed origins. `*` allows all, but without credentials. Origins that are configured explicitly,
-    /// unlike the default, are also exempt from the listener's cross-site request check.
+    /// Only validated here. The listener's origin policy reads it from the section.
     pub(crate) cors_origins: Vec<String>,
     /// Webhook senders whose handshake is accepted. `*` accepts all.
     pub(crate) webhook_origins: Vec<String>,
@@ -109,7 +108,7 @@ impl Default for Settings {
             batch_bytes_max: 16 * MIB,
             batch_events_max: 1000,
             strict_headers: false,
-            cors_origins: vec!["*".to_owned()],
+            cors_origins: Vec::new(),
             webhook_origins: vec!["*".to_owned()],
             webhook_rate: 0,
             heartbeat_s: 20,

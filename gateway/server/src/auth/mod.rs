@@ -8,6 +8,7 @@ mod tests;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
 use framegate_broker::Principal;
@@ -23,6 +24,7 @@ pub(crate) struct Logins {
     identity: Arc<Identity>,
     jwt: Arc<JwtLogins>,
     supplied: Option<Arc<dyn Authenticator>>,
+    identifies_publishers: AtomicBool,
 }
 
 impl Logins {
@@ -31,7 +33,12 @@ impl Logins {
         settings.configured.has_own_authenticator = supplied.is_some();
         settings.configured.requires_login |= supplied.is_some();
         let identity = Identity::new(settings.configured);
-        Self { jwt: JwtLogins::new(settings.jwt, Arc::clone(&identity)), identity, supplied }
+        Self {
+            jwt: JwtLogins::new(settings.jwt, Arc::clone(&identity)),
+            identity,
+            supplied,
+            identifies_publishers: settings.identifies_publishers.into(),
+        }
     }
 
     pub(crate) fn identity(&self) -> &Arc<Identity> {
@@ -51,6 +58,7 @@ impl Logins {
     /// Replaces the configured users, tokens and keys, which closes the connections that lose access.
     pub(crate) fn reconfigure(&self, mut settings: AuthSettings) {
         settings.configured.has_own_authenticator = self.supplied.is_some();
+        self.identifies_publishers.store(settings.identifies_publishers, Ordering::Relaxed);
         self.jwt.reconfigure(settings.jwt);
         self.identity.reconfigure(settings.configured);
     }
@@ -83,10 +91,15 @@ impl Authenticator for Logins {
         credentials: &'a Credentials,
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
-        match &self.supplied {
-            Some(supplied) => supplied.authenticate(credentials, anonymous),
-            None => Box::pin(self.login(credentials, anonymous)),
-        }
+        Box::pin(async move {
+            let principal = match &self.supplied {
+                Some(supplied) => supplied.authenticate(credentials, anonymous).await?,
+                None => self.login(credentials, anonymous).await?,
+            };
+            let is_identified = self.identifies_publishers.load(Ordering::Relaxed)
+                && !matches!(credentials, Credentials::Anonymous);
+            Ok(if is_identified { principal.with_publisher_identity() } else { principal })
+        })
     }
 
     fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {

@@ -1,5 +1,6 @@
 //! Reads `[auth]` and the files that it names.
 
+use framegate_adaptor_api::http::origin::ANONYMOUS_READER;
 use framegate_broker::{Grant, Name, NamePattern, Principal, TopicGrant};
 use framegate_management::identity::{
     Configured, JWT_USER_PREFIX, Password, PasswordHash, Permission, TopicPermission,
@@ -7,7 +8,7 @@ use framegate_management::identity::{
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::jwt::JwtSettings;
+use super::jwt::{JwtSettings, topic_reader};
 use crate::config::{
     AuthSection, ConfigError, Origins, PermissionSection, TopicPermissionSection, read_secret,
 };
@@ -19,6 +20,7 @@ pub(crate) type AuthDigests = [(&'static str, Vec<u8>); 3];
 pub(crate) struct AuthSettings {
     pub(super) configured: Configured,
     pub(super) jwt: Option<JwtSettings>,
+    pub(super) identifies_publishers: bool,
     pub(crate) digests: AuthDigests,
 }
 
@@ -42,7 +44,9 @@ impl AuthSettings {
         }
         let mut configured = Configured::new(vhosts);
         configured.allows_anonymous = auth.allow_anonymous;
-        configured.requires_login = auth.require_login || auth.jwt.is_some();
+        configured.anonymous_reader = anonymous_reader(auth, origins)?;
+        configured.requires_login =
+            auth.require_login || auth.jwt.is_some() || configured.anonymous_reader.is_some();
 
         let mut users = Vec::new();
         for (index, user) in auth.users.iter().enumerate() {
@@ -86,8 +90,22 @@ impl AuthSettings {
             ("auth.tokens", digest(tokens)),
             ("auth.jwt", digest(jwt.iter().map(JwtSettings::describe).collect())),
         ];
-        Ok(Self { configured, jwt, digests })
+        Ok(Self { configured, jwt, identifies_publishers: auth.identify_publishers, digests })
     }
+}
+
+/// Compiles `anonymous_read`.
+fn anonymous_reader(auth: &AuthSection, origins: &Origins) -> Result<Option<Principal>, ConfigError> {
+    let topics = &auth.anonymous_read;
+    if topics.is_empty() {
+        return Ok(None);
+    }
+    let invalid = |detail: String| origins.error("auth.anonymous_read", format!("{topics:?}"), detail);
+    if auth.allow_anonymous {
+        return Err(invalid("contradicts allow_anonymous, which grants everything".to_owned()));
+    }
+    let reader = topic_reader(Name::from_static(ANONYMOUS_READER), topics).map_err(invalid)?;
+    Ok(Some(reader.anonymous_reader()))
 }
 
 /// Returns whether the settings have a user, a token or `[auth.jwt]`.

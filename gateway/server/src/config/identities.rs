@@ -15,6 +15,10 @@ pub(crate) struct AuthSection {
     pub(crate) allow_anonymous: bool,
     /// Refuses clients without credentials even if this section has none, because users are stored.
     pub(crate) require_login: bool,
+    /// The topics that web pages may read without credentials, each as `NAME[@VHOST]`.
+    pub(crate) anonymous_read: Vec<String>,
+    /// Adds `framegateuser` to the messages of every login, and not only to those of JWT users.
+    pub(crate) identify_publishers: bool,
     pub(crate) users: Vec<UserSection>,
     pub(crate) tokens: Vec<TokenSection>,
     #[serde(skip_serializing_if = "Option::is_none")]

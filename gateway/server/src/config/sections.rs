@@ -300,8 +300,10 @@ pub(crate) struct HttpSection {
     pub(crate) streams_max: Option<usize>,
     /// Host names, besides loopback, under which browsers may use a server without credentials.
     pub(crate) allowed_hosts: Vec<String>,
-    /// Origins, besides loopback, whose pages may use a server without credentials.
+    /// Origins, besides loopback, whose pages may use the server.
     pub(crate) allowed_origins: Vec<String>,
+    /// The name of a cookie whose value is a token. Empty disables cookie logins.
+    pub(crate) login_cookie: String,
     /// Addresses and CIDR blocks whose `X-Forwarded-*` headers are honoured.
     pub(crate) trusted_proxies: Vec<String>,
 }
@@ -320,6 +322,7 @@ impl Default for HttpSection {
             streams_max: None,
             allowed_hosts: Vec::new(),
             allowed_origins: Vec::new(),
+            login_cookie: String::new(),
             trusted_proxies: Vec::new(),
         }
     }

@@ -2,14 +2,15 @@
 //!
 //! The shard's router applies the listener's policy and limits, so requests reach it unchanged.
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::Uri;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{Uri, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use axum::{Extension, Router};
 use framegate_adaptor_api::Serve;
 use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::sharding::VhostRoutes;
@@ -27,10 +28,37 @@ use crate::node::{Listener, Node, Service};
 pub(crate) fn dispatching_router(node: &Arc<Node>, listener: &Arc<Listener>) -> Router {
     let own_routes = node_routes(node, listener).layer(from_fn_with_state(Arc::clone(node), update_users));
     let own_routes = apply_policy(node, listener, own_routes);
+    let refuse = |Extension(Unavailable(reason))| async move { shard_unavailable(&reason) };
+    let refusals = apply_policy(node, listener, Router::new().fallback(refuse));
     let (node, listener) = (Arc::clone(node), Arc::clone(listener));
     own_routes.fallback(move |request: Request| async move {
-        dispatch(&node, &listener, request).await.unwrap_or_else(|reason| shard_unavailable(&reason))
+        // A page can read the refusal only if the policy adds its CORS headers.
+        let head = request.headers().contains_key(header::ORIGIN).then(|| copy_head(&request));
+        match (dispatch(&node, &listener, request).await, head) {
+            (Ok(response), _) => response,
+            (Err(reason), None) => shard_unavailable(&reason),
+            (Err(reason), Some(mut head)) => {
+                head.extensions_mut().insert(Unavailable(reason));
+                let Ok(response) = refusals.oneshot(head).await;
+                response
+            }
+        }
     })
+}
+
+/// The reason why a request reached no shard.
+#[derive(Clone)]
+struct Unavailable(String);
+
+/// Copies what the policy reads.
+fn copy_head(request: &Request) -> Request {
+    let mut head = Request::default();
+    *head.uri_mut() = request.uri().clone();
+    *head.headers_mut() = request.headers().clone();
+    if let Some(peer) = request.extensions().get::<ConnectInfo<SocketAddr>>() {
+        head.extensions_mut().insert(*peer);
+    }
+    head
 }
 
 /// Updates the directory before an admin route that this node authorizes itself. A change of users waits only

@@ -92,8 +92,9 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
 }
 
 pub(super) fn apply_policy(node: &Node, listener: &Listener, router: Router) -> Router {
-    let settings = listener.plan.mounts().iter().filter_map(|mount| node.settings.get(mount.protocol));
-    node.policy.apply(router, settings.map(Arc::as_ref), listener.plan.tls.is_some(), &listener.stats)
+    let mounts = listener.plan.mounts().iter();
+    let protocols: Vec<_> = mounts.map(|mount| (mount.protocol, node.settings(mount.protocol))).collect();
+    node.policy.apply(router, &protocols, listener.plan.tls.is_some(), &listener.stats)
 }
 
 fn is_site(listener: &Listener) -> bool {

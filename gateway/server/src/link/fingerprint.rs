@@ -100,7 +100,9 @@ impl Fingerprint {
             retention: Retention::new(config),
             allows_lower_retention: config.cluster.allow_lower_retention,
             is_exposed: for_clients().any(|listener| !listener.addr.ip().is_loopback()),
-            has_login_rule: config.auth.allow_anonymous || config.auth.require_login,
+            has_login_rule: config.auth.allow_anonymous
+                || config.auth.require_login
+                || !config.auth.anonymous_read.is_empty(),
             has_logins: false,
         };
         Self { current: current.collect(), earlier: BTreeMap::new(), details: Some(details) }

@@ -13,6 +13,7 @@ pub(crate) struct ListenerStats {
     closed: AtomicU64,
     accept_errors: AtomicU64,
     refusals: LimitRefusals,
+    origins_refused: AtomicU64,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
     driver: Arc<DriverMetrics>,
@@ -27,6 +28,7 @@ impl ListenerStats {
             closed: zero(),
             accept_errors: zero(),
             refusals: LimitRefusals::default(),
+            origins_refused: zero(),
             bytes_in: zero(),
             bytes_out: zero(),
             driver: Arc::default(),
@@ -67,6 +69,10 @@ impl ListenerStats {
         self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    pub(crate) fn origin_refused(&self) {
+        self.origins_refused.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Counts a failed login of an HTTP route.
     pub(crate) fn login_refused(&self) {
         self.driver.refused_total.fetch_add(1, Ordering::Relaxed);
@@ -92,6 +98,11 @@ impl ListenerStats {
             ("bytes_copied", "Bytes that sessions copied to write them", read(&driver.bytes_copied_total)),
             ("reads", "Reads that returned data", read(&driver.reads_total)),
             ("logins_refused", "Logins refused", read(&driver.refused_total)),
+            (
+                "origins_refused",
+                "Requests or cookies refused because of their origin",
+                read(&self.origins_refused),
+            ),
             (
                 "slow_closed",
                 "Sessions closed because the peer stopped reading",

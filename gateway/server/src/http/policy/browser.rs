@@ -3,10 +3,10 @@
 //! Credentials in a request do not exempt it. Such a server has no secrets, and some protocols treat an
 //! unknown token as an anonymous login.
 
-use std::net::IpAddr;
-
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method};
+use framegate_adaptor_api::http::cors::Cors;
+use framegate_adaptor_api::http::origin::{OriginPolicy, is_loopback};
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
 
 use crate::config::{ConfigError, HttpSection, Origins};
@@ -51,14 +51,15 @@ impl AllowList {
             list.hosts.push(name.to_owned());
         }
         for origin in &section.allowed_origins {
-            if origin != "*" && authority(origin.trim_end_matches('/')).and_then(host_name).is_none() {
-                let expected =
-                    "expected \"*\" or an origin without a path, such as \"https://app.example.org\"";
-                return Err(sources.error("http.allowed_origins", format!("{origin:?}"), expected));
-            }
+            OriginPolicy::check_entry(origin.trim_end_matches('/'))
+                .map_err(|expected| sources.error("http.allowed_origins", format!("{origin:?}"), expected))?;
         }
         list.add_origins(section.allowed_origins.iter().map(String::as_str));
         Ok(list)
+    }
+
+    pub(super) fn origins(&self) -> &[String] {
+        &self.origins
     }
 
     /// Allows more origins.
@@ -103,12 +104,18 @@ impl AllowList {
 
     fn allows_host(&self, host: &str) -> bool {
         let mut listed = self.origins.iter().filter_map(|origin| authority(origin));
-        is_loopback(host) || listed.any(|listed| listed.eq_ignore_ascii_case(host))
+        is_loopback(host)
+            || listed.any(|listed| listed.eq_ignore_ascii_case(host))
+            || ["http", "https"].iter().any(|scheme| self.lists(&format!("{scheme}://{host}")))
     }
 
     fn allows_origin(&self, origin: &str, host: &str) -> bool {
         authority(origin).is_some_and(|page| is_loopback(page) || page.eq_ignore_ascii_case(host))
-            || self.origins.iter().any(|listed| listed.eq_ignore_ascii_case(origin))
+            || self.lists(origin)
+    }
+
+    fn lists(&self, origin: &str) -> bool {
+        origin.parse().is_ok_and(|origin| Cors::new(&self.origins).allows(&origin))
     }
 }
 
@@ -123,19 +130,12 @@ fn is_browser(headers: &HeaderMap) -> bool {
         || headers.get("user-agent").is_some_and(|agent| text(agent).contains("Gecko"))
 }
 
-fn is_loopback(authority: &str) -> bool {
-    host_name(authority).is_some_and(|name| match name.parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => name.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost")),
-    })
-}
-
 fn authority(origin: &str) -> Option<&str> {
     origin.split_once("://").map(|(_, authority)| authority)
 }
 
 /// Returns the scheme and authority of a URL, which end at its third slash.
-fn origin_of(url: &str) -> &str {
+pub(super) fn origin_of(url: &str) -> &str {
     url.match_indices('/').nth(2).map_or(url, |(path, _)| &url[..path])
 }
 

@@ -1,9 +1,12 @@
 //! The policy that every HTTP listener applies to every request, whichever protocol serves it.
 
 mod browser;
+mod cookie;
 mod forwarded;
 pub(super) mod limits;
 mod logins;
+mod origin_log;
+mod pages;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,11 +21,17 @@ use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
 
 use self::browser::{AllowList, Refusal};
+use self::cookie::LoginCookie;
 use self::forwarded::TrustedProxies;
 pub(super) use self::logins::AuditedAuthenticator;
+use self::origin_log::OriginLog;
+use self::pages::{DefaultLogins, Pages};
 use super::event_stream::is_event_stream;
 use crate::config::{Config, ConfigError, Origins};
 use crate::listeners::ListenerStats;
+
+/// The JavaScript client, which holds no data and which every page may load.
+const CLIENT_MODULE: &str = "/v1/client.js";
 
 /// The validated settings that all listeners share.
 #[derive(Clone)]
@@ -31,22 +40,30 @@ pub(crate) struct Policy {
     allowed: AllowList,
     /// `None` with `allow_anonymous`, which admits every web page.
     identity: Option<Arc<Identity>>,
+    logins: DefaultLogins,
 }
 
 impl Policy {
     /// Reads the policy from the configuration.
     ///
     /// # Errors
-    /// An invalid proxy address, host or origin.
+    /// An invalid proxy address, host, origin or cookie name.
     pub(crate) fn new(
         config: &Config,
         identity: &Arc<Identity>,
         origins: &Origins,
     ) -> Result<Self, ConfigError> {
+        // Half of a listener's streams remain for clients that log in. Each shard counts its own readers.
+        let readers_max = config.subscribers_max() / 2 / usize::from(config.shards.max(1));
         Ok(Self {
             proxies: TrustedProxies::new(&config.http, origins)?,
             allowed: AllowList::new(&config.http, origins)?,
             identity: (!config.auth.allow_anonymous).then(|| Arc::clone(identity)),
+            logins: DefaultLogins {
+                cookie: LoginCookie::new(&config.http, origins)?,
+                identity: Arc::clone(identity),
+                readers_max: u32::try_from(readers_max.max(1)).unwrap_or(u32::MAX),
+            },
         })
     }
 
@@ -63,47 +80,60 @@ impl Policy {
         (has_guest && is_local).then_some(" and delete the user guest")
     }
 
-    /// Wraps all routes of a listener. `protocol_settings` are the sections of the protocols that it serves.
-    pub(super) fn apply<'a>(
+    /// Wraps all routes of a listener. `protocols` are those that it serves, with their sections.
+    pub(super) fn apply(
         &self,
         router: Router,
-        protocol_settings: impl Iterator<Item = &'a Value>,
+        protocols: &[(&'static str, Arc<Value>)],
         tls: bool,
         stats: &Arc<ListenerStats>,
     ) -> Router {
         let mut policy = self.clone();
-        let lists = protocol_settings.filter_map(|settings| settings["cors_origins"].as_array());
+        let log = Arc::new(OriginLog::new(stats));
+        let pages = Pages::new(self.allowed.origins().to_vec(), protocols, self.logins.clone(), &log);
+        let lists = protocols.iter().filter_map(|(_, settings)| settings["cors_origins"].as_array());
         policy.allowed.add_origins(lists.flatten().filter_map(Value::as_str));
-        let listener = Listener { policy, tls, stats: Arc::clone(stats) };
+        let listener = Listener { policy, pages, log, tls, stats: Arc::clone(stats) };
         router.layer(from_fn_with_state(Arc::new(listener), enforce))
     }
 }
 
 struct Listener {
     policy: Policy,
+    pages: Pages,
+    log: Arc<OriginLog>,
     tls: bool,
     stats: Arc<ListenerStats>,
 }
 
 async fn enforce(State(listener): State<Arc<Listener>>, mut request: Request, next: Next) -> Response {
-    let Listener { policy, tls, stats } = &*listener;
+    let Listener { policy, pages, log, tls, stats } = &*listener;
     let replaced_host = match policy.proxies.normalize(&mut request, *tls) {
         Ok(host) => host,
         Err(detail) => return problem(StatusCode::BAD_REQUEST, "bad_request", &detail),
     };
     // Also check the original `Host`: a browser on the proxy's machine can set `X-Forwarded-Host` itself.
     let hosts = policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
-    if let Some(hint) = policy.browser_restriction(peer(&request))
+    let is_public = request.uri().path() == CLIENT_MODULE;
+    if !is_public
+        && let Some(hint) = policy.browser_restriction(peer(&request))
         && let Err(refusal) = policy.allowed.check(&request, &hosts)
     {
         let hint = if matches!(refusal, Refusal::CrossSite) { "" } else { hint };
-        tracing::debug!(listener = stats.name(), "browser request refused: {refusal}");
-        return problem(StatusCode::FORBIDDEN, refusal.code(), &format!("{refusal}{hint}"));
+        let detail = format!("{refusal}{hint}");
+        log.report(&detail);
+        return problem(StatusCode::FORBIDDEN, refusal.code(), &detail);
     }
     request.extensions_mut().insert(hosts);
+    let visit = if is_public { None } else { pages.prepare(&mut request) };
 
     let is_script = request.headers().contains_key("x-requested-with");
     let mut response = logins::audit(stats, peer(&request), next.run(request)).await;
+    if let Some(visit) = visit {
+        visit.decorate(response.headers_mut());
+    } else if is_public {
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    }
     if is_script && offers_basic(&response) {
         // A browser would answer with its own login dialog instead of passing the 401 to the page.
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

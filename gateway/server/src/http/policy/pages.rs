@@ -1,0 +1,134 @@
+//! Applies the origin policy to the APIs for web pages: their default logins and their CORS headers.
+//!
+//! This runs outside the listener's limits, so that a page can also read the errors that they cause.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use framegate_adaptor_api::http::origin::{BrowserApi, DefaultLogin, OriginAccess, OriginPolicy};
+use framegate_management::identity::Identity;
+use serde_json::Value;
+
+use super::cookie::{LoginCookie, is_from_trusted_page};
+use super::origin_log::OriginLog;
+
+/// The ways to log in without sending credentials explicitly.
+#[derive(Clone)]
+pub(super) struct DefaultLogins {
+    pub(super) cookie: Option<LoginCookie>,
+    pub(super) identity: Arc<Identity>,
+    /// The connections that anonymous readers may have on one shard.
+    pub(super) readers_max: u32,
+}
+
+/// The origin policy of one listener.
+pub(super) struct Pages {
+    policy: Arc<OriginPolicy>,
+    /// Each API with the settings of its protocol.
+    apis: Vec<(&'static BrowserApi, Arc<Value>)>,
+    logins: DefaultLogins,
+    log: Arc<OriginLog>,
+}
+
+/// What the response to an API request needs.
+pub(super) struct Visit {
+    exposed_headers: &'static str,
+    origin: Option<(HeaderValue, OriginAccess)>,
+    has_cookie: bool,
+}
+
+impl Pages {
+    pub(super) fn new(
+        allowed: Vec<String>,
+        protocols: &[(&'static str, Arc<Value>)],
+        logins: DefaultLogins,
+        log: &Arc<OriginLog>,
+    ) -> Self {
+        let reporter = Arc::clone(log);
+        let policy = OriginPolicy::new(allowed, Box::new(move |origin| reporter.origin_refused(origin)));
+        let apis = protocols
+            .iter()
+            .filter_map(|(name, settings)| Some((BrowserApi::find(name)?, Arc::clone(settings))));
+        Self { policy: Arc::new(policy), apis: apis.collect(), logins, log: Arc::clone(log) }
+    }
+
+    /// Adds the extensions with which routes check the origin and log in. Returns `None` for other routes than
+    /// those of an API for pages.
+    pub(super) fn prepare(&self, request: &mut Request) -> Option<Visit> {
+        let origin = request.headers().get(header::ORIGIN).cloned();
+        if origin.is_some() {
+            request.extensions_mut().insert(Arc::clone(&self.policy));
+        }
+        let (api, settings) =
+            self.apis.iter().find(|(api, _)| request.uri().path().starts_with(api.prefix))?;
+        let access = self.policy.access(request.headers(), settings, true);
+        if origin.is_some() {
+            request.extensions_mut().insert(access);
+        }
+        let mut login = None;
+        match (access, &origin) {
+            // The browser stops after a failed preflight, so no route sees this origin.
+            (OriginAccess::Refused, Some(origin)) if request.method() == Method::OPTIONS => {
+                self.log.origin_refused(&String::from_utf8_lossy(origin.as_bytes()));
+            }
+            (OriginAccess::Refused, _) => {}
+            _ => login = self.default_login(request, access, api),
+        }
+        let has_cookie = matches!(login, Some(DefaultLogin::Cookie(_)));
+        if let Some(login) = login {
+            request.extensions_mut().insert(login);
+        }
+        let origin = origin.map(|origin| (origin, access));
+        Some(Visit { exposed_headers: api.exposed_headers, origin, has_cookie })
+    }
+
+    fn default_login(
+        &self,
+        request: &Request,
+        access: OriginAccess,
+        api: &BrowserApi,
+    ) -> Option<DefaultLogin> {
+        let headers = request.headers();
+        let mut parameters = request.uri().query().unwrap_or_default().split('&');
+        if headers.contains_key(header::AUTHORIZATION)
+            || parameters.any(|pair| pair.starts_with("access_token="))
+        {
+            return None;
+        }
+        if let Some(token) = self.logins.cookie.as_ref().and_then(|cookie| cookie.token(headers)) {
+            if is_from_trusted_page(headers, access) {
+                return Some(DefaultLogin::Cookie(token));
+            }
+            // The request goes on without the cookie, because a page cannot keep it from a WebSocket.
+            let origin = headers.get(header::ORIGIN).map(|origin| String::from_utf8_lossy(origin.as_bytes()));
+            self.log.cookie_ignored(origin.as_deref());
+        }
+        let reader = self.logins.identity.anonymous_reader()?;
+        Some(DefaultLogin::Reader(
+            reader.with_connections_max(self.logins.readers_max).with_protocol(api.protocol),
+        ))
+    }
+}
+
+impl Visit {
+    pub(super) fn decorate(self, response: &mut HeaderMap) {
+        if self.has_cookie {
+            // Shared caches recognize a login only by `Authorization`.
+            response.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        }
+        let Some((origin, access)) = self.origin else { return };
+        response.append(header::VARY, HeaderValue::from_static("Origin"));
+        let allowed = match access {
+            OriginAccess::Listed => {
+                response.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+                origin
+            }
+            OriginAccess::Own | OriginAccess::Unlisted => HeaderValue::from_static("*"),
+            _ => return,
+        };
+        response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
+        response
+            .insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(self.exposed_headers));
+    }
+}
