@@ -27,9 +27,26 @@ impl Ws {
     /// # Errors
     /// Fails if the handshake is rejected.
     pub fn try_open(address: &str, path: &str, protocols: &str) -> Result<Self, Box<tungstenite::Error>> {
+        Self::try_open_with(address, path, protocols, &[])
+    }
+
+    /// Like [`try_open`](Self::try_open), with more request headers.
+    ///
+    /// # Errors
+    /// Fails if the handshake is rejected.
+    pub fn try_open_with(
+        address: &str,
+        path: &str,
+        protocols: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, Box<tungstenite::Error>> {
         let stream = TcpStream::connect(address).expect("websocket connects");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("set timeout");
         let mut request = format!("ws://{address}{path}").into_client_request().expect("request");
+        for (name, value) in headers {
+            let name: tungstenite::http::HeaderName = name.parse().expect("a header name");
+            request.headers_mut().insert(name, value.parse().expect("header"));
+        }
         if !protocols.is_empty() {
             request.headers_mut().insert("Sec-WebSocket-Protocol", protocols.parse().expect("header"));
         }

@@ -41,11 +41,13 @@ pub(crate) struct Client<'a> {
     pub(super) vhost: &'a str,
     /// Whether to read until the server ends the response or the connection, instead of only the first reply.
     pub(super) stays: bool,
+    /// The headers that HTTP requests and WebSockets carry instead of the user's token.
+    pub(super) headers: Option<&'a [(&'a str, &'a str)]>,
 }
 
 impl<'a> Client<'a> {
     pub(crate) fn new(fixture: &'a Fixture, user: &'a str) -> Self {
-        Self { fixture, user, vhost: "/", stays: false }
+        Self { fixture, user, vhost: "/", stays: false, headers: None }
     }
 
     pub(crate) fn send(&self, transport: &str, name: &str, mut fields: Value) -> Outcome {
@@ -85,7 +87,10 @@ impl<'a> Client<'a> {
     }
 
     fn http(&self, listener: &str, route: &str, body: &Value) -> Outcome {
-        let stream = self.fixture.open(self.user, listener, route, body);
+        let stream = match self.headers {
+            Some(headers) => self.fixture.open_with(headers, listener, route, body),
+            None => self.fixture.open(self.user, listener, route, body),
+        };
         let is_endless = stream.headers.iter().any(|(_, value)| value.starts_with("text/event-stream"));
         if route.starts_with("HEAD") {
             return outcome(stream.status == 200, format!("HTTP {}", stream.status));
@@ -119,9 +124,11 @@ impl<'a> Client<'a> {
     }
 
     fn websocket(&self, listener: &str, path: &str, subprotocol: &str, message: &Value) -> Outcome {
-        let path = format!("{path}access_token={}", self.user);
-        let mut socket =
-            Ws::try_open(&self.address(listener), &path, subprotocol).map_err(|error| error.to_string())?;
+        let token =
+            if self.headers.is_some() { String::new() } else { format!("access_token={}", self.user) };
+        let (path, headers) = (format!("{path}{token}"), self.headers.unwrap_or_default());
+        let mut socket = Ws::try_open_with(&self.address(listener), &path, subprotocol, headers)
+            .map_err(|error| error.to_string())?;
         socket.send_text(&message.to_string());
         if message["unanswered"] == true {
             socket.send_text(r#"{"op": "ping", "type": "ping"}"#);

@@ -21,7 +21,7 @@ pub(super) const INTERNAL_QUEUES: [&str; 5] = [
 ];
 
 pub(super) const EVENT: &str = "classified event";
-const JWT_SECRET: &str = "a-secret-that-has-at-least-32-bytes";
+pub(crate) const JWT_SECRET: &str = "a-secret-that-has-at-least-32-bytes";
 
 const CONFIG: &str = r#"
 vhosts = ["/", "other"]
@@ -118,7 +118,12 @@ impl Fixture {
 
     /// Like `populated`, with another token as the owner.
     pub(super) fn populated_by(owner: &str) -> Self {
-        let fixture = Self::empty();
+        Self::populated_with(owner, "")
+    }
+
+    /// Like `populated_by`, with more settings.
+    pub(super) fn populated_with(owner: &str, config: &str) -> Self {
+        let fixture = Self::with(Gateway::start_with(Self::options(None).config(config)));
         let mut client = fixture.messagex(owner);
         client.declare("alice.queue");
         for name in ["alice.exchange", "alice.exchange2"] {
@@ -213,9 +218,19 @@ impl Fixture {
 
     /// Sends `METHOD /path` with a JSON body, and returns once the response headers have arrived.
     pub(crate) fn open(&self, user: &str, listener: &str, route: &str, body: &Value) -> http::Stream {
+        self.open_with(&[("Authorization", &format!("Bearer {user}"))], listener, route, body)
+    }
+
+    /// Like `open`, with other headers than a bearer token.
+    pub(super) fn open_with(
+        &self,
+        login: &[(&str, &str)],
+        listener: &str,
+        route: &str,
+        body: &Value,
+    ) -> http::Stream {
         let (method, path) = route.split_once(' ').expect("a method and a path");
-        let authorization = format!("Bearer {user}");
-        let headers = [("Authorization", authorization.as_str()), ("Content-Type", "application/json")];
+        let headers = [login, &[("Content-Type", "application/json")]].concat();
         let body = if matches!(method, "GET" | "HEAD") { String::new() } else { body.to_string() };
         http::open(&self.gateway.address(listener), method, path, &headers, body.as_bytes()).expect(route)
     }

@@ -7,6 +7,7 @@ pub(crate) mod fixture;
 mod inventory;
 mod log_injection;
 mod ownership;
+mod pages;
 mod rabbitmq;
 mod table;
 mod topic_exchange;

@@ -134,31 +134,26 @@ pub(super) fn check_rows(
 
 #[test]
 fn user_cannot_access_another_users_resources() {
-    check_outcomes(&Client::new(&Fixture::populated(), "bob"));
+    check_outcomes(&Client::new(&Fixture::populated(), "bob"), |_| true);
 }
 
 #[test]
 fn jwt_cannot_access_what_its_scopes_do_not_cover() {
-    check_outcomes(&Client::new(&Fixture::populated(), &jwt("bob", &scopes_of("bob"), 3600.0)));
+    check_outcomes(&Client::new(&Fixture::populated(), &jwt("bob", &scopes_of("bob"), 3600.0)), |_| true);
 }
 
-/// Checks the first column of every row.
-fn check_outcomes(client: &Client<'_>) {
-    check_rows(
-        client,
-        "alice.queue",
-        |_| true,
-        |row, outcome| match row.expected {
-            "refused" | "refused on $queue" | "server-wide" => is_refused(outcome),
-            "scoped" => outcome.as_ref().is_ok_and(|text| !text.contains("alice")),
-            "public" | "any user" => outcome.is_ok(),
-            other if other.starts_with("server-wide") => is_refused(outcome),
-            other => {
-                let (_, expected) = other.split_once("fails with ").expect(other);
-                outcome.as_ref().is_err_and(|error| error.contains(expected))
-            }
-        },
-    );
+/// Checks the first column of the selected rows.
+pub(super) fn check_outcomes(client: &Client<'_>, select: impl Fn(&Row) -> bool) {
+    check_rows(client, "alice.queue", select, |row, outcome| match row.expected {
+        "refused" | "refused on $queue" | "server-wide" => is_refused(outcome),
+        "scoped" => outcome.as_ref().is_ok_and(|text| !text.contains("alice")),
+        "public" | "any user" => outcome.is_ok(),
+        other if other.starts_with("server-wide") => is_refused(outcome),
+        other => {
+            let (_, expected) = other.split_once("fails with ").expect(other);
+            outcome.as_ref().is_err_and(|error| error.contains(expected))
+        }
+    });
 }
 
 #[test]

@@ -1,1 +1,145 @@
-//! Anonymous read access to chosen topics.
+//! Reading public topics without credentials. `access/pages.rs` tries that on every route.
+
+use harness::Gateway;
+use harness::messagex::MessageX;
+use harness::sse::Sse;
+use harness::wait::wait_until;
+use harness::websocket::Ws;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use super::origins::{ADMIN, LOGINS, refusal, send, socket, start, status};
+use crate::access::fixture::jwt;
+
+const PAGE: (&str, &str) = ("Origin", "https://other.example");
+
+fn config(topics: &str) -> String {
+    format!("vhosts = ['/', 'shop']\n[auth]\nanonymous_read = {topics}\n{LOGINS}")
+}
+
+fn publish(gateway: &Gateway, topic: &str) {
+    assert_eq!(status(gateway, &format!("POST /v1/topics/{topic}/events"), &[ADMIN]), 202);
+}
+
+fn stream(gateway: &Gateway, query: &str) -> Sse {
+    let stream = Sse::open(&gateway.address("http"), query, &[PAGE]);
+    assert_eq!(stream.status, 200, "{query}");
+    stream
+}
+
+fn subscriber(gateway: &Gateway, topic: &str) -> Ws {
+    let mut ws = socket(gateway, "", &[PAGE]).expect("a socket");
+    ws.subscribe("s", topic);
+    ws
+}
+
+fn next_subject(ws: &mut Ws) -> Value {
+    ws.message()["event"]["subject"].clone()
+}
+
+#[test]
+fn readers_receive_only_public_topics_and_create_none() {
+    let gateway = start(&config("['public.#', 'offers@shop']"));
+    let (mut all, mut one) = (stream(&gateway, "topic=%23"), stream(&gateway, "topic=public.a"));
+    let mut ws = subscriber(&gateway, "#");
+    let mut binding =
+        Ws::try_connect(&gateway.address("http"), "?topic=public.a", "cloudevents.json").expect("a socket");
+    assert_eq!(status(&gateway, "GET /admin/v1/topics/public.a", &[ADMIN]), 404);
+    publish(&gateway, "private");
+    publish(&gateway, "public.a");
+    assert_eq!(all.next_event().json()["subject"], "public.a");
+    assert_eq!(one.next_event().json()["subject"], "public.a");
+    assert_eq!(next_subject(&mut ws), "public.a");
+    assert_eq!(send(&gateway, "GET /v1/topics/public.a/history", &[PAGE]).json()[0]["subject"], "public.a");
+    let last = stream(&gateway, "topic=%23&from=last_per_topic").next_event();
+    assert_eq!(last.json()["subject"], "public.a");
+    binding.send_text(r#"{"specversion": "1.0", "id": "1", "source": "/", "type": "t"}"#);
+    assert_eq!(std::iter::repeat_with(|| binding.receive()).find_map(Result::err), Some(4401));
+
+    stream(&gateway, "topic=offers&vhost=shop");
+    for query in
+        ["topic=private", "topic=offers", "topic=public.a&vhost=shop", "topic=public.a&vhost=missing"]
+    {
+        let refused = send(&gateway, &format!("GET /v1/sse?{query}"), &[PAGE]);
+        assert_eq!((refused.status, &refused.json()["reason"]), (401, &json!("missing")), "{query}");
+    }
+    let consumed =
+        MessageX::connect(&gateway.address("messagex")).call("CONSUME", json!({"queueName": "public.a"}));
+    assert!(format!("{consumed:?}").to_lowercase().contains("auth"), "{consumed:?}");
+}
+
+#[test]
+fn bad_credentials_never_fall_back_and_a_reader_can_log_in() {
+    let gateway = start(&config("['public.#']"));
+    let route = "GET /v1/sse?topic=public.a";
+    for wrong in ["Bearer wrong", "Basic eDp5", "malformed"] {
+        let headers = [("Authorization", wrong)];
+        assert_eq!(status(&gateway, route, &headers), 401, "{wrong}");
+        assert_eq!(socket(&gateway, "", &headers).expect("a socket").message()["op"], "error", "{wrong}");
+    }
+    assert_eq!(status(&gateway, &format!("{route}&access_token="), &[]), 401);
+    let hello = |token: &str| json!({"op": "hello", "token": token});
+    assert_eq!(socket(&gateway, "", &[]).expect("a socket").call(hello("wrong"))["op"], "error");
+
+    let mut ws = subscriber(&gateway, "public.a");
+    assert_eq!(ws.call(hello(&jwt("ann", "read:topic:public.# read:topic:ann", 3600.0)))["op"], "welcome");
+    ws.subscribe("own", "ann");
+    for topic in ["public.a", "ann"] {
+        publish(&gateway, topic);
+        assert_eq!(next_subject(&mut ws), topic);
+    }
+
+    let mut ws = subscriber(&gateway, "public.a");
+    assert_eq!(ws.call(json!({"op": "unsubscribe", "sub": "s"}))["op"], "ok");
+    assert_eq!(ws.call(hello(&jwt("bob", "read:topic:bob", 3600.0)))["op"], "welcome");
+    ws.subscribe("own", "bob");
+}
+
+#[test]
+fn readers_leave_half_of_the_streams_to_users() {
+    let gateway = start(&format!("{}[http]\nstreams_max = 4\n", config("['public.#']")));
+    let _readers = (stream(&gateway, "topic=public.a"), subscriber(&gateway, "public.a"));
+    assert_eq!(status(&gateway, "GET /v1/sse?topic=public.a", &[]), 429);
+    let users = [(); 2].map(|()| Sse::open(&gateway.address("http"), "topic=public.a", &[ADMIN]));
+    assert_eq!(users.each_ref().map(|stream| stream.status), [200, 200]);
+}
+
+#[test]
+fn a_reload_closes_the_streams_that_lose_a_topic() {
+    let gateway = start(&config("['a', 'b', 'c@shop']"));
+    let reload = |topics: &str| {
+        std::fs::write(gateway.home().join("framegate.toml"), config(topics)).expect("a file");
+        gateway.signal(Signal::SIGHUP);
+    };
+    let (mut lost, mut ws) = (stream(&gateway, "topic=b"), subscriber(&gateway, "b"));
+    let mut kept = stream(&gateway, "topic=c&vhost=shop");
+    let assert_revoked = |stream: &mut Sse| {
+        let last = std::iter::from_fn(|| stream.try_next().expect("a clean end")).last();
+        assert_eq!(last.expect("a closing event").json()["code"], "revoked");
+    };
+    reload("['a', 'c@shop', 'd@shop']");
+    assert_revoked(&mut lost);
+    assert_eq!(std::iter::repeat_with(|| ws.receive()).find_map(Result::err), Some(4401));
+    wait_until("the new topic", || {
+        (status(&gateway, "GET /v1/sse?topic=d&vhost=shop", &[]) == 200).then_some(())
+    });
+    assert_eq!(
+        ["a", "b"].map(|topic| status(&gateway, &format!("GET /v1/sse?topic={topic}"), &[])),
+        [200, 401]
+    );
+    assert_eq!(status(&gateway, "POST /v1/topics/c/events?vhost=shop", &[ADMIN]), 202);
+    assert_eq!(kept.next_event().json()["subject"], "c");
+    reload("[]");
+    assert_revoked(&mut kept);
+}
+
+#[test]
+fn the_setting_ends_full_anonymous_access_and_is_validated() {
+    let gateway = start("[auth]\nanonymous_read = ['public.#']\n");
+    stream(&gateway, "topic=public.a");
+    assert_eq!(status(&gateway, "POST /v1/topics/public.a/events", &[]), 401);
+    let error = refusal("[auth]\nanonymous_read = ['a']\nallow_anonymous = true");
+    assert!(error.contains("auth.anonymous_read") && error.contains("allow_anonymous"), "{error}");
+    let error = refusal("[auth]\nanonymous_read = ['a', '@shop']");
+    assert!(error.contains("auth.anonymous_read") && error.contains("@shop"), "{error}");
+}

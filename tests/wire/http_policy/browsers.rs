@@ -73,10 +73,11 @@ fn loopback_pages_links_and_other_clients_are_served() {
         assert_eq!(status(&gateway, PUBLISH, headers), 202, "{headers:?}");
     }
     assert_eq!(status(&gateway, "http GET /", &[BROWSER, CROSS_SITE]), 200);
-    for stricter in
-        ["http GET /admin/v1/queues", "bunqueue-http GET /queues", "eventmesh-http GET /events/poll"]
-    {
-        assert_eq!(status(&gateway, stricter, requests[0]), 403, "{stricter}");
+    assert_eq!(status(&gateway, "http GET /admin/v1/queues", requests[0]), 403);
+    for route in ["bunqueue-http GET /queues", "eventmesh-http GET /events/poll?clientId=c&timeoutMs=0"] {
+        let response = send(&gateway, route, requests[0], "");
+        assert_eq!(response.status, 200, "{route}: {}", response.text());
+        assert_eq!(response.header("access-control-allow-origin"), Some("http://localhost:3000"), "{route}");
     }
 }
 
