@@ -57,6 +57,7 @@ pub(crate) async fn open(
     };
     let (body, resumed): (Box<dyn ControlledBody>, _) = match &request.source {
         Source::Topics(patterns, from, slow) => {
+            client.principal.check_patterns(patterns, &client.vhost)?;
             let mut subscription =
                 client.subscribe(Subscribe { patterns: patterns.clone(), from: from.clone() }).await?;
             tracked.set_subscriptions(patterns);

@@ -31,6 +31,7 @@ use crate::http::problem::Problem;
 use crate::http::publish::PreparedEvent;
 use crate::http::topic_info::presence_json;
 use crate::limits::{INFLIGHT_MAX, INVALID_JSON_MAX, LOGIN_WAIT, SUBSCRIPTIONS_MAX};
+use crate::source::Source;
 
 /// The reconnection delay that the shutdown notice suggests.
 const RECONNECT_MS: u64 = 5000;
@@ -165,7 +166,15 @@ impl JsonSession {
                 }
             }
             Op::Refresh { token } => self.begin_refresh(ticket, token, false, out),
-            Op::Subscribe(request) => self.subscriptions.subscribe(request, ticket, pipeline, out),
+            Op::Subscribe(request) => {
+                if let (Source::Topics(patterns, ..), Some(principal), State::Authenticated(login)) =
+                    (&request.source, &self.principal, &self.state)
+                    && let Err(error) = principal.check_patterns(patterns, &login.vhost)
+                {
+                    return pipeline.fail(Ticket { sub: Some(request.sub), ..ticket }, error);
+                }
+                self.subscriptions.subscribe(request, ticket, pipeline, out);
+            }
             Op::Control { sub, control } => {
                 match self.subscriptions.control(ticket.sub.insert(sub), control, pipeline, out) {
                     Ok(Some(settle)) => {
