@@ -17,6 +17,7 @@ use harness::{Gateway, Options, http};
 use serde_json::Value;
 
 use super::ledger::{Id, Kind, Place};
+use crate::access::fixture::JWT_SECRET;
 
 /// May do everything. Each user's name is also the password and the token.
 pub(super) const ROOT: &str = "root";
@@ -35,6 +36,11 @@ const CONFIG: &str = r#"
 conversion.prefer_json = true
 storage.segment_bytes = 65536
 limits.snapshot_every_ms = 200
+[http]
+allowed_origins = ["https://app.example.org"]
+login_cookie = "login"
+[auth]
+anonymous_read = ["page.#"]
 [listeners]
 stomp.addr = "127.0.0.1:0"
 amqp-http.addr = "127.0.0.1:0"
@@ -141,6 +147,10 @@ impl Server {
         let binary = env::var_os("CONSERVATION_BINARY").map_or_else(binary, PathBuf::from);
         let binary = fs::canonicalize(&binary).unwrap_or_else(|error| panic!("{binary:?}: {error}"));
         let mut options = Options { binary: Some(binary.clone()), ..Options::default() }.config(CONFIG);
+        options = options.config(&format!(
+            "[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n\
+             keys = [{{ algorithm = 'HS256', secret = '{JWT_SECRET}' }}]\n"
+        ));
         let shop = r"shop\..*";
         let keys = format!("topic_permissions = [{{ write = '{shop}', read = '{shop}' }}]");
         for (name, configure, access, extra) in [

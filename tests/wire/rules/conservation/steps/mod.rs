@@ -4,6 +4,7 @@
 
 mod access;
 mod names;
+mod pages;
 mod restarts;
 mod rules;
 mod traffic;
@@ -39,6 +40,7 @@ pub(super) const STEPS: &[Step] = &[
     step("restricted-publish", 1, access::publish),
     step("restricted-read", 1, access::read),
     step("restricted-create", 1, access::create),
+    step("follow-in-a-page", 1, pages::follow),
     step("kill", 3, restarts::kill),
     step("stop", 1, restarts::stop),
     step("import", 1, restarts::import),

@@ -1,0 +1,66 @@
+//! What a web page does: it follows its own topics with a token, a cookie or no credentials.
+
+use harness::http;
+use harness::sse::Sse;
+
+use super::restarts;
+use crate::access::fixture::jwt;
+use crate::rules::conservation::ledger::{Id, Kind};
+use crate::rules::conservation::world::World;
+
+/// Returns the next events, and updates the cursor from which the page would resume.
+fn read(stream: &mut Sse, count: usize, cursor: &mut String) -> Vec<Id> {
+    let mut ids = Vec::new();
+    while ids.len() < count {
+        let event = stream.try_next().expect("a readable stream").expect("an open stream");
+        if event.name == "framegate" {
+            assert!(event.json().get("lost").is_none(), "{event:?}");
+        } else {
+            ids.push(Id::of_delivery(&event.data));
+        }
+        *cursor = event.id;
+    }
+    ids
+}
+
+/// A page receives every event of its topics once and in order, through a renewal of its token and a kill.
+/// A new page then starts with the last event of each.
+pub(super) fn follow(world: &mut World) {
+    let topics = [world.unused(Kind::Topic, "page"), world.unused(Kind::Topic, "page")];
+    let query = format!("topic={}&topic={}", topics[0].name, topics[1].name);
+    let open = |world: &World, options: &str, headers: &[(&str, &str)]| {
+        let stream =
+            Sse::open(&world.server.gateway().address("http"), &format!("{query}{options}"), headers);
+        assert_eq!(stream.status, 200);
+        stream
+    };
+    let publish_to_both = |world: &mut World| topics.each_ref().map(|topic| world.publish(topic));
+    let (token, mut cursor) = (jwt("ann", "read:topic:page.*", 3600.0), String::new());
+
+    let mut stream = open(world, "&presence=true", &[("Authorization", &format!("Bearer {token}"))]);
+    topics.iter().for_each(|topic| world.create_by_publishing(topic));
+    let first: Vec<_> = topics.iter().flat_map(|topic| world.ledger.contents(topic)).collect();
+    assert_eq!(read(&mut stream, 2, &mut cursor), first);
+
+    let mut unread = publish_to_both(world).to_vec();
+    let path = format!("/v1/sse/refresh?stream={}", stream.header("framegate-stream").expect("a stream id"));
+    let renewed = format!("Bearer {}", jwt("ann", "read:topic:page.#", 7200.0));
+    let address = world.server.gateway().address("http");
+    let response = http::request(&address, "POST", &path, &[("Authorization", &renewed)], b"");
+    assert_eq!(response.status, 204, "{}", response.text());
+    assert_eq!(read(&mut stream, 1, &mut cursor), [unread.remove(0)]);
+
+    restarts::kill(world);
+    let last = publish_to_both(world);
+    unread.extend(last);
+    let (cookie, last_event_id) = (format!("login={token}"), cursor.clone());
+    let headers =
+        [("Cookie", &*cookie), ("Origin", "https://app.example.org"), ("Last-Event-ID", &*last_event_id)];
+    assert_eq!(read(&mut open(world, "", &headers), unread.len(), &mut cursor), unread);
+
+    let mut stream = open(world, "&from=last_per_topic", &[]);
+    let live = publish_to_both(world);
+    assert_eq!(read(&mut stream, 4, &mut cursor), [last, live].concat());
+    drop(stream);
+    topics.iter().for_each(|topic| world.retire(topic));
+}
