@@ -48,11 +48,11 @@ fn subscribers_leave_connections_and_request_slots_to_other_clients() {
     let gateway =
         Gateway::start_with(Options::default().config("limits.connections_max = 12\nhttp.requests_max = 2"));
     let address = gateway.address("http");
-    let listed = || get(&gateway, "/admin/v1/connections").json()["total"].as_u64();
+    let listed = || get(&gateway, "/admin/v1/connections").text().matches(r#""listener":"http""#).count();
     let mut subscribers = Vec::new();
     for request in [LONG_POLL, LONG_POLL, LONG_POLL, SSE, SSE] {
         subscribers.push(send(&gateway, request));
-        wait_until("the subscriber", || (listed() == Some(subscribers.len() as u64)).then_some(()));
+        wait_until("the subscriber", || (listed() == subscribers.len()).then_some(()));
     }
     let mut websocket = Ws::connect(&address);
     websocket.subscribe("s", "t");
