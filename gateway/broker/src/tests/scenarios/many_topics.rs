@@ -119,7 +119,7 @@ fn retention_visits_only_the_topics_that_are_due_and_few_at_a_time() {
     assert_eq!(sweep(&mut rig, 1000), 1024);
     assert_eq!(sweep(&mut rig, 1000), 0, "no event is due");
     let mut counts = Vec::new();
-    for ms in [30_000, 30_000, 31_000, 31_000] {
+    for ms in [30_000, 30_000, 31_000, 60_000] {
         let visits = sweep(&mut rig, ms);
         assert!(visits <= 3 * 1024, "one sweep visited {visits} topics");
         let totals = rig.shard.logged().topic_totals("/");
