@@ -20,7 +20,7 @@ use tower::ServiceExt as _;
 use super::forward::{Forwarded, Forwarder};
 use super::routes::{apply_policy, node_routes};
 use super::shard_unavailable;
-use super::subscribers::{admit_connection, starts_stream};
+use super::subscribers::{admit_connection, asks_for_websocket, starts_stream};
 use crate::listeners::{ConnectionSlot, HTTP};
 use crate::node::{Listener, Node, Service};
 
@@ -75,6 +75,11 @@ async fn dispatch(node: &Node, listener: &Listener, mut request: Request) -> Res
     let (index, name) = (select_shard(node, listener, request.uri()), listener.plan.name);
     let forwarder = request.extensions_mut().remove::<Arc<Forwarder>>();
     let slot = request.extensions().get::<Arc<ConnectionSlot>>().cloned();
+    if asks_for_websocket(request.headers())
+        && let Err(refusal) = admit_connection(slot.as_deref())
+    {
+        return Ok(refusal.respond(&listener.stats));
+    }
     let (shard, request) = match (node.shards.serving(index), forwarder) {
         (Some(shard), _) => (shard, request),
         (None, Some(forwarder)) => match Box::pin(forwarder.send(node, name, index, request)).await? {

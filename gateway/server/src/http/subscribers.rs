@@ -1,6 +1,6 @@
 //! Admits subscribers: the event streams, WebSockets and long polls, which occupy a connection for long.
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::problem;
 
@@ -24,24 +24,37 @@ impl Refusal {
         Self { what, max, closes_connection: false }
     }
 
-    /// Counts the refusal, and returns its response in place of the route's.
-    pub(super) fn replace(self, replaced: &Response, stats: &ListenerStats) -> Response {
+    /// Counts the refusal, and returns its response.
+    pub(super) fn respond(self, stats: &ListenerStats) -> Response {
         let Self { what, max, closes_connection } = self;
         stats.refusals().record(what, max as u64);
         let detail = format!("the limit of {max} {what} is reached");
         let mut response = problem(StatusCode::SERVICE_UNAVAILABLE, "too_many_streams", &detail);
-        // Without these, a page of another origin could not read the refusal.
-        for (name, value) in replaced.headers() {
-            if name == header::VARY || name.as_str().starts_with("access-control-") {
-                response.headers_mut().append(name, value.clone());
-            }
-        }
         if closes_connection {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             response.extensions_mut().insert(RefusedConnection);
         }
         response
     }
+
+    /// Like [`Self::respond`], in place of the route's response.
+    pub(super) fn replace(self, replaced: &Response, stats: &ListenerStats) -> Response {
+        let mut response = self.respond(stats);
+        // Without these, a page of another origin could not read the refusal.
+        for (name, value) in replaced.headers() {
+            if name == header::VARY || name.as_str().starts_with("access-control-") {
+                response.headers_mut().append(name, value.clone());
+            }
+        }
+        response
+    }
+}
+
+/// Returns whether a request asks for a WebSocket. It must be admitted before its route runs, because hyper
+/// hands the socket to a route that awaits the upgrade, whatever the response is.
+pub(super) fn asks_for_websocket(headers: &HeaderMap) -> bool {
+    let mut protocols = headers.get_all(header::UPGRADE).iter().filter_map(|value| value.to_str().ok());
+    protocols.any(|list| list.to_ascii_lowercase().contains("websocket"))
 }
 
 /// Returns whether a response starts an event stream or a WebSocket.

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::HttpSection;
 use crate::files::OpenFileLimit;
-use crate::http::subscribers::{Refusal, admit_connection, starts_stream};
+use crate::http::subscribers::{Refusal, admit_connection, asks_for_websocket, starts_stream};
 use crate::listeners::{ConnectionSlot, ListenerStats};
 
 /// Applies the limits to every route and the fallback.
@@ -128,6 +128,10 @@ async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next
     let (slot, stage) = (request.extensions().get().cloned(), Mutex::new(Stage::Request { _permit: permit }));
     let admission = Arc::new(Admission { limits, slot, stage });
     let (limits, slot) = (&*admission.limits, admission.slot.as_deref());
+    let websocket = match asks_for_websocket(request.headers()).then(|| limits.streams.admit(slot)) {
+        Some(Err(refusal)) => return refusal.respond(&limits.stats),
+        admitted => admitted,
+    };
     let max = limits.body_bytes_max;
     let handler = next.run(request.map(|body| Body::new(Limited::new(body, max))));
     let handler = with_long_poll_limit(admission.clone(), handler);
@@ -143,7 +147,7 @@ async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next
         // A long poll may also wait in its body.
         Stage::LongPoll(permit) => Ok(permit),
         Stage::Refused(refusal) => Err(refusal),
-        _ if starts_stream(&response) => limits.streams.admit(slot),
+        _ if starts_stream(&response) => websocket.unwrap_or_else(|| limits.streams.admit(slot)),
         _ => return response,
     };
     match (admitted, slot) {
@@ -157,10 +161,8 @@ async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next
 }
 
 fn asks_for_stream(headers: &HeaderMap) -> bool {
-    let has = |name, value: &str| {
-        headers.get(name).is_some_and(|found| found.as_bytes().eq_ignore_ascii_case(value.as_bytes()))
-    };
-    has(header::UPGRADE, "websocket") || has(header::ACCEPT, "text/event-stream")
+    asks_for_websocket(headers)
+        || headers.get(header::ACCEPT).is_some_and(|value| value == "text/event-stream")
 }
 
 fn too_large(limits: &Limits) -> Response {
