@@ -105,13 +105,13 @@ const FORGERIES: [(&str, Forgery); 13] = [
     }),
     ("MessageX", |gateway, token| {
         let message =
-            json!({"exchange": "amq.topic", "routingKey": "t", "body": 1, "headers": forged_headers()});
+            json!({"exchangeName": "amq.topic", "routingKey": "t", "body": 1, "headers": forged_headers()});
         Box::new(messagex(gateway, token).ok("PUBLISH", message))
     }),
     ("MessageX escapes", |gateway, token| {
         let mut client = messagex(gateway, token);
         let command = r#"{"version":1,"type":"COMMAND","command":"PUBLISH","requestId":"x","payload":{
-            "exchange":"amq.topic","routingKey":"t","body":1,"headers":{"\ud800":1,"\u0066ramegateuser":"forged"}}}"#;
+            "exchangeName":"amq.topic","routingKey":"t","body":1,"headers":{"\ud800":1,"\u0066ramegateuser":"forged"}}}"#;
         client.write_frame(command.as_bytes()).expect("sent");
         Box::new(client.try_response("x").expect("a response").expect("accepted"))
     }),
@@ -213,9 +213,13 @@ fn the_identity_survives_routes_dead_letters_retries_and_a_restart() {
     let delivery = client.delivery();
     assert_eq!(delivery["messageId"], "2", "{delivery}");
     client.ok("REJECT", json!({"deliveryTag": delivery["deliveryTag"], "requeue": false}));
+    wait_until("the dead letter", || {
+        (client.ok("QUEUE_GET", json!({"name": "dead"}))["messageCount"] == 1).then_some(())
+    });
+    drop((client, filtered, bare));
     let gateway = gateway.restart();
     let mut client = messagex(&gateway, BACKEND);
-    assert_eq!(wait_until("the dead letter", || client.get("dead"))["headers"]["framegateuser"], "jwt:ann");
+    assert_eq!(client.get("dead").unwrap()["headers"]["framegateuser"], "jwt:ann");
     let history = get(&gateway, BACKEND, "/v1/topics/chat/history").json();
     let users: Vec<_> = history.as_array().unwrap().iter().map(|event| &event["framegateuser"]).collect();
     assert_eq!(users, ["backend", "jwt:ann"]);
