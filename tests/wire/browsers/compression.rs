@@ -176,7 +176,7 @@ fn invalid_or_oversized_compressed_messages_close_the_connection() {
 
 #[test]
 fn limit_before_login_applies_to_decompressed_input() {
-    let config = format!("{ENABLED}[[auth.tokens]]\nname = 'ann'\ntoken = 'secret'\n");
+    let config = format!("{ENABLED}[[auth.tokens]]\nname = 'ann'\ntoken = 'secret'\ntags = ['monitoring']\n");
     let gateway = Gateway::start_with(Options::default().config(&config));
     let mut client = Client::connect(&gateway, BROWSER_OFFER);
     client.send(FINAL | COMPRESSED | TEXT, &compress(&[b' '; 100_000]));

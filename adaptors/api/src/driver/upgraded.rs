@@ -12,15 +12,15 @@ use std::task::{Context, Poll, ready};
 
 use axum::Error;
 use axum::extract::ws;
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf as _, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_tungstenite::WebSocketStream;
 use tungstenite::Message;
 use tungstenite::error::ProtocolError;
-use tungstenite::protocol::frame::Frame;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
+use tungstenite::protocol::frame::{Frame, FrameHeader};
 use tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::deflate::{Compressors, decompress};
@@ -95,12 +95,15 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
         Ok(if kind == Data::Text { Message::Text(data.try_into()?) } else { Message::binary(data) })
     }
 
-    fn encode(&self, data: Bytes, kind: Data) -> Frame {
-        let compressed = self.compressors.as_ref().and_then(|compressors| compressors.compress(&data));
-        let is_compressed = compressed.is_some();
-        let mut frame = Frame::message(compressed.map_or(data, Bytes::from), OpCode::Data(kind), true);
-        frame.header_mut().rsv1 = is_compressed;
-        frame
+    /// Compresses a frame that is a whole message, if compression was negotiated.
+    fn compress(&self, frame: Frame) -> Frame {
+        let Some(compressors) = &self.compressors else { return frame };
+        let header = frame.header();
+        let is_whole = header.is_final && header.opcode != OpCode::Data(Data::Continue);
+        match is_whole.then(|| compressors.compress(frame.payload())).flatten() {
+            Some(data) => Frame::from_payload(FrameHeader { rsv1: true, ..header.clone() }, data.into()),
+            None => frame,
+        }
     }
 
     /// Returns the memory that the input and output buffers hold.
@@ -144,8 +147,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
     fn start_send(mut self: Pin<&mut Self>, message: Message) -> Result<(), Error> {
         let frame = match message {
             Message::Frame(frame) => frame,
-            Message::Text(text) => self.encode(text.into(), Data::Text),
-            Message::Binary(data) => self.encode(data, Data::Binary),
+            Message::Text(text) => Frame::message(text, OpCode::Data(Data::Text), true),
+            Message::Binary(data) => Frame::message(data, OpCode::Data(Data::Binary), true),
             control => {
                 self.is_closing |= control.is_close();
                 return self.socket.start_send_unpin(control).map_err(Error::new);
@@ -154,6 +157,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
         if self.is_closing {
             return Err(Error::new(tungstenite::Error::Protocol(ProtocolError::SendAfterClosing)));
         }
+        let frame = self.compress(frame);
         let output = &mut self.socket.get_mut().output;
         output.reserve(frame.len());
         frame.format(&mut bytes::BufMut::writer(output)).map_err(Error::new)
