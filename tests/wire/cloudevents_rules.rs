@@ -159,13 +159,14 @@ fn websocket_without_pongs_is_closed_with_4408() {
         "GET /v1/ws HTTP/1.1\r\nHost: {address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{key}\r\n"
     );
     socket.write_all(upgrade.as_bytes()).expect("write");
-    // The server sends two pings and then a close frame.
+    // The server sends two pings, a notice and a close frame.
     socket.set_read_timeout(Some(Duration::from_secs(15))).expect("set socket option");
     let mut received = Vec::new();
     socket.read_to_end(&mut received).expect("the server closes the connection");
     let head = received.windows(4).position(|end| end == b"\r\n\r\n").expect("a head") + 4;
     let close = [&[0x88, 16][..], &4408_u16.to_be_bytes(), b"heartbeat lost"].concat();
-    assert_eq!(received[head..], [&[0x89, 0, 0x89, 0][..], &close].concat());
+    let notice = br#"{"op":"notice","code":"heartbeat_lost","detail":"heartbeat lost","closing":true}"#;
+    assert_eq!(received[head..], [&[0x89, 0, 0x89, 0, 0x81, 80][..], notice, &close].concat());
 }
 
 #[test]

@@ -7,6 +7,7 @@ use framegate_broker::{
     BrokerError, ConsumerId, Effect, FeedItem, Name, Query, Request, RequestId, Subscribe,
 };
 
+use crate::connections::CloseNotice;
 use crate::session::outbound::Outbound;
 use crate::session::{
     Credentials, Login, LoginError, Progress, Secret, Session, SessionError, Subscribed, Welcome,
@@ -22,6 +23,8 @@ pub(super) struct FakeSession {
     awaits_reply: bool,
     /// Whether the driver has reported, since the last tick, that reading is paused.
     unread: bool,
+    /// Whether the code of a close is written to the client.
+    announces_close: bool,
 }
 
 impl Default for FakeSession {
@@ -33,6 +36,7 @@ impl Default for FakeSession {
             pause_feeds: false,
             awaits_reply: false,
             unread: false,
+            announces_close: false,
         }
     }
 }
@@ -40,6 +44,10 @@ impl Default for FakeSession {
 impl FakeSession {
     pub(super) fn logged_out() -> Self {
         Self { user: "", ..Self::default() }
+    }
+
+    pub(super) fn announcing() -> Self {
+        Self { announces_close: true, ..Self::default() }
     }
 
     pub(super) fn ticking(every: Duration) -> Self {
@@ -200,6 +208,12 @@ impl Session for FakeSession {
         let unread = if std::mem::take(&mut self.unread) { " unread" } else { "" };
         write_line(out, &format!("tick {}{unread}", now.as_millis()));
         Ok(every)
+    }
+
+    fn closing(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        if self.announces_close {
+            write_line(out, notice.code);
+        }
     }
 
     fn drain(&mut self, out: &mut Outbound) {

@@ -191,6 +191,25 @@ async fn connection_handles_input_after_its_last_subscription_and_with_the_next(
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_subscriber_has_another_write_timeout_to_read_why_it_was_closed() {
+    let text = "y".repeat(2000);
+    for resumes_reading in [true, false] {
+        let mut fixture = Fixture::new(1024, 1 << 20, FakeSession::announcing());
+        start_subscriber(&mut fixture).await;
+        fixture.broker.publish(0, &text);
+        tokio::time::sleep(Duration::from_secs(59)).await;
+        assert_eq!(fixture.broker.open_connections(), 0, "only the socket remains");
+        let metrics = std::sync::Arc::clone(&fixture.metrics);
+        if resumes_reading {
+            fixture.expect_end(&format!("1: {text}\nslow_consumer\n")).await;
+        } else {
+            fixture.task.await.unwrap();
+        }
+        assert_eq!(metrics.slow_closed_total.load(Ordering::Relaxed), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn subscriber_that_does_not_read_is_closed() {
     let mut fixture = Fixture::new(1024, 1 << 20, FakeSession::default());
     start_subscriber(&mut fixture).await;
