@@ -25,6 +25,10 @@ def stream(query):
     if ".0:" in str(query.get("from")):
         # Cursors come from the server, and a group takes none.
         query["from"] = "latest" if "group" in query else "a.0:0"
+    if "queue" in query or "group" in query:
+        without(query, ("presence", "live"))
+        if query.get("from") == "last_per_topic":
+            query["from"] = "latest"
     if "queue" in query:
         without(query, (*WITH_TOPICS, "group"))
     else:
@@ -36,6 +40,8 @@ def stream(query):
             without(query, WITH_MEMBERS)
     if query.get("ack") != "explicit":
         query.pop("credit", None)
+    else:
+        query.pop("encoding", None)
     if query.get("slow") != "drop_oldest":
         query.pop("buffer", None)
 
