@@ -166,7 +166,7 @@ export class Client {
     });
     this.#subscribers.add(subscriber);
     tokens.needs.add(source);
-    // The server does not refuse a pattern for missing rights. It skips the topics that the token may not read.
+    // The server accepts a pattern that the token covers only in part, and skips the other topics.
     if (isPattern(source.topic)) tokens.discard();
     this.#transport.add(subscriber);
     this.#updateState();

@@ -1,0 +1,44 @@
+// An application that records what its client receives. The same code runs in Chromium and in Node.js.
+
+export class App {
+  #client;
+  #subscriptions = {};
+  #log = { received: {}, states: [], errors: [], tokens: 0 };
+
+  /** Each token grants exactly the topics in use, so that joining needs a right and leaving loses one. */
+  constructor(Client, { site, user, ...options }) {
+    this.#client = new Client({
+      ...options,
+      token: async ({ topics }) => {
+        const query = new URLSearchParams([["user", user], ...topics.map((topic) => ["topic", topic])]);
+        const response = await fetch(`${site}/token?${query}`);
+        if (!response.ok) throw new Error(await response.text());
+        this.#log.tokens++;
+        return response.text();
+      },
+      onState: (state, error) => this.#log.states.push(error ? `${state}: ${error.message}` : state),
+      onError: (error) => this.#log.errors.push(`${error.code}: ${error.message}`),
+    });
+  }
+
+  join(name, topic, options) {
+    const received = (this.#log.received[name] = []);
+    this.#subscriptions[name] = this.#client.subscribe(topic, ({ data }) => received.push(data), options);
+  }
+
+  ready(name) {
+    return this.#subscriptions[name].ready;
+  }
+
+  leave(name) {
+    this.#subscriptions[name].close();
+  }
+
+  log() {
+    return { ...this.#log, state: this.#client.state, transport: this.#client.transport };
+  }
+
+  close() {
+    this.#client.close();
+  }
+}

@@ -1,0 +1,223 @@
+// Queues, groups, requests, publishing and history.
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
+import WebSocket from "ws";
+import { ADMIN, sign } from "./server.mjs";
+import { checker, gate, until } from "./session.mjs";
+
+export async function checkConsumers(context, transport) {
+  const check = checker(context, transport);
+
+  await check("a consumer acknowledges, retries after an exception and can reject", async (s) => {
+    const [queue, seen] = [await s.queue(), []];
+    const handler = async ({ data, framegateattempt }, delivery) => {
+      seen.push(`${data} ${framegateattempt}`);
+      if (data === "throws" && framegateattempt === 1) throw new Error("once");
+      if (data === "rejected") await delivery.nack({ requeue: false });
+      if (data === "early") await delivery.ack();
+    };
+    await s.publish(queue, "plain", "throws", "rejected", "early");
+    const client = s.client();
+    const consumer = client.consume(queue, handler, { retryDelay: 1 });
+    await until(() => seen.toSorted(), ["early 1", "plain 1", "rejected 1", "throws 1", "throws 2"]);
+    consumer.close();
+    await until(() => client.state, "idle");
+    assert.deepEqual(
+      s.errors.splice(0).map(({ code }) => code),
+      ["handler"],
+    );
+    await until(async () => (await s.server.admin("GET", `queues/${s.id}`)).consumers, 0);
+    // Anything unsettled would come before this.
+    await s.publish(queue, "last");
+    client.consume(queue, handler);
+    await until(() => seen.slice(5), ["last 1"]);
+  });
+
+  await check("a consumer runs `concurrency` handlers, and settles them after close", async (s) => {
+    const [queue, client, release, started, rest] = [await s.queue(), s.client(), gate(), [], []];
+    await s.publish(queue, 1, 2, 3);
+    const consumer = client.consume(queue, ({ data }) => started.push(data) && release, { concurrency: 2 });
+    await until(() => started, [1, 2]);
+    consumer.close();
+    release.open();
+    await until(() => client.state, "idle");
+    client.consume(queue, ({ data }) => rest.push(data));
+    await until(() => [started, rest], [[1, 2], [3]]);
+  });
+
+  await check("an event that was not acknowledged before an outage is delivered again", async (s) => {
+    const [queue, client, release, attempts] = [await s.queue(), s.client(), gate(), []];
+    await s.publish(queue, 1);
+    client.consume(queue, ({ framegateattempt }) => attempts.push(framegateattempt) === 1 && release, {
+      concurrency: 2,
+    });
+    await until(() => attempts, [1]);
+    await s.offline(client, () => {});
+    await until(() => attempts, [1, 2]);
+    release.open();
+    await until(() => s.errors.length, 1);
+    assert.match(s.errors.pop().message, /may be delivered again/);
+  });
+
+  await check("the members of a group share its events", async (s) => {
+    const [source, release, seen] = [{ topic: s.id, group: "workers", from: "earliest" }, gate(), [[], []]];
+    await s.publish(s.id, 1, 2, 3, 4);
+    for (const own of seen) await s.client().consume(source, ({ data }) => own.push(data) && release).ready;
+    await until(() => seen, [[1], [2]]);
+    release.open();
+    await until(() => seen.flat().sort(), [1, 2, 3, 4]);
+  });
+
+  await check("a missing or deleted queue ends its consumer only", async (s) => {
+    const [queue, client] = [await s.queue(), s.client()];
+    const room = await s.collect(client, `${s.id}-room`);
+    await assert.rejects(client.consume({ queue: "missing" }, () => {}).ready, { status: 404, target: "missing" });
+    await client.consume(queue, () => {}).ready;
+    await s.server.admin("DELETE", `queues/${s.id}`);
+    await until(() => s.errors.map(({ target }) => target), ["missing", s.id]);
+    s.errors.length = 0;
+    await s.publish(`${s.id}-room`, 1);
+    await room.has([1]);
+  });
+
+  await check("a request to a topic or a queue gets its reply", async (s) => {
+    const [queue, topic, worker] = [await s.queue(), `${s.id}-topic`, s.client()];
+    let confirmed = 0;
+    const double = (request) => worker.reply(request, request.data * 2).then(() => confirmed++);
+    await Promise.all([worker.subscribe(topic, double).ready, worker.consume(queue, double).ready]);
+    const caller = s.client({ token: sign("ann", [`write:topic:${topic}`, `write:queue:${s.id}`]) });
+    const replies = await Promise.all([caller.request(topic, 1), caller.request(queue, 2)]);
+    assert.deepEqual(
+      replies.map(({ data }) => data),
+      [2, 4],
+    );
+    // The caller has its reply before the worker has the confirmation.
+    await until(() => confirmed, 2);
+  });
+}
+
+/** Outlasts the server's lease of 30 s, so it runs beside the other checks. */
+export const checkLongHandler = (context, transport) =>
+  checker(context, transport)("a handler keeps its event for longer than the lease", async (s) => {
+    const [queue, client, attempts] = [await s.queue(), s.client(), []];
+    await s.publish(queue, 1);
+    const handler = async ({ framegateattempt }) => {
+      attempts.push(framegateattempt);
+      await sleep(32_000);
+      consumer.close();
+    };
+    const consumer = client.consume(queue, handler, { concurrency: 2 });
+    await until(() => client.state, "idle");
+    assert.deepEqual(attempts, [1]);
+  });
+
+export async function checkCalls(context) {
+  const check = checker(context, "sse");
+
+  await check("publish carries JSON, text, bytes and attributes, and the server adds the publisher", async (s) => {
+    const client = s.client({ token: sign("ann", [`read:topic:${s.id}`, `write:topic:${s.id}`]) });
+    const room = await s.collect(client, s.id);
+    const large = "ä\n€".repeat(50_000);
+    for (const data of [{ a: [1] }, large, new Uint8Array([0, 255]), undefined]) await client.publish(s.id, data);
+    await client.publish(s.id, null, {
+      attributes: { type: "framegate", subject: "7", lost: true, framegatetopic: "other" },
+    });
+    await room.has([{ a: [1] }, large, undefined, undefined, null]);
+    const { type, subject, framegatetopic, framegateuser } = room.events[4];
+    assert.deepEqual([type, subject, framegatetopic, framegateuser], ["framegate", "7", s.id, "jwt:ann"]);
+    assert.equal(room.events[2].data_base64, "AP8=");
+  });
+
+  await check("a publish whose response is lost is repeated, stored once and not overtaken", async (s) => {
+    const client = s.client();
+    s.network.resetAt = "202 Accepted";
+    const results = await Promise.all([1, 2, 3].map((n) => client.publish(s.id, n)));
+    assert.deepEqual(
+      results.map(({ offset, duplicate }) => [offset, duplicate]),
+      [
+        [0, true],
+        [1, false],
+        [2, false],
+      ],
+    );
+    const again = await client.publish(s.id, 2, { attributes: { id: results[1].id } });
+    assert.deepEqual([again.offset, again.duplicate], [1, true]);
+  });
+
+  await check("a call renews a token that has expired or lacks its right, once", async (s) => {
+    const asked = [];
+    const lifetimes = [-600];
+    const scopes = (topics) => topics.filter((topic) => topic !== "secret").map((topic) => `write:topic:${topic}`);
+    const token = ({ topics }) => asked.push(...topics) && sign("ann", scopes(topics), { seconds: lifetimes.shift() });
+    const client = s.client({ token });
+    for (const topic of [s.id, s.id, `${s.id}.b`]) await client.publish(topic, 1);
+    await assert.rejects(client.publish("secret", 1), { status: 403, code: "forbidden" });
+    assert.deepEqual(asked, [s.id, s.id, `${s.id}.b`, "secret"]);
+  });
+
+  await check("calls end at their timeout, and when the client closes", async (s) => {
+    const client = s.client();
+    await assert.rejects(client.request(await s.queue(), 1, { timeout: 1000 }), { code: "timeout" });
+    s.network.isSilent = true;
+    await assert.rejects(client.publish(s.id, 1, { timeout: 100 }), { code: "timeout", retryable: true });
+    const calls = [
+      client.publish(s.id, 1),
+      client.publish(s.id, 2),
+      client.history(s.id),
+      client.subscribe(s.id, () => {}).ready,
+    ];
+    client.close();
+    await Promise.all(calls.map((call) => assert.rejects(call, { code: "closed" })));
+    assert.throws(() => client.subscribe(s.id, () => {}), { code: "closed" });
+  });
+
+  await check("history pages through a topic, and a subscription continues after it", async (s) => {
+    const client = s.client();
+    await s.publish(s.id, 1, 2, 3);
+    const first = await client.history(s.id, { limit: 2 });
+    const second = await client.history(s.id, { limit: 2, from: first.next });
+    const newest = await client.history(s.id, { limit: 2, from: "latest", reverse: true });
+    assert.deepEqual(
+      [first, second, newest].map(({ events }) => events.map(({ data }) => data)),
+      [[1, 2], [3], [3, 2]],
+    );
+    assert.equal(second.next, undefined);
+    await (await s.collect(client, s.id, { from: first.events[1].framegatecursor })).has([3]);
+  });
+
+  await check("the option vhost applies to calls and to both transports", async (s) => {
+    await s.server.admin("PUT", `vhosts/${s.id}`, {});
+    const clients = ["sse", "websocket"].map((transport) => s.client({ vhost: s.id, transport, WebSocket }));
+    const rooms = await Promise.all(clients.map((client) => s.collect(client, s.id)));
+    await s.publish(s.id, "default vhost");
+    await clients[0].publish(s.id, "own vhost");
+    for (const room of rooms) await room.has(["own vhost"]);
+  });
+
+  await check("mistakes are named at once, and SSE stands in for a missing WebSocket", async (s) => {
+    const [client, handler] = [s.client(), () => {}];
+    const mistakes = [
+      [() => new s.Client(), /url is required/],
+      [() => s.client({ url: "ws://127.0.0.1" }), /invalid url "ws:/],
+      [() => s.client({ transport: "polling" }), /invalid transport "polling"/],
+      [() => s.client({ silenceTimeout: 0 }), /invalid silenceTimeout 0/],
+      [() => client.subscribe("", handler), /invalid topic or queue name ""/],
+      [() => client.subscribe("a"), /handler is not a function/],
+      [() => client.subscribe("a.*", handler, { onPresence: handler }), /without wildcards, not "a.\*"/],
+      [() => client.consume({ topic: "a" }, handler), /a topic and a group/],
+      [() => client.consume({ queue: "a" }, handler, { concurrency: 0 }), /invalid concurrency 0/],
+      [() => client.publish("..", 1), /invalid topic or queue name "\.\."/],
+      [() => client.reply({ id: "7" }, 1), /event "7" is not a request/],
+      [() => Array.from({ length: 101 }, () => client.subscribe("a", handler)), /subscriptions 101: expected 1 to 100/],
+    ];
+    for (const [mistake, message] of mistakes) await assert.rejects(async () => mistake(), message);
+    const own = Object.getOwnPropertyDescriptor(globalThis, "WebSocket");
+    delete globalThis.WebSocket;
+    try {
+      assert.equal(new s.Client({ url: s.server.url, token: ADMIN }).transport, "sse");
+      assert.throws(() => s.client({ transport: "websocket" }), /no global WebSocket/);
+    } finally {
+      if (own) Object.defineProperty(globalThis, "WebSocket", own);
+    }
+  });
+}

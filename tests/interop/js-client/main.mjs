@@ -1,0 +1,46 @@
+// Runs the checks of the JavaScript client. The groups mostly wait, so they run side by side.
+import { TRANSPORTS } from "./apps.mjs";
+import { launch } from "./browser.mjs";
+import { checkCalls, checkConsumers, checkLongHandler } from "./calls.mjs";
+import { finish } from "./checks.mjs";
+import { checkFaults, checkRenewal } from "./faults.mjs";
+import { checkPackage, installPackage } from "./package.mjs";
+import { checkPages, COOKIE } from "./pages.mjs";
+import { ADMIN, LOGINS, Server } from "./server.mjs";
+import { Site } from "./site.mjs";
+import { checkSubscriptions } from "./subscriptions.mjs";
+
+const [home, root] = process.argv.slice(2);
+const site = await Site.open();
+const settings = `
+  [http]
+  login_cookie = "${COOKIE}"
+  allowed_origins = ["${site.url}"]
+
+  [protocols.cloudevents]
+  websocket_compression = true`;
+const [{ Client }, server, browser] = await Promise.all([
+  installPackage(home, root),
+  new Server(`${home}/shared`, LOGINS + settings).start(),
+  launch(["--host-resolver-rules=MAP localhost 127.0.0.1"]),
+]);
+const context = { home, root, site, server, browser, Client, admin: new Client({ url: server.url, token: ADMIN }) };
+
+async function checkApi() {
+  for (const transport of TRANSPORTS) {
+    await checkSubscriptions(context, transport);
+    await checkConsumers(context, transport);
+  }
+  await checkCalls(context);
+  await checkPackage(context);
+}
+
+await Promise.all([
+  checkFaults(context),
+  checkRenewal(context),
+  ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
+  checkApi(),
+  checkPages(context),
+]);
+await browser.close();
+finish();

@@ -1,0 +1,93 @@
+// A server that can be killed and restarted on the same data, and the tokens that it accepts.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { createHmac, randomUUID } from "node:crypto";
+import { once } from "node:events";
+import fs from "node:fs";
+import { eventually } from "./harness.mjs";
+
+const LISTENERS = ["http", "amqp", "messagex", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http"];
+const SECRET = "a secret of at least thirty-two bytes";
+export const ADMIN = "the-administrator's-token";
+
+/** The configuration of logins. Tables of further settings may follow it. */
+export const LOGINS = `
+  [auth]
+  anonymous_read = ["public.#"]
+
+  [auth.jwt]
+  issuer = "tests"
+  audience = "framegate"
+  keys = [{ algorithm = "HS256", secret = "${SECRET}" }]
+
+  [[auth.tokens]]
+  name = "admin"
+  token = "${ADMIN}"
+  tags = ["administrator"]
+  permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]`;
+
+/** Signs a token. No two are equal. */
+export function sign(sub, scopes, { seconds = 3600, secret = SECRET, ...claims } = {}) {
+  const encode = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
+  const exp = Math.ceil(Date.now() / 1000) + seconds;
+  const payload = { iss: "tests", aud: "framegate", sub, exp, jti: randomUUID(), scope: scopes.join(" "), ...claims };
+  const text = `${encode({ alg: "HS256", typ: "JWT" })}.${encode(payload)}`;
+  return `${text}.${createHmac("sha256", secret).update(text).digest("base64url")}`;
+}
+
+export const readScopes = (topics) => topics.map((topic) => `read:topic:${topic}`);
+
+export class Server {
+  /** The HTTP port while the server runs. Each start picks another. @type {number | undefined} */
+  port;
+  #child;
+  #home;
+
+  constructor(home, configuration) {
+    this.#home = home;
+    fs.mkdirSync(home);
+    fs.writeFileSync(`${home}/framegate.toml`, configuration);
+    process.on("exit", (code) => {
+      this.#child?.kill("SIGKILL");
+      const lines = fs.readFileSync(`${home}/server.log`, "utf8").split("\n");
+      if (code !== 0) console.log(`--- end of ${home}/server.log ---\n${lines.slice(-15).join("\n")}`);
+    });
+  }
+
+  get url() {
+    return `http://127.0.0.1:${this.port}`;
+  }
+
+  async start() {
+    const home = this.#home;
+    fs.rmSync(`${home}/ports`, { force: true });
+    const log = fs.openSync(`${home}/server.log`, "a");
+    const files = ["--config", `${home}/framegate.toml`, "--data-dir", `${home}/data`, "--ports-file", `${home}/ports`];
+    const listeners = LISTENERS.flatMap((name) => ["--listen", `${name}=127.0.0.1:0`]);
+    const child = (this.#child = spawn(process.env.FRAMEGATE_BIN, [...files, ...listeners], {
+      stdio: ["ignore", log, log],
+    }));
+    fs.closeSync(log);
+    const ports = await eventually(
+      () => child.exitCode === null && JSON.parse(fs.readFileSync(`${home}/ports`, "utf8")),
+    );
+    assert.ok(ports, `the server exited with ${child.exitCode}`);
+    this.port = Number(ports.http.split(":")[1]);
+    return this;
+  }
+
+  async kill() {
+    this.port = undefined;
+    this.#child.kill("SIGKILL");
+    await once(this.#child, "exit");
+  }
+
+  /** Calls the admin API. */
+  async admin(method, path, body) {
+    const headers = { authorization: `Bearer ${ADMIN}`, "content-type": "application/json" };
+    const response = await fetch(`${this.url}/admin/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+    const text = await response.text();
+    assert.ok(response.ok, `${method} ${path}: ${response.status} ${text}`);
+    return JSON.parse(text);
+  }
+}

@@ -1,0 +1,43 @@
+// An application's own web server: its pages, and the backend that gives them tokens.
+import { once } from "node:events";
+import fs from "node:fs";
+import http from "node:http";
+import { readScopes, sign } from "./server.mjs";
+
+const SCRIPTS = {
+  "/app.mjs": "app.mjs",
+  "/htmx.js": "node_modules/htmx.org/dist/htmx.js",
+  "/htmx-sse.js": "node_modules/htmx-ext-sse/dist/sse.js",
+};
+
+export class Site {
+  /** HTML by path. */
+  pages = new Map([["/", "<!doctype html><title>Application</title>"]]);
+  /**
+   * By user, the lifetimes in seconds of the next tokens. `"down"` fails all requests until it is removed.
+   * @type {Map<string, (number | "down")[]>}
+   */
+  lifetimes = new Map();
+
+  static async open() {
+    const site = new Site();
+    const listener = http.createServer((request, response) => site.#serve(request, response));
+    await once(listener.listen(0, "127.0.0.1").unref(), "listening");
+    site.url = `http://127.0.0.1:${listener.address().port}`;
+    return site;
+  }
+
+  #serve(request, response) {
+    const { pathname, searchParams } = new URL(request.url, this.url);
+    const send = (status, type, body) =>
+      response.writeHead(status, { "content-type": type, connection: "close" }).end(body);
+    if (pathname in SCRIPTS)
+      return send(200, "text/javascript", fs.readFileSync(new URL(SCRIPTS[pathname], import.meta.url)));
+    if (this.pages.has(pathname)) return send(200, "text/html; charset=utf-8", this.pages.get(pathname));
+    if (pathname !== "/token") return send(404, "text/plain", "not found");
+    const user = searchParams.get("user");
+    const lifetimes = this.lifetimes.get(user) ?? [];
+    if (lifetimes[0] === "down") return send(503, "text/plain", "the backend is down");
+    send(200, "text/plain", sign(user, readScopes(searchParams.getAll("topic")), { seconds: lifetimes.shift() }));
+  }
+}
