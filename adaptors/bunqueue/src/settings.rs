@@ -33,10 +33,6 @@ impl Settings {
         if let Some(key) = settings.attributes_key.as_ref().filter(|key| !(1..=64).contains(&key.len())) {
             return Err(format!("invalid attributes_key {key:?}: expected 1 to 64 bytes"));
         }
-        // Unlike other protocols, this one accepts a trailing slash, and `null` for pages opened from a file.
-        for origin in settings.cors_origins.iter().filter(|origin| *origin != "null") {
-            framegate_adaptor_api::http::cors::check_origin(origin.trim_end_matches('/'))?;
-        }
         for text in &settings.webhooks.allow_addresses {
             text.parse::<IpNetwork>().map_err(|error| format!("webhooks.allow_addresses: {error}"))?;
         }

@@ -69,7 +69,7 @@ impl Setup {
             credentials: LinkCredentials::load(&config, &planned, &digests, origins)
                 .map_err(FatalError::usage)?,
             engines: engines::prepare(&config, &adaptors, origins).map_err(FatalError::usage)?,
-            warnings: origins.warnings(&config),
+            warnings: [origins.warnings(&config), Policy::warnings(&config)].concat(),
             config,
             planned,
             tls,

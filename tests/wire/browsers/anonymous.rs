@@ -33,8 +33,8 @@ fn subscriber(gateway: &Gateway, topic: &str) -> Ws {
     ws
 }
 
-fn next_subject(ws: &mut Ws) -> Value {
-    ws.message()["event"]["subject"].clone()
+fn next_data(ws: &mut Ws) -> Value {
+    ws.message()["event"]["data"].clone()
 }
 
 #[test]
@@ -47,12 +47,12 @@ fn readers_receive_only_public_topics_and_create_none() {
     assert_eq!(status(&gateway, "GET /admin/v1/topics/public.a", &[ADMIN]), 404);
     publish(&gateway, "private");
     publish(&gateway, "public.a");
-    assert_eq!(all.next_event().json()["subject"], "public.a");
-    assert_eq!(one.next_event().json()["subject"], "public.a");
-    assert_eq!(next_subject(&mut ws), "public.a");
-    assert_eq!(send(&gateway, "GET /v1/topics/public.a/history", &[PAGE]).json()[0]["subject"], "public.a");
+    assert_eq!(all.next_event().json()["data"], "public.a");
+    assert_eq!(one.next_event().json()["data"], "public.a");
+    assert_eq!(next_data(&mut ws), "public.a");
+    assert_eq!(send(&gateway, "GET /v1/topics/public.a/history", &[PAGE]).json()[0]["data"], "public.a");
     let last = stream(&gateway, "topic=%23&from=last_per_topic").next_event();
-    assert_eq!(last.json()["subject"], "public.a");
+    assert_eq!(last.json()["data"], "public.a");
     binding.send_text(r#"{"specversion": "1.0", "id": "1", "source": "/", "type": "t"}"#);
     assert_eq!(std::iter::repeat_with(|| binding.receive()).find_map(Result::err), Some(4401));
 
@@ -86,7 +86,7 @@ fn bad_credentials_never_fall_back_and_a_reader_can_log_in() {
     ws.subscribe("own", "ann");
     for topic in ["public.a", "ann"] {
         publish(&gateway, topic);
-        assert_eq!(next_subject(&mut ws), topic);
+        assert_eq!(next_data(&mut ws), topic);
     }
 
     let mut ws = subscriber(&gateway, "public.a");
@@ -128,7 +128,7 @@ fn a_reload_closes_the_streams_that_lose_a_topic() {
         [200, 401]
     );
     assert_eq!(status(&gateway, "POST /v1/topics/c/events?vhost=shop", &[ADMIN]), 202);
-    assert_eq!(kept.next_event().json()["subject"], "c");
+    assert_eq!(kept.next_event().json()["data"], "c");
     reload("[]");
     assert_revoked(&mut kept);
 }

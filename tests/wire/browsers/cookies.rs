@@ -123,7 +123,7 @@ fn a_new_cookie_renews_a_stream() {
     assert_eq!(status(&gateway, &refresh, &[("Origin", "https://other.example"), ("Cookie", &second)]), 401);
     assert_eq!(status(&gateway, &refresh, &[APP, ("Cookie", &second)]), 204);
     assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);
-    assert_eq!(stream.next_event().json()["subject"], "t");
+    assert_eq!(stream.next_event().json()["data"], "t");
 }
 
 #[test]

@@ -29,8 +29,10 @@ pub(super) fn start(config: &str) -> Gateway {
 
 fn open(gateway: &Gateway, listener: &str, route: &str, headers: Headers<'_>) -> http::Stream {
     let (method, path) = route.split_once(' ').expect("a method and a path");
-    let body = if method == "POST" { "text" } else { "" };
-    http::open(&gateway.address(listener), method, path, headers, body.as_bytes()).expect(route)
+    // An event's data is the name of its topic.
+    let body = path.split('/').nth(3).filter(|_| method == "POST").unwrap_or_default();
+    let headers = [headers, &[("Content-Type", "text/plain")]].concat();
+    http::open(&gateway.address(listener), method, path, &headers, body.as_bytes()).expect(route)
 }
 
 /// Sends `METHOD /path` to the `http` listener.
@@ -208,11 +210,26 @@ fn a_page_can_read_the_headers_of_responses_and_of_errors() {
 fn an_invalid_entry_is_refused_by_name() {
     for (section, key, entry) in [
         ("http", "allowed_origins", "https://*example.org"),
-        ("http", "allowed_origins", "https://a.example:99999"),
         ("protocols.cloudevents", "cors_origins", "https://a.*.example"),
-        ("protocols.bunqueue", "cors_origins", "app.example"),
     ] {
         let error = refusal(&format!("[{section}]\n{key} = ['https://app.example', {entry:?}]"));
         assert!(error.contains(&format!("{key} = {entry:?}: expected")), "{error}");
+    }
+}
+
+#[test]
+fn an_invalid_entry_that_earlier_releases_accepted_causes_a_warning() {
+    let entries = [
+        ("http.allowed_origins", "https://a.example:99999"),
+        ("protocols.cloudevents.cors_origins", "https://a.example:port"),
+        ("protocols.bunqueue.cors_origins", "app.example"),
+    ];
+    let folder = tempfile::tempdir().expect("a directory");
+    let config = entries.map(|(key, entry)| format!("{key} = [{entry:?}]\n")).concat();
+    std::fs::write(folder.path().join("c.toml"), config).expect("a file");
+    let (code, _, error) = run(&["--check", "--config", "c.toml"], &[], folder.path());
+    assert_eq!(code, Some(0), "{error}");
+    for (key, entry) in entries {
+        assert!(error.contains(&format!("warning: {key} = {entry:?}: expected")), "{error}");
     }
 }

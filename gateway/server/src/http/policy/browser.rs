@@ -9,7 +9,7 @@ use framegate_adaptor_api::http::cors::Cors;
 use framegate_adaptor_api::http::origin::{OriginPolicy, is_loopback};
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
 
-use crate::config::{ConfigError, HttpSection, Origins};
+use crate::config::{Config, ConfigError, HttpSection, Origins};
 
 /// Why a browser request was refused.
 #[derive(Debug, thiserror::Error)]
@@ -51,8 +51,13 @@ impl AllowList {
             list.hosts.push(name.to_owned());
         }
         for origin in &section.allowed_origins {
-            OriginPolicy::check_entry(origin.trim_end_matches('/'))
-                .map_err(|expected| sources.error("http.allowed_origins", format!("{origin:?}"), expected))?;
+            let entry = origin.trim_end_matches('/');
+            // Release 0.1.1 accepted any scheme and port, so those only cause a warning.
+            if authority(entry).and_then(host_name).is_none() {
+                OriginPolicy::check_entry(entry).map_err(|expected| {
+                    sources.error("http.allowed_origins", format!("{origin:?}"), expected)
+                })?;
+            }
         }
         list.add_origins(section.allowed_origins.iter().map(String::as_str));
         Ok(list)
@@ -117,6 +122,29 @@ impl AllowList {
     fn lists(&self, origin: &str) -> bool {
         origin.parse().is_ok_and(|origin| Cors::new(&self.origins).allows(&origin))
     }
+}
+
+/// Names the invalid origins that do not stop the server, because earlier releases started with them.
+pub(super) fn origin_warnings(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut check = |key: &str, entry: &str| {
+        // bunqueue's list can admit pages that were opened from a file.
+        if let Err(expected) = OriginPolicy::check_entry(entry.trim_end_matches('/'))
+            && entry != "null"
+        {
+            warnings.push(format!("{key} = {entry:?}: {expected}"));
+        }
+    };
+    for entry in &config.http.allowed_origins {
+        check("http.allowed_origins", entry);
+    }
+    for (name, settings) in &config.protocols {
+        let entries = settings["cors_origins"].as_array().into_iter().flatten();
+        for entry in entries.filter_map(serde_json::Value::as_str) {
+            check(&format!("protocols.{name}.cors_origins"), entry);
+        }
+    }
+    warnings
 }
 
 /// Returns whether a browser sent the request.

@@ -67,6 +67,11 @@ impl Policy {
         })
     }
 
+    /// Describes the entries that are accepted although no page can match them.
+    pub(crate) fn warnings(config: &Config) -> Vec<String> {
+        browser::origin_warnings(config)
+    }
+
     /// Returns whether a browser request must pass the allow list, and if so, a hint for the refusal. Web
     /// pages can reach loopback too, where they need no secret without credentials or with the well-known
     /// `guest`.
