@@ -3,19 +3,24 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use super::socket::{BODY_BYTES, Socket};
 use super::{CONNECTING_MAX, megabytes, print_target};
 use crate::options::Options;
+use crate::publisher::read_response;
 use crate::servers::Server;
 use crate::subscriber::Handshake;
 
 const EVENTS: u64 = 100;
+/// The events in one HTTP request.
+const BATCH: u64 = 10;
+const PUBLISHERS: u64 = 32;
 const PEAK_MB_MAX: f64 = 150.0;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -23,17 +28,32 @@ fn topic(number: u64) -> String {
     format!("user.{number}")
 }
 
-/// `--subscribers` is the number of streams.
+/// `--subscribers` is the number of streams. The server remembers the ids of deduplicated events for ten
+/// minutes, so they are measured separately.
 pub(crate) async fn run(options: &Options) -> io::Result<()> {
     let count = options.subscribers.unwrap_or(if options.quick { 200 } else { 10_000 });
-    let (server, path) = (Server::framegate()?, format!("{count} streams with {EVENTS} events each"));
+    for (name, deduplicates) in [("dedupe=none", false), ("deduplicated", true)] {
+        if options.selects(name) {
+            measure(format!("{count} streams with {EVENTS} events each, {name}"), count, deduplicates)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn measure(path: String, count: u64, deduplicates: bool) -> io::Result<()> {
+    let server = Server::framegate()?;
     let empty_kib = server.tree().rss_kib();
     let readers = stream::iter(0..count).map(|number| open(&server, number));
     let readers: Vec<_> = readers.buffer_unordered(CONNECTING_MAX).try_collect().await?;
     let (idle_kib, started) = (server.tree().rss_kib(), Instant::now());
 
-    let events = (0..EVENTS * count).map(|id| (topic(id % count), id));
-    Socket::connect(&server.http).await?.publish(events).await?;
+    if deduplicates {
+        let events = (0..EVENTS * count).map(|id| (topic(id % count), id));
+        Socket::connect(&server.http).await?.publish(events).await?;
+    } else {
+        try_join_all((0..PUBLISHERS).map(|first| post_batches(&server, first, count))).await?;
+    }
     // The streams stay open until the memory has been read.
     let mut streams = Vec::new();
     for reader in readers {
@@ -48,6 +68,27 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
     });
     println!("{figures}");
     print_target(&path, "peak_rss_mb", megabytes(server.tree().peak_kib()), PEAK_MB_MAX);
+    Ok(())
+}
+
+/// Publishes one publisher's share of the events, without deduplication.
+async fn post_batches(server: &Server, first: u64, topics: u64) -> io::Result<()> {
+    let (mut socket, mut buffer) = (TcpStream::connect(&server.http).await?, Vec::new());
+    let data = "x".repeat(BODY_BYTES);
+    let event = |id: u64| {
+        format!(r#"{{"specversion":"1.0","id":"{id}","source":"/bench","type":"t","data":"{data}"}}"#)
+    };
+    let body = format!("[{}]", Vec::from_iter((0..BATCH).map(event)).join(","));
+    for number in (first..topics * EVENTS / BATCH).step_by(PUBLISHERS as usize) {
+        let request = format!(
+            "POST /v1/topics/{}/events HTTP/1.1\r\nHost: bench\r\nPrefer: dedupe=none\r\n\
+             Content-Type: application/cloudevents-batch+json\r\nContent-Length: {}\r\n\r\n{body}",
+            topic(number % topics),
+            body.len()
+        );
+        socket.write_all(request.as_bytes()).await?;
+        read_response(&mut socket, &mut buffer).await?;
+    }
     Ok(())
 }
 
