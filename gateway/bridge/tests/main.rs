@@ -4,3 +4,6 @@ mod outbound;
 mod publishing;
 mod reading;
 mod support;
+
+// Registers the codec `cloudevents-json`.
+use framegate_cloudevents as _;
