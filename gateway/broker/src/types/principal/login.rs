@@ -219,7 +219,9 @@ impl Principal {
             })
         };
         keeps_objects
-            && (self.inner.terms.has_topic_keys || !earlier.needs_topic_keys(vhost))
+            && (self.inner.terms.has_topic_keys
+                || earlier.is_anonymous_reader()
+                || !earlier.needs_topic_keys(vhost))
             && earlier.tags().iter().all(|tag| self.has_tag(tag))
             && self.inner.topic_grants.iter().all(|grant| keeps_keys(&grant.exchange))
     }
