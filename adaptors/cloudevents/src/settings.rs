@@ -28,7 +28,7 @@ pub(crate) struct Settings {
     /// The interval between WebSocket pings.
     pub(crate) ping_interval_ms: u64,
     /// Whether WebSockets accept `permessage-deflate`. The driver reads it from the section.
-    websocket_compression: bool,
+    pub(crate) websocket_compression: bool,
     /// The reconnection delay that is sent to SSE clients.
     pub(crate) retry_ms: u64,
     /// The maximum lifetime of an SSE stream. Zero means unlimited.

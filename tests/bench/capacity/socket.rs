@@ -69,7 +69,7 @@ impl Socket {
                 PING => {
                     self.0
                         .write_all(&[&[0x8a, 0x80 | length as u8, 0, 0, 0, 0], &payload[..]].concat())
-                        .await?
+                        .await?;
                 }
                 _ => {}
             }
