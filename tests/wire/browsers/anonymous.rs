@@ -96,6 +96,26 @@ fn bad_credentials_never_fall_back_and_a_reader_can_log_in() {
 }
 
 #[test]
+fn a_jwt_reads_the_public_topics_for_as_long_as_they_are_public() {
+    let gateway = start(&config("['public.#']"));
+    let token = jwt("ann", "read:topic:ann", 3600.0);
+    let mut ws = subscriber(&gateway, "public.a");
+    // A backend may return a token with the line break that `framegate jwt sign` prints.
+    assert_eq!(ws.call(json!({"op": "hello", "token": format!("{token}\n")}))["op"], "welcome");
+    publish(&gateway, "public.a");
+    assert_eq!(next_data(&mut ws), "public.a");
+    let bearer = format!("Bearer {token}");
+    let as_ann = |route: &str| status(&gateway, route, &[("Authorization", &bearer)]);
+    assert_eq!(as_ann("GET /v1/topics/public.a/history"), 200);
+    assert_eq!(as_ann("POST /v1/topics/public.a/events"), 403);
+
+    std::fs::write(gateway.home().join("framegate.toml"), config("['other']")).expect("a file");
+    gateway.signal(Signal::SIGHUP);
+    assert!(std::iter::from_fn(|| ws.receive().ok()).any(|message| message["code"] == "revoked"));
+    assert_eq!(as_ann("GET /v1/topics/public.a/history"), 403);
+}
+
+#[test]
 fn readers_leave_half_of_the_streams_to_users() {
     let gateway = start(&format!("{}[http]\nstreams_max = 4\n", config("['public.#']")));
     let _readers = (stream(&gateway, "topic=public.a"), subscriber(&gateway, "public.a"));
@@ -140,6 +160,11 @@ fn the_setting_ends_full_anonymous_access_and_is_validated() {
     assert_eq!(status(&gateway, "POST /v1/topics/public.a/events", &[]), 401);
     let error = refusal("[auth]\nanonymous_read = ['a']\nallow_anonymous = true");
     assert!(error.contains("auth.anonymous_read") && error.contains("allow_anonymous"), "{error}");
-    let error = refusal("[auth]\nanonymous_read = ['a', '@shop']");
-    assert!(error.contains("auth.anonymous_read") && error.contains("@shop"), "{error}");
+    for entry in ["@shop", "read:topic:a", "public#"] {
+        let error = refusal(&format!("[auth]\nanonymous_read = ['a', '{entry}']"));
+        assert!(
+            error.contains("auth.anonymous_read") && error.contains(&format!("not {entry:?}")),
+            "{error}"
+        );
+    }
 }

@@ -85,6 +85,7 @@ impl AuthSettings {
         }
 
         let jwt = auth.jwt.as_ref().map(|section| JwtSettings::load(section, origins)).transpose()?;
+        let jwt = jwt.map(|jwt| jwt.with_public_topics(&auth.anonymous_read));
         let digests = [
             ("auth.users", digest(users)),
             ("auth.tokens", digest(tokens)),

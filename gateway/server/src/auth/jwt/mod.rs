@@ -81,16 +81,19 @@ impl JwtLogins {
 
     pub(super) async fn login(self: &Arc<Self>, text: &str) -> Result<Principal, LoginError> {
         let settings = self.settings.load_full().ok_or(LoginError::Refused)?;
-        let token = Token::parse(text)?;
+        let token = Token::parse(text.trim_ascii())?;
         let key = settings.signer(&token, &self.identity).await?;
         let (claims, section) = (token.claims()?, &settings.section);
         let expires_at_ms = claims.check(section, now_ms())?;
         let user = claims.user(&section.user_claim)?;
-        let scopes = Scopes::of(&claims, section).map_err(|detail| malformed(&detail))?;
+        let mut scopes = Scopes::of(&claims, section).map_err(|detail| malformed(&detail))?;
+        let public_topics = Arc::clone(&settings.public_topics);
+        scopes.add_readable(&public_topics).map_err(|detail| malformed(&detail))?;
         let vhosts = self.selected_vhosts(&scopes);
 
         let mut login = vec![&settings.rules_id[..], &key[..], text.as_bytes()];
         login.extend(vhosts.iter().flat_map(|vhost| [&b"\n"[..], vhost.as_bytes()]));
+        login.extend(public_topics.iter().flat_map(|topic| [&b"\0"[..], topic.as_bytes()]));
         let login_id = digest(login.concat());
         if let Some(principal) = self.recent.get(&user, &login_id) {
             return Ok(principal);
@@ -101,7 +104,8 @@ impl JwtLogins {
             let (scope, suppressed) = (scope.as_str(), (suppressed > 0).then_some(suppressed));
             tracing::warn!(user = user.as_str(), scope, suppressed, "JWT scope ignored: {problem}");
         }
-        let validator = Validator { logins: Arc::downgrade(self), rules_id: settings.rules_id, key };
+        let validator =
+            Validator { logins: Arc::downgrade(self), rules_id: settings.rules_id, key, public_topics };
         let principal = scopes
             .principal(user, &vhosts)
             .map_err(|detail| malformed(&detail))?
@@ -147,16 +151,19 @@ struct Validator {
     logins: Weak<JwtLogins>,
     rules_id: Digest,
     key: Digest,
+    public_topics: Arc<[String]>,
 }
 
 impl LoginValidator for Validator {
     fn revocation(&self, _: &Principal, vhost: &str) -> Option<Revocation> {
         let logins = self.logins.upgrade()?;
-        let is_trusted = logins.settings.load_full().is_some_and(|settings| {
+        let trusted = logins.settings.load_full().filter(|settings| {
             settings.rules_id == self.rules_id && !settings.find_keys(|key| key.digest == self.key).is_empty()
         });
-        if !is_trusted {
-            return Some(Revocation::CredentialsChanged);
+        let Some(settings) = trusted else { return Some(Revocation::CredentialsChanged) };
+        let (now, then) = (&settings.public_topics, &self.public_topics);
+        if !Arc::ptr_eq(now, then) && then.iter().any(|topic| !now.contains(topic)) {
+            return Some(Revocation::PermissionsReduced);
         }
         logins.identity.directory().vhost(vhost).is_none().then_some(Revocation::VhostDeleted)
     }

@@ -53,6 +53,14 @@ impl Scopes {
         }
     }
 
+    /// Adds the entries of `anonymous_read`.
+    pub(super) fn add_readable(&mut self, topics: &[String]) -> Result<(), String> {
+        topics.iter().try_for_each(|topic| {
+            self.add(&format!("read:topic:{topic}"))
+                .map_err(|_| format!("expected NAME[@VHOST], not {topic:?}"))
+        })
+    }
+
     /// Checks the scopes of an alias, or the default ones.
     pub(super) fn validate(list: &[String], prefix: &str) -> Result<(), String> {
         let mut scopes = Self::default();
@@ -137,11 +145,13 @@ pub(in crate::auth) fn topic_reader(name: Name, topics: &[String]) -> Result<Pri
         return Err(format!("must have at most {SCOPES_MAX} entries"));
     }
     let mut scopes = Scopes::default();
-    for topic in topics {
-        scopes
-            .add(&format!("read:topic:{topic}"))
-            .map_err(|_| format!("expected NAME[@VHOST], not {topic:?}"))?;
+    let has_stray_hash = |topic: &str| topic.split(['.', '@']).any(|word| word != "#" && word.contains('#'));
+    if let Some(topic) = topics.iter().find(|topic| is_native(topic) || has_stray_hash(topic)) {
+        return Err(format!(
+            "expected NAME[@VHOST] without read:topic:, with # as a whole word, not {topic:?}"
+        ));
     }
+    scopes.add_readable(topics)?;
     scopes.principal(name, &[])
 }
 

@@ -24,6 +24,8 @@ pub(in crate::auth) struct JwtSettings {
     pub(super) section: JwtSection,
     /// Covers the settings that decide which tokens are accepted and what they allow, except for the keys.
     pub(super) rules_id: Digest,
+    /// The entries of `anonymous_read`, which every token may read too.
+    pub(super) public_topics: Arc<[String]>,
     keys: Vec<Arc<Key>>,
     pub(super) jwks: Option<Arc<Jwks>>,
 }
@@ -37,10 +39,15 @@ impl JwtSettings {
         }
         Ok(Self {
             rules_id: rules_id(section),
+            public_topics: Arc::default(),
             keys: keys::load(section, origins)?,
             jwks,
             section: section.clone(),
         })
+    }
+
+    pub(in crate::auth) fn with_public_topics(self, topics: &[String]) -> Self {
+        Self { public_topics: topics.into(), ..self }
     }
 
     /// Describes what the nodes of a cluster compare.
