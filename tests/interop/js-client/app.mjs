@@ -3,14 +3,16 @@
 export class App {
   #client;
   #subscriptions = {};
+  #topics = {};
   #log = { received: {}, states: [], errors: [], tokens: 0 };
 
-  /** Each token grants exactly the topics in use, so that joining needs a right and leaving loses one. */
+  /** Each token grants only the topics of the present rooms, so that joining needs a right and leaving loses one. */
   constructor(Client, { site, user, ...options }) {
     this.#client = new Client({
       ...options,
       token: async ({ topics }) => {
-        const query = new URLSearchParams([["user", user], ...topics.map((topic) => ["topic", topic])]);
+        const present = topics.filter((topic) => Object.values(this.#topics).includes(topic));
+        const query = new URLSearchParams([["user", user], ...present.map((topic) => ["topic", topic])]);
         const response = await fetch(`${site}/token?${query}`);
         if (!response.ok) throw new Error(await response.text());
         this.#log.tokens++;
@@ -22,6 +24,7 @@ export class App {
   }
 
   join(name, topic, options) {
+    this.#topics[name] = topic;
     const received = (this.#log.received[name] = []);
     this.#subscriptions[name] = this.#client.subscribe(topic, ({ data }) => received.push(data), options);
   }
@@ -31,6 +34,7 @@ export class App {
   }
 
   leave(name) {
+    delete this.#topics[name];
     this.#subscriptions[name].close();
   }
 

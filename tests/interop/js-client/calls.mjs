@@ -81,18 +81,23 @@ export async function checkConsumers(context, transport) {
   });
 
   await check("a request to a topic or a queue gets its reply", async (s) => {
-    const [queue, topic, worker] = [await s.queue(), `${s.id}-topic`, s.client()];
+    const scopes = (kind, names) => names.flatMap((name) => [`read:${kind}:${name}`, `write:${kind}:${name}`]);
+    let tokens = 0;
+    const token = ({ topics, queues }) =>
+      ++tokens && sign("worker", [...scopes("topic", topics), ...scopes("queue", queues)]);
+    const [queue, topic, worker] = [await s.queue(), `${s.id}-topic`, s.client({ token })];
     let confirmed = 0;
     const double = (request) => worker.reply(request, request.data * 2).then(() => confirmed++);
     await Promise.all([worker.subscribe(topic, double).ready, worker.consume(queue, double).ready]);
     const caller = s.client({ token: sign("ann", [`write:topic:${topic}`, `write:queue:${s.id}`]) });
-    const replies = await Promise.all([caller.request(topic, 1), caller.request(queue, 2)]);
+    const replies = [await caller.request(topic, 1), await caller.request(queue, 2)];
     assert.deepEqual(
       replies.map(({ data }) => data),
       [2, 4],
     );
     // The caller has its reply before the worker has the confirmation.
     await until(() => confirmed, 2);
+    assert.equal(tokens, 2, "one token for subscribing, and one for all replies");
   });
 }
 
@@ -148,11 +153,11 @@ export async function checkCalls(context) {
     const asked = [];
     const lifetimes = [-600];
     const scopes = (topics) => topics.filter((topic) => topic !== "secret").map((topic) => `write:topic:${topic}`);
-    const token = ({ topics }) => asked.push(...topics) && sign("ann", scopes(topics), { seconds: lifetimes.shift() });
+    const token = ({ topics }) => asked.push(topics) && sign("ann", scopes(topics), { seconds: lifetimes.shift() });
     const client = s.client({ token });
-    for (const topic of [s.id, s.id, `${s.id}.b`]) await client.publish(topic, 1);
+    for (const topic of [s.id, s.id, `${s.id}.b`, s.id, `${s.id}.b`]) await client.publish(topic, 1);
     await assert.rejects(client.publish("secret", 1), { status: 403, code: "forbidden" });
-    assert.deepEqual(asked, [s.id, s.id, `${s.id}.b`, "secret"]);
+    assert.deepEqual(asked, [[s.id], [s.id], [`${s.id}.b`, s.id], ["secret", s.id, `${s.id}.b`]]);
   });
 
   await check("calls end at their timeout, and when the client closes", async (s) => {
@@ -171,19 +176,26 @@ export async function checkCalls(context) {
     assert.throws(() => client.subscribe(s.id, () => {}), { code: "closed" });
   });
 
-  await check("history pages through a topic, and a subscription continues after it", async (s) => {
-    const client = s.client();
-    await s.publish(s.id, 1, 2, 3);
-    const first = await client.history(s.id, { limit: 2 });
-    const second = await client.history(s.id, { limit: 2, from: first.next });
-    const newest = await client.history(s.id, { limit: 2, from: "latest", reverse: true });
-    assert.deepEqual(
-      [first, second, newest].map(({ events }) => events.map(({ data }) => data)),
-      [[1, 2], [3], [3, 2]],
-    );
-    assert.equal(second.next, undefined);
-    await (await s.collect(client, s.id, { from: first.events[1].framegatecursor })).has([3]);
-  });
+  await check(
+    "history is empty for a new topic and pages through a used one, and a subscription continues after it",
+    async (s) => {
+      const client = s.client();
+      assert.deepEqual(await client.history(s.id, { from: "latest" }), { events: [], next: undefined });
+      assert.deepEqual(await client.presence(s.id), { topic: s.id, subscribers: 0, users: [], userCount: 0 });
+      await assert.rejects(s.client({ url: `${s.network.url}/wrong` }).history(s.id), { status: 404 });
+      await s.publish(s.id, 1, 2, 3);
+      assert.deepEqual((await client.history(s.id, { until: new Date(1000) })).events, []);
+      const first = await client.history(s.id, { limit: 2 });
+      const second = await client.history(s.id, { limit: 2, from: first.next });
+      const newest = await client.history(s.id, { limit: 2, from: "latest", reverse: true });
+      assert.deepEqual(
+        [first, second, newest].map(({ events }) => events.map(({ data }) => data)),
+        [[1, 2], [3], [3, 2]],
+      );
+      assert.equal(second.next, undefined);
+      await (await s.collect(client, s.id, { from: first.events[1].framegatecursor })).has([3]);
+    },
+  );
 
   await check("the option vhost applies to calls and to both transports", async (s) => {
     await s.server.admin("PUT", `vhosts/${s.id}`, {});
@@ -196,26 +208,33 @@ export async function checkCalls(context) {
 
   await check("mistakes are named at once, and SSE stands in for a missing WebSocket", async (s) => {
     const [client, handler] = [s.client(), () => {}];
+    const starts = [7, "", "Earliest", "undefined", "2020-01-01", new Date(NaN), {}, { last: "5" }, { last: 1.5 }];
+    const bodies = [new ArrayBuffer(2), new Blob(["x"]), new Map([[1, 2]]), new Int16Array(1), handler];
     const mistakes = [
-      [() => new s.Client(), /url is required/],
+      [() => new s.Client(), /invalid url "undefined"/],
       [() => s.client({ url: "ws://127.0.0.1" }), /invalid url "ws:/],
       [() => s.client({ transport: "polling" }), /invalid transport "polling"/],
-      [() => s.client({ silenceTimeout: 0 }), /invalid silenceTimeout 0/],
-      [() => client.subscribe("", handler), /invalid topic or queue name ""/],
-      [() => client.subscribe("a"), /handler is not a function/],
-      [() => client.subscribe("a.*", handler, { onPresence: handler }), /without wildcards, not "a.\*"/],
-      [() => client.consume({ topic: "a" }, handler), /a topic and a group/],
-      [() => client.consume({ queue: "a" }, handler, { concurrency: 0 }), /invalid concurrency 0/],
-      [() => client.publish("..", 1), /invalid topic or queue name "\.\."/],
-      [() => client.reply({ id: "7" }, 1), /event "7" is not a request/],
-      [() => Array.from({ length: 101 }, () => client.subscribe("a", handler)), /subscriptions 101: expected 1 to 100/],
+      [() => s.client({ silenceTimeout: 0 }), /invalid silenceTimeout "0"/],
+      [() => client.subscribe("", handler), /invalid name ""/],
+      [() => client.subscribe("a"), /invalid handler "undefined"/],
+      [() => client.subscribe("a.*", handler, { onPresence: handler }), /invalid topic "a.\*"/],
+      ...starts.map((from) => [() => client.subscribe("a", handler, { from }), /TypeError: invalid from/]),
+      [() => client.consume({ topic: "a" }, handler), /expected a queue or a group/],
+      [() => client.consume({ queue: "a" }, handler, { concurrency: "2" }), /invalid concurrency "2"/],
+      [() => client.publish("..", 1), /invalid name "\.\."/],
+      ...bodies.map((data) => [() => client.publish("a", data), /TypeError: invalid data/]),
+      [() => client.reply({ id: "7" }, 1), /invalid replyto "undefined"/],
+      [
+        () => Array.from({ length: 101 }, () => client.subscribe("a", handler)),
+        /subscriptions "101": expected 1 to 100/,
+      ],
     ];
     for (const [mistake, message] of mistakes) await assert.rejects(async () => mistake(), message);
     const own = Object.getOwnPropertyDescriptor(globalThis, "WebSocket");
     delete globalThis.WebSocket;
     try {
       assert.equal(new s.Client({ url: s.server.url, token: ADMIN }).transport, "sse");
-      assert.throws(() => s.client({ transport: "websocket" }), /no global WebSocket/);
+      assert.throws(() => s.client({ transport: "websocket" }), /invalid option WebSocket/);
     } finally {
       if (own) Object.defineProperty(globalThis, "WebSocket", own);
     }

@@ -18,6 +18,7 @@ export async function checkSubscriptions(context, transport) {
       [a, "earliest", [1, 4, 5, 6]],
       [a, cursor, [4, 5, 6]],
       [a, "2020-01-01T00:00:00Z", [1, 4, 5, 6]],
+      [a, new Date(0), [1, 4, 5, 6]],
       [a, "offset:2", [5, 6]],
       [b, "offset:2", [7]],
       [a, { last: 1 }, [5, 6]],
@@ -89,7 +90,7 @@ export async function checkSubscriptions(context, transport) {
 
   await check("each subscription has its own filter", async (s) => {
     const client = s.client();
-    const filters = [{ exact: { type: "red" } }, { sql: "type <> 'red'" }, undefined];
+    const filters = [{ exact: { type: "red" } }, [{ sql: "type <> 'red'" }], null];
     const [red, others, all] = await Promise.all(filters.map((filter) => s.collect(client, s.id, { filter })));
     for (const type of ["red", "green", "red"]) await s.admin.publish(s.id, type, { attributes: { type } });
     await Promise.all([red.has(["red", "red"]), others.has(["green"]), all.has(["red", "green", "red"])]);
@@ -214,13 +215,35 @@ export async function checkSubscriptions(context, transport) {
       target: secret,
       retryable: false,
     });
-    await assert.rejects(s.collect(client, a, { from: "x".repeat(600) }), { status: 400, target: a });
+    await assert.rejects(s.collect(client, a, { from: "2020-13-45T00:00:00Z" }), { status: 400, target: a });
     await s.publish(a, 1);
     await s.publish(b, 2);
     await Promise.all([first.has([1]), second.has([2])]);
     assert.deepEqual(asked, [[a], [a, b], [a, b, secret]]);
     assert.deepEqual([s.errors.splice(0).length, client.states], [2, ["connecting", "connected"]]);
     if (transport === "websocket") assert.equal(s.network.streams, 1);
+  });
+
+  await check("tokens keep the rights of recent rooms, so that other users see no leave", async (s) => {
+    const asked = [];
+    const scopes = (topics) => topics.flatMap((topic) => [`read:topic:${topic}`, `write:topic:${topic}`]);
+    // The newline is what a backend returns that passes on the output of a command.
+    const token = ({ topics }) => asked.push(topics) && `${sign("ann", scopes(topics))}\n`;
+    const [ann, changes] = [s.client({ token }), []];
+    await s.collect(s.client(), s.id, { onPresence: ({ change, user }) => changes.push([change, user]) });
+    await until(() => changes.length > 0, true);
+    const own = await s.collect(ann, s.id);
+    for (let visit = 0; visit < 3; visit++) {
+      (await s.collect(ann, `${s.id}.room${visit}`)).subscription.close();
+      await ann.publish(`${s.id}.topic${visit}`, 1);
+    }
+    await s.publish(s.id, 1);
+    await own.has([1]);
+    assert.deepEqual(ann.states, ["connecting", "connected"]);
+    await until(() => changes.filter(([, user]) => user === "jwt:ann"), [["join", "jwt:ann"]]);
+
+    for (let n = 0; n < 30; n++) await ann.publish(`${s.id}.many${n}`, 1);
+    assert.equal(Math.max(...asked.map(({ length }) => length)), 34, "32 past names, the room and the new name");
   });
 
   await check("an expired token and a failing callback are retried", async (s) => {

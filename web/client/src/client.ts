@@ -1,6 +1,6 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
-import { closedError, type FramegateError } from "./error.js";
-import { type Call, Http, TIMEOUT_MS } from "./http.js";
+import { closedError, type FramegateError, invalid } from "./error.js";
+import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
 import { isPattern } from "./positions.js";
 import { SseTransport } from "./sse.js";
 import { type Handler, type Source, Subscriber, type Transport } from "./subscriber.js";
@@ -49,10 +49,9 @@ export class Client {
     this.#options = options;
     this.#http = new Http(options);
     if (transport === "sse") this.#transport = new SseTransport(this.#http);
-    else if (transport !== "websocket")
-      throw new TypeError(`invalid transport "${transport}": expected websocket or sse`);
+    else if (transport !== "websocket") throw invalid("transport", transport, "websocket or sse");
     else if (Socket) this.#transport = new WebSocketTransport(this.#http, Socket);
-    else throw new TypeError("there is no global WebSocket: pass a constructor as the option WebSocket");
+    else throw invalid("option WebSocket", Socket, "a constructor");
     this.transport = transport;
     globalThis.addEventListener?.("online", this.#onOnline);
   }
@@ -67,8 +66,7 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     { from, filter, onLoss, onPresence, onError }: SubscribeOptions = {},
   ): Subscription {
-    if (onPresence && isPattern(topic))
-      throw new TypeError(`onPresence needs a topic without wildcards, not "${topic}"`);
+    if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards with onPresence");
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
 
@@ -79,22 +77,28 @@ export class Client {
     { concurrency = 1, retryDelay = 1000, onError }: ConsumeOptions = {},
   ): Subscription {
     const { from, filter, ...names } = source as Source & SubscribeOptions;
-    if (!names.queue && !names.group) throw new TypeError("consume needs a queue, or a topic and a group");
+    if (!names.queue && !names.group) throw invalid("source", JSON.stringify(source), "a queue or a group");
     checkRange("concurrency", concurrency, 1, 1000);
     checkRange("retryDelay", retryDelay, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
   }
 
   /** Publishes an event, and resolves once it is durable. Retries are deduplicated, and keep a target's order. */
-  async publish(
+  publish(target: Target, data?: unknown, options?: PublishOptions): Promise<Published> {
+    return this.#publish(target, data, options);
+  }
+
+  async #publish(
     target: Target,
-    data?: unknown,
+    data: unknown,
     { attributes, timeout = TIMEOUT_MS }: PublishOptions = {},
+    right?: Need,
   ): Promise<Published> {
     const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
     const [need, path] = route(target, "events");
     const call = { path, ...encode(data, attributes) };
-    const send = () => this.#http.call<Published>(need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
+    const send = () =>
+      this.#http.call<Published>(right ?? need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
     const published = this.#publishes.get(path)?.then(send, send) ?? send();
     this.#publishes.set(path, published);
     try {
@@ -119,24 +123,35 @@ export class Client {
 
   /** Answers a request, which may come from any protocol. */
   async reply(request: CloudEvent, data?: unknown, options: PublishOptions = {}): Promise<Published> {
-    const { id, replyto, emcorrelationid } = request;
-    if (typeof replyto !== "string") throw new TypeError(`event "${id}" is not a request: it has no replyto`);
+    const { replyto, emcorrelationid } = request;
+    if (typeof replyto !== "string") throw invalid("replyto", replyto, "the address of a request");
     const attributes = { ...options.attributes, emcorrelationid: emcorrelationid as string };
-    return this.publish(replyto, data, { ...options, attributes });
+    // The address is usually a queue. Each generated one is used once, so one token should cover them all.
+    const name = replyto.replace(/^(framegate\.reply\.).*/, "$1*");
+    return this.#publish(replyto, data, { ...options, attributes }, { topic: name, queue: name });
   }
 
   /** Reads a page of a topic's retained events. */
   async history<T = unknown>(topic: string, options: HistoryOptions = {}): Promise<HistoryPage<T>> {
-    const [need, path] = route(topic, "history");
-    const [events, headers] = await this.#http.call<HistoryPage<T>["events"]>(need, { path, query: { ...options } });
-    const next = headers.get("framegate-next");
+    const [events = [], headers] = await this.#read<HistoryPage<T>["events"]>(topic, "history", options);
+    const next = headers?.get("framegate-next");
     return { events, next: next ? `offset:${next}` : undefined };
   }
 
   /** Lists a page of the users who subscribe to a topic. */
   async presence(topic: string, options: { limit?: number; after?: string } = {}): Promise<Presence> {
-    const [need, path] = route(topic, "presence");
-    return (await this.#http.call<Presence>(need, { path, query: options }))[0];
+    return (
+      (await this.#read<Presence>(topic, "presence", options))[0] ?? { topic, subscribers: 0, users: [], userCount: 0 }
+    );
+  }
+
+  /** Queries a topic. One that does not exist is merely unused, because its first event creates it. */
+  async #read<T>(topic: string, action: string, query: object): Promise<[T?, Headers?]> {
+    const [need, path] = route(topic, action);
+    return this.#http.call<T>(need, { path, query: query as Query }).catch((error: FramegateError) => {
+      if (error.status === 404 && error.message.startsWith("topic")) return [];
+      throw error;
+    });
   }
 
   /** Ends all subscriptions and calls. The client cannot be used again. */
@@ -151,7 +166,7 @@ export class Client {
   #add(source: Source, handler: Handler, options: SubscribeOptions & ConsumeOptions): Subscription {
     if (this.#http.isClosed) throw closedError("client");
     checkName(source.queue ?? source.topic);
-    if (typeof handler !== "function") throw new TypeError("the handler is not a function");
+    if (typeof handler !== "function") throw invalid("handler", handler, "a function");
     checkRange("number of subscriptions", this.#subscribers.size + 1, 1, SUBSCRIPTIONS_MAX[this.transport]);
     const { tokens } = this.#http;
     const report = options.onError ?? this.#options.onError ?? console.error;
@@ -159,7 +174,7 @@ export class Client {
     const subscriber = new Subscriber(source, handler, { ...options, onError }, tokens.serial, (error) => {
       if (subscriber.isEnded) {
         this.#subscribers.delete(subscriber);
-        tokens.needs.delete(source);
+        tokens.release(source, !error);
         this.#transport.remove(subscriber);
       }
       this.#updateState(error);
@@ -198,7 +213,7 @@ function guard(callback: () => void): void {
 function checkName(name: unknown): string {
   // A URL would treat a name of one or two dots as a relative path.
   if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
-  throw new TypeError(`invalid topic or queue name ${JSON.stringify(name)}`);
+  throw invalid("name", name, "a topic or a queue");
 }
 
 function route(target: Target, action: string): [Need, string] {
@@ -211,9 +226,13 @@ function encode(data: unknown, attributes: PublishOptions["attributes"]): Pick<C
   // `crypto.randomUUID` exists only on secure pages.
   const id = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36)).join("-");
   const event = { specversion: "1.0", source: "/clients/js", type: "message", ...attributes, id: attributes?.id ?? id };
+  const kind = Object.prototype.toString.call(data).slice(8, -1);
+  // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
+  if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
+    throw invalid("data", kind, "JSON or a Uint8Array");
   const payload =
-    data instanceof Uint8Array
-      ? { data_base64: btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join("")) }
+    kind === "Uint8Array"
+      ? { data_base64: btoa(Array.from(data as Uint8Array, (byte) => String.fromCharCode(byte)).join("")) }
       : { data };
   return {
     body: JSON.stringify({ ...event, ...payload }),

@@ -50,3 +50,7 @@ export const asError = (cause: unknown): FramegateError =>
 
 /** @internal Whether the server refused the credentials, or found their rights insufficient. */
 export const isDenial = ({ status }: FramegateError): boolean => status === 401 || status === 403;
+
+/** @internal Describes a mistake in an argument. */
+export const invalid = (name: string, value: unknown, expected: string): TypeError =>
+  new TypeError(`invalid ${name} "${value}": expected ${expected}`);

@@ -1,5 +1,5 @@
 // HTTP requests, with their credentials, timeouts and retries.
-import { asError, closedError, FramegateError, fromProblem, isDenial } from "./error.js";
+import { asError, closedError, FramegateError, fromProblem, invalid, isDenial } from "./error.js";
 import { Backoff, Timers } from "./timers.js";
 import { type Need, type Token, Tokens } from "./tokens.js";
 import type { ClientOptions } from "./types.js";
@@ -30,9 +30,9 @@ export class Http {
 
   constructor(options: ClientOptions) {
     const url = options.url ?? /^(http.*)\/v1\/client\.js/.exec(import.meta.url)?.[1];
-    if (url === undefined) throw new TypeError("url is required");
+    if (url === undefined) throw invalid("url", url, "http or https");
     const { origin, pathname } = new URL(url, globalThis.location?.href);
-    if (!origin.startsWith("http")) throw new TypeError(`invalid url "${url}": expected http or https`);
+    if (!origin.startsWith("http")) throw invalid("url", url, "http or https");
     this.#base = `${origin}${pathname.replace(/\/$/, "")}/v1/`;
     this.#options = options;
     this.timers = new Timers(options);
@@ -42,7 +42,8 @@ export class Http {
   url(path: string, query?: Query): string {
     const url = new URL(this.#base + path);
     for (const [name, values] of Object.entries({ ...query, vhost: this.#options.vhost })) {
-      for (const value of [values ?? []].flat()) url.searchParams.append(name, `${value}`);
+      for (const value of [values ?? []].flat())
+        url.searchParams.append(name, (value as unknown as Date).toJSON?.() ?? value);
     }
     return url.href;
   }
@@ -78,6 +79,7 @@ export class Http {
     const { timers, tokens } = this;
     const { timeoutMs = TIMEOUT_MS, once } = call;
     const [since, backoff, deadline] = [tokens.serial, new Backoff(timers), Date.now() + timeoutMs];
+    let wasGranted = false;
     tokens.needs.add(need);
     try {
       for (let attempt = 0; ; attempt++) {
@@ -90,6 +92,7 @@ export class Http {
         const send = async (): Promise<[T, Headers]> => {
           if (this.isClosed) throw closedError("client");
           const response = await this.fetch(call, (token = await tokens.get()), controller.signal);
+          wasGranted = true;
           return [await response.json(), response.headers];
         };
         try {
@@ -106,7 +109,7 @@ export class Http {
         if (Date.now() >= deadline) throw error;
       }
     } finally {
-      tokens.needs.delete(need);
+      tokens.release(need, wasGranted);
     }
   }
 }

@@ -54,7 +54,7 @@ export abstract class Link {
         if (!token.value || token.value !== this.token.value) await this.refresh(token);
       } catch (cause) {
         const error = asError(cause);
-        if (!error.retryable) this.close(networkError(`the new token needs a new connection: ${error.message}`));
+        if (!error.retryable) this.close(fromProblem({ code: error.code, detail: error.message }));
         throw this.error ?? error;
       }
       this.token = token;

@@ -1,4 +1,5 @@
 // Cursors and topic patterns, with which the subscriptions of one event stream are told apart.
+import { invalid } from "./error.js";
 import type { From } from "./types.js";
 
 /** `generation.shard:position` in base 36. */
@@ -6,7 +7,21 @@ const CURSOR = /^([0-9a-z]+)\.0:([0-9a-z]+)$/;
 /** An event that no topic retains has its predecessor's position, and a generation that is higher by less than this. */
 const ORDINALS = 1n << 44n;
 
-export const isCursor = (from: From): from is string => typeof from === "string" && CURSOR.test(from);
+const START =
+  /^(latest|earliest|last_per_topic|offset:\d{1,19}|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d))$/;
+
+/** A start position as it is sent. */
+export type Start = Exclude<From, Date>;
+
+/** Checks a start position, because over WebSocket the server takes any unknown text for an expired cursor. */
+export function toStart(from: From): Start {
+  const start = from instanceof Date ? from.toJSON() : from;
+  if (typeof start === "string" ? START.test(start) || CURSOR.test(start) : start?.last === (start?.last | 0))
+    return start;
+  throw invalid("from", from, "a cursor, a time or another start position");
+}
+
+export const isCursor = (from: Start): from is string => typeof from === "string" && CURSOR.test(from);
 
 /** Returns whether the cursor `a` is later than `b`. Both must come from the same log. */
 export function isAfter(a: string, b: string): boolean {

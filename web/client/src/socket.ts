@@ -1,5 +1,5 @@
 // One WebSocket with the subprotocol `framegate.v1.json`, which is the server's default.
-import { type FramegateError, fromProblem, networkError, type Problem } from "./error.js";
+import { asError, type FramegateError, fromProblem, type Problem } from "./error.js";
 import type { Http } from "./http.js";
 import { Link } from "./link.js";
 import type { Token } from "./tokens.js";
@@ -43,9 +43,9 @@ export class Socket extends Link {
       void this.closed.then(reject);
     });
     socket.onmessage = ({ data }) => this.#onMessage(data);
-    socket.onclose = ({ code }) => this.close(networkError(`the WebSocket was closed with ${code}`));
-    socket.onerror = (event) =>
-      this.close(networkError(`the WebSocket failed: ${(event as ErrorEvent).message ?? 1006}`));
+    socket.onclose = () => this.close();
+    // Only Node.js says what has failed.
+    socket.onerror = (event) => this.close(asError((event as ErrorEvent).message ?? "WebSocket"));
     this.watch();
   }
 
@@ -76,7 +76,7 @@ export class Socket extends Link {
     try {
       message = JSON.parse(data);
     } catch (cause) {
-      return this.close(networkError("the server sent invalid JSON", cause));
+      return this.close(asError(cause));
     }
     const { op, id, sub } = message;
     if (op === "error" && !this.#isWelcomed) this.close(fromProblem(message));
@@ -91,7 +91,7 @@ export class Socket extends Link {
 
   protected async refresh({ value }: Token): Promise<void> {
     // A browser sends its cookies only with the handshake.
-    if (!value) this.close(networkError("the new cookie needs a new connection"));
+    if (!value) this.close();
     return this.call({ op: "refresh", token: value });
   }
 

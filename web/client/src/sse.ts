@@ -6,12 +6,11 @@
 // The new stream opens before the old one closes, so that other users see no leave and join.
 import { asError, type FramegateError, isDenial } from "./error.js";
 import type { Http } from "./http.js";
-import { isAfter, isCursor, matches } from "./positions.js";
+import { isAfter, isCursor, matches, type Start } from "./positions.js";
 import { type Message, Stream } from "./stream.js";
 import type { Subscriber, Transport } from "./subscriber.js";
 import { Backoff } from "./timers.js";
 import type { Token } from "./tokens.js";
-import type { From } from "./types.js";
 
 export class SseTransport implements Transport {
   readonly #http: Http;
@@ -33,7 +32,7 @@ export class SseTransport implements Transport {
   }
 }
 
-const laneKey = (subscriber: Subscriber) => (subscriber.credit ? subscriber : JSON.stringify(subscriber.filter));
+const laneKey = (subscriber: Subscriber) => (subscriber.credit ? subscriber : subscriber.filter);
 
 /** The subscriptions that share a stream. A lane ends with its last subscription. */
 class Lane {
@@ -129,7 +128,7 @@ class Lane {
   }
 
   /** Opens a stream. Returns its start cursor too, unless the request named that. */
-  async #open(subscribers: Subscriber[], from: From, token: Token, isMain?: boolean): Promise<[Stream, string?]> {
+  async #open(subscribers: Subscriber[], from: Start, token: Token, isMain?: boolean): Promise<[Stream, string?]> {
     const { source, filter, credit } = subscribers[0]!;
     const stream = (this.#temporary = new Stream(this.#http, token));
     if (!this.#subscribers.size) stream.close();
@@ -138,7 +137,7 @@ class Lane {
       ...source,
       ...(credit ? { ack: "explicit", credit } : { topic: topicsOf(subscribers), live: true }),
       ...(typeof from === "object" ? { rewind: from.last } : from !== "latest" && { from }),
-      filter: JSON.stringify(filter),
+      filter,
       presence: (isMain && subscribers.some(({ wantsPresence }) => wantsPresence)) || undefined,
     });
     return [stream, credit || isCursor(from) ? undefined : (await stream.next()).id];

@@ -1,5 +1,5 @@
 // One Server-Sent Events response. It is read with `fetch`, which keeps the token out of the URL.
-import { asError, type FramegateError, networkError, type Problem } from "./error.js";
+import { asError, type FramegateError, type Problem } from "./error.js";
 import type { Query } from "./http.js";
 import { Link } from "./link.js";
 import type { Token } from "./tokens.js";
@@ -66,7 +66,7 @@ export class Stream extends Link {
 
   async #read(): Promise<void> {
     const { value } = await this.#await(this.#reader.read());
-    if (!value) return this.close(networkError("the stream ended"));
+    if (!value) return this.close();
     const lines = this.#decoder.decode(value, { stream: true }).split("\n");
     lines[0] = this.#rest + lines[0];
     this.#rest = lines.pop()!;

@@ -1,13 +1,11 @@
 // A subscription's position, its state and its bounded queue of events, independent of the transport.
 import { asError, closedError, FramegateError } from "./error.js";
-import { isCursor } from "./positions.js";
+import { isCursor, type Start, toStart } from "./positions.js";
 import type { Need } from "./tokens.js";
 import type {
   CloudEvent,
   ConsumeOptions,
   Delivery,
-  Filter,
-  From,
   PresenceChange,
   SubscribeOptions,
   Subscription,
@@ -39,14 +37,15 @@ export class Subscriber implements Subscription {
   readonly ready: Promise<void>;
   cursor: string | undefined;
   readonly source: Source;
-  readonly filter: Filter | undefined;
+  /** A JSON array, which later changes to the caller's object cannot affect. */
+  readonly filter: string | undefined;
   readonly wantsPresence: boolean;
   /** The number of unsettled events of a queue or group. Topic subscriptions have none. */
   readonly credit: number | undefined;
   /** The token serial when the subscription was made. */
   readonly since: number;
   /** Where the next connection starts. It is ahead of `cursor` while events wait for the handler. */
-  from: From;
+  from: Start;
   state: "new" | "up" | "down" | "ended" = "new";
 
   readonly #handler: Handler;
@@ -69,11 +68,11 @@ export class Subscriber implements Subscription {
     onState: (error?: FramegateError) => void,
   ) {
     this.source = source;
-    this.filter = settings.filter;
+    this.filter = settings.filter ? JSON.stringify([settings.filter].flat()) : undefined;
     this.wantsPresence = !!settings.onPresence;
     this.credit = settings.concurrency;
     this.since = since;
-    this.from = settings.from ?? "latest";
+    this.from = toStart(settings.from ?? "latest");
     if (isCursor(this.from)) this.cursor = this.from;
     this.#handler = handler;
     this.#settings = settings;
@@ -214,7 +213,7 @@ export class Subscriber implements Subscription {
       await callback();
       return true;
     } catch (cause) {
-      const reason = cause instanceof Error ? cause.message : "see its cause";
+      const reason = (cause as Error | undefined)?.message ?? "see cause";
       this.#settings.onError(this.#error("handler", `the handler failed: ${reason}`, { cause }));
       return false;
     }

@@ -1,5 +1,5 @@
 // Timeouts and the delays between attempts.
-import { type FramegateError, isDenial } from "./error.js";
+import { type FramegateError, invalid, isDenial } from "./error.js";
 import type { ClientOptions } from "./types.js";
 
 /** The timers of one client. */
@@ -61,6 +61,6 @@ export class Backoff {
 }
 
 export function checkRange(name: string, value: number, min: number, max: number): number {
-  if (value >= min && value <= max) return value;
-  throw new RangeError(`invalid ${name} ${value}: expected ${min} to ${max}`);
+  if (typeof value === "number" && value >= min && value <= max) return value;
+  throw invalid(name, value, `${min} to ${max}`);
 }

@@ -16,6 +16,9 @@ export interface Need {
   queue?: string;
 }
 
+/** The number of past needs that are remembered. A token has at most 128 scopes, and a name may take several. */
+const PAST_NEEDS_MAX = 32;
+
 export class Tokens {
   /** The needs of the open subscriptions and the running requests. */
   readonly needs = new Set<Need>();
@@ -24,6 +27,8 @@ export class Tokens {
   serial = 0;
   readonly #source: ClientOptions["token"];
   readonly #timers: Timers;
+  /** Granted needs that have ended. Tokens still cover them, because one that loses a right costs a reconnection. */
+  readonly #past = new Map<string, Need>();
   #current?: Promise<Token>;
 
   constructor(source: ClientOptions["token"], timers: Timers) {
@@ -34,6 +39,13 @@ export class Tokens {
 
   get(): Promise<Token> {
     return (this.#current ??= this.#request(++this.serial));
+  }
+
+  release(need: Need, wasGranted: boolean): void {
+    this.needs.delete(need);
+    if (wasGranted) this.#past.set(JSON.stringify(need), need);
+    // Forgetting them together causes one reconnection instead of one for each further name.
+    if (this.#past.size > PAST_NEEDS_MAX) this.#past.clear();
   }
 
   /** Makes `get` request another token, unless it has done so since `token`. */
@@ -58,20 +70,24 @@ export class Tokens {
 
   async #request(serial: number): Promise<Token> {
     const source = this.#source;
-    if (typeof source !== "function") return { value: source, serial };
-    const names = (kind: keyof Need) => [...new Set([...this.needs].flatMap((need) => need[kind] ?? []))];
+    const names = (kind: keyof Need) => [
+      ...new Set([...this.needs, ...this.#past.values()].flatMap((need) => need[kind] ?? [])),
+    ];
     let cancel!: () => void;
     try {
       const value = await Promise.race([
         new Promise<never>(
           (_, reject) => (cancel = this.#timers.after(this.#timers.silenceMs, () => reject("timeout"))),
         ),
-        (async () => source({ topics: names("topic"), queues: names("queue") }))(),
+        (async () =>
+          typeof source === "function" ? source({ topics: names("topic"), queues: names("queue") }) : source)(),
       ]);
-      if (value != null && typeof value !== "string") throw new TypeError(`expected a string, not ${typeof value}`);
-      return { value: value || undefined, serial };
+      // HTTP would drop the final newline of a file or a response, but a WebSocket would keep it.
+      return { value: value?.trim() || undefined, serial };
     } catch (cause) {
       this.#current = undefined;
+      // The backend may be refusing a name that the user has lost.
+      this.#past.clear();
       throw new FramegateError("token_callback", `the token callback failed: ${cause}`, { retryable: true, cause });
     } finally {
       cancel();

@@ -23,7 +23,7 @@ export interface ClientOptions {
   onError?: (error: FramegateError) => void;
 }
 
-/** Gets a token for the names in use. Returning `undefined` logs in with a cookie, or anonymously. */
+/** Gets a token for the names in present and recent use. Returning `undefined` logs in with a cookie, or anonymously. */
 export type TokenCallback = (names: {
   topics: string[];
   queues: string[];
@@ -67,11 +67,11 @@ export type Filter =
   | { sql: string };
 
 /** A start position. Other strings are a cursor, an RFC 3339 time or `offset:N`. */
-export type From = "latest" | "earliest" | "last_per_topic" | (string & {}) | { last: number };
+export type From = "latest" | "earliest" | "last_per_topic" | (string & {}) | Date | { last: number };
 
 export interface SubscribeOptions {
   from?: From;
-  filter?: Filter;
+  filter?: Filter | Filter[];
   /** Called in order with the events where some may be missing. Without it, a loss goes to `onError`. */
   onLoss?: () => unknown;
   /** Follows the users of a topic without wildcards. */
@@ -85,10 +85,10 @@ export type ConsumeSource =
       topic: string;
       group: string;
       /** The start of a new group: `latest`, `earliest`, an RFC 3339 time or `offset:N`. */
-      from?: string;
+      from?: string | Date;
       member?: string;
       distribution?: "balanced" | "sticky" | "filtered";
-      filter?: Filter;
+      filter?: Filter | Filter[];
     };
 
 export interface ConsumeOptions {
@@ -133,9 +133,9 @@ export interface Published {
 
 export interface HistoryOptions {
   /** `earliest` (default), `latest` for the newest page, an RFC 3339 time, `offset:N` or a page's `next`. */
-  from?: string;
+  from?: string | Date;
   before?: number;
-  until?: string;
+  until?: string | Date;
   limit?: number;
   reverse?: boolean;
 }

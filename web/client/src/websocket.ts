@@ -84,12 +84,14 @@ export class WebSocketTransport implements Transport {
         if (!isWanted()) return;
         token = socket.token;
         socket.listeners.set(sub, this.#listener(socket, subscriber, sub));
+        const { from } = subscriber;
         const operation = {
           op: "subscribe",
           sub,
           ...source,
-          from: subscriber.from === "latest" ? undefined : subscriber.from,
-          filters: filter && [filter],
+          // In this form, the server refuses an impossible date instead of taking it for an expired cursor.
+          from: /^\d+-/.test(`${from}`) ? { time: from } : from === "latest" ? undefined : from,
+          filters: filter && JSON.parse(filter),
           presence: wantsPresence || undefined,
           ack: credit ? "explicit" : "cumulative",
           credit: credit ?? WAITING_MAX,
