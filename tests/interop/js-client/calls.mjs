@@ -197,6 +197,33 @@ export async function checkCalls(context) {
     },
   );
 
+  await check("a request that loses its login fails at once, and the late reply is dropped", async (s) => {
+    const [queue, worker, release, replies] = [await s.queue(), s.client(), gate(), []];
+    let requests = 0;
+    const consumer = worker.consume(queue, async (request) => {
+      requests++;
+      await release;
+      // The server removes the reply queue shortly after the call has ended.
+      await until(() => worker.reply(request, 1), undefined);
+      replies.push(request.framegateattempt);
+      consumer.close();
+    });
+    // Deleting a stored token ends its calls as an expiry does, at a moment of the check's choosing.
+    const { token } = await s.server.admin("POST", "tokens", {
+      name: s.id,
+      permissions: [{ vhost: "/", write: ".*", read: ".*", configure: ".*" }],
+    });
+    const caller = s.client({ token: () => token });
+    await caller.publish(`${s.id}-topic`, "accepted");
+    const failed = caller.request(queue, 1, { timeout: 300_000 }).catch((error) => [error.status, error.code]);
+    await until(() => requests, 1);
+    await s.server.admin("DELETE", `tokens/${s.id}`);
+    assert.deepEqual(await failed, [401, "unauthorized"]);
+    release.open();
+    await until(() => [replies, worker.state], [[1], "idle"]);
+    assert.equal(s.network.sent.match(/POST \S*\/request/g).length, 1);
+  });
+
   await check("the option vhost applies to calls and to both transports", async (s) => {
     await s.server.admin("PUT", `vhosts/${s.id}`, {});
     const clients = ["sse", "websocket"].map((transport) => s.client({ vhost: s.id, transport, WebSocket }));
@@ -234,7 +261,7 @@ export async function checkCalls(context) {
     delete globalThis.WebSocket;
     try {
       assert.equal(new s.Client({ url: s.server.url, token: ADMIN }).transport, "sse");
-      assert.throws(() => s.client({ transport: "websocket" }), /invalid option WebSocket/);
+      assert.throws(() => s.client({ transport: "websocket" }), /invalid WebSocket "undefined"/);
     } finally {
       if (own) Object.defineProperty(globalThis, "WebSocket", own);
     }

@@ -128,6 +128,18 @@ export async function checkSubscriptions(context, transport) {
     },
   );
 
+  await check("a loss after a new subscription's cursor is not reported to others at the same cursor", async (s) => {
+    const client = s.client();
+    const other = await s.collect(client, s.id);
+    await s.publish(s.id, 1);
+    await other.has([1]);
+    await s.publish(`${s.id}.deleted`, "removed");
+    await s.server.admin("DELETE", `topics/${s.id}.deleted`);
+    const late = await s.collect(client, `${s.id}.*`, { from: other.events[0].framegatecursor });
+    await s.publish(s.id, 2);
+    await Promise.all([late.has(["lost"]), other.has([1, 2])]);
+  });
+
   await check("a handler that throws is reported, and gets the next event", async (s) => {
     const [cause, handled] = [new Error("a bug"), []];
     const handler = ({ data }) => {
@@ -281,6 +293,24 @@ export async function checkSubscriptions(context, transport) {
     await s.publish(topic, 1);
     await news.has([1]);
     assert.deepEqual([(await client.history(topic)).events.length, s.errors.splice(0).length], [1, 1]);
+  });
+
+  await check("a pattern ends when its login does, instead of continuing with the public topics", async (s) => {
+    const [pattern, open, tokens] = [`*.${s.id}`, `public.${s.id}`, [sign("ann", readScopes([`*.${s.id}`]))]];
+    const client = s.client({ cookies: true, token: () => tokens.pop() });
+    const [all, news] = await Promise.all([s.collect(client, pattern), s.collect(client, open)]);
+    // With `cookies`, each outage calls the token function, which now has no token.
+    await s.offline(client, () => s.publish(`private.${s.id}`, "private"));
+    await until(
+      () => s.errors.map(({ target, status, reason }) => [target, status, reason]),
+      [[pattern, 401, "missing"]],
+    );
+    s.errors.length = 0;
+    await s.publish(open, "public");
+    await news.has(["public"]);
+    assert.deepEqual(all.data, []);
+    const resumed = await s.collect(s.client(), pattern, { from: all.subscription.cursor });
+    await resumed.has(["private", "public"]);
   });
 
   await check("the delays between attempts double up to a limit, with jitter", async (s) => {

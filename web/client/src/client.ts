@@ -51,7 +51,7 @@ export class Client {
     if (transport === "sse") this.#transport = new SseTransport(this.#http);
     else if (transport !== "websocket") throw invalid("transport", transport, "websocket or sse");
     else if (Socket) this.#transport = new WebSocketTransport(this.#http, Socket);
-    else throw invalid("option WebSocket", Socket, "a constructor");
+    else throw invalid("WebSocket", Socket, "a constructor");
     this.transport = transport;
     globalThis.addEventListener?.("online", this.#onOnline);
   }
@@ -66,7 +66,7 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     { from, filter, onLoss, onPresence, onError }: SubscribeOptions = {},
   ): Subscription {
-    if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards with onPresence");
+    if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards");
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
 
@@ -77,7 +77,7 @@ export class Client {
     { concurrency = 1, retryDelay = 1000, onError }: ConsumeOptions = {},
   ): Subscription {
     const { from, filter, ...names } = source as Source & SubscribeOptions;
-    if (!names.queue && !names.group) throw invalid("source", JSON.stringify(source), "a queue or a group");
+    if (!names.queue && !names.group) throw invalid("source", names.topic, "a queue or a group");
     checkRange("concurrency", concurrency, 1, 1000);
     checkRange("retryDelay", retryDelay, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
@@ -108,7 +108,7 @@ export class Client {
     }
   }
 
-  /** Publishes an event and resolves with the first reply. It is not repeated after a network failure. */
+  /** Publishes an event and resolves with the first reply. It is not repeated once the server may have accepted it. */
   async request<T = unknown>(
     target: Target,
     data?: unknown,
@@ -121,14 +121,16 @@ export class Client {
     return (await this.#http.call<CloudEvent<T>>(need, { ...call, timeoutMs: seconds * 1000 + REPLY_GRACE_MS }))[0];
   }
 
-  /** Answers a request, which may come from any protocol. */
-  async reply(request: CloudEvent, data?: unknown, options: PublishOptions = {}): Promise<Published> {
+  /** Answers a request of any protocol. Resolves with `undefined` if the caller is gone. */
+  async reply(request: CloudEvent, data?: unknown, options: PublishOptions = {}): Promise<Published | undefined> {
     const { replyto, emcorrelationid } = request;
-    if (typeof replyto !== "string") throw invalid("replyto", replyto, "the address of a request");
+    if (typeof replyto !== "string") throw invalid("replyto", replyto, "a request");
     const attributes = { ...options.attributes, emcorrelationid: emcorrelationid as string };
     // The address is usually a queue. Each generated one is used once, so one token should cover them all.
     const name = replyto.replace(/^(framegate\.reply\.).*/, "$1*");
-    return this.#publish(replyto, data, { ...options, attributes }, { topic: name, queue: name });
+    return this.#publish(replyto, data, { ...options, attributes }, { topic: name, queue: name }).catch(
+      unlessMissing("queue"),
+    );
   }
 
   /** Reads a page of a topic's retained events. */
@@ -148,10 +150,7 @@ export class Client {
   /** Queries a topic. One that does not exist is merely unused, because its first event creates it. */
   async #read<T>(topic: string, action: string, query: object): Promise<[T?, Headers?]> {
     const [need, path] = route(topic, action);
-    return this.#http.call<T>(need, { path, query: query as Query }).catch((error: FramegateError) => {
-      if (error.status === 404 && error.message.startsWith("topic")) return [];
-      throw error;
-    });
+    return (await this.#http.call<T>(need, { path, query: query as Query }).catch(unlessMissing("topic"))) ?? [];
   }
 
   /** Ends all subscriptions and calls. The client cannot be used again. */
@@ -167,7 +166,7 @@ export class Client {
     if (this.#http.isClosed) throw closedError("client");
     checkName(source.queue ?? source.topic);
     if (typeof handler !== "function") throw invalid("handler", handler, "a function");
-    checkRange("number of subscriptions", this.#subscribers.size + 1, 1, SUBSCRIPTIONS_MAX[this.transport]);
+    checkRange("subscriptions", this.#subscribers.size + 1, 1, SUBSCRIPTIONS_MAX[this.transport]);
     const { tokens } = this.#http;
     const report = options.onError ?? this.#options.onError ?? console.error;
     const onError = (error: FramegateError) => guard(() => report(error));
@@ -177,6 +176,8 @@ export class Client {
         tokens.release(source, !error);
         this.#transport.remove(subscriber);
       }
+      // A cookie that expires during an outage vanishes without a refusal.
+      if (error && this.#options.cookies) tokens.discard();
       this.#updateState(error);
     });
     this.#subscribers.add(subscriber);
@@ -210,6 +211,13 @@ function guard(callback: () => void): void {
   }
 }
 
+/** Returns a function that rethrows any error but a missing object of this kind. A wrong URL also gives 404. */
+const unlessMissing =
+  (kind: string) =>
+  (error: FramegateError): undefined => {
+    if (error.status !== 404 || !error.message.startsWith(kind)) throw error;
+  };
+
 function checkName(name: unknown): string {
   // A URL would treat a name of one or two dots as a relative path.
   if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
@@ -226,7 +234,7 @@ function encode(data: unknown, attributes: PublishOptions["attributes"]): Pick<C
   // `crypto.randomUUID` exists only on secure pages.
   const id = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36)).join("-");
   const event = { specversion: "1.0", source: "/clients/js", type: "message", ...attributes, id: attributes?.id ?? id };
-  const kind = Object.prototype.toString.call(data).slice(8, -1);
+  const kind = {}.toString.call(data).slice(8, -1);
   // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
   if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
     throw invalid("data", kind, "JSON or a Uint8Array");

@@ -30,8 +30,7 @@ export class Http {
 
   constructor(options: ClientOptions) {
     const url = options.url ?? /^(http.*)\/v1\/client\.js/.exec(import.meta.url)?.[1];
-    if (url === undefined) throw invalid("url", url, "http or https");
-    const { origin, pathname } = new URL(url, globalThis.location?.href);
+    const { origin, pathname } = new URL(url ?? "file:", globalThis.location?.href);
     if (!origin.startsWith("http")) throw invalid("url", url, "http or https");
     this.#base = `${origin}${pathname.replace(/\/$/, "")}/v1/`;
     this.#options = options;
@@ -50,7 +49,6 @@ export class Http {
 
   /** Makes one request, and throws unless it succeeds. */
   async fetch({ path, query, headers, body }: Call, token: Token, signal: AbortSignal): Promise<Response> {
-    if (this.isClosed) throw closedError("client");
     const { cookies } = this.#options;
     const response = await fetch(this.url(path, query), {
       method: body === undefined ? "GET" : "POST",
@@ -104,7 +102,8 @@ export class Http {
           cancel();
         }
         if (token) tokens.review(error, token, since);
-        if (!error.retryable || (once && token && !isDenial(error))) throw error;
+        // The code `unauthorized` ends a call that has begun, whose repetition would be deduplicated.
+        if (!error.retryable || (once && token && (!isDenial(error) || error.code === "unauthorized"))) throw error;
         await backoff.wait(error, deadline - Date.now());
         if (Date.now() >= deadline) throw error;
       }

@@ -6,8 +6,10 @@ import type { Token } from "./tokens.js";
 
 export abstract class Link {
   /** Why the connection has ended. */
-  error?: FramegateError;
+  failure?: FramegateError;
   token: Token;
+  /** Whether the server admitted the client without credentials, to public topics only. */
+  isAnonymous?: boolean;
   protected readonly http: Http;
   #adoption: Promise<unknown> = Promise.resolve();
   #cancelWatchdog?: () => void;
@@ -23,8 +25,8 @@ export abstract class Link {
   protected abstract disconnect(error: FramegateError): void;
 
   close(error = networkError("the connection was closed")): void {
-    if (this.error) return;
-    this.error = error;
+    if (this.failure) return;
+    this.failure = error;
     this.watch(false);
     this.disconnect(error);
   }
@@ -33,7 +35,7 @@ export abstract class Link {
   protected watch(isWaiting = true): void {
     const { timers } = this.http;
     this.#cancelWatchdog?.();
-    if (!isWaiting || this.error) return;
+    if (!isWaiting || this.failure) return;
     this.#cancelWatchdog = timers.after(timers.silenceMs, () => this.close(networkError("the server is silent")));
   }
 
@@ -46,7 +48,7 @@ export abstract class Link {
   /** Switches to the client's current token. If the server refuses that, a new connection must take over. */
   adopt(): Promise<void> {
     const adoption = this.#adoption.then(async () => {
-      if (this.error) throw this.error;
+      if (this.failure) throw this.failure;
       const token = await this.http.tokens.get();
       if (token === this.token) return;
       try {
@@ -55,7 +57,7 @@ export abstract class Link {
       } catch (cause) {
         const error = asError(cause);
         if (!error.retryable) this.close(fromProblem({ code: error.code, detail: error.message }));
-        throw this.error ?? error;
+        throw this.failure ?? error;
       }
       this.token = token;
     });
@@ -68,10 +70,10 @@ export abstract class Link {
     const { tokens, timers } = this.http;
     const [expiring, backoff] = [this.token, new Backoff(timers)];
     const isRenewed = () => (expiring.value ? this.token.value !== expiring.value : this.token !== expiring);
-    while (tokens.isRenewable && !this.error && !isRenewed()) {
+    while (tokens.isRenewable && !this.failure && !isRenewed()) {
       tokens.discard(this.token);
       await this.adopt().catch(() => {});
-      if (!this.error && !isRenewed()) await backoff.wait();
+      if (!this.failure && !isRenewed()) await backoff.wait();
     }
   }
 }

@@ -18,7 +18,7 @@ export function toStart(from: From): Start {
   const start = from instanceof Date ? from.toJSON() : from;
   if (typeof start === "string" ? START.test(start) || CURSOR.test(start) : start?.last === (start?.last | 0))
     return start;
-  throw invalid("from", from, "a cursor, a time or another start position");
+  throw invalid("from", from, "a start position");
 }
 
 export const isCursor = (from: Start): from is string => typeof from === "string" && CURSOR.test(from);

@@ -14,6 +14,7 @@ export interface Message extends Problem, PresenceChange {
   sub?: string;
   closing?: boolean;
   lost?: boolean;
+  anonymous?: boolean;
   cursor: string;
   resumedFrom: string;
   event: CloudEvent;
@@ -38,7 +39,10 @@ export class Socket extends Link {
     const socket = (this.#socket = new Constructor(http.url("ws").replace("http", "ws")) as WebSocket);
     this.closed = new Promise((resolve) => (this.#onClosed = resolve));
     this.welcomed = new Promise((resolve, reject) => {
-      const onWelcome = () => (token.wasAccepted = this.#isWelcomed = true);
+      const onWelcome = ({ anonymous }: Message) => {
+        token.wasAccepted = this.#isWelcomed = true;
+        this.isAnonymous = anonymous;
+      };
       socket.onopen = () => this.call({ op: "hello", token: token.value }, onWelcome).then(resolve, reject);
       void this.closed.then(reject);
     });
@@ -52,9 +56,9 @@ export class Socket extends Link {
   /** Sends an operation and waits for its response. `onSuccess` runs before any later message is handled. */
   call(operation: object, onSuccess?: (response: Message) => void): Promise<void> {
     return new Promise((resolve, reject) => {
-      if (this.error) return reject(this.error);
+      if (this.failure) return reject(this.failure);
       this.#pending.set(++this.#lastId, (response) => {
-        if (!response || response.op === "error") return reject(response ? fromProblem(response) : this.error);
+        if (!response || response.op === "error") return reject(response ? fromProblem(response) : this.failure);
         onSuccess?.(response);
         resolve();
       });
@@ -63,11 +67,11 @@ export class Socket extends Link {
   }
 
   send(operation: object): void {
-    if (!this.error) this.#socket.send(JSON.stringify(operation));
+    if (!this.failure) this.#socket.send(JSON.stringify(operation));
   }
 
   #onMessage(data: string): void {
-    if (this.error) return;
+    if (this.failure) return;
     this.watch();
     // Scripts cannot see the server's pings, so the client sends its own.
     clearTimeout(this.#pingTimer);
@@ -92,7 +96,7 @@ export class Socket extends Link {
   protected async refresh({ value }: Token): Promise<void> {
     // A browser sends its cookies only with the handshake.
     if (!value) this.close();
-    return this.call({ op: "refresh", token: value });
+    return this.call({ op: "refresh", token: value }, () => (this.isAnonymous = false));
   }
 
   protected disconnect(error: FramegateError): void {

@@ -89,7 +89,7 @@ class Lane {
         if (token) tokens.review(error, token, Math.max(...this.#requested.map(({ since }) => since)));
         if (!error.retryable && (await this.#endRefused(error, token!))) continue;
         // While a new subscription waits for its token, the old stream keeps the user present.
-        if (!isDenial(error) || !this.#main || this.#main.error) {
+        if (!isDenial(error) || !this.#main || this.#main.failure) {
           this.#main?.close();
           for (const subscriber of subscribers) subscriber.onDown(error);
         }
@@ -109,14 +109,14 @@ class Lane {
     const behind = cohorts.filter(([first]) => first!.from !== from);
     for (const subscriber of subscribers.filter((subscriber) => subscriber.from === from)) {
       if (start) subscriber.advance(start);
-      subscriber.onUp();
+      subscriber.onUp(main);
     }
     for (const cohort of behind) {
       if (cohort.every(({ isEnded }) => isEnded)) continue;
       const [stream, first] = await this.#open(cohort, cohort[0]!.from, token);
       for (const subscriber of cohort) {
         if (first && !isAfter(first, start!)) subscriber.advance(first);
-        subscriber.onUp();
+        subscriber.onUp(stream);
       }
       const isComplete = await this.#deliver(stream, cohort, true, start);
       stream.close();
@@ -176,7 +176,7 @@ class Lane {
       subscriber.onDelivery(event, (op, details) => {
         const id = event.framegateackid;
         const body = JSON.stringify({ [`${op}s`]: [op === "ack" ? id : { ...details, id }] });
-        return this.#http.call({ ...source }, { path: "acks", headers: { "content-type": "application/json" }, body });
+        return this.#http.call({ ...source }, { path: "acks", body });
       });
     } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) subscriber.onEvent(event, id!);
     else if (control?.lost) subscriber.onLoss(id!);
@@ -222,9 +222,9 @@ const topicsOf = (subscribers: Subscriber[]) => [...new Set(subscribers.map(({ s
 function groupByPosition(subscribers: Subscriber[]): Subscriber[][] {
   const cohorts = new Map<unknown, Subscriber[]>();
   for (const subscriber of [...subscribers].reverse()) {
-    const { from } = subscriber;
-    // Counts and offsets apply to one topic.
-    const key = typeof from === "object" || from.startsWith("offset:") ? subscriber : from;
+    const { from, state } = subscriber;
+    // Counts and offsets apply to one topic. A loss before a new subscription's cursor does not concern the others.
+    const key = typeof from === "object" || from.startsWith("offset:") ? subscriber : `${state === "new"}${from}`;
     cohorts.set(key, [...(cohorts.get(key) ?? []), subscriber]);
   }
   return [...cohorts.values()];

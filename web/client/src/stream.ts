@@ -34,6 +34,7 @@ export class Stream extends Link {
 
   async open(query: Query): Promise<void> {
     const response = await this.#await(this.http.fetch({ path: "sse", query }, this.token, this.#controller.signal));
+    this.isAnonymous = !response.headers.get("framegate-stream");
     this.#reader = response.body!.getReader();
   }
 
@@ -41,7 +42,7 @@ export class Stream extends Link {
   async next(): Promise<Message> {
     let id: string | undefined, name: string | undefined, topic: string | undefined, data: string | undefined;
     for (;;) {
-      if (this.error) throw this.error;
+      if (this.failure) throw this.failure;
       const line = this.#lines.pop();
       if (line === undefined) await this.#read();
       else if (line.startsWith("data:")) data = `${data ?? ""}${line.slice(5)}\n`;
@@ -80,7 +81,7 @@ export class Stream extends Link {
       return await operation;
     } catch (cause) {
       this.close(asError(cause));
-      throw this.error;
+      throw this.failure;
     } finally {
       this.watch(false);
     }

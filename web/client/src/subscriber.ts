@@ -1,6 +1,7 @@
 // A subscription's position, its state and its bounded queue of events, independent of the transport.
-import { asError, closedError, FramegateError } from "./error.js";
-import { isCursor, type Start, toStart } from "./positions.js";
+import { asError, closedError, FramegateError, fromProblem } from "./error.js";
+import type { Link } from "./link.js";
+import { isCursor, isPattern, type Start, toStart } from "./positions.js";
 import type { Need } from "./tokens.js";
 import type {
   CloudEvent,
@@ -55,6 +56,7 @@ export class Subscriber implements Subscription {
   #waiting: (() => Promise<void>)[] = [];
   #running = 0;
   #isClosing = false;
+  #hadLogin?: boolean;
   #space?: Promise<void>;
   #onSpace?: () => void;
   #users = new Map<string, User>();
@@ -105,8 +107,13 @@ export class Subscriber implements Subscription {
     if (error) this.#settings.onError(error);
   }
 
-  onUp(): void {
+  onUp({ isAnonymous }: Link): void {
+    // The server would accept the pattern for its public topics, and skip the others without a notice.
+    if (isAnonymous && this.#hadLogin && isPattern(this.source.topic)) {
+      this.end(fromProblem({ code: "unauthenticated", detail: "the login has ended", status: 401, reason: "missing" }));
+    }
     if (this.isEnded) return;
+    this.#hadLogin = !isAnonymous;
     this.state = "up";
     this.#settleReady();
     this.#onState();
@@ -213,7 +220,7 @@ export class Subscriber implements Subscription {
       await callback();
       return true;
     } catch (cause) {
-      const reason = (cause as Error | undefined)?.message ?? "see cause";
+      const reason = (cause as Error | undefined)?.message ?? typeof cause;
       this.#settings.onError(this.#error("handler", `the handler failed: ${reason}`, { cause }));
       return false;
     }

@@ -74,7 +74,7 @@ export class WebSocketTransport implements Transport {
     const { tokens, timers } = this.#http;
     const [sub, backoff] = [this.#names.get(subscriber)!, new Backoff(timers)];
     const { source, filter, credit, wantsPresence } = subscriber;
-    const isWanted = () => !socket.error && !subscriber.isEnded;
+    const isWanted = () => !socket.failure && !subscriber.isEnded;
     for (let needsToken = isPattern(source.topic); isWanted();) {
       let token = socket.token;
       try {
@@ -99,7 +99,7 @@ export class WebSocketTransport implements Transport {
         return await socket.call(operation, ({ cursor, lost }) => {
           if (lost) subscriber.onLoss(cursor);
           else if (!credit) subscriber.advance(cursor);
-          subscriber.onUp();
+          subscriber.onUp(socket);
         });
       } catch (cause) {
         socket.listeners.delete(sub);
