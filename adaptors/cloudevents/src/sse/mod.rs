@@ -82,7 +82,10 @@ pub(crate) async fn open(
         }
     };
     let mut response = response(Body::empty(), Some(resumed));
-    if let Ok(id) = HeaderValue::from_str(&id) {
+    // By the missing id, a page that has lost its cookie notices that it now sees only public topics.
+    if let Ok(id) = HeaderValue::from_str(&id)
+        && !client.principal.is_anonymous_reader()
+    {
         response.headers_mut().insert("framegate-stream", id);
     }
     Ok(tracked.controlled_stream(response.map(|_| body)))

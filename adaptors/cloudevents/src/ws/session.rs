@@ -123,7 +123,7 @@ impl JsonSession {
         }
         let connection = if let State::Authenticated(login) = &self.state { login.connection.0 } else { 0 };
         let settings = self.publisher.settings();
-        let members = json!({
+        let mut members = json!({
             "session": format!("s{connection}"),
             "heartbeat": heartbeat_s.unwrap_or(settings.heartbeat_s).clamp(1, 3600),
             "limits": {
@@ -133,6 +133,9 @@ impl JsonSession {
             },
             "resumed": false,
         });
+        if self.principal.as_ref().is_some_and(Principal::is_anonymous_reader) {
+            members["anonymous"] = true.into();
+        }
         self.pipeline.respond(ticket, "welcome", members);
     }
 

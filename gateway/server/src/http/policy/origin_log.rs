@@ -27,7 +27,11 @@ impl OriginLog {
     }
 
     pub(super) fn origin_refused(&self, origin: &str) {
-        self.report(&format!("origin {:?} is not allowed: add it to http.allowed_origins", shorten(origin)));
+        let remedy = match origin {
+            "null" => "serve the page over HTTP instead of from a file or a sandbox",
+            _ => "add it to http.allowed_origins",
+        };
+        self.report(&format!("origin {:?} is not allowed: {remedy}", shorten(origin)));
     }
 
     pub(super) fn cookie_ignored(&self, origin: Option<&str>) {
