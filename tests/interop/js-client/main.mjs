@@ -8,7 +8,7 @@ import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
 import { ADMIN, LOGINS, Server } from "./server.mjs";
 import { Site } from "./site.mjs";
-import { checkSubscriptions } from "./subscriptions.mjs";
+import { checkSubscriptions, checkUnknownKey } from "./subscriptions.mjs";
 
 const [home, root] = process.argv.slice(2);
 const site = await Site.open();
@@ -39,6 +39,7 @@ await Promise.all([
   checkFaults(context),
   checkRenewal(context),
   ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
+  ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   checkApi(),
   checkPages(context),
 ]);

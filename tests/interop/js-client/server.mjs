@@ -27,12 +27,12 @@ export const LOGINS = `
   permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]`;
 
 /** Signs a token. No two are equal. */
-export function sign(sub, scopes, { seconds = 3600, secret = SECRET, ...claims } = {}) {
+export function sign(sub, scopes, { seconds = 3600, secret = SECRET, bits = 256, ...claims } = {}) {
   const encode = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
   const exp = Math.ceil(Date.now() / 1000) + seconds;
   const payload = { iss: "tests", aud: "framegate", sub, exp, jti: randomUUID(), scope: scopes.join(" "), ...claims };
-  const text = `${encode({ alg: "HS256", typ: "JWT" })}.${encode(payload)}`;
-  return `${text}.${createHmac("sha256", secret).update(text).digest("base64url")}`;
+  const text = `${encode({ alg: `HS${bits}`, typ: "JWT" })}.${encode(payload)}`;
+  return `${text}.${createHmac(`sha${bits}`, secret).update(text).digest("base64url")}`;
 }
 
 export const readScopes = (topics) => topics.map((topic) => `read:topic:${topic}`);

@@ -332,3 +332,17 @@ export async function checkSubscriptions(context, transport) {
     assert.notEqual(delays[4], delays[5]);
   });
 }
+
+/** Takes the 15 s for which the client retries, so it runs beside the other checks. */
+export const checkUnknownKey = (context, transport) =>
+  checker(context, transport)("a token with an unknown key is retried before it ends the subscription", async (s) => {
+    let tokens = 0;
+    // The server has no key for this algorithm.
+    const token = () => ++tokens && sign("ann", readScopes([s.id]), { bits: 512 });
+    const client = s.client({ token, backoff: { min: 2000, max: 4000 } });
+    await assert.rejects(s.collect(client, s.id), { status: 401, reason: "unknown_key", retryable: false });
+    assert.deepEqual(
+      [client.states, tokens, s.errors.splice(0).length],
+      [["connecting", "reconnecting", "failed"], 1, 1],
+    );
+  });

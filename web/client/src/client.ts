@@ -221,7 +221,7 @@ const unlessMissing =
 function checkName(name: unknown): string {
   // A URL would treat a name of one or two dots as a relative path.
   if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
-  throw invalid("name", name, "a topic or a queue");
+  throw invalid("name", name, "a topic or queue");
 }
 
 function route(target: Target, action: string): [Need, string] {

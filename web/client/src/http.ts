@@ -31,7 +31,7 @@ export class Http {
   constructor(options: ClientOptions) {
     const url = options.url ?? /^(http.*)\/v1\/client\.js/.exec(import.meta.url)?.[1];
     const { origin, pathname } = new URL(url ?? "file:", globalThis.location?.href);
-    if (!origin.startsWith("http")) throw invalid("url", url, "http or https");
+    if (!origin.startsWith("http")) throw invalid("url", url, "http(s)");
     this.#base = `${origin}${pathname.replace(/\/$/, "")}/v1/`;
     this.#options = options;
     this.timers = new Timers(options);

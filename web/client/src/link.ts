@@ -24,7 +24,7 @@ export abstract class Link {
 
   protected abstract disconnect(error: FramegateError): void;
 
-  close(error = networkError("the connection was closed")): void {
+  close(error = networkError("the connection is closed")): void {
     if (this.failure) return;
     this.failure = error;
     this.watch(false);

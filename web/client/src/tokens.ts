@@ -7,6 +7,7 @@ export interface Token {
   value: string | undefined;
   /** Counts the calls of the token callback. */
   serial: number;
+  receivedAtMs: number;
   wasAccepted?: boolean;
 }
 
@@ -18,6 +19,8 @@ export interface Need {
 
 /** The number of past needs that are remembered. A token has at most 128 scopes, and a name may take several. */
 const PAST_NEEDS_MAX = 32;
+/** The server fetches its key set at most once in 10 s, so it may not know the key of a new token until then. */
+const NEW_KEY_WAIT_MS = 15_000;
 
 export class Tokens {
   /** The needs of the open subscriptions and the running requests. */
@@ -60,7 +63,8 @@ export class Tokens {
   review(error: FramegateError, token: Token, since: number, isLogin = error.status === 401): FramegateError {
     if (!isDenial(error)) return error;
     const isOutdated = token.serial <= since || error.reason === "token_expired" || (isLogin && !!token.wasAccepted);
-    if (error.reason === "token_not_yet_valid") error.retryable = true;
+    const isKeyPending = error.reason === "unknown_key" && Date.now() - token.receivedAtMs < NEW_KEY_WAIT_MS;
+    if (error.reason === "token_not_yet_valid" || isKeyPending) error.retryable = true;
     else if (this.isRenewable && (isOutdated || isLogin)) {
       error.retryable = isOutdated;
       this.discard(token);
@@ -83,7 +87,7 @@ export class Tokens {
           typeof source === "function" ? source({ topics: names("topic"), queues: names("queue") }) : source)(),
       ]);
       // HTTP would drop the final newline of a file or a response, but a WebSocket would keep it.
-      return { value: value?.trim() || undefined, serial };
+      return { value: value?.trim() || undefined, serial, receivedAtMs: Date.now() };
     } catch (cause) {
       this.#current = undefined;
       // The backend may be refusing a name that the user has lost.
