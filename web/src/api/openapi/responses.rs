@@ -16,11 +16,11 @@ pub(super) fn add_schemas(document: Document) -> Document {
 fn status(document: Document) -> Document {
     let totals =
         record(&[(count(), "connections consumers queues exchanges topics ready unacked subscriptions")]);
+    let mut problem =
+        record(&[(text(), "type title detail code"), (count(), "status"), (boolean(), "retryable")]);
+    problem["properties"]["reason"] = json!({"type": "string", "description": "Why a login was refused"});
     document.schemas([
-        (
-            "Problem",
-            record(&[(text(), "type title detail code"), (count(), "status"), (boolean(), "retryable")]),
-        ),
+        ("Problem", problem),
         ("Empty", record(&[])),
         ("Counts", record(&[(count(), COUNTS)])),
         ("Rates", record(&[(json!({"type": "number", "description": "Per second"}), COUNTS)])),
