@@ -95,6 +95,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
         &[
             "framegate",
             "framegate-adaptor-api",
+            "framegate-bridge",
             "framegate-bunqueue",
             "framegate-eventmesh",
             "framegate-management",

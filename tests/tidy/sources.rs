@@ -59,7 +59,8 @@ const IMMUTABLE_TYPES: &[&str] = &[
 const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
     // The released `counters()` reports on the whole process.
     ("adaptors/api/src/compat/", "SERVERS"),
-    // A task-local that needs no cell. Its value belongs to one request.
+    // Task-locals that need no cell. Their values belong to one request.
+    ("adaptors/api/src/http/long_poll.rs", "LIMIT"),
     ("adaptors/api/src/sharding.rs", "CLIENT_STOPPING"),
     // A broken invariant is a bug of the process, and is found where no server's state is at hand.
     ("gateway/broker/src/invariant.rs", "VIOLATIONS"),

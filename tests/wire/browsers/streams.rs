@@ -341,11 +341,11 @@ fn data_encoding_sends_bodies_bare() {
         ("text/plain", b"", ""),
         ("text/html", large.as_bytes(), &large),
     ];
-    for (source, path) in [("topic=page", "/v1/topics/page/events"), ("queue=work", "/v1/queues/work/events")]
-    {
+    for (kind, name) in [("topic", "page"), ("queue", "work")] {
+        let (source, path) = (format!("{kind}={name}"), format!("/v1/{kind}s/{name}/events"));
         let mut stream = site.stream(&format!("{source}&encoding=data"), ADMIN);
         for (media_type, body, expected) in bodies {
-            site.request("POST", path, media_type, body);
+            site.request("POST", &path, media_type, body);
             let event = stream.next_event();
             assert!(event.name == "message" && event.data == expected, "{source}: {:.80?}", event.data);
         }

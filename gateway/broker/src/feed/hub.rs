@@ -128,8 +128,8 @@ impl Drop for PendingWakers {
     }
 }
 
-/// Yields so that the woken tasks can run.
-async fn yield_now() {
+/// Yields so that other tasks can run, on any runtime.
+pub(crate) async fn yield_now() {
     let mut yielded = false;
     poll_fn(|context| {
         if std::mem::replace(&mut yielded, true) {

@@ -37,7 +37,7 @@ pub use subscription::Subscription;
 
 pub(crate) use authorizer::TopicAuthorizer;
 pub(crate) use budget::{Pool, RingBudget};
-pub(crate) use hub::Hub;
+pub(crate) use hub::{Hub, yield_now};
 pub(crate) use loss_table::{LossKey, LossTable, NAMES_MAX};
 pub(crate) use parts::{Start, SubscriptionParts};
 pub(crate) use plan::Plan;

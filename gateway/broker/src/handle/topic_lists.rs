@@ -67,7 +67,7 @@ impl Broker {
             found.extend(
                 names.into_iter().filter(|name| matches(name) && principal.may_see(Kind::Topic, name, vhost)),
             );
-            tokio::task::yield_now().await;
+            crate::feed::yield_now().await;
         }
         found.truncate(max);
         Ok(found)
@@ -96,7 +96,7 @@ impl Broker {
             let Some(next) = next else { return Ok(topics) };
             slice = TopicSlice::After(next, remaining.min(TOPIC_SLICE_MAX));
             // An idle shard answers on this thread, without suspending the task.
-            tokio::task::yield_now().await;
+            crate::feed::yield_now().await;
         }
     }
 
