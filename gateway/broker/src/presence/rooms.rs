@@ -27,7 +27,7 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Returns the rooms of a vhost, which last as long as somebody holds them.
+    /// Returns the rooms of a vhost, which are dropped with their last reference.
     pub(super) fn rooms(&self, vhost: &Name, fence: &Fence) -> Arc<Rooms> {
         let mut vhosts = lock(&self.vhosts);
         if let Some(rooms) = vhosts.get(vhost).and_then(Weak::upgrade) {

@@ -77,7 +77,7 @@ impl Rights {
                 Form::RabbitMq(key) => {
                     let key =
                         key.as_ref().filter(|_| access != Access::Configure).map(|key| in_vhost(key, vhost));
-                    // Whoever may bind with `a.#` receives every topic that it matches.
+                    // A binding with the key `a.#` receives every topic that it matches.
                     let read = |key: String| match access {
                         Access::Read => topic_globs(&key),
                         _ => Ok(vec![glob(&key)]),
