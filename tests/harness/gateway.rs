@@ -232,6 +232,20 @@ impl Gateway {
         text.lines().filter(is_metric).filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
+    /// Returns the number of allocations that the server's threads make while `work` runs.
+    ///
+    /// # Panics
+    /// Panics unless the server was started with `COUNT_ALLOCATIONS=1`.
+    pub fn allocations_during(&self, work: impl FnOnce()) -> f64 {
+        let read = || self.metric("framegate_allocator_allocations_total");
+        let readings = [read(), read(), read(), read()];
+        assert!(readings[0] > 0.0, "the server does not count allocations");
+        // A reading allocates too. The cheapest one includes the least background work.
+        let overhead = readings.windows(2).map(|pair| pair[1] - pair[0]).fold(f64::MAX, f64::min);
+        work();
+        read() - readings[3] - overhead
+    }
+
     /// Resident memory in KiB.
     #[must_use]
     pub fn rss_kib(&self) -> u64 {

@@ -1,10 +1,8 @@
-//! The server under test: the product's entry point plus a counting adaptor layer and a test codec.
+//! The server under test: the product's entry point plus a test codec and counters of allocations and conversions.
 
+mod allocator;
 mod counting;
 mod reversed;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
     framegate::main()

@@ -1,0 +1,20 @@
+//! The product's allocator, with a count of the allocations and reallocations of all threads.
+//!
+//! With `COUNT_ALLOCATIONS=1`, the count appears in `/metrics` as `framegate_allocator_allocations_total`.
+
+use framegate_adaptor_api::{ServerCounterPlugin, ServerState, inventory};
+use mimalloc::MiMalloc;
+use stats_alloc::StatsAlloc;
+
+#[global_allocator]
+static ALLOCATOR: StatsAlloc<MiMalloc> = StatsAlloc::new(MiMalloc);
+
+inventory::submit! { ServerCounterPlugin::new("allocator", snapshot) }
+
+fn snapshot(_: &ServerState) -> Vec<(&'static str, u64)> {
+    if std::env::var_os("COUNT_ALLOCATIONS").is_none() {
+        return Vec::new();
+    }
+    let stats = ALLOCATOR.stats();
+    vec![("allocations", (stats.allocations + stats.reallocations) as u64)]
+}
