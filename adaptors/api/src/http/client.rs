@@ -75,19 +75,34 @@ impl HttpContext {
     /// # Errors
     /// `Refused` for invalid credentials, `Required` for missing ones.
     pub async fn client(&self, headers: &HeaderMap, query_token: Option<&str>) -> Result<Client, LoginError> {
-        let credentials = credentials_of(headers, query_token);
-        let principal = self.authenticator.authenticate(&credentials, self.anonymous).await?;
+        let known = match authorization(headers) {
+            Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+                self.authenticator.authenticate_now(Some(token.trim()), self.anonymous)
+            }
+            Some(_) => None,
+            None => self.authenticator.authenticate_now(query_token, self.anonymous),
+        };
+        let principal = match known {
+            Some(principal) => principal,
+            None => {
+                let credentials = credentials_of(headers, query_token);
+                self.authenticator.authenticate(&credentials, self.anonymous).await?
+            }
+        };
         Ok(Client { broker: self.broker.clone(), principal, vhost: self.vhost.clone() })
     }
+}
+
+/// Returns the scheme of the `Authorization` header, and the text after it.
+fn authorization(headers: &HeaderMap) -> Option<(&str, &str)> {
+    headers.get(axum::http::header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')
 }
 
 /// Reads the credentials of an HTTP request.
 #[must_use]
 pub fn credentials_of(headers: &HeaderMap, query_token: Option<&str>) -> Credentials {
     use base64::Engine as _;
-    let authorization = headers.get(axum::http::header::AUTHORIZATION).and_then(|v| v.to_str().ok());
-    let scheme = authorization.and_then(|a| a.split_once(' '));
-    match scheme {
+    match authorization(headers) {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
             Credentials::Token(Secret(token.trim().to_owned()))
         }

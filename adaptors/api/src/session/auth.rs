@@ -18,6 +18,14 @@ pub trait Authenticator: Send + Sync + 'static {
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>>;
 
+    /// Accepts a bearer token, or a client without credentials if `token` is `None`, without waiting.
+    ///
+    /// HTTP requests try this first, because it needs no allocation. It must return what
+    /// [`authenticate`](Self::authenticate) would, or `None` to leave the decision to that method.
+    fn authenticate_now(&self, _token: Option<&str>, _anonymous: bool) -> Option<Principal> {
+        None
+    }
+
     /// Returns the principals that can currently log in as `name`, or `None` if users cannot be looked up.
     ///
     /// Stored webhooks use this to check their owner's permissions. A user and several tokens may share a
