@@ -13,10 +13,11 @@ use tokio::task::JoinSet;
 use crate::load::bodies;
 use crate::options::Options;
 use crate::publisher::{Pace, Progress, Publisher, read_response};
+use crate::pubsub::{ServerKind, Transport};
 use crate::report::{Measurement, RatioTargets};
 use crate::runner::{alternate, each_workload, within};
 use crate::servers::Server;
-use crate::subscriber::{Handshake, read, text_message, upgrade};
+use crate::subscriber::read;
 
 /// Maximum number of subscribers connecting concurrently.
 const CONNECTING_MAX: u64 = 64;
@@ -24,67 +25,13 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Bounds on the events that a saturated run prepares. The run ends early if a server exceeds them.
 const DELIVERIES_PER_SECOND_MAX: u64 = 10_000_000;
 const EVENTS_MAX: u64 = 1_000_000;
-const NCHAN_TARGETS: RatioTargets = RatioTargets::NONE.cpu(1.0);
+const TOPIC: &str = "bench";
 /// Growth of the resident memory per subscriber: once all are connected, and at its peak during the run.
 const IDLE_KIB: &str = "idle_kib_per_connection";
 const PEAK_KIB: &str = "peak_kib_per_connection";
 const WEBSOCKET_KIB_TARGET: f64 = 12.0;
 /// With fewer subscribers, the server's fixed buffers dominate its memory growth.
 const MANY_SUBSCRIBERS: u64 = 5000;
-
-/// How events reach a subscriber.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Transport {
-    /// Server-Sent Events.
-    Sse,
-    /// WebSocket. framegate uses the `framegate.v1.json` subprotocol.
-    WebSocket,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ServerKind {
-    Framegate,
-    Nchan,
-    Null,
-}
-
-impl ServerKind {
-    /// Starts the server and waits until its workers have initialized.
-    pub(crate) fn start(self) -> io::Result<Server> {
-        let server = match self {
-            Self::Framegate => Server::framegate(),
-            Self::Nchan => Server::nchan(),
-            Self::Null => Server::null(),
-        }?;
-        server.tree().wait_until_idle();
-        Ok(server)
-    }
-
-    pub(crate) fn publish_path(self) -> &'static str {
-        if self == Self::Framegate { "/v1/topics/bench/events" } else { "/pub?id=bench" }
-    }
-
-    fn handshake(self, transport: Transport) -> Handshake {
-        match (self, transport) {
-            (Self::Framegate, Transport::Sse) => {
-                Handshake::get("/v1/sse?topic=bench", "Accept: text/event-stream\r\n")
-            }
-            (Self::Framegate, Transport::WebSocket) => {
-                let handshake =
-                    Handshake::get("/v1/ws", &upgrade("Sec-WebSocket-Protocol: framegate.v1.json\r\n"));
-                let subscribe =
-                    r#"{"op":"subscribe","id":1,"sub":"s","topic":"bench","ack":"auto","credit":1000}"#;
-                Handshake {
-                    subscribe_message: text_message(subscribe),
-                    ready_marker: r#""op":"ok""#,
-                    ..handshake
-                }
-            }
-            (_, Transport::Sse) => Handshake::get("/sub?id=bench", "Accept: text/event-stream\r\n"),
-            (_, Transport::WebSocket) => Handshake::get("/sub?id=bench", &upgrade("")),
-        }
-    }
-}
 
 /// The protocol of the publisher.
 #[derive(Debug, Clone, Copy)]
@@ -99,6 +46,9 @@ struct Workload {
     transport: Transport,
     subscribers: u64,
     pace: Pace,
+    /// Whether framegate runs with `sync = "interval"`.
+    syncs_at_intervals: bool,
+    nchan_targets: RatioTargets,
 }
 
 impl Workload {
@@ -113,37 +63,44 @@ impl Workload {
             Pace::Window(window) => format!("{protocols} {subscribers} subscribers, window {window}"),
             Pace::PerSecond(rate) => format!("{protocols} {subscribers} subscribers, {rate} events/s"),
         };
-        Self { name, source, transport, subscribers, pace }
+        let nchan_targets = RatioTargets::NONE.cpu(1.0);
+        Self { name, source, transport, subscribers, pace, syncs_at_intervals: false, nchan_targets }
     }
 }
 
-/// Publishes over HTTP to each number of subscribers, saturated and at 20 events per second.
+/// Publishes over HTTP to each number of subscribers, saturated and at 20 events per second. Without
+/// `--subscribers`, also measures lone events, and fan-out that does not wait for the disk.
 pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) -> io::Result<()> {
-    let mut kinds = vec![ServerKind::Framegate];
-    if options.has_peer(&["nchan", "null"])? {
-        kinds.push(if options.peer.as_deref() == Some("nchan") {
-            ServerKind::Nchan
-        } else {
-            ServerKind::Null
-        });
-    }
+    let kinds = ServerKind::selected(options, &["nchan", "null"])?;
     let sizes = if options.quick { vec![100] } else { vec![100, 1000, MANY_SUBSCRIBERS] };
     let paces = [Pace::Window(options.window.unwrap_or(1)), Pace::PerSecond(20)];
-    let workloads: Vec<Workload> = (options.subscribers.map_or(sizes, |size| vec![size]).into_iter())
-        .flat_map(|size| paces.map(|pace| Workload::new(Source::Http, transport, size, pace)))
+    let workload = |size, pace| Workload::new(Source::Http, transport, size, pace);
+    let mut workloads: Vec<Workload> = (options.subscribers.map_or(sizes, |size| vec![size]).into_iter())
+        .flat_map(|size| paces.map(|pace| workload(size, pace)))
         .collect();
+    if options.subscribers.is_none() {
+        let (lone, unsynced) = (workload(1, Pace::PerSecond(500)), workload(100, paces[0]));
+        workloads.extend([
+            Workload { nchan_targets: RatioTargets::NONE.cpu(2.0), ..lone },
+            Workload {
+                name: format!("{}, sync interval", unsynced.name),
+                syncs_at_intervals: true,
+                ..unsynced
+            },
+        ]);
+    }
     run_workloads(runtime, options, &kinds, &workloads)
 }
 
 /// Publishes over AMQP to WebSocket subscribers. No peer connects these two protocols.
 pub(crate) fn from_amqp(runtime: &Runtime, options: &Options) -> io::Result<()> {
-    options.has_peer(&[])?;
+    let kinds = ServerKind::selected(options, &[])?;
     let sizes = options.subscribers.map_or(vec![1, 100], |size| vec![size]);
     let paces = [Pace::Window(options.window.unwrap_or(256)), Pace::PerSecond(200)];
     let workloads: Vec<Workload> = (sizes.into_iter())
         .flat_map(|size| paces.map(|pace| Workload::new(Source::Amqp, Transport::WebSocket, size, pace)))
         .collect();
-    run_workloads(runtime, options, &[ServerKind::Framegate], &workloads)
+    run_workloads(runtime, options, &kinds, &workloads)
 }
 
 fn run_workloads(
@@ -158,11 +115,14 @@ fn run_workloads(
         |workload| &workload.name,
         |workload| {
             let (ours, peers) = alternate(options, &workload.name, kinds, |kind| {
-                let server = kind.start()?;
+                let sync = if workload.syncs_at_intervals { "interval" } else { "group" };
+                let server = kind.start(&[("FRAMEGATE_STORAGE__SYNC", sync)])?;
                 runtime.block_on(within(RUN_TIMEOUT, measure(&server, *kind, workload, options.duration(5))))
             })?;
             for peer in &peers {
-                ours.compare(peer, if peer.server == "nchan" { NCHAN_TARGETS } else { RatioTargets::NONE });
+                let targets =
+                    if peer.server == "nchan" { workload.nchan_targets } else { RatioTargets::NONE };
+                ours.compare(peer, targets);
             }
             if workload.transport == Transport::WebSocket && workload.subscribers >= MANY_SUBSCRIBERS {
                 ours.check(IDLE_KIB, WEBSOCKET_KIB_TARGET);
@@ -186,7 +146,7 @@ async fn measure(
     };
     let events_max = (events_per_second * duration.as_secs()).min(EVENTS_MAX);
     let progress = Arc::new(Progress::new(subscribers, events_max));
-    let (bodies, handshake) = (bodies(events_max), Arc::new(kind.handshake(workload.transport)));
+    let (bodies, handshake) = (bodies(events_max), Arc::new(kind.handshake(workload.transport, TOPIC, "")));
     let empty_kib = server.tree().rss_kib();
     let mut readers = JoinSet::new();
     for n in 0..subscribers {
@@ -201,8 +161,8 @@ async fn measure(
         wait_for_nchan_subscribers(&server.http, subscribers).await?;
     }
     let mut publisher = match workload.source {
-        Source::Http => Publisher::http(&server.http, kind.publish_path()).await?,
-        Source::Amqp => Publisher::amqp(&server.amqp, "bench").await?,
+        Source::Http => Publisher::http(&server.http, kind.publish_path(TOPIC)).await?,
+        Source::Amqp => Publisher::amqp(&server.amqp, TOPIC).await?,
     };
     let idle_kib = server.tree().rss_kib();
     let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
@@ -223,7 +183,7 @@ async fn wait_for_nchan_subscribers(address: &str, subscribers: u64) -> io::Resu
     let mut buffer = Vec::new();
     for _ in 0..500 {
         let mut socket = TcpStream::connect(address).await?;
-        socket.write_all(b"GET /pub?id=bench HTTP/1.1\r\nHost: bench\r\n\r\n").await?;
+        socket.write_all(format!("GET /pub?id={TOPIC} HTTP/1.1\r\nHost: bench\r\n\r\n").as_bytes()).await?;
         let text = read_response(&mut socket, &mut buffer).await.unwrap_or_default();
         if text.contains(&format!("active subscribers: {subscribers}")) {
             return Ok(());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 pub(crate) const BODY_BYTES: usize = 256;
 /// The prefix of every body. It occurs nowhere else in a server's output.
-const MARKER: &[u8] = b"EVT";
+pub(crate) const MARKER: &[u8] = b"EVT";
 
 pub(crate) type Body = [u8; BODY_BYTES];
 

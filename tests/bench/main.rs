@@ -21,6 +21,7 @@ mod null;
 mod options;
 mod process;
 mod publisher;
+mod pubsub;
 mod rabbitmq;
 mod report;
 mod runner;
@@ -32,11 +33,11 @@ mod tools;
 
 use std::process::ExitCode;
 
-use fanout::Transport;
 use options::Options;
+use pubsub::Transport;
 
-const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--quick] [--only TEXT] [--runs N] \
-    [--seconds N] [--subscribers N] [--window N] [--count N]\n\
+const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
+    [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
     eventmesh cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan null bunqueue";

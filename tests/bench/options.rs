@@ -4,8 +4,11 @@ use std::io;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::servers::Binary;
+
 /// The longest run. Subscribers do not answer pings, and a flood must not fill the disk.
 const SECONDS_MAX: u64 = 30;
+const PERFTEST_SECONDS_MAX: u64 = 60;
 /// The groups whose runs last for a given time.
 const TIMED_GROUPS: [&str; 9] =
     ["perftest", "amqp-clients", "amqp", "amqp-ws", "sse", "ws", "http", "messagex", "jobs"];
@@ -13,6 +16,8 @@ const TIMED_GROUPS: [&str; 9] =
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     pub(crate) peer: Option<String>,
+    /// Other framegate binaries, which alternate with the one under test.
+    baselines: Vec<Binary>,
     pub(crate) quick: bool,
     /// Runs only the workloads whose name contains this string.
     pub(crate) only: Option<String>,
@@ -39,12 +44,13 @@ impl Options {
             };
             match argument.as_str() {
                 "--peer" => options.peer = Some(text()?),
+                "--baseline" => options.baselines.push(Binary::baseline(text()?)?),
                 "--quick" => options.quick = true,
                 "--only" => options.only = Some(text()?),
                 "--subscribers" => options.subscribers = Some(number(100_000)?),
                 "--window" => options.window = Some(number(1_000_000)?),
                 "--count" => options.count = Some(number(1_000_000_000)?),
-                "--seconds" => options.seconds = Some(number(SECONDS_MAX)?),
+                "--seconds" => options.seconds = Some(number(PERFTEST_SECONDS_MAX)?),
                 "--runs" => options.runs = Some(number(100)?),
                 name if group.is_none() && !name.starts_with('-') => group = Some(argument),
                 _ => return Err(format!("unexpected argument {argument:?}")),
@@ -55,10 +61,24 @@ impl Options {
         if options.seconds.is_some() && !is_timed {
             return Err(format!("the group {group} does not take --seconds"));
         }
+        if let Some(seconds) = options.seconds.filter(|seconds| *seconds > SECONDS_MAX && group != "perftest")
+        {
+            return Err(format!(
+                "invalid --seconds {seconds}: expected 1 to {SECONDS_MAX} for the group {group}"
+            ));
+        }
+        if !options.baselines.is_empty() && (!is_timed || group == "messagex") {
+            return Err(format!("the group {group} does not take --baseline"));
+        }
         if options.runs.is_some() && !is_timed && !["cluster", "kafka", "scaling"].contains(&group.as_str()) {
             return Err(format!("the group {group} does not take --runs"));
         }
         Ok((group, options))
+    }
+
+    /// Returns the binary under test, followed by the baselines.
+    pub(crate) fn binaries(&self) -> impl Iterator<Item = Binary> {
+        std::iter::once(Binary::UNDER_TEST).chain(self.baselines.iter().copied())
     }
 
     /// Returns the length of one run.

@@ -115,13 +115,13 @@ pub(crate) enum Pace {
 /// A connection that sends one event per write.
 pub(crate) enum Publisher {
     /// Waits for the response to each request.
-    Http { socket: TcpStream, path: &'static str, response: Vec<u8> },
+    Http { socket: TcpStream, path: String, response: Vec<u8> },
     /// Publishes persistent messages to `amq.topic`, without confirms.
     Amqp { connection: Connection, topic: &'static str },
 }
 
 impl Publisher {
-    pub(crate) async fn http(address: &str, path: &'static str) -> io::Result<Self> {
+    pub(crate) async fn http(address: &str, path: String) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         Ok(Self::Http { socket, path, response: Vec::with_capacity(4096) })
@@ -193,10 +193,9 @@ pub(crate) async fn read_response(socket: &mut TcpStream, buffer: &mut Vec<u8>) 
         }
         let text = String::from_utf8_lossy(buffer);
         let Some((head, rest)) = text.split_once("\r\n\r\n") else { continue };
-        let lower = head.to_ascii_lowercase();
-        let length =
-            lower.lines().find_map(|l| l.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
-        if rest.len() < length.unwrap_or(0) {
+        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+        let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+        if rest.len() < length.and_then(|(_, value)| value.trim().parse().ok()).unwrap_or(0) {
             continue;
         }
         if !head.starts_with("HTTP/1.1 20") {

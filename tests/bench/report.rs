@@ -28,6 +28,8 @@ pub(crate) const RATE: &str = "rate_per_second";
 pub(crate) const CPU: &str = "cpu_us_per_message";
 pub(crate) const P50: &str = "p50_us";
 pub(crate) const P99: &str = "p99_us";
+/// The median latency in the last ten seconds of a run.
+pub(crate) const FINAL_P50: &str = "final_p50_us";
 
 impl Measurement {
     /// Returns the throughput in messages per second.
@@ -110,7 +112,7 @@ impl Runs {
         for (key, _) in &self.figures[0] {
             object[key] = json!(self.get(key));
         }
-        for key in [RATE, CPU, P99].into_iter().filter(|key| self.get(key).is_some()) {
+        for key in [RATE, CPU, P99, FINAL_P50].into_iter().filter(|key| self.get(key).is_some()) {
             object["runs"][key] = json!(self.values(key));
         }
         println!("{object}");
@@ -118,7 +120,7 @@ impl Runs {
         let latency = self.get(P50).zip(self.get(P99));
         let latency = latency.map(|(p50, p99)| format!("  p50 {p50:.0} us  p99 {p99:.0} us"));
         let (path, server, latency) = (&self.path, self.server, latency.unwrap_or_default());
-        eprintln!("{path:<40} {server:<10} {rate:>10.0}/s {cpu:>8.2} us CPU{latency}");
+        eprintln!("{path:<40} {server:<16} {rate:>10.0}/s {cpu:>8.2} us CPU{latency}");
     }
 
     /// Prints whether a figure stays within an absolute limit.
@@ -135,11 +137,13 @@ impl Runs {
             "{}",
             json!({"path": path, "metric": metric, "value": value, "at_most": at_most, "result": result})
         );
-        eprintln!("{path}: {metric} {value:.1} (at most {at_most:.1}: {result})");
+        eprintln!("{path}: {metric} {value:.2} (at most {at_most:.2}: {result})");
     }
 
-    /// Prints framegate's figures relative to a peer's.
+    /// Prints framegate's figures relative to a peer's. The targets do not apply to a baseline.
     pub(crate) fn compare(&self, peer: &Self, targets: RatioTargets) {
+        // Only a baseline is named by a path.
+        let targets = if peer.server.contains('/') { RatioTargets::NONE } else { targets };
         let mut object = json!({"path": self.path, "peer": peer.server});
         let mut parts = Vec::new();
         for (name, key, target) in [

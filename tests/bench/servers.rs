@@ -18,6 +18,41 @@ use crate::tools::tool_path;
 const DATA_DIR: &str = "data";
 const PORTS_FILE: &str = "ports";
 
+/// A build of framegate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Binary {
+    /// The path of a baseline, which is also its name in the results.
+    baseline: Option<&'static str>,
+}
+
+impl Binary {
+    /// The binary that `FRAMEGATE_BIN` names, or the release build.
+    pub(crate) const UNDER_TEST: Self = Self { baseline: None };
+
+    pub(crate) fn baseline(path: String) -> Result<Self, String> {
+        if !path.contains('/') || !Path::new(&path).is_file() {
+            return Err(format!(
+                "invalid --baseline {path:?}: expected the path of a binary, with a directory"
+            ));
+        }
+        Ok(Self { baseline: Some(path.leak()) })
+    }
+
+    pub(crate) fn path(self) -> PathBuf {
+        let path = self.baseline.map(Into::into).or_else(|| std::env::var_os("FRAMEGATE_BIN"));
+        path.map_or_else(|| "target/release/framegate".into(), PathBuf::from)
+    }
+
+    /// Starts a server with additional environment variables.
+    pub(crate) fn start(self, environment: &[(&str, &str)]) -> io::Result<Server> {
+        let home = tempfile::tempdir()?;
+        let child = spawn(self, home.path(), environment)?;
+        let mut server = Server::started(child, home, self.baseline.unwrap_or("framegate"), None);
+        server.find_addresses()?;
+        Ok(server)
+    }
+}
+
 /// A running server.
 pub(crate) struct Server {
     child: Child,
@@ -57,11 +92,7 @@ impl Server {
 
     /// Starts the release binary with additional environment variables.
     pub(crate) fn framegate_with(environment: &[(&str, &str)]) -> io::Result<Self> {
-        let home = tempfile::tempdir()?;
-        let child = spawn(home.path(), environment)?;
-        let mut server = Self::started(child, home, "framegate", None);
-        server.find_addresses()?;
-        Ok(server)
+        Binary::UNDER_TEST.start(environment)
     }
 
     /// Waits for the ports file and reads the listener addresses from it.
@@ -77,14 +108,14 @@ impl Server {
         Ok(())
     }
 
-    /// Kills the server and restarts it on the same data. Returns the wall-clock and CPU seconds until it is
-    /// ready.
+    /// Kills the server and starts the binary under test on the same data. Returns the wall-clock and CPU
+    /// seconds until it is ready.
     pub(crate) fn kill_and_restart(&mut self, environment: &[(&str, &str)]) -> io::Result<(f64, f64)> {
         self.child.kill()?;
         self.child.wait()?;
         fs::remove_file(self.home.path().join(PORTS_FILE))?;
         let started = Instant::now();
-        self.child = spawn(self.home.path(), environment)?;
+        self.child = spawn(Binary::UNDER_TEST, self.home.path(), environment)?;
         self.find_addresses()?;
         poll_until(|| is_ok(&self.http, "/readyz").then_some(()))
             .ok_or_else(|| io::Error::other("framegate did not become ready"))?;
@@ -187,10 +218,9 @@ impl Drop for Server {
     }
 }
 
-/// Spawns the release binary with all listeners on free ports.
-fn spawn(home: &Path, environment: &[(&str, &str)]) -> io::Result<Child> {
-    let binary = std::env::var_os("FRAMEGATE_BIN").map(PathBuf::from);
-    let binary = binary.unwrap_or_else(|| PathBuf::from("target/release/framegate"));
+/// Spawns a server with all listeners on free ports.
+fn spawn(binary: Binary, home: &Path, environment: &[(&str, &str)]) -> io::Result<Child> {
+    let binary = binary.path();
     let listeners = listener_names(&binary)?;
     Command::new(&binary)
         .envs(environment.iter().copied())

@@ -1,6 +1,7 @@
 //! AMQP 0-9-1 benchmarks. Runs each workload alternately against framegate and a peer, and compares the
 //! results with the performance targets.
 
+mod burst;
 mod clients;
 mod deep;
 mod flood;
@@ -43,19 +44,28 @@ const IDLE_CONNECTIONS: u64 = 1000;
 /// Maximum memory per idle connection, in KiB.
 const IDLE_KIB_TARGET: f64 = 10.0;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scenario {
+    /// Consumers take the messages as fast as they can.
+    Plain,
+    /// A further queue is flooded during the run.
+    BesideFlood,
+    /// The consumer is much slower than the publisher.
+    Burst,
+}
+
 struct Workload {
     name: &'static str,
     load: Load,
     /// Number of queues, each with its own publisher and consumer.
     queues: u64,
-    /// Whether a further queue is flooded during the run.
-    beside_flood: bool,
+    scenario: Scenario,
     rabbitmq_targets: RatioTargets,
     /// An absolute target: the key of a figure and its maximum.
     limit: Option<(&'static str, f64)>,
 }
 
-const NATS_TARGETS: RatioTargets = RatioTargets::NONE.cpu(1.2);
+const NATS_TARGETS: RatioTargets = RatioTargets::NONE.rate(0.8).cpu(1.2);
 
 fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
     let scale = if options.quick { 10 } else { 1 };
@@ -67,7 +77,7 @@ fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
         let queue = "bench".to_owned();
         let load = Load { queue, consumer_tag: "consumer", count, body_bytes: 256, persistent, pace };
         let rabbitmq_targets = RatioTargets::NONE;
-        Workload { name, load, queues: 1, beside_flood: false, rabbitmq_targets, limit: None }
+        Workload { name, load, queues: 1, scenario: Scenario::Plain, rabbitmq_targets, limit: None }
     };
     let steady = |name, per_ms| workload(name, 0, false, Pace::Steady { per_ms });
     let confirmed = |name, count, window| workload(name, count, true, Pace::Confirmed { window });
@@ -76,7 +86,7 @@ fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
     let ratios = RatioTargets::NONE;
     vec![
         Workload {
-            rabbitmq_targets: ratios.rate(15.0).cpu(1.0 / 15.0),
+            rabbitmq_targets: ratios.rate(16.0).cpu(1.0 / 15.0),
             limit: Some((CPU, 5.5)),
             ..confirmed("amqp persistent, confirms, window 1000, manual ack", 100_000, 1000)
         },
@@ -102,9 +112,14 @@ fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
             ..steady("amqp 2,000/s, to delivery", 2)
         },
         Workload {
-            beside_flood: true,
+            scenario: Scenario::BesideFlood,
             rabbitmq_targets: ratios.p99(1.0),
             ..steady("amqp 1,000/s beside a flooded queue", 1)
+        },
+        Workload {
+            scenario: Scenario::Burst,
+            limit: Some((burst::SLOWDOWN, 1.25)),
+            ..confirmed("amqp burst, with a consumer that takes 2,000/s", 200_000, 1000)
         },
         Workload { queues: 2, ..confirmed("amqp two connections, one consumer tag", 20_000, 1000) },
     ]
@@ -119,7 +134,9 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let peer = match options.peer.as_deref() {
         None => None,
         Some("redis") => {
-            workloads.retain(|workload| workload.load.persistent && workload.queues == 1);
+            workloads.retain(|workload| {
+                workload.load.persistent && workload.queues == 1 && workload.scenario == Scenario::Plain
+            });
             Some(Server::redis()?)
         }
         Some("nats") => {
@@ -139,8 +156,10 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
                 _ => RatioTargets::NONE,
             };
             let ours = beside_peer(options, workload.name, peer.as_ref(), targets, |server| {
-                if workload.beside_flood {
-                    return flood::measure(runtime, server, &workload.load);
+                match workload.scenario {
+                    Scenario::Plain => {}
+                    Scenario::BesideFlood => return flood::measure(runtime, server, &workload.load),
+                    Scenario::Burst => return burst::measure(runtime, server, &workload.load),
                 }
                 let once = || runtime.block_on(measure(server, &[server], &workload.load, workload.queues));
                 if matches!(workload.load.pace, Pace::Steady { .. }) {
@@ -162,8 +181,8 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     }
 }
 
-/// Alternates between a new framegate server and `peer`, which is reused because it is slow to start. Prints
-/// the ratios and returns framegate's runs.
+/// Alternates between a new server of each framegate binary and `peer`, which is reused because it is slow to
+/// start. Prints the ratios and returns the runs of the binary under test.
 fn beside_peer(
     options: &Options,
     name: &str,
@@ -171,8 +190,8 @@ fn beside_peer(
     targets: RatioTargets,
     mut measure: impl FnMut(&Server) -> io::Result<Measurement>,
 ) -> io::Result<Runs> {
-    let framegate = Server::framegate()?;
-    let servers: Vec<&Server> = std::iter::once(&framegate).chain(peer).collect();
+    let builds = options.binaries().map(|binary| binary.start(&[])).collect::<io::Result<Vec<_>>>()?;
+    let servers: Vec<&Server> = builds.iter().chain(peer).collect();
     servers.iter().for_each(|server| server.tree().wait_until_idle());
     let (ours, peers) = alternate(options, name, &servers, |server| {
         server.tree().reset_peak();

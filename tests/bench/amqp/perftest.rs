@@ -12,12 +12,15 @@ use tokio::runtime::Runtime;
 use super::wire::Connection;
 use super::{RUN_TIMEOUT, beside_peer};
 use crate::options::Options;
-use crate::report::{Measurement, P50, P99, RatioTargets, median};
+use crate::report::{FINAL_P50, Measurement, P50, P99, RatioTargets, median};
 use crate::runner::{each_workload, within};
 use crate::servers::Server;
 use crate::tools::tool_path;
 
 const TARGETS: RatioTargets = RatioTargets::NONE.rate(2.0).cpu(0.25);
+const FINAL_SECONDS: usize = 10;
+/// The latency that pacing must keep under overload.
+const FINAL_P50_US_MAX: f64 = 500_000.0;
 
 struct Workload {
     name: &'static str,
@@ -54,7 +57,13 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
                 runtime.block_on(within(RUN_TIMEOUT, delete_queues(server, workload.durable_queues)))?;
                 measurement
             };
-            beside_peer(options, workload.name, peer.as_ref(), TARGETS, measure).map(drop)
+            let has_defaults = workload.arguments.is_empty();
+            let targets = if has_defaults { TARGETS.rate(4.0) } else { TARGETS };
+            let ours = beside_peer(options, workload.name, peer.as_ref(), targets, measure)?;
+            if has_defaults {
+                ours.check(FINAL_P50, FINAL_P50_US_MAX);
+            }
+            Ok(())
         },
     )
 }
@@ -119,8 +128,9 @@ fn summarize(server: &Server, samples: &[Sample], cpu_before: f64) -> Measuremen
     };
     let seconds = total(|_| 1.0);
     let mut figures = vec![("published_per_second", total(|sample| sample.sent) / seconds)];
-    for (index, key) in [P50, P99].into_iter().enumerate() {
-        let values = samples[1..].iter().filter_map(|sample| Some(sample.latency_us?[index]));
+    for (key, index, seconds) in [(P50, 0, usize::MAX), (P99, 1, usize::MAX), (FINAL_P50, 0, FINAL_SECONDS)] {
+        let values =
+            samples[1..].iter().rev().take(seconds).filter_map(|sample| Some(sample.latency_us?[index]));
         figures.extend(median(values.collect()).map(|value| (key, value)));
     }
     let count = total(|sample| sample.received).round() as u64;

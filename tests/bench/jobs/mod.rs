@@ -13,10 +13,17 @@ use tokio::runtime::Runtime;
 use crate::options::Options;
 use crate::report::{CPU, Measurement, P50, P99, RatioTargets, Runs};
 use crate::runner::{alternate, each_workload};
-use crate::servers::{Server, free_port, poll_until};
+use crate::servers::{Binary, Server, free_port, poll_until};
 
 const ON_DISK: &str = "bunqueue disk";
 const IN_MEMORY: &str = "bunqueue memory";
+
+#[derive(Clone, Copy)]
+enum ServerKind {
+    Framegate(Binary),
+    /// [`ON_DISK`] or [`IN_MEMORY`].
+    Bunqueue(&'static str),
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WorkloadKind {
@@ -52,7 +59,7 @@ const WORKLOADS: [Workload; 4] = [
         kind: WorkloadKind::Batches,
         name: "jobs, PUSHB 100 + PULLB/ACKB",
         jobs: 50_000,
-        disk_targets: RatioTargets::NONE.rate(15.0).cpu(1.0 / 15.0),
+        disk_targets: RatioTargets::NONE.rate(18.0).cpu(1.0 / 15.0),
         memory_targets: RatioTargets::NONE,
     },
     Workload {
@@ -85,16 +92,19 @@ fn install_dir() -> Option<PathBuf> {
 
 /// Runs the selected workloads against each server.
 pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
-    let servers: &[&'static str] = match options.peer.as_deref() {
-        None => &["framegate"],
-        Some("bunqueue") if install_dir().is_some() => &["framegate", ON_DISK, IN_MEMORY],
+    let mut servers: Vec<ServerKind> = options.binaries().map(ServerKind::Framegate).collect();
+    match options.peer.as_deref() {
+        None => {}
+        Some("bunqueue") if install_dir().is_some() => {
+            servers.extend([ON_DISK, IN_MEMORY].map(ServerKind::Bunqueue))
+        }
         Some("bunqueue") => {
             return Err(io::Error::other(
                 "FRAMEGATE_INTEROP has no bunqueue: run tests/bench/run jobs --peer bunqueue",
             ));
         }
         Some(other) => return Err(io::Error::other(format!("invalid peer {other:?}: expected bunqueue"))),
-    };
+    }
     let can_run = |workload: &Workload| workload.kind != WorkloadKind::Worker || install_dir().is_some();
     let workloads: Vec<Workload> = WORKLOADS.into_iter().filter(can_run).collect();
     each_workload(
@@ -107,8 +117,8 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
                 _ if options.quick => workload.jobs / 10,
                 _ => workload.jobs,
             });
-            let (ours, peers) = alternate(options, workload.name, servers, |server| {
-                measure(runtime, workload, server, count)
+            let (ours, peers) = alternate(options, workload.name, &servers, |server| {
+                measure(runtime, workload, *server, count)
             })?;
             for peer in &peers {
                 let targets =
@@ -139,15 +149,13 @@ fn report_targets(kind: WorkloadKind, ours: &Runs, peers: &[Runs]) {
     }
 }
 
-fn measure(
-    runtime: &Runtime,
-    workload: &Workload,
-    name: &'static str,
-    count: u64,
-) -> io::Result<Measurement> {
-    let server = if name == "framegate" { Server::framegate()? } else { start_bunqueue(name)? };
+fn measure(runtime: &Runtime, workload: &Workload, kind: ServerKind, count: u64) -> io::Result<Measurement> {
+    let server = match kind {
+        ServerKind::Framegate(binary) => binary.start(&[])?,
+        ServerKind::Bunqueue(name) => start_bunqueue(name)?,
+    };
     server.tree().wait_until_idle();
-    let mut measurement = Measurement { server: name, count, ..Measurement::default() };
+    let mut measurement = Measurement { server: server.name, count, ..Measurement::default() };
     let cpu = server.tree().cpu_seconds();
     measurement.seconds = match workload.kind {
         WorkloadKind::Push => runtime.block_on(load::push(&server.native_address, count))?,

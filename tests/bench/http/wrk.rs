@@ -5,13 +5,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::fanout::ServerKind;
-use crate::options::Options;
-use crate::report::{Measurement, P50, P99, RatioTargets};
-use crate::runner::alternate;
+use crate::pubsub::ServerKind;
+use crate::report::{Measurement, P50, P99};
 use crate::tools::{json_output, tool_path, with_time_limit};
-
-const NAME: &str = "http publish, wrk, 64 connections";
 
 #[derive(Deserialize)]
 struct Output {
@@ -22,16 +18,8 @@ struct Output {
     p99_us: f64,
 }
 
-pub(crate) fn run(options: &Options) -> io::Result<()> {
-    let mut kinds = vec![ServerKind::Framegate];
-    kinds.extend(options.has_peer(&["nchan"])?.then_some(ServerKind::Nchan));
-    let (ours, peers) = alternate(options, NAME, &kinds, |kind| measure(*kind, options.duration(5)))?;
-    peers.iter().for_each(|peer| ours.compare(peer, RatioTargets::NONE));
-    Ok(())
-}
-
-fn measure(kind: ServerKind, duration: Duration) -> io::Result<Measurement> {
-    let server = kind.start()?;
+pub(super) fn measure(kind: ServerKind, duration: Duration) -> io::Result<Measurement> {
+    let server = kind.start(&[])?;
     let script = server.home().join("publish.lua");
     std::fs::write(&script, include_str!("clients/publish.lua"))?;
     let mut command = with_time_limit(&tool_path("wrk", "usr/bin/wrk")?, duration + Duration::from_secs(30));
@@ -40,7 +28,7 @@ fn measure(kind: ServerKind, duration: Duration) -> io::Result<Measurement> {
         .args(["--threads", "1", "--connections", "64", "--duration", &duration.as_secs().to_string()])
         .arg("--script")
         .arg(script)
-        .arg(format!("http://{}{}", server.http, kind.publish_path()));
+        .arg(format!("http://{}{}", server.http, kind.publish_path("bench")));
     let cpu = server.tree().cpu_seconds();
     let Output { count, errors, seconds, p50_us, p99_us } = json_output(&mut command)?;
     if errors > 0 {
