@@ -21,7 +21,7 @@ struct Output {
 pub(super) fn measure(kind: ServerKind, duration: Duration) -> io::Result<Measurement> {
     let server = kind.start(&[])?;
     let script = server.home().join("publish.lua");
-    std::fs::write(&script, include_str!("clients/publish.lua"))?;
+    std::fs::write(&script, include_str!("../clients/publish.lua"))?;
     let mut command = with_time_limit(&tool_path("wrk", "usr/bin/wrk")?, duration + Duration::from_secs(30));
     command
         .env("LD_LIBRARY_PATH", tool_path("wrk", &format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH))?)
