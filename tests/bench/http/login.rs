@@ -24,8 +24,18 @@ impl Login {
             (ServerKind::Framegate(binary), Self::StoredToken) => {
                 let mut server = kind.start(&[])?;
                 server.name = STORED_TOKEN;
-                let create = format!("tokens create bench --all --url http://{}", server.http);
-                (server, output(Command::new(binary.path()).args(create.split(' ')))?)
+                let create = |arguments: &[&str]| {
+                    let url = format!("http://{}", server.http);
+                    output(
+                        Command::new(binary.path())
+                            .args(["tokens", "create", "--all", "--url", &url])
+                            .args(arguments),
+                    )
+                };
+                // The first token must be an administrator's.
+                let administrator = create(&["admin", "--tag", "administrator"])?;
+                let token = create(&["bench", &format!("--token={}", administrator.trim())])?;
+                (server, token)
             }
             (ServerKind::Framegate(binary), Self::Jwt) => {
                 let keys = tempfile::tempdir()?;
