@@ -11,6 +11,7 @@ use axum::Router;
 use tokio::sync::watch;
 
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
+use crate::http::DirectRoute;
 use crate::http::client::HttpContext;
 
 tokio::task_local! {
@@ -37,7 +38,10 @@ pub struct VhostRoutes {
     mount: &'static str,
     matches: fn(&str) -> bool,
     build: fn(&HttpContext) -> Router,
+    direct: Option<BuildDirect>,
 }
+
+type BuildDirect = fn(&HttpContext) -> Box<dyn DirectRoute>;
 
 inventory::collect!(VhostRoutes);
 
@@ -51,7 +55,13 @@ impl VhostRoutes {
         matches: fn(&str) -> bool,
         build: fn(&HttpContext) -> Router,
     ) -> Self {
-        Self { mount, matches, build }
+        Self { mount, matches, build, direct: None }
+    }
+
+    /// Adds a shortcut to some of these routes. Like `build`, `direct` runs on every shard.
+    #[must_use]
+    pub const fn with_direct(self, direct: BuildDirect) -> Self {
+        Self { direct: Some(direct), ..self }
     }
 
     /// Returns the descriptor of a mount, if it has one.
@@ -69,5 +79,11 @@ impl VhostRoutes {
     /// Builds the routes.
     pub fn build(&self, context: &HttpContext) -> Router {
         (self.build)(context)
+    }
+
+    /// Builds the shortcut, if there is one.
+    #[must_use]
+    pub fn build_direct(&self, context: &HttpContext) -> Option<Box<dyn DirectRoute>> {
+        self.direct.map(|build| build(context))
     }
 }

@@ -2,11 +2,13 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
+use http_body::Frame;
 
 use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
 
@@ -51,7 +53,7 @@ pub async fn read_body(
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
     if let Some(bytes) = announced.filter(|bytes| *bytes > bytes_max) {
         if !headers.contains_key(header::EXPECT) {
-            drain(body).await;
+            Box::pin(drain(body)).await;
         }
         return Err(BodyError::TooLarge { bytes, max: bytes_max });
     }
@@ -59,23 +61,14 @@ pub async fn read_body(
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     loop {
-        let progress = async {
-            if reservation.bytes() > SMALL_BYTES_MAX && !body.is_end_stream() {
-                let mut wait = None;
-                poll_fn(|context| reservation.poll_room(&mut wait, context)).await;
-            }
-            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-        };
-        let frame = match tokio::time::timeout(IDLE_TIMEOUT, progress).await {
-            Err(_) => return Err(BodyError::Stalled),
-            Ok(None) => break,
-            Ok(Some(Err(_))) => return Err(BodyError::Broken),
-            Ok(Some(Ok(frame))) => frame,
+        let frame = match next_frame(&mut body, &mut reservation).await? {
+            None => break,
+            Some(frame) => frame.map_err(|_| BodyError::Broken)?,
         };
         let Ok(data) = frame.into_data() else { continue };
         let bytes = first.len() + rest.len() + data.len();
         if bytes > bytes_max {
-            drain(body).await;
+            Box::pin(drain(body)).await;
             return Err(BodyError::TooLarge { bytes, max: bytes_max });
         }
         if first.is_empty() && rest.is_empty() {
@@ -86,6 +79,9 @@ pub async fn read_body(
             }
             rest.extend_from_slice(&data);
         }
+        if bytes <= SMALL_BYTES_MAX && body.is_end_stream() {
+            break;
+        }
         reservation.set(first.len() + rest.capacity());
     }
     let bytes = if rest.is_empty() { first } else { rest.freeze() };
@@ -93,6 +89,28 @@ pub async fn read_body(
         return Ok(bytes);
     }
     Ok(Bytes::from_owner(Charged { bytes, _reservation: reservation }))
+}
+
+/// Waits for room in the budget and for the next frame. Only a frame that has yet to arrive needs a timer.
+async fn next_frame(
+    body: &mut Body,
+    reservation: &mut Reservation,
+) -> Result<Option<Result<Frame<Bytes>, axum::Error>>, BodyError> {
+    let needs_room = reservation.bytes() > SMALL_BYTES_MAX && !body.is_end_stream();
+    if !needs_room
+        && let Poll::Ready(frame) =
+            poll_fn(|context| Poll::Ready(Pin::new(&mut *body).poll_frame(context))).await
+    {
+        return Ok(frame);
+    }
+    let progress = async {
+        if needs_room {
+            let mut wait = None;
+            poll_fn(|context| reservation.poll_room(&mut wait, context)).await;
+        }
+        poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await
+    };
+    Box::pin(tokio::time::timeout(IDLE_TIMEOUT, progress)).await.map_err(|_| BodyError::Stalled)
 }
 
 struct Charged {

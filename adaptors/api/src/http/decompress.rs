@@ -35,14 +35,23 @@ const IDENTITY: [&str; 8] = ["", "identity", "none", "binary", "utf-8", "utf8", 
 /// Responds with 415 to any other encoding, and with 400 or 413 if the route reads a corrupt or oversized
 /// body.
 pub async fn decompress_request(State(bytes_max): State<usize>, request: Request, next: Next) -> Response {
+    with_decompression(bytes_max, request, |request| next.run(request)).await
+}
+
+/// Like [`decompress_request`], around any `route`.
+pub async fn with_decompression<F: Future<Output = Response>>(
+    bytes_max: usize,
+    request: Request,
+    route: impl FnOnce(Request) -> F,
+) -> Response {
     if !request.headers().contains_key(CONTENT_ENCODING) || request.body().is_end_stream() {
-        return next.run(request).await;
+        return route(request).await;
     }
     let (mut parts, body) = request.into_parts();
     let encoding = content_encoding(&parts.headers);
     parts.headers.remove(CONTENT_ENCODING);
     let decoder = match encoding.as_str() {
-        "" => return next.run(Request::from_parts(parts, body)).await,
+        "" => return route(Request::from_parts(parts, body)).await,
         "gzip" | "x-gzip" => Decoder::Gzip(Box::new(MultiGzDecoder::new(Vec::new()))),
         "deflate" => Decoder::Deflate { stream: None, ended: false },
         _ => {
@@ -53,7 +62,7 @@ pub async fn decompress_request(State(bytes_max): State<usize>, request: Request
     parts.headers.remove(CONTENT_LENGTH);
     let failure = Arc::new(OnceLock::new());
     let body = DecodedBody::new(body, decoder, bytes_max).into_body(Arc::clone(&failure));
-    let response = next.run(Request::from_parts(parts, body)).await;
+    let response = route(Request::from_parts(parts, body)).await;
     // The route sees a decoding error only as an aborted request, so replace its response with a specific
     // error.
     failure.get().map_or(response, |(kind, reason)| match kind {

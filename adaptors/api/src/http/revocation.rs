@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 use std::future::{pending, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
@@ -76,33 +76,33 @@ async fn wait_for_revocation(
 /// Runs a request handler, and drops it if the login that it [reports](watch_login) ends first.
 ///
 /// The response is then 401. A body that is still being streamed at that time is aborted.
-pub async fn until_revoked(handler: impl Future<Output = Response>) -> Response {
-    let poll_login = |cx: &mut Context<'_>| {
-        LOGIN.with(|login| login.borrow_mut().as_mut().map_or(Poll::Pending, |login| login.poll(cx)))
-    };
-    let guarded = async {
-        let mut handler = pin!(handler);
+pub fn until_revoked(mut handler: impl Future<Output = Response> + Unpin) -> impl Future<Output = Response> {
+    let guarded = poll_fn(move |cx| {
         // The first check keeps a revoked request from acting. The second withholds a response that was
         // produced after a concurrent revocation.
-        let result = poll_fn(|cx| {
-            if let Poll::Ready(revocation) = poll_login(cx) {
-                return Poll::Ready(Err(revocation));
-            }
-            let response = handler.as_mut().poll(cx);
-            match poll_login(cx) {
-                Poll::Ready(revocation) => Poll::Ready(Err(revocation)),
-                Poll::Pending => response.map(Ok),
-            }
-        });
-        match (result.await, LOGIN.with(RefCell::take)) {
-            (Err(revocation), _) => refusal(revocation),
-            (Ok(response), Some(login)) if response.body().size_hint().exact().is_none() => {
-                response.map(|body| Body::new(WatchedBody(Some((body, login)))))
-            }
-            (Ok(response), _) => response,
+        if let Poll::Ready(revocation) = poll_login(cx) {
+            return Poll::Ready(refusal(revocation));
         }
-    };
-    LOGIN.scope(RefCell::default(), guarded).await
+        let response = Pin::new(&mut handler).poll(cx);
+        match poll_login(cx) {
+            Poll::Ready(revocation) => Poll::Ready(refusal(revocation)),
+            Poll::Pending => response.map(watch_body),
+        }
+    });
+    LOGIN.scope(RefCell::default(), guarded)
+}
+
+fn poll_login(cx: &mut Context<'_>) -> Poll<Revocation> {
+    LOGIN.with(|login| login.borrow_mut().as_mut().map_or(Poll::Pending, |login| login.poll(cx)))
+}
+
+/// Passes the login on to a body that is streamed.
+fn watch_body(response: Response) -> Response {
+    let is_streamed = response.body().size_hint().exact().is_none();
+    match is_streamed.then(|| LOGIN.with(RefCell::take)).flatten() {
+        Some(login) => response.map(|body| Body::new(WatchedBody(Some((body, login))))),
+        None => response,
+    }
 }
 
 fn refusal(revocation: Revocation) -> Response {

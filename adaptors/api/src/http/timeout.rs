@@ -1,26 +1,43 @@
 //! The request timeout, which a route can extend by the time that its client asked to wait.
 
 use std::cell::Cell;
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Poll, ready};
 use std::time::Duration;
+
+use tokio::task::unconstrained;
+use tokio::time::{Sleep, sleep};
 
 tokio::task_local! {
     static EXTENSION: Cell<Duration>;
 }
 
 /// Runs a request handler. Returns `None` if it takes longer than `limit` plus its extensions.
-pub async fn with_timeout<T>(mut limit: Duration, handler: impl Future<Output = T>) -> Option<T> {
-    let timed = async {
-        let mut handler = pin!(handler);
+pub async fn with_timeout<T>(limit: Duration, handler: impl Future<Output = T>) -> Option<T> {
+    with_timer(pin!(sleep(limit)), pin!(handler)).await
+}
+
+/// Like [`with_timeout`], with a timer that is set to the limit. Postponing the timer of an earlier request is
+/// cheaper than starting a new one.
+pub fn with_timer<F: Future + Unpin>(
+    mut timer: Pin<&mut Sleep>,
+    mut handler: F,
+) -> impl Future<Output = Option<F::Output>> {
+    let timed = poll_fn(move |context| {
+        if let Poll::Ready(output) = Pin::new(&mut handler).poll(context) {
+            return Poll::Ready(Some(output));
+        }
         loop {
-            let output = tokio::time::timeout(limit, &mut handler).await.ok();
-            limit = EXTENSION.with(Cell::take);
-            if output.is_some() || limit.is_zero() {
-                return output;
+            // Unconstrained, because a handler that always uses up the task's budget must time out too.
+            ready!(pin!(unconstrained(timer.as_mut())).poll(context));
+            match EXTENSION.with(Cell::take) {
+                Duration::ZERO => return Poll::Ready(None),
+                extension => timer.set(sleep(extension)),
             }
         }
-    };
-    EXTENSION.scope(Cell::default(), timed).await
+    });
+    EXTENSION.scope(Cell::default(), timed)
 }
 
 /// Extends the timeout of the current request by `wait`, which the caller must bound.

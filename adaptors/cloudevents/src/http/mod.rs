@@ -15,7 +15,7 @@ mod routes;
 pub(crate) mod table;
 pub(crate) mod topic_info;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
@@ -29,14 +29,19 @@ pub(crate) struct Context {
     pub(crate) http: HttpContext,
     pub(crate) settings: Settings,
     pub(crate) codec: Arc<Codec>,
-    openapi: Bytes,
+    openapi: OnceLock<Bytes>,
 }
 
 impl Context {
     pub(crate) fn new(http: &HttpContext) -> Self {
         let mut settings = Settings::from_validated(&http.settings);
         settings.event_bytes_max = settings.event_bytes_max.min(http.message_bytes_max);
-        let openapi = crate::openapi::document(&settings, http.anonymous).json().to_string().into();
-        Self { http: http.clone(), settings, codec: Codec::new(&http.adaptors), openapi }
+        Self { http: http.clone(), settings, codec: Codec::new(&http.adaptors), openapi: OnceLock::new() }
+    }
+
+    fn openapi(&self) -> Bytes {
+        let build =
+            || crate::openapi::document(&self.settings, self.http.anonymous).json().to_string().into();
+        self.openapi.get_or_init(build).clone()
     }
 }

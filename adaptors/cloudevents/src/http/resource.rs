@@ -1,5 +1,7 @@
 //! Route tables: path matching, `OPTIONS` and 405 responses.
 
+use std::borrow::Cow;
+
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Method, Response, header};
 use percent_encoding::percent_decode_str;
@@ -18,7 +20,18 @@ pub(crate) struct Resource<A: 'static> {
 impl<A: Copy> Resource<A> {
     /// Returns the matching resource and its path parameters, which are still percent-encoded.
     pub(crate) fn find<'p>(table: &'static [Self], path: &'p str) -> Option<(&'static Self, Vec<&'p str>)> {
-        table.iter().find_map(|resource| Some((resource, match_path(resource.path, path)?)))
+        let mut params = Vec::new();
+        let mut add = |text| params.insert(0, text);
+        let resource = table.iter().find(|resource| match_path(resource.path, path, &mut add).is_some())?;
+        Some((resource, params))
+    }
+
+    /// Like [`Self::find`], but returns only the first parameter, which is empty if there is none.
+    pub(crate) fn find_named<'p>(table: &'static [Self], path: &'p str) -> Option<(&'static Self, &'p str)> {
+        let mut name = "";
+        let mut set = |text| name = text;
+        let resource = table.iter().find(|resource| match_path(resource.path, path, &mut set).is_some())?;
+        Some((resource, name))
     }
 
     pub(crate) fn action(&self, method: &Method) -> Option<A> {
@@ -52,9 +65,9 @@ fn allow(methods: &str, mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-/// Returns the path parameters if `path` matches `pattern`.
-fn match_path<'p>(pattern: &str, path: &'p str) -> Option<Vec<&'p str>> {
-    let Some((prefix, rest)) = pattern.split_once('{') else { return (pattern == path).then(Vec::new) };
+/// Matches `path` against `pattern`. On success, passes the path parameters to `found`, from last to first.
+fn match_path<'p>(pattern: &str, path: &'p str, found: &mut impl FnMut(&'p str)) -> Option<()> {
+    let Some((prefix, rest)) = pattern.split_once('{') else { return (pattern == path).then_some(()) };
     let (path, (name, suffix)) = (path.strip_prefix(prefix)?, rest.split_once('}')?);
     let end = if name.starts_with('*') {
         path.strip_suffix(suffix)?.len()
@@ -62,15 +75,16 @@ fn match_path<'p>(pattern: &str, path: &'p str) -> Option<Vec<&'p str>> {
         path.find('/').unwrap_or(path.len())
     };
     let (text, path) = path.split_at_checked(end).filter(|(text, _)| !text.is_empty())?;
-    let mut params = match_path(suffix, path)?;
-    params.insert(0, text);
-    Some(params)
+    match_path(suffix, path, found)?;
+    found(text);
+    Some(())
 }
 
 /// Percent-decodes a path parameter. Fails with 400 if the result is not UTF-8.
-pub(crate) fn decoded(text: &str) -> Result<String, Problem> {
-    let text = percent_decode_str(text).decode_utf8();
-    text.map(Into::into).map_err(|_| Problem::new(400, "bad_request", "the path is not UTF-8"))
+pub(crate) fn decoded(text: &str) -> Result<Cow<'_, str>, Problem> {
+    percent_decode_str(text)
+        .decode_utf8()
+        .map_err(|_| Problem::new(400, "bad_request", "the path is not UTF-8"))
 }
 
 #[cfg(test)]
@@ -91,7 +105,7 @@ mod tests {
     fn wildcard_parameters_accept_plain_and_escaped_slashes() {
         for path in ["/v1/topics/a/b/events", "/v1/topics/a%2Fb/events"] {
             let (resource, params) = find(path).unwrap();
-            assert_eq!((resource, decoded(params[0]).unwrap().as_str()), (TABLE[0].path, "a/b"));
+            assert_eq!((resource, &*decoded(params[0]).unwrap()), (TABLE[0].path, "a/b"));
         }
         assert_eq!(decoded("a%2525").unwrap(), "a%25");
         assert_eq!(decoded("%FF").unwrap_err().status, 400);

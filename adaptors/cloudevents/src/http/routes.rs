@@ -5,13 +5,14 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
 use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
-use framegate_adaptor_api::http::{LongPoll, extend_timeout};
+use framegate_adaptor_api::http::{DirectRoute, LongPoll, extend_timeout};
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{Client, HttpContext, inventory};
 use framegate_broker::Name;
+use futures_util::future::BoxFuture;
 
 use super::poll::PollRequest;
 use super::problem::Problem;
@@ -39,26 +40,59 @@ fn routes() -> Router<Arc<Context>> {
 inventory::submit! {
     VhostRoutes::new(
         "cloudevents",
-        |path| Resource::find(RESOURCES, path).is_some(),
+        |path| Resource::find_named(RESOURCES, path).is_some(),
         |http| routes().with_state(Arc::new(Context::new(http))),
     )
+    .with_direct(|http| Box::new(Publishes(Context::new(http))))
+}
+
+/// The publish routes, which the server calls without its router.
+struct Publishes(Context);
+
+impl DirectRoute for Publishes {
+    fn matches(&self, method: &Method, path: &str) -> bool {
+        method == Method::POST && find_publish(path).is_some()
+    }
+
+    fn serve(&self, request: Request) -> BoxFuture<'_, Response<Body>> {
+        Box::pin(async move {
+            let uri = request.uri().clone();
+            let Some((action, name)) = find_publish(uri.path()) else { return not_found(uri.path()) };
+            let query = Query::parse(uri.query());
+            let published = async {
+                let client =
+                    authorize(&self.0, action, request.headers(), request.extensions(), &query).await?;
+                let target = publish_target(action, &decoded(name)?, &query)?;
+                publish(&self.0, &client, &query, request, target.as_ref()).await
+            };
+            published.await.unwrap_or_else(|problem| problem.response())
+        })
+    }
+}
+
+/// Returns the action and the name in the path, if a `POST` to `path` is a publish.
+fn find_publish(path: &str) -> Option<(Action, &str)> {
+    let (resource, name) = Resource::find_named(RESOURCES, path.trim_end_matches('/'))?;
+    resource.action(&Method::POST).filter(|action| action.only_publishes()).map(|action| (action, name))
+}
+
+fn not_found(path: &str) -> Response<Body> {
+    Problem::new(404, "not_found", format!("no route for {path}")).response()
 }
 
 async fn serve(State(context): State<Arc<Context>>, request: Request) -> Response<Body> {
-    let path = request.uri().path().to_owned();
-    match Resource::find(RESOURCES, path.trim_end_matches('/')) {
-        None => Problem::new(404, "not_found", format!("no route for {path}")).response(),
+    let uri = request.uri().clone();
+    match Resource::find_named(RESOURCES, uri.path().trim_end_matches('/')) {
+        None => not_found(uri.path()),
         Some((resource, _)) if request.method() == Method::OPTIONS => {
             options(resource, request.headers(), &context.settings)
         }
-        Some((resource, params)) => match resource.action(request.method()) {
+        Some((resource, name)) => match resource.action(request.method()) {
             None => resource.not_allowed(),
             Some(action) => {
                 let query = Query::parse(request.uri().query());
                 let in_band = action == Action::Stream && query.get("errors") == Some("inband");
-                match dispatch(&context, action, params.first().copied().unwrap_or_default(), &query, request)
-                    .await
-                {
+                match dispatch(&context, action, name, &query, request).await {
                     Ok(response) => response,
                     Err(problem) if in_band => sse::in_band_error(&problem),
                     Err(problem) => problem.response(),
@@ -66,6 +100,40 @@ async fn serve(State(context): State<Arc<Context>>, request: Request) -> Respons
             }
         },
     }
+}
+
+/// Logs a request in to its vhost, and warns about the parameters that `action` ignores.
+async fn authorize(
+    context: &Context,
+    action: Action,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    query: &Query,
+) -> Result<Client, Problem> {
+    let is_read = matches!(action, Action::Stream | Action::StreamHead | Action::History | Action::Presence);
+    let mut client = super::access::log_in(context, headers, extensions, query, is_read).await?;
+    query.warn_misspelled(&context.codec);
+    query.warn_unused(&context.codec, |parameter| may_use(action, parameter));
+    if let Some(vhost) = query.vhost()? {
+        client.vhost = vhost;
+    }
+    client.check_vhost()?;
+    Ok(client)
+}
+
+/// Returns the destination of an action that publishes, or `None` if each event names its own.
+fn publish_target(action: Action, name: &str, query: &Query) -> Result<Option<Target>, Problem> {
+    Ok(Some(match action {
+        Action::PublishBySubject => {
+            // Validate `topic` even if every event has a subject, so that the client notices an invalid name
+            // early.
+            query.get("topic").map(Name::topic).transpose()?;
+            return Ok(None);
+        }
+        Action::PublishToExchange => Target::exchange(name, query.get("key").unwrap_or_default())?,
+        Action::PublishToQueue | Action::CallQueue => Target::Queue(Name::declared(name)?),
+        _ => Target::Topic(Name::topic(name)?),
+    }))
 }
 
 /// Authenticates a request and runs its action. `name` is the topic, queue or exchange in the path, and is
@@ -78,30 +146,12 @@ async fn dispatch(
     request: Request,
 ) -> Result<Response<Body>, Problem> {
     let codec = &context.codec;
-    let is_read = matches!(action, Action::Stream | Action::StreamHead | Action::History | Action::Presence);
-    let mut client =
-        super::access::log_in(context, request.headers(), request.extensions(), query, is_read).await?;
-    query.warn_misspelled(codec);
-    query.warn_unused(codec, |parameter| may_use(action, parameter));
-    if let Some(vhost) = query.vhost()? {
-        client.vhost = vhost;
-    }
-    client.check_vhost()?;
-    let name = &decoded(name)?;
-    let topic = || Name::topic(name).map(Target::Topic);
-    let queue = || Name::declared(name).map(Target::Queue);
+    let client = authorize(context, action, request.headers(), request.extensions(), query).await?;
+    let name = &*decoded(name)?;
     match action {
-        Action::Publish => publish(context, &client, query, request, Some(&topic()?)).await,
-        Action::PublishToQueue => publish(context, &client, query, request, Some(&queue()?)).await,
-        Action::PublishToExchange => {
-            let target = Target::exchange(name, query.get("key").unwrap_or_default())?;
-            publish(context, &client, query, request, Some(&target)).await
-        }
-        Action::PublishBySubject => {
-            // Validate `topic` even if every event has a subject, so that the client notices an invalid name
-            // early.
-            query.get("topic").map(Name::topic).transpose()?;
-            publish(context, &client, query, request, None).await
+        Action::Publish | Action::PublishToQueue | Action::PublishToExchange | Action::PublishBySubject => {
+            let target = publish_target(action, name, query)?;
+            publish(context, &client, query, request, target.as_ref()).await
         }
         Action::Poll | Action::PollQueue => {
             let poll = if action == Action::Poll {
@@ -122,8 +172,10 @@ async fn dispatch(
                 .await
                 .map_err(|order| Problem::from(&order))?
         }
-        Action::Call => request_reply(context, &client, query, request, &topic()?).await,
-        Action::CallQueue => request_reply(context, &client, query, request, &queue()?).await,
+        Action::Call | Action::CallQueue => {
+            let target = publish_target(action, name, query)?;
+            request_reply(context, &client, query, request, target.as_ref()).await
+        }
         Action::Presence => {
             Ok(json_response(StatusCode::OK, &presence(&client, &PresenceRequest::read(name, query)?).await?))
         }
@@ -141,7 +193,7 @@ async fn dispatch(
         }
         Action::StreamHead => sse::head(request.headers(), query),
         Action::RefreshStream => sse::refresh(context, &client, query),
-        Action::Describe => Ok(typed_response("application/json", context.openapi.clone())),
+        Action::Describe => Ok(typed_response("application/json", context.openapi())),
     }
 }
 
@@ -178,11 +230,10 @@ async fn request_reply(
     client: &Client,
     query: &Query,
     request: Request,
-    target: &Target,
+    target: Option<&Target>,
 ) -> Result<Response<Body>, Problem> {
     let codec = context.codec.with_accept(query.accept()?);
-    let (headers, Submission::Single(event)) =
-        read_request(context, client, query, request, Some(target)).await?
+    let (headers, Submission::Single(event)) = read_request(context, client, query, request, target).await?
     else {
         return Err(Problem::new(415, "unsupported_format", "expected one event, not a batch"));
     };

@@ -29,15 +29,16 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    /// Returns whether the request body holds events.
     pub(crate) fn publishes(self) -> bool {
+        self.only_publishes() || matches!(self, Self::Call | Self::CallQueue)
+    }
+
+    /// Returns whether the action publishes events without waiting for a reply.
+    pub(crate) fn only_publishes(self) -> bool {
         matches!(
             self,
-            Self::Publish
-                | Self::PublishBySubject
-                | Self::PublishToQueue
-                | Self::PublishToExchange
-                | Self::Call
-                | Self::CallQueue
+            Self::Publish | Self::PublishBySubject | Self::PublishToQueue | Self::PublishToExchange
         )
     }
 }

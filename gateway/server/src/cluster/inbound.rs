@@ -119,14 +119,14 @@ async fn serve_until(
             // Use the client's certificate name. The link's own certificate identifies only the standby.
             server.with_stopping(stopping).serve(stream, client.address, client.certified, handshake).await;
         }
-        Some(Service::Http(router)) => {
-            let router = router.clone();
+        Some(Service::Http(routes)) => {
+            let router = routes.router().clone();
             let service = tower::service_fn(move |request: Request| {
                 with_client_stopping(stopping.clone(), router.clone().oneshot(request))
             });
             // The connection stays open for the requests that a stopping standby still forwards.
-            let router = Router::new().fallback_service(service);
-            let server = Server::new(CLUSTER, router, Role::Link, &node.config.http, shard.draining());
+            let routes = routes.with_router(Router::new().fallback_service(service));
+            let server = Server::new(CLUSTER, routes, Role::Link, &node.config.http, shard.draining());
             server.serve(stream, client.address).await;
         }
         None => return Err(LinkError::Refused(format!("unknown listener {:?}", client.listener))),

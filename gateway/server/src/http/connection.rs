@@ -11,26 +11,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, HttpBody as _};
-use axum::extract::ConnectInfo;
 use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
-use framegate_adaptor_api::http::LongPoll;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::{Notify, watch};
-use tower::{BoxError, ServiceExt as _};
+use tower::BoxError;
 
 use super::detect::{HttpStream, Version, detect_version};
 use super::drain::{PendingWork, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
-use super::forward::Forwarder;
 use super::half_close::HalfClose;
-use super::idle::IdleTimer;
+use super::idle::{HeadWait, IdleTimer};
+use super::self_wake::SelfWake;
+use super::service::{ConnectionService, Routes};
 use super::subscribers::RefusedConnection;
 use crate::config::HttpSection;
 use crate::listeners::{AcceptedStream, ConnectionSlot};
@@ -58,18 +56,19 @@ pub(crate) struct Server(Arc<Shared>);
 
 struct Shared {
     name: &'static str,
-    router: Router,
+    routes: Routes,
     role: Role,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
     head_timeout: Duration,
+    idle_timeout: Duration,
     stopping: watch::Receiver<bool>,
 }
 
 impl Server {
     pub(crate) fn new(
         name: &'static str,
-        router: Router,
+        routes: impl Into<Routes>,
         role: Role,
         section: &HttpSection,
         stopping: watch::Receiver<bool>,
@@ -91,7 +90,8 @@ impl Server {
             .keep_alive_timeout(HTTP2_PING_TIMEOUT)
             .max_concurrent_streams(HTTP2_STREAMS_MAX)
             .max_header_list_size(u32::try_from(section.head_bytes_max).unwrap_or(u32::MAX));
-        Self(Arc::new(Shared { name, router, role, http1, http2, head_timeout, stopping }))
+        let routes = routes.into();
+        Self(Arc::new(Shared { name, routes, role, http1, http2, head_timeout, idle_timeout, stopping }))
     }
 
     /// Serves a connection until it closes, or until it is idle during shutdown.
@@ -109,15 +109,13 @@ impl Server {
 }
 
 impl Shared {
-    fn extensions(
+    fn service(
         &self,
         endpoint: Endpoint,
         slot: Arc<ConnectionSlot>,
         half_close: Option<&HalfClose>,
-    ) -> ConnectionExtensions {
-        let forwarder = (self.role == Role::Dispatcher)
-            .then(|| Arc::new(Forwarder::new(endpoint.peer, half_close.cloned())));
-        ConnectionExtensions { endpoint, slot, forwarder }
+    ) -> ConnectionService {
+        ConnectionService::new(self.routes.clone(), endpoint, slot, half_close, self.role == Role::Dispatcher)
     }
 
     /// Serves until the connection ends, or an event stream takes it over.
@@ -134,7 +132,7 @@ impl Shared {
         };
         let (stream, version) = detected??;
         match version {
-            Version::Http1 => Ok(self.http1(stream, slot, endpoint).await?),
+            Version::Http1 => self.http1(stream, slot, endpoint).await,
             Version::Http2 => Ok(self.http2(stream, slot, endpoint).await.map(|()| None)?),
         }
     }
@@ -145,49 +143,36 @@ impl Shared {
         stream: HttpStream,
         slot: Arc<ConnectionSlot>,
         endpoint: Endpoint,
-    ) -> hyper::Result<Option<EventStream<AcceptedStream>>> {
-        let output = stream.output();
-        let half_close = stream.half_close();
-        let long_poll = LongPoll::new({
-            let half_close = half_close.clone();
-            move || half_close.release()
-        });
+    ) -> Result<Option<EventStream<AcceptedStream>>, BoxError> {
+        let (output, half_close, wait) = (stream.output(), stream.half_close(), HeadWait::default());
         let limiter = slot.limiter().clone();
-        let extensions = self.extensions(endpoint, slot, Some(&half_close));
-        let handover = Handover::default();
-        let (router, stream_handover) = (self.router.clone(), handover.clone());
+        let mut idle =
+            IdleTimer::new(self.idle_timeout, self.head_timeout, wait.clone(), output.clone(), limiter);
+        let mut builder = self.http1.clone();
+        builder.timer(wait.clone());
+        let service = self.service(endpoint, slot, Some(&half_close));
+        let shared = Arc::new(Http1Service { service, half_close, handover: Handover::default() });
+        let responder = Arc::clone(&shared);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            // A response to HEAD has no body to stream.
-            let has_body = matches!(*request.method(), Method::GET | Method::POST);
-            let may_hand_over = request.version() == HttpVersion::HTTP_11 && has_body;
-            let stream_handover = may_hand_over.then(|| stream_handover.clone());
-            let mut request = request.map(|body| Body::new(half_close.begin_request(body)));
-            request.extensions_mut().insert(long_poll.clone());
-            let handler = router.clone().oneshot(extensions.add_to(request));
-            let half_close = half_close.clone();
-            async move {
-                let response = handler.await?;
-                let streamed = response.size_hint().exact().is_none();
-                half_close.begin_response(streamed).await;
-                let is_sse = streamed && is_event_stream(response.headers());
-                match stream_handover.filter(|_| is_sse) {
-                    Some(stream_handover) => stream_handover.put(response).await,
-                    None => Ok(response),
-                }
-            }
+            wait.end();
+            Arc::clone(&responder).respond(request)
         });
-        let timer = IdleTimer { head_timeout: self.head_timeout, output: output.clone(), limiter };
-        let mut connection =
-            self.http1.clone().timer(timer).serve_connection(TokioIo::new(stream), service).with_upgrades();
+        let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
-        let mut is_draining = false;
+        let (mut is_draining, mut self_wake) = (false, SelfWake::default());
         let response = loop {
-            let step = pin!(poll_fn(|context| match Pin::new(&mut connection).poll(context) {
-                Poll::Ready(result) => Poll::Ready(result.map(|()| None)),
+            let step = pin!(poll_fn(|context| {
+                let served = self_wake.poll(context, |context| Pin::new(&mut connection).poll(context));
+                if let Poll::Ready(result) = served {
+                    return Poll::Ready(result.map(|()| None).map_err(BoxError::from));
+                }
                 // Flush the previous pipelined response before the handover.
-                Poll::Pending if output.is_unflushed() => Poll::Pending,
-                Poll::Pending =>
-                    handover.take().map_or(Poll::Pending, |response| Poll::Ready(Ok(Some(response)))),
+                if !output.is_unflushed()
+                    && let Some(response) = shared.handover.take()
+                {
+                    return Poll::Ready(Ok(Some(response)));
+                }
+                idle.poll_expired(context).map(|()| Err("timed out waiting for a request".into()))
             }));
             if is_draining {
                 break tokio::select! {
@@ -214,16 +199,15 @@ impl Shared {
         endpoint: Endpoint,
     ) -> hyper::Result<()> {
         let (output, work) = (stream.output(), PendingWork::default());
-        let extensions = self.extensions(endpoint, slot, None);
-        let (router, service_work) = (self.router.clone(), work.clone());
+        let (responder, service_work) = (Arc::new(self.service(endpoint, slot, None)), work.clone());
         let refused = Arc::new(Notify::new());
         let service_refused = Arc::clone(&refused);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            let handler = router.clone().oneshot(extensions.add_to(request.map(Body::new)));
+            let responder = Arc::clone(&responder);
             let (guard, work) = (service_work.begin(), service_work.clone());
             let refused = Arc::clone(&service_refused);
             async move {
-                let mut response = handler.await?;
+                let mut response = responder.respond(request.map(Body::new)).await;
                 drop(guard);
                 if response.extensions().get::<RefusedConnection>().is_some() {
                     response.headers_mut().remove(CONNECTION);
@@ -247,33 +231,42 @@ impl Shared {
     }
 }
 
-/// The request extensions that routes rely on.
-struct ConnectionExtensions {
-    endpoint: Endpoint,
-    slot: Arc<ConnectionSlot>,
-    forwarder: Option<Arc<Forwarder>>,
+/// Answers the requests of one HTTP/1 connection.
+struct Http1Service {
+    service: ConnectionService,
+    half_close: HalfClose,
+    handover: Handover,
 }
 
-impl ConnectionExtensions {
-    fn add_to(&self, mut request: hyper::Request<Body>) -> hyper::Request<Body> {
-        let extensions = request.extensions_mut();
-        extensions.insert(ConnectInfo(self.endpoint.peer));
-        extensions.insert(self.endpoint);
-        extensions.insert(Arc::clone(&self.slot));
-        if let Some(forwarder) = &self.forwarder {
-            extensions.insert(Arc::clone(forwarder));
+impl Http1Service {
+    fn respond(
+        self: Arc<Self>,
+        request: hyper::Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send {
+        // A response to HEAD has no body to stream.
+        let has_body = matches!(*request.method(), Method::GET | Method::POST);
+        let may_hand_over = request.version() == HttpVersion::HTTP_11 && has_body;
+        // Not in the future, because hyper may reach the end of input before it polls that.
+        let request = request.map(|body| Body::new(self.half_close.begin_request(body)));
+        async move {
+            let response = self.service.respond(request).await;
+            let streamed = response.size_hint().exact().is_none();
+            self.half_close.begin_response(streamed).await;
+            if may_hand_over && streamed && is_event_stream(response.headers()) {
+                return self.handover.put(response).await;
+            }
+            Ok(response)
         }
-        request
     }
 }
 
 /// Passes a streaming response from the service to the connection task, bypassing hyper.
-#[derive(Clone, Default)]
-struct Handover(Arc<Mutex<Option<Response<Body>>>>);
+#[derive(Default)]
+struct Handover(Mutex<Option<Response<Body>>>);
 
 impl Handover {
     /// Stores the response and never completes, so hyper writes nothing before it is dropped.
-    async fn put(self, response: Response<Body>) -> Result<Response<Body>, Infallible> {
+    async fn put(&self, response: Response<Body>) -> Result<Response<Body>, Infallible> {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
         std::future::pending().await
     }
@@ -285,6 +278,8 @@ impl Handover {
 
 #[cfg(test)]
 mod tests {
+    use axum::Router;
+    use axum::extract::ConnectInfo;
     use axum::http::header::CONTENT_TYPE;
     use axum::routing::get;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

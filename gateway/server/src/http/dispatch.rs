@@ -18,18 +18,42 @@ use framegate_management::VhostSelector;
 use tower::ServiceExt as _;
 
 use super::forward::{Forwarded, Forwarder};
-use super::routes::{apply_policy, node_routes};
+use super::routes::{node_middleware, node_routes};
+use super::service::{Routes, Shortcut};
 use super::shard_unavailable;
 use super::subscribers::{admit_connection, asks_for_websocket, starts_stream};
 use crate::listeners::{ConnectionSlot, HTTP};
-use crate::node::{Listener, Node, Service};
+use crate::node::{Listener, LocalShard, Node, Service};
 
-/// Builds the router of a listener whose shard can change, or can differ from one request to the next.
-pub(crate) fn dispatching_router(node: &Arc<Node>, listener: &Arc<Listener>) -> Router {
+/// Builds the routes of a listener whose shard can change, or can differ from one request to the next.
+pub(crate) fn dispatching_routes(node: &Arc<Node>, listener: &Arc<Listener>) -> Routes {
+    let dispatcher = Dispatcher { node: Arc::clone(node), listener: Arc::clone(listener) };
+    Routes::new(dispatching_router(node, listener), Shortcut::Dispatched(Arc::new(dispatcher)))
+}
+
+/// Selects the shard whose direct routes may serve a request.
+pub(super) struct Dispatcher {
+    node: Arc<Node>,
+    listener: Arc<Listener>,
+}
+
+impl Dispatcher {
+    /// Returns the request's shard and the listener's name, or `None` if the request needs the router: to wait,
+    /// to be forwarded, or to get the CORS headers of a refusal.
+    pub(super) fn local_shard(&self, request: &Request) -> Option<(Arc<LocalShard>, &'static str)> {
+        let Self { node, listener } = self;
+        if request.headers().contains_key(header::ORIGIN) || node.check_directory().is_err() {
+            return None;
+        }
+        Some((node.shards.serving(select_shard(node, listener, request.uri()))?, listener.plan.name))
+    }
+}
+
+fn dispatching_router(node: &Arc<Node>, listener: &Arc<Listener>) -> Router {
     let own_routes = node_routes(node, listener).layer(from_fn_with_state(Arc::clone(node), update_users));
-    let own_routes = apply_policy(node, listener, own_routes);
+    let own_routes = node_middleware(node, listener).apply(own_routes);
     let refuse = |Extension(Unavailable(reason))| async move { shard_unavailable(&reason) };
-    let refusals = apply_policy(node, listener, Router::new().fallback(refuse));
+    let refusals = node_middleware(node, listener).apply(Router::new().fallback(refuse));
     let (node, listener) = (Arc::clone(node), Arc::clone(listener));
     own_routes.fallback(move |request: Request| async move {
         // A page can read the refusal only if the policy adds its CORS headers.
@@ -95,13 +119,15 @@ async fn dispatch(node: &Node, listener: &Listener, mut request: Request) -> Res
         },
         (None, None) => return Err(format!("shard {index} is not on this node")),
     };
-    let Some(Service::Http(router)) = shard.service(name) else {
+    let Some(Service::Http(routes)) = shard.service(name) else {
         return Err(format!("shard {index} does not serve the listener {name}"));
     };
-    let response = shard.track(pin!(router.clone().oneshot(request))).await;
-    response
-        .map(|Ok(response)| response)
-        .ok_or_else(|| format!("shard {index} moved; the request may have taken effect"))
+    let response = shard.track(pin!(routes.router().clone().oneshot(request))).await;
+    response.map(|Ok(response)| response).ok_or_else(|| shard_moved(index))
+}
+
+pub(super) fn shard_moved(index: u16) -> String {
+    format!("shard {index} moved; the request may have taken effect")
 }
 
 /// Returns the shard that the request's path or `vhost` parameter selects, or else that of the listener's

@@ -1,13 +1,16 @@
 //! Limits the wait for the next request on an HTTP/1 connection.
 //!
-//! hyper has one timeout for the idle time and the request head together. This timer lets it expire early once
-//! the head has started.
+//! hyper has one timeout for the idle time and the request head together, and allocates a timer for each
+//! request. Its timer therefore only reports that a wait has begun, and the connection times all its waits with
+//! one timer of its own.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep};
 
 use super::detect::Output;
 use crate::listeners::ConnectionLimiter;
@@ -15,33 +18,52 @@ use crate::listeners::ConnectionLimiter;
 /// A full server closes a connection that has been idle for this long, to make room for a client that waits.
 const EVICTABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// The timer of one connection. hyper's `header_read_timeout` must be the idle timeout.
-#[derive(Clone)]
+const NOT_WAITING: u8 = 0;
+const NEW_WAIT: u8 = 1;
+const TIMED_WAIT: u8 = 2;
+
+/// Whether hyper waits for a request head. This is hyper's timer, which it uses if `header_read_timeout` is set.
+#[derive(Clone, Default)]
+pub(super) struct HeadWait(Arc<AtomicU8>);
+
+impl HeadWait {
+    /// Records that the head has arrived.
+    pub(super) fn end(&self) {
+        self.0.store(NOT_WAITING, Ordering::Relaxed);
+    }
+}
+
+impl hyper::rt::Timer for HeadWait {
+    fn sleep(&self, _: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.0.store(NEW_WAIT, Ordering::Relaxed);
+        Box::pin(Never)
+    }
+
+    fn sleep_until(&self, _: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.sleep(Duration::ZERO)
+    }
+}
+
+/// Has no size, so boxing it allocates nothing.
+struct Never;
+
+impl hyper::rt::Sleep for Never {}
+
+impl Future for Never {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Pending
+    }
+}
+
+/// The timer of one connection.
 pub(super) struct IdleTimer {
-    pub(super) head_timeout: Duration,
-    pub(super) output: Output,
-    pub(super) limiter: ConnectionLimiter,
-}
-
-impl hyper::rt::Timer for IdleTimer {
-    fn sleep(&self, duration: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        self.sleep_until(self.now() + duration)
-    }
-
-    fn sleep_until(&self, deadline: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
-        let deadline = Instant::from(deadline);
-        let sleep = Box::pin(sleep_until(deadline.min(Instant::now() + EVICTABLE_AFTER)));
-        Box::pin(Wait { timer: self.clone(), idle_deadline: Some(deadline), sleep, room_wanted: None })
-    }
-
-    fn now(&self) -> std::time::Instant {
-        Instant::now().into_std()
-    }
-}
-
-/// The wait for one request head. hyper polls it after every read that leaves the head incomplete.
-struct Wait {
-    timer: IdleTimer,
+    idle_timeout: Duration,
+    head_timeout: Duration,
+    wait: HeadWait,
+    output: Output,
+    limiter: ConnectionLimiter,
     /// `None` once the head has started.
     idle_deadline: Option<Instant>,
     sleep: Pin<Box<Sleep>>,
@@ -49,33 +71,62 @@ struct Wait {
     room_wanted: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
-impl hyper::rt::Sleep for Wait {}
+impl IdleTimer {
+    pub(super) fn new(
+        idle_timeout: Duration,
+        head_timeout: Duration,
+        wait: HeadWait,
+        output: Output,
+        limiter: ConnectionLimiter,
+    ) -> Self {
+        let sleep = Box::pin(sleep(head_timeout));
+        Self {
+            idle_timeout,
+            head_timeout,
+            wait,
+            output,
+            limiter,
+            idle_deadline: None,
+            sleep,
+            room_wanted: None,
+        }
+    }
 
-impl Future for Wait {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let Self { timer, idle_deadline, sleep, room_wanted } = self.get_mut();
-        if !timer.output.follows_input() && idle_deadline.take().is_some() {
-            sleep.as_mut().reset(Instant::now() + timer.head_timeout);
-            *room_wanted = None;
+    /// Ready once the connection must close. Call it after every poll of hyper.
+    pub(super) fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        match self.wait.0.load(Ordering::Relaxed) {
+            NOT_WAITING => {
+                self.room_wanted = None;
+                return Poll::Pending;
+            }
+            NEW_WAIT => {
+                self.wait.0.store(TIMED_WAIT, Ordering::Relaxed);
+                let now = Instant::now();
+                (self.idle_deadline, self.room_wanted) = (Some(now + self.idle_timeout), None);
+                self.sleep.as_mut().reset(now + self.idle_timeout.min(EVICTABLE_AFTER));
+            }
+            _ => {}
+        }
+        if !self.output.follows_input() && self.idle_deadline.take().is_some() {
+            self.sleep.as_mut().reset(Instant::now() + self.head_timeout);
+            self.room_wanted = None;
         }
         loop {
-            if let Some(wanted) = room_wanted
+            if let Some(wanted) = &mut self.room_wanted
                 && wanted.as_mut().poll(context).is_ready()
             {
-                if timer.limiter.is_full() && !timer.output.is_unflushed() {
+                if self.limiter.is_full() && !self.output.is_unflushed() {
                     return Poll::Ready(());
                 }
-                *wanted = Box::pin(timer.limiter.room_wanted());
+                *wanted = Box::pin(self.limiter.room_wanted());
                 continue;
             }
-            ready!(sleep.as_mut().poll(context));
-            let Some(deadline) = idle_deadline.filter(|deadline| Instant::now() < *deadline) else {
+            ready!(self.sleep.as_mut().poll(context));
+            let Some(deadline) = self.idle_deadline.filter(|deadline| Instant::now() < *deadline) else {
                 return Poll::Ready(());
             };
-            sleep.as_mut().reset(deadline);
-            *room_wanted = Some(Box::pin(timer.limiter.room_wanted()));
+            self.sleep.as_mut().reset(deadline);
+            self.room_wanted = Some(Box::pin(self.limiter.room_wanted()));
         }
     }
 }

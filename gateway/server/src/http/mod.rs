@@ -6,13 +6,17 @@ mod detect;
 mod dispatch;
 mod drain;
 mod event_stream;
+mod fence;
 mod forward;
 mod half_close;
 mod handover;
 mod health;
 mod idle;
+mod middleware;
 mod policy;
 mod routes;
+mod self_wake;
+mod service;
 mod subscribers;
 
 use axum::http::StatusCode;
@@ -20,9 +24,11 @@ use axum::response::Response;
 use framegate_adaptor_api::problem;
 
 pub(crate) use connection::{Role, Server};
-pub(crate) use dispatch::dispatching_router;
+pub(crate) use dispatch::dispatching_routes;
+pub(crate) use fence::ShardFence;
 pub(crate) use policy::Policy;
-pub(crate) use routes::{build_router, console_url};
+pub(crate) use routes::{build_routes, console_url};
+pub(crate) use service::Routes;
 
 fn shard_unavailable(detail: &str) -> Response {
     problem(StatusCode::SERVICE_UNAVAILABLE, "shard_unavailable", detail)

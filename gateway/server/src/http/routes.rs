@@ -1,5 +1,5 @@
-//! Builds the router of an HTTP listener from the protocols' routes, the health probes and the limit and
-//! policy layers. The `http` listener also gets the console. A `Serve::Site` serves its own probes.
+//! Builds the router of an HTTP listener from the protocols' routes, the health probes and the
+//! middleware. The `http` listener also gets the console. A `Serve::Site` serves its own probes.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,7 +12,11 @@ use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{Authenticator, HttpContext, Serve, problem, websocket_router};
 use framegate_broker::Name;
 
-use super::policy::{AuditedAuthenticator, limits};
+use super::fence::ShardFence;
+use super::middleware::Middleware;
+use super::policy::AuditedAuthenticator;
+use super::policy::limits::Limits;
+use super::service::{DirectRoutes, Routes, Shortcut};
 use super::{handover, health};
 use crate::exit::FatalError;
 use crate::listeners::{HTTP, HttpMount};
@@ -21,23 +25,25 @@ use crate::node::{Listener, Node};
 /// The protocol under which the messages of the admin API are counted.
 const ADMIN: &str = "admin";
 
-/// Builds the router of one listener on one shard. Fails if two mounts claim the same path.
+/// Builds the routes of one listener on one shard. Fails if two mounts claim the same path.
 ///
 /// If the listener's vhost is on another shard (`!has_vhost`), only routes that take a `vhost` are built.
-pub(crate) fn build_router(
+pub(crate) fn build_routes(
     node: &Arc<Node>,
     listener: &Listener,
     context: &HttpContext,
     has_vhost: bool,
-) -> Result<Router, FatalError> {
+    fence: Option<ShardFence>,
+) -> Result<Routes, FatalError> {
     let Listener { plan, stats } = listener;
     let context_of = |protocol| HttpContext {
         authenticator: audited_authenticator(node, listener, protocol),
         ..context.clone()
     };
-    let mut router = Router::new();
+    let (mut router, mut direct) = (Router::new(), Vec::new());
     for HttpMount { protocol, mount } in plan.mounts() {
         let context = HttpContext { settings: node.settings(protocol), ..context_of(protocol) };
+        direct.extend(VhostRoutes::find(mount.name).and_then(|routes| routes.build_direct(&context)));
         let routes = match mount.serve {
             Serve::Http(routes) | Serve::Site(routes) if has_vhost => Some(routes(&context)),
             Serve::WebSocket { .. } => {
@@ -49,15 +55,20 @@ pub(crate) fn build_router(
         };
         router = try_merge(router, routes.unwrap_or_default(), plan.name, protocol)?;
     }
-    let with_limits = |router: Router| limits::apply(router, &node.config.http, stats);
-    if is_site(listener) {
-        return Ok(apply_policy(node, listener, with_limits(router)));
-    }
-    if plan.kind_name == HTTP {
-        router = try_merge(router, framegate_web::router(&context_of(ADMIN)), plan.name, "web")?;
-    }
-    let router = with_limits(router.fallback(not_found).method_not_allowed_fallback(not_allowed));
-    Ok(apply_policy(node, listener, try_merge(router, node_routes(node, listener), plan.name, "health")?))
+    let unlimited = Middleware { fence, ..node_middleware(node, listener) };
+    let limits = Some(Arc::new(Limits::new(&node.config.http, stats)));
+    let middleware = Middleware { limits, ..unlimited.clone() };
+    let router = if is_site(listener) {
+        middleware.clone().apply(router)
+    } else {
+        if plan.kind_name == HTTP {
+            router = try_merge(router, framegate_web::router(&context_of(ADMIN)), plan.name, "web")?;
+        }
+        let router = router.fallback(not_found).method_not_allowed_fallback(not_allowed);
+        let own_routes = unlimited.apply(node_routes(node, listener));
+        try_merge(middleware.clone().apply(router), own_routes, plan.name, "health")?
+    };
+    Ok(Routes::new(router, Shortcut::Own(Arc::new(DirectRoutes { routes: direct, middleware }))))
 }
 
 /// Returns a URL at which a browser on this machine finds the console, if a listener serves it.
@@ -91,10 +102,12 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
     router.method_not_allowed_fallback(not_allowed)
 }
 
-pub(super) fn apply_policy(node: &Node, listener: &Listener, router: Router) -> Router {
+/// Returns the middleware of the routes that need no shard, which is the policy alone.
+pub(super) fn node_middleware(node: &Node, listener: &Listener) -> Middleware {
     let mounts = listener.plan.mounts().iter();
     let protocols: Vec<_> = mounts.map(|mount| (mount.protocol, node.settings(mount.protocol))).collect();
-    node.policy.apply(router, &protocols, listener.plan.tls.is_some(), &listener.stats)
+    let policy = node.policy.for_listener(&protocols, listener.plan.tls.is_some(), &listener.stats);
+    Middleware { fence: None, policy: Arc::new(policy), limits: None }
 }
 
 fn is_site(listener: &Listener) -> bool {

@@ -12,7 +12,7 @@ use super::dispatch::StreamDispatcher;
 use super::proxy::ProxyProtocol;
 use super::{AcceptedStream, ConnectionLimiter, ListenerKind};
 use crate::cluster::serve_link;
-use crate::http::{Role, Server, dispatching_router};
+use crate::http::{Role, Routes, Server, dispatching_routes};
 use crate::node::{Listener, Node, Service};
 
 /// Serves the sockets of one listener until the node stops.
@@ -31,15 +31,15 @@ pub(crate) fn start(
         stopping: node.stopping.clone(),
         abort: node.abort.clone(),
     };
-    let http = |router, role| {
-        let server = Server::new(name, router, role, &node.config.http, node.stopping.clone());
+    let http = |routes: Routes, role| {
+        let server = Server::new(name, routes, role, &node.config.http, node.stopping.clone());
         move |stream, peer| server.clone().serve(stream, peer)
     };
     // A single shard that cannot move serves its clients without a dispatcher in between.
     let only_shard =
         node.shards.serving(0).filter(|shard| node.config.shards == 1 && shard.store().ownership().is_none());
     match (only_shard.as_ref().and_then(|shard| shard.service(name)), &listener.plan.kind) {
-        (Some(Service::Http(router)), _) => spawn(sockets, &acceptor, http(router.clone(), Role::Direct)),
+        (Some(Service::Http(routes)), _) => spawn(sockets, &acceptor, http(routes.clone(), Role::Direct)),
         (Some(Service::Stream(server)), _) => {
             let server = server.clone();
             spawn(sockets, &acceptor, move |stream, peer| {
@@ -48,7 +48,7 @@ pub(crate) fn start(
             });
         }
         (None, ListenerKind::Http(_)) => {
-            spawn(sockets, &acceptor, http(dispatching_router(node, listener), Role::Dispatcher));
+            spawn(sockets, &acceptor, http(dispatching_routes(node, listener), Role::Dispatcher));
         }
         (None, ListenerKind::Stream { protocol, open }) => {
             let dispatcher = Arc::new(StreamDispatcher::new(node, listener, protocol, *open));

@@ -1,7 +1,6 @@
 //! A node: the process-wide state, and the shards that the process currently owns.
 
 mod exclusive;
-mod fenced_routes;
 mod freshness;
 pub(crate) mod identity;
 mod shard;

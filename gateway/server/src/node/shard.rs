@@ -17,11 +17,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::ShardIdentity;
-use super::{Node, collect_adaptors, fenced_routes};
+use super::{Node, collect_adaptors};
 use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
-use crate::http::build_router;
+use crate::http::{Routes, ShardFence, build_routes};
 use crate::listeners::{ListenerKind, StreamServer};
 use crate::rolling::start_routes;
 use crate::shutdown::{blocking, until_signalled};
@@ -29,7 +29,7 @@ use crate::shutdown::{blocking, until_signalled};
 /// How a shard serves the clients of one listener.
 pub(crate) enum Service {
     Stream(StreamServer),
-    Http(axum::Router),
+    Http(Routes),
 }
 
 /// One epoch of a shard on this node.
@@ -269,12 +269,12 @@ fn start_services(
         let context = HttpContext { vhost: plan.vhost.clone(), views, ..template.clone() };
         let service = match plan.kind {
             ListenerKind::Http(_) => {
-                let mut router = build_router(node, listener, &context, has_vhost)?;
-                if node.is_clustered() {
-                    let fence = context.broker.fence().clone();
-                    router = fenced_routes::apply(router, index, fence, node.owner_timeout());
-                }
-                Service::Http(router)
+                let fence = node.is_clustered().then(|| ShardFence {
+                    index,
+                    fence: context.broker.fence().clone(),
+                    wait_max: node.owner_timeout(),
+                });
+                Service::Http(build_routes(node, listener, &context, has_vhost, fence)?)
             }
             ListenerKind::Stream { protocol, open } => {
                 let context = HttpContext { settings: node.session_settings(protocol), ..context };

@@ -4,12 +4,14 @@
 //! unknown token as an anonymous login.
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use framegate_adaptor_api::http::cors::Cors;
 use framegate_adaptor_api::http::origin::{OriginPolicy, is_loopback};
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
 
 use crate::config::{Config, ConfigError, HttpSection, Origins};
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Why a browser request was refused.
 #[derive(Debug, thiserror::Error)]
@@ -81,10 +83,10 @@ impl AllowList {
         hosts.filter(|host| !is_listed(host)).cloned().collect()
     }
 
-    /// Refuses a browser request unless its host and the page that sent it are loopback or listed.
+    /// Refuses a [browser](is_browser) request unless its host and the page that sent it are loopback or listed.
     pub(super) fn check(&self, request: &Request, hosts: &UnlistedHosts) -> Result<(), Refusal> {
         let headers = request.headers();
-        if !is_browser(headers) || self.origins.iter().any(|origin| origin == "*") {
+        if self.origins.iter().any(|origin| origin == "*") {
             return Ok(());
         }
         if let Some(host) = hosts.iter().find(|host| !self.allows_host(text(host))) {
@@ -152,10 +154,10 @@ pub(super) fn origin_warnings(config: &Config) -> Vec<String> {
 /// A same-origin `GET` over plain HTTP, as after DNS rebinding, has neither `Origin` nor `Sec-Fetch-Site`, so
 /// `User-Agent` is checked too. Every browser's mentions Gecko, whereas tools such as PowerShell also claim
 /// to be Mozilla.
-fn is_browser(headers: &HeaderMap) -> bool {
-    headers.contains_key("origin")
-        || headers.contains_key("sec-fetch-site")
-        || headers.get("user-agent").is_some_and(|agent| text(agent).contains("Gecko"))
+pub(super) fn is_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(header::ORIGIN)
+        || headers.contains_key(FETCH_SITE)
+        || headers.get(header::USER_AGENT).is_some_and(|agent| text(agent).contains("Gecko"))
 }
 
 fn authority(origin: &str) -> Option<&str> {

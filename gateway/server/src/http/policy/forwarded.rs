@@ -22,24 +22,30 @@ impl TrustedProxies {
         ProxyList::parse("http.trusted_proxies", &section.trusted_proxies, origins).map(Self)
     }
 
-    /// Rewrites `Host`, `X-Forwarded-Proto`, `X-Forwarded-Prefix` and the peer address for the routes.
+    /// Rewrites `Host`, `X-Forwarded-Proto`, `X-Forwarded-Prefix` and the `peer` address for the routes.
     /// Returns the `Host` value that `X-Forwarded-Host` replaced.
     ///
     /// # Errors
     /// A trusted proxy sent an invalid header.
-    pub(super) fn normalize(&self, request: &mut Request, tls: bool) -> Result<Option<HeaderValue>, String> {
+    pub(super) fn normalize(
+        &self,
+        request: &mut Request,
+        peer: &mut Option<SocketAddr>,
+        tls: bool,
+    ) -> Result<Option<HeaderValue>, String> {
         // `:authority` and an absolute request target override `Host` (RFC 9113 8.3.1, RFC 9112 3.2.2).
         if let Some(host) = request.uri().authority().and_then(|authority| authority.as_str().parse().ok()) {
             request.headers_mut().insert(header::HOST, host);
         }
         let (mut scheme, mut host, mut prefix) = (None, None, None);
-        if super::peer(request).is_some_and(|peer| self.0.contains(peer)) {
+        if peer.is_some_and(|peer| self.0.contains(peer)) {
             let headers = request.headers();
             scheme = last_value(headers, &FORWARDED_PROTO, "http or https", parse_scheme)?;
             host =
                 last_value(headers, &FORWARDED_HOST, "HOST[:PORT]", |host| host_name(host).and(Some(host)))?;
             prefix = last_value(headers, &FORWARDED_PREFIX, "a path such as /broker", parse_prefix)?;
             if let Some(client) = self.client(headers) {
+                *peer = Some(client);
                 request.extensions_mut().insert(ConnectInfo(client));
             }
         }

@@ -1,4 +1,4 @@
-//! Middleware for the limits of an HTTP listener: response time, body size, concurrent requests and
+//! The limits of an HTTP listener: response time, body size, concurrent requests and
 //! concurrent subscribers. Once established, an event stream, WebSocket or long poll no longer counts as a request.
 
 use std::pin::Pin;
@@ -6,46 +6,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::Next;
 use axum::response::Response;
-use framegate_adaptor_api::http::{LongPollLimit, decompress_request, with_long_poll_limit, with_timeout};
+use framegate_adaptor_api::http::{LongPollLimit, with_decompression, with_long_poll_limit, with_timer};
 use framegate_adaptor_api::problem;
 use framegate_broker::BrokerError;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http_body_util::Limited;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until};
 
 use crate::config::HttpSection;
 use crate::files::OpenFileLimit;
+use crate::http::middleware::Handler;
 use crate::http::subscribers::{Refusal, admit_connection, asks_for_websocket, starts_stream};
 use crate::listeners::{ConnectionSlot, ListenerStats};
 
-/// Applies the limits to every route and the fallback.
-pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerStats>) -> Router {
-    let clients = OpenFileLimit::current().clients_default();
-    let streams_max = section.streams_max.unwrap_or(clients);
-    let limits = Limits {
-        timeout: Duration::from_millis(section.request_timeout_ms),
-        body_bytes_max: section.body_bytes_max,
-        requests_max: section.requests_max,
-        requests: Arc::new(Semaphore::new(section.requests_max)),
-        streams: Pool::new("HTTP streams", streams_max),
-        long_polls: Pool::new("HTTP long polls", streams_max.max(clients)),
-        stats: Arc::clone(stats),
-    };
-    // Each call of `Router::layer` adds a boxed service that every request clones, so there is only one.
-    router.layer((
-        from_fn_with_state(Arc::new(limits), enforce),
-        from_fn_with_state(section.body_bytes_max, decompress_request),
-        DefaultBodyLimit::disable(),
-    ))
-}
-
-struct Limits {
+pub(in crate::http) struct Limits {
     timeout: Duration,
     body_bytes_max: usize,
     requests_max: usize,
@@ -56,6 +38,79 @@ struct Limits {
 }
 
 impl Limits {
+    pub(in crate::http) fn new(section: &HttpSection, stats: &Arc<ListenerStats>) -> Self {
+        let clients = OpenFileLimit::current().clients_default();
+        let streams_max = section.streams_max.unwrap_or(clients);
+        Self {
+            timeout: Duration::from_millis(section.request_timeout_ms),
+            body_bytes_max: section.body_bytes_max,
+            requests_max: section.requests_max,
+            requests: Arc::new(Semaphore::new(section.requests_max)),
+            streams: Pool::new("HTTP streams", streams_max),
+            long_polls: Pool::new("HTTP long polls", streams_max.max(clients)),
+            stats: Arc::clone(stats),
+        }
+    }
+
+    /// Admits a request, and returns the future that runs its route within the limits.
+    pub(in crate::http) fn enforce<'a>(
+        self: &'a Arc<Self>,
+        request: Request,
+        handler: Handler<'a>,
+    ) -> impl Future<Output = Response> + Send + 'a {
+        let spare = if let Handler::Direct(_, spare) = handler { Some(spare) } else { None };
+        let (route, permit) = self.start(request, handler);
+        async move {
+            let _permit = permit;
+            let deadline = Instant::now() + self.timeout;
+            let mut timer =
+                spare.map_or_else(|| Box::pin(sleep_until(deadline)), |spare| spare.take(deadline));
+            let response = with_timer(timer.as_mut(), route).await;
+            if let Some(spare) = spare {
+                spare.put(timer);
+            }
+            let Some(response) = response else {
+                let detail = format!("the request timed out after {} ms", self.timeout.as_millis());
+                return problem(StatusCode::GATEWAY_TIMEOUT, "timeout", &detail);
+            };
+            if response.status() == StatusCode::PAYLOAD_TOO_LARGE && is_plain(response.headers()) {
+                return too_large(self);
+            }
+            response
+        }
+    }
+
+    /// Returns the future of the route or of a refusal, and the request's permit unless that future holds it.
+    fn start<'a>(
+        self: &'a Arc<Self>,
+        mut request: Request,
+        handler: Handler<'a>,
+    ) -> (BoxFuture<'a, Response>, Option<OwnedSemaphorePermit>) {
+        let refuse = |response| (std::future::ready(response).boxed(), None);
+        let Some(permit) = self.admit_request(request.headers()) else {
+            self.stats.refusals().record("concurrent HTTP requests", self.requests_max as u64);
+            let detail =
+                format!("the listener's limit of {} concurrent requests is reached", self.requests_max);
+            return refuse(problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail));
+        };
+        let max = self.body_bytes_max;
+        if content_length(request.headers()).is_some_and(|bytes| bytes > max as u64) {
+            return refuse(too_large(self));
+        }
+        // hyper ends a body at its announced length.
+        if request.body().size_hint().upper().is_none_or(|bytes| bytes > max as u64) {
+            request = request.map(|body| Body::new(Limited::new(body, max)));
+        }
+        match handler {
+            Handler::Direct(route, _) => {
+                (decoded(max, request, |request| route.serve(request)), Some(permit))
+            }
+            Handler::Routed(next) => {
+                (decoded(max, request, |request| count_subscriber(self, permit, request, next).boxed()), None)
+            }
+        }
+    }
+
     /// Takes a request slot. When many subscribers reconnect at once, they leave a quarter to other requests.
     fn admit_request(&self, headers: &HeaderMap) -> Option<OwnedSemaphorePermit> {
         if self.requests.available_permits() <= self.requests_max / 4 && asks_for_stream(headers) {
@@ -114,34 +169,33 @@ impl LongPollLimit for Admission {
     }
 }
 
-async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
-    let Some(permit) = limits.admit_request(request.headers()) else {
-        limits.stats.refusals().record("concurrent HTTP requests", limits.requests_max as u64);
-        let detail =
-            format!("the listener's limit of {} concurrent requests is reached", limits.requests_max);
-        return problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail);
-    };
-    let announced = content_length(request.headers());
-    if announced.is_some_and(|bytes| bytes > limits.body_bytes_max as u64) {
-        return too_large(&limits);
+/// Starts a route, and decodes the request body for it if that is compressed.
+fn decoded<'a>(
+    bytes_max: usize,
+    request: Request,
+    route: impl FnOnce(Request) -> BoxFuture<'a, Response> + Send + 'a,
+) -> BoxFuture<'a, Response> {
+    if request.headers().contains_key(header::CONTENT_ENCODING) {
+        return with_decompression(bytes_max, request, route).boxed();
     }
+    route(request)
+}
+
+/// Runs a route, and exchanges the request's permit if it becomes a stream, a WebSocket or a long poll.
+async fn count_subscriber(
+    limits: &Arc<Limits>,
+    permit: OwnedSemaphorePermit,
+    request: Request,
+    next: Next,
+) -> Response {
     let (slot, stage) = (request.extensions().get().cloned(), Mutex::new(Stage::Request { _permit: permit }));
-    let admission = Arc::new(Admission { limits, slot, stage });
-    let (limits, slot) = (&*admission.limits, admission.slot.as_deref());
+    let admission = Arc::new(Admission { limits: Arc::clone(limits), slot, stage });
+    let slot = admission.slot.as_deref();
     let websocket = match asks_for_websocket(request.headers()).then(|| limits.streams.admit(slot)) {
         Some(Err(refusal)) => return refusal.respond(&limits.stats),
         admitted => admitted,
     };
-    let max = limits.body_bytes_max;
-    let handler = next.run(request.map(|body| Body::new(Limited::new(body, max))));
-    let handler = with_long_poll_limit(admission.clone(), handler);
-    let Some(response) = with_timeout(limits.timeout, handler).await else {
-        let detail = format!("the request timed out after {} ms", limits.timeout.as_millis());
-        return problem(StatusCode::GATEWAY_TIMEOUT, "timeout", &detail);
-    };
-    if response.status() == StatusCode::PAYLOAD_TOO_LARGE && is_plain(response.headers()) {
-        return too_large(limits);
-    }
+    let response = with_long_poll_limit(admission.clone(), next.run(request)).await;
     let stage = std::mem::replace(&mut *admission.stage(), Stage::Answered);
     let admitted = match stage {
         // A long poll may also wait in its body.
@@ -207,8 +261,9 @@ impl HttpBody for CountedBody {
 
 #[cfg(test)]
 mod tests {
-    use axum::BoxError;
+    use axum::middleware::from_fn;
     use axum::routing::{get, post};
+    use axum::{BoxError, Router};
     use http_body_util::BodyExt as _;
     use tokio::sync::Notify;
     use tower::ServiceExt as _;
@@ -223,6 +278,14 @@ mod tests {
             streams_max: Some(1),
             ..HttpSection::default()
         }
+    }
+
+    fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerStats>) -> Router {
+        let limits = Arc::new(Limits::new(section, stats));
+        router.layer(from_fn(move |request: Request, next: Next| {
+            let limits = Arc::clone(&limits);
+            async move { limits.enforce(request, Handler::Routed(next)).await }
+        }))
     }
 
     fn with_policy(router: Router) -> Router {

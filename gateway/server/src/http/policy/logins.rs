@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use axum::http::{HeaderValue, StatusCode, header};
@@ -29,7 +29,7 @@ tokio::task_local! {
 /// The client of the current request, and its latest login if that failed.
 struct RequestLogin {
     peer: IpAddr,
-    failure: Option<Failure>,
+    failure: Option<Box<Failure>>,
 }
 
 struct Failure {
@@ -95,14 +95,13 @@ impl Failure {
 pub(super) async fn audit(
     stats: &ListenerStats,
     peer: Option<SocketAddr>,
-    request: impl Future<Output = Response>,
+    request: impl Future<Output = Response> + Unpin,
 ) -> Response {
-    let observed =
-        async { (until_revoked(request).await, REQUEST.with(|login| login.borrow_mut().failure.take())) };
     let login =
         RequestLogin { peer: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()), failure: None };
-    let (mut response, failure) = REQUEST.scope(RefCell::new(login), observed).await;
-    if let Some(failure) = failure {
+    let mut scope = pin!(REQUEST.scope(RefCell::new(login), until_revoked(request)));
+    let mut response = scope.as_mut().await;
+    if let Some(failure) = scope.take_value().and_then(|login| login.into_inner().failure) {
         failure.explain(&mut response);
         failure.report(stats, peer);
     }
@@ -130,6 +129,17 @@ impl AuditedAuthenticator {
     ) -> Self {
         Self { inner: Arc::clone(inner), stats: Arc::clone(stats), log: Arc::clone(log), protocol, vhost }
     }
+
+    /// Ties the current request to a login, unless that is not allowed from the client's address.
+    fn admit(&self, principal: Principal) -> Option<Principal> {
+        // Outside a request, the connection's driver checks the address.
+        if !REQUEST.try_with(|login| principal.allows_peer(login.borrow().peer)).unwrap_or(true) {
+            return None;
+        }
+        let principal = principal.with_protocol(self.protocol);
+        watch_login(&principal, &self.vhost, self.inner.changes());
+        Some(principal)
+    }
 }
 
 impl Authenticator for AuditedAuthenticator {
@@ -139,16 +149,10 @@ impl Authenticator for AuditedAuthenticator {
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(async move {
-            let result = self.inner.authenticate(credentials, anonymous).await.and_then(|principal| {
-                // Outside a request, the connection's driver checks the address.
-                let is_allowed =
-                    REQUEST.try_with(|login| principal.allows_peer(login.borrow().peer)).unwrap_or(true);
-                is_allowed.then(|| principal.with_protocol(self.protocol)).ok_or(LoginError::Refused)
-            });
-            if let Ok(principal) = &result {
-                watch_login(principal, &self.vhost, self.inner.changes());
-            }
-            let mut failure = result.as_ref().err().map(|error| Failure::new(credentials, error, &self.log));
+            let result = self.inner.authenticate(credentials, anonymous).await;
+            let result = result.and_then(|principal| self.admit(principal).ok_or(LoginError::Refused));
+            let mut failure =
+                result.as_ref().err().map(|error| Box::new(Failure::new(credentials, error, &self.log)));
             // A login on an upgraded connection runs outside any request.
             if REQUEST.try_with(|login| login.borrow_mut().failure = failure.take()).is_err()
                 && let Some(failure) = failure
@@ -157,6 +161,13 @@ impl Authenticator for AuditedAuthenticator {
             }
             result
         })
+    }
+
+    fn authenticate_now(&self, token: Option<&str>, anonymous: bool) -> Option<Principal> {
+        // After a refusal, the caller tries `authenticate`, which records it.
+        let principal = self.admit(self.inner.authenticate_now(token, anonymous)?)?;
+        let _ = REQUEST.try_with(|login| login.borrow_mut().failure = None);
+        Some(principal)
     }
 
     fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {

@@ -11,27 +11,26 @@ mod pages;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::Request;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use framegate_adaptor_api::problem;
 use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
 
-use self::browser::{AllowList, Refusal};
+use self::browser::{AllowList, Refusal, is_browser};
 use self::cookie::LoginCookie;
 use self::forwarded::TrustedProxies;
 pub(super) use self::logins::AuditedAuthenticator;
 use self::origin_log::OriginLog;
-use self::pages::{DefaultLogins, Pages};
+use self::pages::{DefaultLogins, Pages, Visit};
 use super::event_stream::is_event_stream;
 use crate::config::{Config, ConfigError, Origins};
 use crate::listeners::ListenerStats;
 
 /// The JavaScript client, which holds no data and which every page may load.
 const CLIENT_MODULE: &str = "/v1/client.js";
+const REQUESTED_WITH: HeaderName = HeaderName::from_static("x-requested-with");
 
 /// The validated settings that all listeners share.
 #[derive(Clone)]
@@ -85,25 +84,23 @@ impl Policy {
         (has_guest && is_local).then_some(" and delete the user guest")
     }
 
-    /// Wraps all routes of a listener. `protocols` are those that it serves, with their sections.
-    pub(super) fn apply(
+    /// Returns the policy of a listener. `protocols` are those that it serves, with their sections.
+    pub(super) fn for_listener(
         &self,
-        router: Router,
         protocols: &[(&'static str, Arc<Value>)],
         tls: bool,
         stats: &Arc<ListenerStats>,
-    ) -> Router {
+    ) -> ListenerPolicy {
         let mut policy = self.clone();
         let log = Arc::new(OriginLog::new(stats));
         let pages = Pages::new(self.allowed.origins().to_vec(), protocols, self.logins.clone(), &log);
         let lists = protocols.iter().filter_map(|(_, settings)| settings["cors_origins"].as_array());
         policy.allowed.add_origins(lists.flatten().filter_map(Value::as_str));
-        let listener = Listener { policy, pages, log, tls, stats: Arc::clone(stats) };
-        router.layer(from_fn_with_state(Arc::new(listener), enforce))
+        ListenerPolicy { policy, pages, log, tls, stats: Arc::clone(stats) }
     }
 }
 
-struct Listener {
+pub(super) struct ListenerPolicy {
     policy: Policy,
     pages: Pages,
     log: Arc<OriginLog>,
@@ -111,50 +108,75 @@ struct Listener {
     stats: Arc<ListenerStats>,
 }
 
-async fn enforce(State(listener): State<Arc<Listener>>, mut request: Request, next: Next) -> Response {
-    let Listener { policy, pages, log, tls, stats } = &*listener;
-    let replaced_host = match policy.proxies.normalize(&mut request, *tls) {
-        Ok(host) => host,
-        Err(detail) => return problem(StatusCode::BAD_REQUEST, "bad_request", &detail),
-    };
-    // Also check the original `Host`: a browser on the proxy's machine can set `X-Forwarded-Host` itself.
-    let hosts = policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
-    let is_public = request.uri().path() == CLIENT_MODULE;
-    if !is_public
-        && let Some(hint) = policy.browser_restriction(peer(&request))
-        && let Err(refusal) = policy.allowed.check(&request, &hosts)
-    {
-        let hint = if matches!(refusal, Refusal::CrossSite) { "" } else { hint };
-        let detail = format!("{refusal}{hint}");
-        log.report(&detail);
-        return problem(StatusCode::FORBIDDEN, refusal.code(), &detail);
-    }
-    request.extensions_mut().insert(hosts);
-    let visit = if is_public { None } else { pages.prepare(&mut request) };
+/// What the response to an admitted request needs.
+pub(super) struct Admitted {
+    /// The client's address, which a trusted proxy may have reported.
+    peer: Option<SocketAddr>,
+    visit: Option<Visit>,
+    is_public: bool,
+    is_script: bool,
+}
 
-    let is_script = request.headers().contains_key("x-requested-with");
-    let mut response = logins::audit(stats, peer(&request), next.run(request)).await;
-    if let Some(visit) = visit {
-        visit.decorate(response.headers_mut());
-    } else if is_public {
-        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+impl ListenerPolicy {
+    /// Normalizes a request from the socket address `peer`, or refuses it. Only a request for the router
+    /// (`is_routed`) gets the extension with its unlisted hosts.
+    pub(super) fn admit(
+        &self,
+        request: &mut Request,
+        mut peer: Option<SocketAddr>,
+        is_routed: bool,
+    ) -> Result<Admitted, Box<Response>> {
+        let Self { policy, pages, log, tls, .. } = self;
+        let normalized = policy.proxies.normalize(request, &mut peer, *tls);
+        let replaced_host =
+            normalized.map_err(|detail| problem(StatusCode::BAD_REQUEST, "bad_request", &detail))?;
+        // Also check the original `Host`: a browser on the proxy's machine can set `X-Forwarded-Host` itself.
+        let hosts =
+            || policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
+        let is_public = request.uri().path() == CLIENT_MODULE;
+        if !is_public
+            && is_browser(request.headers())
+            && let Some(hint) = policy.browser_restriction(peer)
+            && let Err(refusal) = policy.allowed.check(request, &hosts())
+        {
+            let hint = if matches!(refusal, Refusal::CrossSite) { "" } else { hint };
+            let detail = format!("{refusal}{hint}");
+            log.report(&detail);
+            return Err(Box::new(problem(StatusCode::FORBIDDEN, refusal.code(), &detail)));
+        }
+        if is_routed {
+            let hosts = hosts();
+            request.extensions_mut().insert(hosts);
+        }
+        let visit = if is_public { None } else { pages.prepare(request) };
+        Ok(Admitted { peer, visit, is_public, is_script: request.headers().contains_key(REQUESTED_WITH) })
     }
-    if is_script && offers_basic(&response) {
-        // A browser would answer with its own login dialog instead of passing the 401 to the page.
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+
+    /// Runs the route of an admitted request for as long as its login is valid, and completes its response.
+    pub(super) async fn respond(
+        &self,
+        admitted: Admitted,
+        route: impl Future<Output = Response> + Unpin,
+    ) -> Response {
+        let mut response = logins::audit(&self.stats, admitted.peer, route).await;
+        if let Some(visit) = admitted.visit {
+            visit.decorate(response.headers_mut());
+        } else if admitted.is_public {
+            response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        }
+        if admitted.is_script && offers_basic(&response) {
+            // A browser would answer with its own login dialog instead of passing the 401 to the page.
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if is_event_stream(response.headers()) {
+            // nginx buffers responses unless told otherwise.
+            response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+        }
+        response
     }
-    if is_event_stream(response.headers()) {
-        // nginx buffers responses unless told otherwise.
-        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-    }
-    response
 }
 
 fn offers_basic(response: &Response) -> bool {
     let mut challenges = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
     challenges.any(|challenge| challenge.to_str().is_ok_and(|text| text.contains("Basic ")))
-}
-
-fn peer(request: &Request) -> Option<SocketAddr> {
-    request.extensions().get().map(|ConnectInfo(peer)| *peer)
 }
