@@ -57,11 +57,14 @@ pub(super) struct TokenAccount {
     pub(super) token: Token,
     pub(super) digest: Arc<str>,
     principal: OnceLock<Principal>,
+    /// The principal with its validator, which all logins share.
+    pub(super) login: OnceLock<Principal>,
 }
 
 impl TokenAccount {
     pub(super) fn new(token: Token, digest: &str, principal: Option<Principal>) -> Self {
-        Self { token, digest: digest.into(), principal: principal.map(OnceLock::from).unwrap_or_default() }
+        let principal = principal.map(OnceLock::from).unwrap_or_default();
+        Self { token, digest: digest.into(), principal, login: OnceLock::new() }
     }
 
     pub(super) fn principal(&self) -> &Principal {

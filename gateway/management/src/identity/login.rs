@@ -9,9 +9,9 @@ use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use tokio::sync::watch;
 
 use super::GUEST;
-use super::account::{TokenAccount, UserAccount};
+use super::account::UserAccount;
 use super::limits::PASSWORD_BYTES_MAX;
-use super::password::digest;
+use super::password::with_digest;
 use super::service::Identity;
 
 const ANONYMOUS: &str = "anonymous";
@@ -92,7 +92,7 @@ impl Identity {
         let directory = self.directory();
         let anonymous = anonymous && directory.allows_anonymous();
         let principal = match credentials {
-            Credentials::Anonymous if anonymous => Some(self.built_in(ANONYMOUS, Basis::Anonymous)),
+            Credentials::Anonymous if anonymous => Some(self.anonymous_login()),
             Credentials::Anonymous => return Err(LoginError::Required),
             Credentials::Password { user, password } if !directory.has_credentials() => {
                 (anonymous && user == GUEST && password.0 == GUEST)
@@ -113,11 +113,7 @@ impl Identity {
                     .filter(is_unchanged)
                     .map(|now| self.user_login(now))
             }
-            // The time of a lookup by digest says nothing about the secret.
-            Credentials::Token(secret) => directory
-                .token_with_digest(&digest(&secret.0))
-                .filter(|account| !account.is_expired(now_ms()))
-                .map(|account| self.token_login(account)),
+            Credentials::Token(secret) => self.token_login(&secret.0),
             Credentials::Certificate(name) => directory.account(name).map(|account| self.user_login(account)),
         };
         principal.ok_or(LoginError::Refused)
@@ -131,8 +127,18 @@ impl Identity {
         self.issue(account.principal().clone(), Basis::User { password_id: Arc::clone(&account.password_id) })
     }
 
-    fn token_login(&self, account: &TokenAccount) -> Principal {
-        self.issue(account.principal().clone(), Basis::Token { digest: Arc::clone(&account.digest) })
+    fn anonymous_login(&self) -> Principal {
+        self.anonymous_login.get_or_init(|| self.built_in(ANONYMOUS, Basis::Anonymous)).clone()
+    }
+
+    fn token_login(&self, secret: &str) -> Option<Principal> {
+        let directory = self.directory();
+        // The time of a lookup by digest says nothing about the secret.
+        let account = with_digest(secret, |digest| directory.token_with_digest(digest))
+            .filter(|account| !account.is_expired(now_ms()))?;
+        let issue =
+            || self.issue(account.principal().clone(), Basis::Token { digest: Arc::clone(&account.digest) });
+        Some(account.login.get_or_init(issue).clone())
     }
 
     fn issue(&self, principal: Principal, basis: Basis) -> Principal {
@@ -147,6 +153,13 @@ impl Authenticator for Identity {
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(self.login(credentials, anonymous))
+    }
+
+    fn authenticate_now(&self, token: Option<&str>, anonymous: bool) -> Option<Principal> {
+        match token {
+            Some(secret) => self.token_login(secret),
+            None => (anonymous && self.allows_anonymous()).then(|| self.anonymous_login()),
+        }
     }
 
     fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {

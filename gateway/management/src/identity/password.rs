@@ -212,7 +212,14 @@ pub(super) fn random_bytes<const N: usize>() -> [u8; N] {
 
 /// Returns the SHA-256 of a secret in base64, by which tokens are stored and looked up.
 pub(super) fn digest(secret: &str) -> String {
-    STANDARD.encode(Sha256::digest(secret))
+    with_digest(secret, str::to_owned)
+}
+
+/// Passes the [`digest`] of a secret to `read`, without allocating.
+pub(super) fn with_digest<T>(secret: &str, read: impl FnOnce(&str) -> T) -> T {
+    let mut text = [0; 44];
+    STANDARD.encode_slice(Sha256::digest(secret), &mut text).expect("32 bytes take 44 characters");
+    read(std::str::from_utf8(&text).expect("base64 is ASCII"))
 }
 
 impl fmt::Debug for PasswordHash {

@@ -49,6 +49,8 @@ pub trait Cluster: Send + Sync {
 pub struct Identity {
     pub(super) this: Weak<Self>,
     pub(super) hasher: Hasher,
+    /// The principal that all anonymous logins share.
+    pub(super) anonymous_login: OnceLock<Principal>,
     directory: ArcSwap<Directory>,
     /// Notified after each new directory.
     changed: watch::Sender<()>,
@@ -71,6 +73,7 @@ impl Identity {
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             hasher: Hasher::new(),
+            anonymous_login: OnceLock::new(),
             directory: ArcSwap::from_pointee(Directory::new(Arc::new(configured))),
             changed: watch::Sender::new(()),
             store: Mutex::default(),

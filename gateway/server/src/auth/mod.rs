@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError, now_ms};
 use framegate_broker::Principal;
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::watch;
@@ -68,6 +68,16 @@ impl Logins {
         Arc::clone(&self.jwt).refresh_keys()
     }
 
+    /// Applies `identify_publishers` to a login with credentials.
+    fn identify(&self, principal: Principal) -> Principal {
+        // Setting the identity copies the principal.
+        if self.identifies_publishers.load(Ordering::Relaxed) && principal.publisher_identity().is_none() {
+            principal.with_publisher_identity()
+        } else {
+            principal
+        }
+    }
+
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
         match credentials {
             Credentials::Password { password, .. } if self.jwt.recognizes(&password.0) => {
@@ -96,10 +106,23 @@ impl Authenticator for Logins {
                 Some(supplied) => supplied.authenticate(credentials, anonymous).await?,
                 None => self.login(credentials, anonymous).await?,
             };
-            let is_identified = self.identifies_publishers.load(Ordering::Relaxed)
-                && !matches!(credentials, Credentials::Anonymous);
-            Ok(if is_identified { principal.with_publisher_identity() } else { principal })
+            Ok(if matches!(credentials, Credentials::Anonymous) {
+                principal
+            } else {
+                self.identify(principal)
+            })
         })
+    }
+
+    fn authenticate_now(&self, token: Option<&str>, anonymous: bool) -> Option<Principal> {
+        let principal = match &self.supplied {
+            Some(supplied) => supplied.authenticate_now(token, anonymous),
+            // The cache holds no stored token, so it may come first, which saves the hash of a long JWT.
+            None => token
+                .and_then(|token| self.jwt.cached_login(token, now_ms()))
+                .or_else(|| self.identity.authenticate_now(token, anonymous)),
+        }?;
+        Some(if token.is_none() { principal } else { self.identify(principal) })
     }
 
     fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {

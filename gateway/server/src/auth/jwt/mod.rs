@@ -10,6 +10,7 @@ mod scopes;
 mod settings;
 mod sign;
 mod token;
+mod verified;
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -19,7 +20,7 @@ use arc_swap::ArcSwapOption;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::connections::LogLimit;
-use framegate_adaptor_api::{LoginError, now_ms};
+use framegate_adaptor_api::{Authenticator as _, LoginError, now_ms};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use framegate_management::identity::Identity;
 use tokio::time::sleep;
@@ -32,6 +33,7 @@ pub(super) use self::scopes::topic_reader;
 pub(super) use self::settings::JwtSettings;
 pub(crate) use self::sign::JwtCommand;
 use self::token::{Token, malformed};
+use self::verified::{Basis, Verified, VerifiedTokens};
 
 /// After a burst, at most one warning about an ignored scope is logged in this time.
 const SCOPE_WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -42,6 +44,7 @@ pub(super) struct JwtLogins {
     settings: ArcSwapOption<JwtSettings>,
     identity: Arc<Identity>,
     recent: RecentLogins,
+    verified: VerifiedTokens,
     scope_warnings: LogLimit,
 }
 
@@ -49,7 +52,8 @@ impl JwtLogins {
     pub(super) fn new(settings: Option<JwtSettings>, identity: Arc<Identity>) -> Arc<Self> {
         let settings = ArcSwapOption::new(settings.map(Arc::new));
         let scope_warnings = LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST);
-        Arc::new(Self { settings, identity, recent: RecentLogins::default(), scope_warnings })
+        let (recent, verified) = (RecentLogins::default(), VerifiedTokens::default());
+        Arc::new(Self { settings, identity, recent, verified, scope_warnings })
     }
 
     /// Replaces the settings. Keys that were fetched from the same URL stay valid until the next fetch.
@@ -79,8 +83,37 @@ impl JwtLogins {
         self.settings.load().is_some() && (secret.starts_with("eyJ") || secret.split('.').count() == 3)
     }
 
+    /// Returns the login of a token that has been verified before, if a verification would accept it now.
+    pub(super) fn cached_login(&self, text: &str, now_ms: u64) -> Option<Principal> {
+        let settings = self.settings.load();
+        let basis = Basis::new(settings.as_ref()?, &self.identity);
+        let (login_id, principal) = self.verified.get(text, &basis, now_ms)?;
+        self.recent.restore(login_id, &principal, now_ms);
+        Some(principal)
+    }
+
     pub(super) async fn login(self: &Arc<Self>, text: &str) -> Result<Principal, LoginError> {
+        if let Some(principal) = self.cached_login(text, now_ms()) {
+            return Ok(principal);
+        }
         let settings = self.settings.load_full().ok_or(LoginError::Refused)?;
+        // Taken first, so that a change during the verification outdates its result.
+        let basis = Basis::new(&settings, &self.identity);
+        let (login_id, principal) = self.verify(&settings, text).await?;
+        // A stored token of the same text takes precedence as a bearer token.
+        if self.identity.authenticate_now(Some(text), false).is_none() {
+            let verified = Verified { login_id, principal: principal.clone(), basis, at_ms: now_ms() };
+            self.verified.insert(text, verified);
+        }
+        Ok(principal)
+    }
+
+    /// Checks a token and compiles its scopes. Also returns the id of the login in `recent`.
+    async fn verify(
+        self: &Arc<Self>,
+        settings: &JwtSettings,
+        text: &str,
+    ) -> Result<(Digest, Principal), LoginError> {
         let token = Token::parse(text.trim_ascii())?;
         let key = settings.signer(&token, &self.identity).await?;
         let (claims, section) = (token.claims()?, &settings.section);
@@ -96,7 +129,7 @@ impl JwtLogins {
         login.extend(public_topics.iter().flat_map(|topic| [&b"\0"[..], topic.as_bytes()]));
         let login_id = digest(login.concat());
         if let Some(principal) = self.recent.get(&user, &login_id) {
-            return Ok(principal);
+            return Ok((login_id, principal));
         }
         if let Some((scope, problem)) = &scopes.ignored
             && let Some(suppressed) = self.scope_warnings.acquire()
@@ -114,7 +147,7 @@ impl JwtLogins {
             .with_publisher_identity()
             .with_validator(Arc::new(validator));
         self.recent.insert(login_id, principal.clone(), now_ms());
-        Ok(principal)
+        Ok((login_id, principal))
     }
 
     /// Returns the existing vhosts that scopes select by a pattern.
@@ -157,9 +190,10 @@ struct Validator {
 impl LoginValidator for Validator {
     fn revocation(&self, _: &Principal, vhost: &str) -> Option<Revocation> {
         let logins = self.logins.upgrade()?;
-        let trusted = logins.settings.load_full().filter(|settings| {
-            settings.rules_id == self.rules_id && !settings.find_keys(|key| key.digest == self.key).is_empty()
-        });
+        let trusted = logins
+            .settings
+            .load_full()
+            .filter(|settings| settings.rules_id == self.rules_id && settings.has_key(&self.key));
         let Some(settings) = trusted else { return Some(Revocation::CredentialsChanged) };
         let (now, then) = (&settings.public_topics, &self.public_topics);
         if !Arc::ptr_eq(now, then) && then.iter().any(|topic| !now.contains(topic)) {

@@ -33,6 +33,13 @@ impl RecentLogins {
         table.by_user.get(user)?.iter().find(|(known, _)| known == id).map(|(_, login)| login.clone())
     }
 
+    /// Adds a login again if others have displaced it.
+    pub(super) fn restore(&self, id: Digest, principal: &Principal, now_ms: u64) {
+        if self.get(principal.name(), &id).is_none() {
+            self.insert(id, principal.clone(), now_ms);
+        }
+    }
+
     pub(super) fn unexpired(&self, user: &str, now_ms: u64) -> Vec<Principal> {
         let table = self.lock();
         let logins = Name::new(user).ok().and_then(|user| table.by_user.get(&user)).into_iter().flatten();

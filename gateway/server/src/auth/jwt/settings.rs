@@ -57,7 +57,12 @@ impl JwtSettings {
         json!([self.rules_id, keys, self.section.jwks_url])
     }
 
-    pub(super) fn find_keys(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<Arc<Key>> {
+    pub(super) fn has_key(&self, digest: &Digest) -> bool {
+        let is_in = |keys: &[Arc<Key>]| keys.iter().any(|key| key.digest == *digest);
+        is_in(&self.keys) || self.jwks.as_ref().is_some_and(|jwks| is_in(&jwks.keys()))
+    }
+
+    fn find_keys(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<Arc<Key>> {
         let fetched = self.jwks.as_ref().map(|jwks| jwks.keys()).unwrap_or_default();
         self.keys.iter().chain(fetched.iter()).filter(|key| is_wanted(key)).cloned().collect()
     }
