@@ -108,8 +108,8 @@ impl Codec {
     pub(crate) fn decode(&self, event: &Event, now_ms: u64) -> Result<Inbound, AdaptError> {
         let fields = [(NOW_MS, WireField::Number(now_ms))];
         let inbound = self.adaptor.decode(WireRef::default().with_fields(&fields).with_context(event))?;
-        for attribute in &event.attributes {
-            match attribute.name.as_str() {
+        for attribute in event.attributes.iter() {
+            match attribute.name {
                 SOURCE | DATASCHEMA if !attribute.value.is_ascii() => self.counters.iri_values.add(1),
                 name @ (EMTTL | "expirytime") if inbound.ttl_ms.is_none() => {
                     self.warn_ignored(name, "the value is malformed, so the event does not expire");

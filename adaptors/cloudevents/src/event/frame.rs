@@ -1,6 +1,8 @@
 //! Conversion of a validated event to a frame.
 
-use framegate_frame::names::{DATACONTENTTYPE, DATASCHEMA, ID, SOURCE, SPECVERSION, SUBJECT, TIME, TYPE};
+use framegate_frame::names::{
+    CONTEXT, DATACONTENTTYPE, DATASCHEMA, ID, SOURCE, SPECVERSION, SUBJECT, TIME, TYPE,
+};
 use framegate_frame::{Frame, FrameError, Limits, Private};
 
 use super::hints;
@@ -16,10 +18,11 @@ pub(crate) fn to_frame(event: &Event, limits: &Limits) -> Result<Frame, FrameErr
     // Other protocols need the content type that the JSON format only implies. The private attribute records
     // that the publisher omitted it.
     let implied = matches!(event.data, Data::Json(_)).then_some("application/json");
-    let pairs: Vec<(&str, &str)> = event
+    let extensions: Vec<(&str, &str)> = event
         .attributes
         .iter()
-        .map(|attribute| (attribute.name.as_str(), attribute.value.as_str()))
+        .filter(|attribute| !CONTEXT.contains(&attribute.name))
+        .map(|attribute| (attribute.name, attribute.value))
         .collect();
     let view = framegate_frame::Event {
         private: hints.as_deref().map(|text| Private::bytes(NAME, text.as_bytes())),
@@ -31,7 +34,7 @@ pub(crate) fn to_frame(event: &Event, limits: &Limits) -> Result<Frame, FrameErr
         dataschema: event.get(DATASCHEMA),
         subject: event.get(SUBJECT),
         time: event.get(TIME),
-        extensions: pairs.as_slice().into(),
+        extensions: extensions.as_slice().into(),
         data: event.data.bytes(),
     };
     view.to_frame(limits)

@@ -75,7 +75,7 @@ pub(crate) fn write(event: &Event) -> Option<String> {
     if !matches!(event.data, Data::Absent) && event.data.bytes().is_empty() {
         text.push('e');
     }
-    for attribute in &event.attributes {
+    for attribute in event.attributes.iter() {
         let letter = match attribute.scalar {
             Scalar::Text => continue,
             Scalar::Integer => 'i',
@@ -83,7 +83,7 @@ pub(crate) fn write(event: &Event) -> Option<String> {
         };
         text.push(';');
         text.push(letter);
-        text.push_str(&attribute.name);
+        text.push_str(attribute.name);
     }
     (!text.is_empty()).then_some(text)
 }

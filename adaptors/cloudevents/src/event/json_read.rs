@@ -3,6 +3,7 @@
 //! Data keeps its exact source text. Duplicate members are rejected, so that a filter and a consumer cannot
 //! see different values.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine;
@@ -15,10 +16,14 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::attribute_list::AttributeList;
 use super::error::{EventError, Location, Violations};
-use super::model::{Attribute, Data, Event, Scalar};
+use super::model::{Data, Event, Scalar};
 use super::rules::integer_text;
 use crate::limits::MEMBERS_MAX;
+
+/// Up to this many names, comparing all pairs is cheaper than sorting a copy.
+const PAIRWISE_MEMBERS_MAX: usize = 16;
 
 /// Parses one event, skipping a byte order mark.
 pub(crate) fn read_event(text: &Bytes) -> Result<Event, EventError> {
@@ -72,7 +77,12 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], pointer: &str) -> Result<T, Eve
 }
 
 /// The members of a JSON object in order, with unparsed values.
-struct Members<'a>(Vec<(String, &'a RawValue)>);
+struct Members<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+
+/// A JSON string, which is borrowed unless it contains escapes.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for Members<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -87,11 +97,11 @@ impl<'de> Deserialize<'de> for Members<'de> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut members = Vec::with_capacity(12);
-                while let Some(member) = map.next_entry::<String, &'de RawValue>()? {
+                while let Some((Text(name), value)) = map.next_entry::<Text<'de>, &'de RawValue>()? {
                     if members.len() == MEMBERS_MAX {
                         return Err(serde::de::Error::custom("too many members"));
                     }
-                    members.push(member);
+                    members.push((name, value));
                 }
                 Ok(Members(members))
             }
@@ -103,7 +113,11 @@ impl<'de> Deserialize<'de> for Members<'de> {
 
 impl Members<'_> {
     fn duplicates(&self) -> Vec<&str> {
-        let mut names: Vec<&str> = self.0.iter().map(|(name, _)| name.as_str()).collect();
+        let is_repeated = |at: usize| self.0[..at].iter().any(|(earlier, _)| *earlier == self.0[at].0);
+        if self.0.len() <= PAIRWISE_MEMBERS_MAX && !(0..self.0.len()).any(is_repeated) {
+            return Vec::new();
+        }
+        let mut names: Vec<&str> = self.0.iter().map(|(name, _)| &**name).collect();
         names.sort_unstable();
         let mut duplicates: Vec<&str> =
             names.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
@@ -118,22 +132,20 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
     for name in members.duplicates() {
         violations.add(location(name), "appears twice");
     }
-    let mut attributes = Vec::with_capacity(members.0.len());
+    let mut attributes = AttributeList::new();
     let (mut data, mut base64) = (None, None);
     for (name, value) in members.0 {
-        match name.as_str() {
+        match &*name {
             "data" => data = Some(value.get()),
             "data_base64" => base64 = Some(value.get()),
             _ => match read_scalar(&name, value.get()) {
-                Ok(Some((value, scalar))) => attributes.push(Attribute { name, value, scalar }),
+                Ok(Some((value, scalar))) => attributes.push(&name, &value, scalar),
                 Ok(None) => {}
                 Err(detail) => violations.add(location(&name), detail),
             },
         }
     }
-    let content_type =
-        attributes.iter().find(|attribute| attribute.name == DATACONTENTTYPE).map(|a| a.value.as_str());
-    let class = content_type.map_or(MediaClass::Json, MediaClass::of);
+    let class = attributes.get(DATACONTENTTYPE).map_or(MediaClass::Json, MediaClass::of);
     let data = match (data, base64.filter(|value| *value != "null")) {
         (Some(_), Some(_)) => {
             violations.add(location("data_base64"), "and data are mutually exclusive");
@@ -165,18 +177,20 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
 }
 
 /// Returns an attribute's canonical string and type, or `None` for `null`, which means unset.
-fn read_scalar(name: &str, value: &str) -> Result<Option<(String, Scalar)>, &'static str> {
+fn read_scalar<'a>(name: &str, value: &'a str) -> Result<Option<(Cow<'a, str>, Scalar)>, &'static str> {
     let is_context_attribute = framegate_frame::names::CONTEXT.contains(&name);
     match value.bytes().next() {
         Some(b'"') => serde_json::from_str(value)
-            .map(|text| Some((text, Scalar::Text)))
+            .map(|Text(text)| Some((text, Scalar::Text)))
             .map_err(|_| "has a lone surrogate or an illegal escape"),
         Some(b'n') => Ok(None),
         _ if is_context_attribute => Err("is not a string"),
-        Some(b't' | b'f') => Ok(Some((value.to_owned(), Scalar::Boolean))),
+        Some(b't' | b'f') => Ok(Some((value.into(), Scalar::Boolean))),
         Some(b'{') => Err("must be a string, integer or boolean, not an object"),
         Some(b'[') => Err("must be a string, integer or boolean, not an array"),
-        _ => integer_text(value).map(|text| Some((text, Scalar::Integer))).ok_or("is not a 32-bit integer"),
+        _ => integer_text(value)
+            .map(|text| Some((text.into(), Scalar::Integer)))
+            .ok_or("is not a 32-bit integer"),
     }
 }
 

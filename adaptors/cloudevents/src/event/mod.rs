@@ -1,5 +1,6 @@
 //! The CloudEvents data model, its validation, and its JSON and binary-mode encodings.
 
+mod attribute_list;
 mod attributes;
 mod binary;
 mod chunks;
@@ -14,6 +15,7 @@ mod rules;
 mod time;
 mod uri;
 
+pub(crate) use attribute_list::AttributeList;
 pub(crate) use attributes::{AttributeVisitor, hints_of, scalar_of, visit};
 pub(crate) use binary::{BinaryFormat, HeaderEncoding};
 pub(crate) use chunks::DataChunks;
@@ -22,7 +24,7 @@ pub(crate) use frame::{EVENT_LIMITS, to_frame};
 pub(crate) use hints::Hints;
 pub(crate) use json_read::{BatchError, read_batch, read_event};
 pub(crate) use json_write::{BareData, DataFormat, JsonFormat, LogPosition, Receipt, join_batch, media_type};
-pub(crate) use model::{Attribute, Data, Event, Scalar};
+pub(crate) use model::{Data, Event, Scalar};
 pub(crate) use rules::check_value;
 pub(crate) use time::{format_time, to_unix_ms};
 

@@ -8,6 +8,7 @@ use framegate_frame::names::{CONTENTENCODING, DATACONTENTTYPE, EMTTL, is_user_he
 use serde_json::value::RawValue;
 
 use super::EventError;
+use super::attribute_list::{Attribute, AttributeList};
 use super::error::{Location, Violations};
 use super::json_read::bom_len;
 use super::rules::{REQUIRED, check_name, check_value};
@@ -18,14 +19,6 @@ pub(crate) enum Scalar {
     Text,
     Integer,
     Boolean,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Attribute {
-    pub(crate) name: String,
-    /// The canonical string form.
-    pub(crate) value: String,
-    pub(crate) scalar: Scalar,
 }
 
 /// The event data, distinguished by its wire representation.
@@ -53,56 +46,46 @@ impl Data {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Event {
     /// In publish order, without duplicates or reserved names.
-    pub(crate) attributes: Vec<Attribute>,
+    pub(crate) attributes: AttributeList,
     pub(crate) data: Data,
 }
 
 impl Event {
     /// Validates the attributes and removes reserved ones. `location` locates an attribute in the request.
     pub(crate) fn validate(
-        attributes: Vec<Attribute>,
+        attributes: AttributeList,
         data: Data,
         location: &dyn Fn(&str) -> Location,
         mut violations: Violations,
     ) -> Result<Self, EventError> {
-        for attribute in &attributes {
-            if let Err(detail) = check_name(&attribute.name) {
-                violations.add(location(&attribute.name), detail);
-            } else if let Err(detail) = check_value(&attribute.name, &attribute.value) {
-                violations.add(location(&attribute.name), detail);
+        for Attribute { name, value, .. } in attributes.iter() {
+            if let Err(detail) = check_name(name).and_then(|()| check_value(name, value)) {
+                violations.add(location(name), detail);
             }
         }
         for name in REQUIRED {
             // An attribute that failed to parse has already been reported.
-            if !attributes.iter().any(|attribute| attribute.name == name) && !violations.has(&location(name))
-            {
+            if attributes.get(name).is_none() && !violations.has(&location(name)) {
                 violations.add(location(name), "is missing");
             }
         }
         let mut event = Self { attributes, data };
         // A forwarded event must not keep the topic from which it was received. The broker removes a client's
         // `framegateuser` too, but not from a structured event that is unwrapped at delivery.
-        event.attributes.retain(|Attribute { name, .. }| {
-            !is_reserved_from_clients(name) && name != TOPIC && !is_user_header(name)
-        });
+        event
+            .attributes
+            .retain(|name| !is_reserved_from_clients(name) && name != TOPIC && !is_user_header(name));
         violations.into_result(event)
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.attributes
-            .iter()
-            .find(|attribute| attribute.name == name)
-            .map(|attribute| attribute.value.as_str())
+        self.attributes.get(name)
     }
 
     /// Adds a string attribute unless the event already has one with this name.
     pub(crate) fn set_default(&mut self, name: &str, value: &str) {
         if self.get(name).is_none() {
-            self.attributes.push(Attribute {
-                name: name.to_owned(),
-                value: value.to_owned(),
-                scalar: Scalar::Text,
-            });
+            self.attributes.push(name, value, Scalar::Text);
         }
     }
 

@@ -43,6 +43,10 @@ pub(crate) fn check_value(name: &str, value: &str) -> Result<(), &'static str> {
 
 /// Rejects control characters and noncharacters. A `str` cannot contain lone surrogates.
 pub(crate) fn check_char_rules(value: &str) -> Result<(), &'static str> {
+    // Without an early exit, the compiler checks many bytes at once.
+    if value.bytes().fold(true, |is_printable, byte| is_printable & matches!(byte, b' '..=b'~')) {
+        return Ok(());
+    }
     for character in value.chars() {
         let code = u32::from(character);
         if code < 0x20 || (0x7F..=0x9F).contains(&code) {

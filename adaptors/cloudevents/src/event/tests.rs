@@ -116,7 +116,7 @@ fn reserved_attributes_are_removed_and_null_is_absent() {
     let event = read(
         r#""empopck":"x","emmqoffset":"1","emmqpartition":"1","emorigin":"m","subject":null,"ext":null"#,
     );
-    assert_eq!(event.unwrap().attributes.len(), 4);
+    assert_eq!(event.unwrap().attributes.iter().len(), 4);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use axum::body::Body;
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -22,6 +22,14 @@ pub(crate) fn typed_response(content_type: &'static str, body: impl Into<Body>) 
 pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
     let mut response = typed_response("application/json", body.to_string());
     *response.status_mut() = status;
+    response
+}
+
+/// Returns a 202 response with a JSON body. `headers` is an empty map, whose allocations are reused.
+pub(crate) fn accepted_response(mut headers: HeaderMap, json: Bytes) -> Response<Body> {
+    headers.insert(header::CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
+    let mut response = Response::new(json.into());
+    (*response.status_mut(), *response.headers_mut()) = (StatusCode::ACCEPTED, headers);
     response
 }
 

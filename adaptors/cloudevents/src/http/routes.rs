@@ -239,7 +239,7 @@ async fn request_reply(
     };
     let wait = call::wait(&headers);
     extend_timeout(wait);
-    call::call(client, *event, wait, &codec, context.http.stopping.clone()).await
+    call::call(client, event, wait, &codec, context.http.stopping.clone()).await
 }
 
 /// Responds to `OPTIONS`. One request may be both a webhook handshake and a CORS preflight.

@@ -42,12 +42,9 @@ fn key(scope: &[&str], target: &Target, identity: &[&str]) -> [u8; 16] {
 }
 
 fn content(event: &Event, with_id: bool) -> u64 {
-    let mut pairs: Vec<(&str, &str)> = event
-        .attributes
-        .iter()
-        .map(|attribute| (attribute.name.as_str(), attribute.value.as_str()))
-        .filter(|(name, _)| !PER_ATTEMPT.contains(name) && (with_id || *name != ID))
-        .collect();
+    let mut pairs: Vec<(&str, &str)> =
+        event.attributes.iter().map(|attribute| (attribute.name, attribute.value)).collect();
+    pairs.retain(|(name, _)| !PER_ATTEMPT.contains(name) && (with_id || *name != ID));
     pairs.sort_unstable();
     let mut hash = Sha256::new();
     for (name, value) in pairs {

@@ -1,12 +1,14 @@
 //! Parsing of binary-mode headers (CloudEvents HTTP binding, section 3.1.3.2).
 
+use std::borrow::Cow;
+
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use framegate_frame::names::{DATACONTENTTYPE, ID, SOURCE, SPECVERSION, TYPE};
 
 use crate::codec::Codec;
-use crate::event::{Attribute, Data, Event, EventError, Location, Scalar, Violations};
+use crate::event::{AttributeList, Data, Event, EventError, Location, Scalar, Violations};
 
 const PREFIX: &str = "ce-";
 
@@ -20,8 +22,12 @@ pub(crate) enum BodyKind {
 }
 
 pub(crate) fn classify(headers: &HeaderMap) -> BodyKind {
-    let is_present = |name: &&str| headers.contains_key(format!("{PREFIX}{name}"));
-    if [SPECVERSION, ID, SOURCE, TYPE].iter().any(is_present) { BodyKind::Event } else { BodyKind::Plain }
+    let mut attributes = headers.keys().filter_map(|name| name.as_str().strip_prefix(PREFIX));
+    if attributes.any(|name| matches!(name, SPECVERSION | ID | SOURCE | TYPE)) {
+        BodyKind::Event
+    } else {
+        BodyKind::Plain
+    }
 }
 
 /// Parses an event in binary mode.
@@ -32,10 +38,9 @@ pub(crate) fn read_binary(
     strict: bool,
 ) -> Result<Event, EventError> {
     let mut violations = Violations::default();
-    let mut attributes = read_attributes(codec, headers, strict, &mut violations);
-    if let Some(value) = content_type(headers, &mut violations) {
-        attributes.push(Attribute { name: DATACONTENTTYPE.to_owned(), value, scalar: Scalar::Text });
-    }
+    let mut attributes = AttributeList::new();
+    read_attributes(codec, headers, strict, &mut attributes, &mut violations);
+    read_content_type(headers, &mut attributes, &mut violations);
     let data = if body.is_empty() { Data::Absent } else { Data::Binary(body) };
     Event::validate(attributes, data, &header_of, violations)
 }
@@ -45,9 +50,9 @@ pub(crate) fn read_attributes(
     codec: &Codec,
     headers: &HeaderMap,
     strict: bool,
+    attributes: &mut AttributeList,
     violations: &mut Violations,
-) -> Vec<Attribute> {
-    let mut attributes = Vec::new();
+) {
     for name in headers.keys() {
         let Some(attribute) = name.as_str().strip_prefix(PREFIX) else { continue };
         if attribute == DATACONTENTTYPE {
@@ -62,25 +67,22 @@ pub(crate) fn read_attributes(
             continue;
         }
         match value {
-            Some(Ok(value)) => {
-                attributes.push(Attribute { name: attribute.to_owned(), value, scalar: Scalar::Text });
-            }
+            Some(Ok(value)) => attributes.push(attribute, &value, Scalar::Text),
             Some(Err(detail)) => violations.add(header_of(attribute), detail),
             None => {}
         }
     }
-    attributes
 }
 
-pub(crate) fn content_type(headers: &HeaderMap, violations: &mut Violations) -> Option<String> {
-    let value = headers.get(CONTENT_TYPE)?;
-    match std::str::from_utf8(value.as_bytes()) {
-        Ok(text) if !text.trim().is_empty() => Some(text.trim().to_owned()),
-        Ok(_) => None,
-        Err(_) => {
-            violations.add(header_of(DATACONTENTTYPE), "is not UTF-8");
-            None
-        }
+pub(crate) fn read_content_type(
+    headers: &HeaderMap,
+    attributes: &mut AttributeList,
+    violations: &mut Violations,
+) {
+    match headers.get(CONTENT_TYPE).map(|value| std::str::from_utf8(value.as_bytes()).map(str::trim)) {
+        None | Some(Ok("")) => {}
+        Some(Ok(text)) => attributes.push(DATACONTENTTYPE, text, Scalar::Text),
+        Some(Err(_)) => violations.add(header_of(DATACONTENTTYPE), "is not UTF-8"),
     }
 }
 
@@ -96,7 +98,15 @@ pub(crate) fn header_of(attribute: &str) -> Location {
 ///
 /// Lenient mode keeps a stray `%` and reads invalid UTF-8 as Latin-1. Strict mode rejects both, as well as
 /// characters that should have been escaped.
-pub(crate) fn decode(value: &[u8], strict: bool) -> Result<String, &'static str> {
+pub(crate) fn decode(value: &[u8], strict: bool) -> Result<Cow<'_, str>, &'static str> {
+    let is_literal = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'%');
+    match std::str::from_utf8(value) {
+        Ok(text) if value.iter().all(is_literal) => Ok(text.into()),
+        _ => decode_escaped(value, strict).map(Cow::Owned),
+    }
+}
+
+fn decode_escaped(value: &[u8], strict: bool) -> Result<String, &'static str> {
     let unquoted = unquote(value, strict)?;
     let raw = match std::str::from_utf8(&unquoted) {
         Ok(text) => text.to_owned(),
@@ -186,6 +196,15 @@ mod tests {
             let input = String::from_utf8_lossy(value);
             assert_eq!(decode(value, false).as_deref().map_err(|_| ()), lenient, "lenient {input}");
             assert_eq!(decode(value, true).as_deref().map_err(|_| ()), strict, "strict {input}");
+        }
+    }
+
+    #[test]
+    fn borrowed_values_equal_decoded_ones() {
+        for value in (0..=u16::MAX).map(u16::to_be_bytes) {
+            for strict in [false, true] {
+                assert_eq!(decode(&value, strict).map(Cow::into_owned), decode_escaped(&value, strict));
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Request headers that apply to every event of a publish: trace context and `Framegate-Header`.
 
+use std::borrow::Cow;
+
 use axum::http::HeaderMap;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_frame::is_reserved_from_clients;
@@ -41,14 +43,14 @@ pub(super) fn apply(headers: &HeaderMap, event: &mut Event) -> Result<(), Proble
     Ok(())
 }
 
-fn parse_item(item: &[u8]) -> Result<(String, String), &'static str> {
+fn parse_item(item: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), &'static str> {
     let mut parts = item.splitn(2, |byte| *byte == b'=').map(|part| decode(part, false));
     let (name, value) = parts.next().zip(parts.next()).ok_or("is invalid: expected NAME=VALUE")?;
     let name = name?;
     if name.is_empty() || name.len() > HEADER_NAME_BYTES_MAX {
         return Err("is invalid: expected a name of 1 to 255 bytes");
     }
-    if CONTEXT.contains(&name.as_str()) || is_reserved_from_clients(&name) {
+    if CONTEXT.contains(&&*name) || is_reserved_from_clients(&name) {
         return Err("has a reserved name");
     }
     Ok((name, value?))

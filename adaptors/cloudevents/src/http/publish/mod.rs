@@ -9,12 +9,13 @@ mod target;
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
-use framegate_adaptor_api::Inbound;
+use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_broker::external::ExternalPosition;
-use framegate_broker::{Name, Publish, Published};
-use framegate_frame::names::{DATACONTENTTYPE, ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
+use framegate_broker::{Cursor, Dedup, Name, Publish, Published};
+use framegate_frame::names::{ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Map, Value, json};
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use self::header::{BodyKind, header_of};
@@ -22,7 +23,7 @@ pub(crate) use self::target::Target;
 use super::problem::Problem;
 use crate::codec::Codec;
 use crate::event::{
-    Attribute, BatchError, Data, Event, EventError, Location, Scalar, Violations, read_batch, read_event,
+    AttributeList, BatchError, Data, Event, EventError, Location, Scalar, Violations, read_batch, read_event,
 };
 use crate::settings::Settings;
 
@@ -42,6 +43,13 @@ impl Mode {
     /// Determines the mode from `Content-Type`. Fails with 415 for an event format other than JSON.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
         let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(Self::Binary) };
+        match value.as_bytes() {
+            b"application/cloudevents+json" => return Ok(Self::Structured),
+            other if other.is_ascii() && !has_media_prefix(other, "application/cloudevents") => {
+                return Ok(Self::Binary);
+            }
+            _ => {}
+        }
         let text = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
         let essence = text.split(';').next().unwrap_or_default().trim();
         // The batch prefix contains the structured one, so it is tested first.
@@ -88,29 +96,29 @@ pub(crate) struct PublishContext<'a> {
 /// A converted event, with the attributes that the response repeats.
 #[derive(Debug, Clone)]
 pub(crate) struct PreparedEvent {
-    pub(crate) id: String,
-    pub(crate) source: String,
+    pub(crate) attributes: AttributeList,
     pub(crate) publish: Publish,
 }
 
 /// The events in a request.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each publish an allocation")]
 pub(crate) enum Submission {
-    Single(Box<PreparedEvent>),
+    Single(PreparedEvent),
     Batch(Vec<Result<PreparedEvent, Problem>>),
 }
 
 /// Parses a request body. An invalid event in a batch fails only its own element.
 pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Result<Submission, Problem> {
     match mode {
-        Mode::Structured => Ok(Submission::Single(Box::new(prepare(context, read_event(&body)?, "")?))),
+        Mode::Structured => Ok(Submission::Single(prepare(context, read_event(&body)?, "")?)),
         Mode::Binary => {
             let strict = context.settings.strict_headers;
             if header::classify(context.headers) == BodyKind::Plain {
-                return Ok(Submission::Single(Box::new(prepare_plain(context, body)?)));
+                return Ok(Submission::Single(prepare_plain(context, body)?));
             }
             let event = header::read_binary(context.codec, context.headers, body, strict)?;
-            Ok(Submission::Single(Box::new(prepare_at(context, event, &header_of)?)))
+            Ok(Submission::Single(prepare_at(context, event, &header_of)?))
         }
         Mode::Batched => {
             let max = context.settings.batch_events_max;
@@ -157,46 +165,32 @@ fn prepare_at(
     let target = select_target(context, &event, location)?;
     let dedup = (!prefers(context.headers, "dedupe", "none"))
         .then(|| dedup::for_event(context.vhost, &target, &event));
-    let mut prepared = build_publish(context, &event, target)?;
-    prepared.publish.dedup = dedup;
-    Ok(prepared)
+    build_publish(context, event, target, dedup)
 }
 
 /// Wraps a body without CloudEvents attributes in a generated event.
 fn prepare_plain(context: &PublishContext<'_>, body: Bytes) -> Result<PreparedEvent, Problem> {
-    let key =
-        context.headers.get(IDEMPOTENCY_KEY).map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
+    let PublishContext { codec, headers, settings, .. } = *context;
+    let key = headers.get(IDEMPOTENCY_KEY).map(|key| String::from_utf8_lossy(key.as_bytes()));
     let user = utf8_percent_encode(context.user, NON_ALPHANUMERIC);
-    let mut violations = Violations::default();
-    let text = |name: &str, value: String| Attribute { name: name.to_owned(), value, scalar: Scalar::Text };
-    let mut list = vec![
-        text(SPECVERSION, "1.0".to_owned()),
-        text(ID, Uuid::now_v7().to_string()),
-        text(SOURCE, format!("/clients/{user}")),
-        text(TYPE, "framegate.plain".to_owned()),
-    ];
-    list.extend(
-        header::content_type(context.headers, &mut violations).map(|value| text(DATACONTENTTYPE, value)),
-    );
-    list.extend(header::read_attributes(
-        context.codec,
-        context.headers,
-        context.settings.strict_headers,
-        &mut violations,
-    ));
+    let (mut list, mut violations) = (AttributeList::new(), Violations::default());
+    list.push(SPECVERSION, "1.0", Scalar::Text);
+    list.push(ID, Uuid::now_v7().hyphenated().encode_lower(&mut Uuid::encode_buffer()), Scalar::Text);
+    list.push_formatted(SOURCE, format_args!("/clients/{user}"));
+    list.push(TYPE, "framegate.plain", Scalar::Text);
+    header::read_content_type(headers, &mut list, &mut violations);
+    header::read_attributes(codec, headers, settings.strict_headers, &mut list, &mut violations);
     let data = if body.is_empty() { Data::Absent } else { Data::Binary(body) };
     let mut event = Event::validate(list, data, &header_of, violations)?;
     apply_metadata_and_validate(context, &mut event)?;
     let target = select_target(context, &event, &header_of)?;
     let dedup = key.map(|key| dedup::for_plain_body(context.vhost, &target, &key, &event));
-    if let (Some(dedup), Some(id)) = (dedup, event.attributes.iter_mut().find(|a| a.name == ID)) {
+    if let Some(dedup) = dedup {
         // Derive the id from the key, so that the response to a duplicate request has the id of the stored
         // event.
-        id.value = uuid::Builder::from_custom_bytes(dedup.key).into_uuid().to_string();
+        event.attributes.replace(ID, &uuid::Builder::from_custom_bytes(dedup.key).into_uuid().to_string());
     }
-    let mut prepared = build_publish(context, &event, target)?;
-    prepared.publish.dedup = dedup.filter(|_| !prefers(context.headers, "dedupe", "none"));
-    Ok(prepared)
+    build_publish(context, event, target, dedup.filter(|_| !prefers(headers, "dedupe", "none")))
 }
 
 /// Adds the request's metadata and, with `prefer_json`, validates JSON data.
@@ -230,15 +224,13 @@ fn select_target(
 
 fn build_publish(
     context: &PublishContext<'_>,
-    event: &Event,
+    event: Event,
     target: Target,
+    dedup: Option<Dedup>,
 ) -> Result<PreparedEvent, Problem> {
-    let Inbound { frame, persistent, priority, ttl_ms, delay_ms, keys } =
-        context.codec.decode(event, context.now_ms)?;
-    let mut publish = Publish { persistent, priority, ttl_ms, delay_ms, ..target.publish(frame) };
-    publish.keys.extend(keys);
-    let text = |name| event.get(name).unwrap_or_default().to_owned();
-    Ok(PreparedEvent { id: text(ID), source: text(SOURCE), publish })
+    let mut publish = target.publish(context.codec.decode(&event, context.now_ms)?);
+    publish.dedup = dedup;
+    Ok(PreparedEvent { attributes: event.attributes, publish })
 }
 
 /// Returns whether a `Prefer` header (RFC 7240) contains `name=value`.
@@ -257,17 +249,44 @@ pub(crate) fn prefers(headers: &HeaderMap, name: &str, value: &str) -> bool {
         })
 }
 
-/// Builds the body of the 202 response for one event.
-pub(crate) fn accepted(id: &str, source: &str, published: &Published) -> Value {
-    let mut body = Map::new();
-    body.insert("id".into(), id.into());
-    body.insert("source".into(), source.into());
-    body.insert("offset".into(), published.offset.map(|offset| offset.0).into());
-    body.insert("duplicate".into(), published.duplicate.into());
-    if let Some(cursor) = published.cursor {
-        body.insert("cursor".into(), cursor.to_string().into());
+/// The body of the 202 response for one event.
+#[derive(Serialize)]
+pub(crate) struct Accepted<'a> {
+    id: &'a str,
+    source: &'a str,
+    offset: Option<u64>,
+    duplicate: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<CursorText>,
+}
+
+struct CursorText(Cursor);
+
+impl Serialize for CursorText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&self.0)
     }
-    Value::Object(body)
+}
+
+impl<'a> Accepted<'a> {
+    pub(crate) fn new(attributes: &'a AttributeList, published: &Published) -> Self {
+        Self {
+            id: attributes.get(ID).unwrap_or_default(),
+            source: attributes.get(SOURCE).unwrap_or_default(),
+            offset: published.offset.map(|offset| offset.0),
+            duplicate: published.duplicate,
+            cursor: published.cursor.map(CursorText),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        // `Bytes` needs a second allocation for a vector with spare capacity.
+        let mut buffer = std::io::Cursor::new([0; 256]);
+        match serde_json::to_writer(&mut buffer, self) {
+            Ok(()) => Bytes::copy_from_slice(&buffer.get_ref()[..buffer.position() as usize]),
+            Err(_) => json!(self).to_string().into(),
+        }
+    }
 }
 
 /// Adds the position of an event in an engine. There is no cursor until the event has been read back.

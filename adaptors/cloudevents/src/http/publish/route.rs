@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::Request as HttpRequest;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Response, StatusCode};
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{Client, now_ms};
@@ -9,16 +10,16 @@ use framegate_broker::external::EngineFailure;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId};
 use futures_util::FutureExt as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::target::{Target, publish_error};
 use super::{
-    Mode, PreparedEvent, PublishContext, Submission, accepted, batch_accepted, batch_error, partial, prefers,
+    Accepted, Mode, PreparedEvent, PublishContext, Submission, batch_accepted, batch_error, partial, prefers,
     read, with_position,
 };
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::response::json_response;
+use crate::http::response::{accepted_response, json_response};
 use crate::http::{Context, body};
 
 /// Publishes the events in a request and responds once they are stored.
@@ -29,20 +30,24 @@ pub(crate) async fn publish(
     request: HttpRequest,
     target: Option<&Target>,
 ) -> Result<Response<Body>, Problem> {
-    let (headers, submission) = read_request(context, client, query, request, target).await?;
-    let (status, body) = match submission {
-        Submission::Single(prepared) => {
-            let result = client.publish_with_position(prepared.publish).await;
-            let (published, position) = result.map_err(|error| publish_error(target, error))?;
-            let body = accepted(&prepared.id, &prepared.source, &published);
-            (StatusCode::ACCEPTED, position.into_iter().fold(body, with_position))
+    let (mut headers, submission) = read_request(context, client, query, request, target).await?;
+    let PreparedEvent { attributes, publish } = match submission {
+        Submission::Single(prepared) => prepared,
+        // Boxed, so that the future of a single event stays small.
+        Submission::Batch(events) => {
+            return publish_batch(context, client, &headers, target, events).boxed().await;
         }
-        Submission::Batch(events) if prefers(&headers, "return", "representation") => {
-            publish_valid(context, client, target, events).await?
-        }
-        Submission::Batch(events) => publish_all(client, target, events).await?,
     };
-    Ok(json_response(status, &body))
+    // The values keep the connection's read buffer from being reused. The map itself serves the response.
+    headers.clear();
+    let (published, position) =
+        client.publish_with_position(publish).await.map_err(|error| publish_error(target, error))?;
+    let accepted = Accepted::new(&attributes, &published);
+    let body = match position {
+        None => accepted.encode(),
+        Some(position) => with_position(json!(accepted), position).to_string().into(),
+    };
+    Ok(accepted_response(headers, body))
 }
 
 /// Reads and converts the request body. Also returns the request headers.
@@ -53,13 +58,12 @@ pub(crate) async fn read_request(
     request: HttpRequest,
     target: Option<&Target>,
 ) -> Result<(HeaderMap, Submission), Problem> {
-    let (parts, body) = request.into_parts();
-    let mode = Mode::from_headers(&parts.headers)?;
-    let body =
-        body::read(&parts.headers, body, mode.bytes_max(&context.settings), &context.http.budget).await?;
+    let (Parts { headers, .. }, body) = request.into_parts();
+    let mode = Mode::from_headers(&headers)?;
+    let body = body::read(&headers, body, mode.bytes_max(&context.settings), &context.http.budget).await?;
     let publish_context = PublishContext {
         codec: &context.codec,
-        headers: &parts.headers,
+        headers: &headers,
         target,
         fallback: query.get("topic"),
         vhost: &client.vhost,
@@ -68,7 +72,22 @@ pub(crate) async fn read_request(
         settings: &context.settings,
     };
     let submission = read(&publish_context, mode, body)?;
-    Ok((parts.headers, submission))
+    Ok((headers, submission))
+}
+
+async fn publish_batch(
+    context: &Context,
+    client: &Client,
+    headers: &HeaderMap,
+    target: Option<&Target>,
+    events: Vec<Result<PreparedEvent, Problem>>,
+) -> Result<Response<Body>, Problem> {
+    let (status, body) = if prefers(headers, "return", "representation") {
+        publish_valid(context, client, target, events).await?
+    } else {
+        publish_all(client, target, events).await?
+    };
+    Ok(json_response(status, &body))
 }
 
 /// Publishes a batch atomically.

@@ -1,7 +1,7 @@
 //! The destination of a publish: a topic, a queue or an exchange.
 
+use framegate_adaptor_api::Inbound;
 use framegate_broker::{Answer, BrokerError, Kind, Name, Publish};
-use framegate_frame::Frame;
 
 use crate::event::Location;
 use crate::http::problem::Problem;
@@ -24,15 +24,13 @@ impl Target {
         Ok(Self::Exchange { name: Name::declared(name)?, key })
     }
 
-    pub(super) fn publish(self, frame: Frame) -> Publish {
+    pub(super) fn publish(self, message: Inbound) -> Publish {
         let publish = match self {
-            Self::Topic(topic) => return Publish::to_topic(topic, frame),
+            Self::Topic(topic) => return message.into_topic_publish(topic),
             // `create_queue` makes the broker check the permission on the queue instead of the default
             // exchange. No queue is created, because `needs_queue` is set below.
-            Self::Queue(queue) => {
-                Publish { create_queue: true, ..Publish::new(Name::default(), queue, frame) }
-            }
-            Self::Exchange { name, key } => Publish::new(name, key, frame),
+            Self::Queue(queue) => message.into_queue_publish(queue),
+            Self::Exchange { name, key } => message.into_publish(name, key),
         };
         Publish { answer: Answer::Reply, mandatory: true, needs_queue: true, ..publish }
     }

@@ -42,7 +42,7 @@ fn parse(
 
 fn parse_single(headers: &[(&str, &str)], body: &str) -> PreparedEvent {
     match parse(headers, Some("t"), None, body).unwrap() {
-        Submission::Single(prepared) => *prepared,
+        Submission::Single(prepared) => prepared,
         other @ Submission::Batch(_) => panic!("{other:?}"),
     }
 }
@@ -126,21 +126,22 @@ fn topic_precedence_is_path_subject_query() {
 #[test]
 fn plain_body_gets_generated_attributes() {
     let prepared = parse_single(&[("content-type", "text/plain")], "hello");
-    assert_eq!((prepared.source.as_str(), prepared.id.len()), ("/clients/ann%20b", 36));
+    assert_eq!(prepared.attributes.get(SOURCE), Some("/clients/ann%20b"));
+    assert_eq!(prepared.attributes.get(ID).unwrap().len(), 36);
     let frame = &prepared.publish.frame;
     assert_eq!(
         (frame.attr("type"), frame.attr("datacontenttype"), frame.data()),
         (Some("framegate.plain"), Some("text/plain"), b"hello".as_slice())
     );
     assert_eq!(prepared.publish.dedup, None);
-    assert_ne!(parse_single(&[], "x").id, parse_single(&[], "x").id);
+    assert_ne!(parse_single(&[], "x").attributes.get(ID), parse_single(&[], "x").attributes.get(ID));
 }
 
 #[test]
 fn an_idempotency_key_identifies_a_plain_body() {
     let send = |body: &str| parse_single(&[("idempotency-key", "k")], body);
     let (a, b, other) = (send("x"), send("x"), send("y"));
-    assert_eq!((a.publish.dedup, &a.id), (b.publish.dedup, &b.id));
+    assert_eq!((a.publish.dedup, a.attributes.get(ID)), (b.publish.dedup, b.attributes.get(ID)));
     let (a, other) = (a.publish.dedup.unwrap(), other.publish.dedup.unwrap());
     assert_eq!(a.key, other.key);
     assert_ne!(a.content, other.content);
@@ -177,6 +178,26 @@ fn batch_error_lists_every_invalid_event() {
         (&body["accepted"], &body["rejected"][0]["index"], &body["rejected"][0]["status"]),
         (&json!(2), &json!(1), &json!(400))
     );
+}
+
+fn accepted(id: &str, source: &str, published: &Published) -> Value {
+    let mut attributes = AttributeList::new();
+    attributes.push(ID, id, Scalar::Text);
+    attributes.push(SOURCE, source, Scalar::Text);
+    let text = Accepted::new(&attributes, published).encode();
+    let value: Value = serde_json::from_slice(&text).unwrap();
+    assert_eq!(text, value.to_string());
+    value
+}
+
+#[test]
+fn response_keeps_its_member_order_at_every_size() {
+    let published = Published { cursor: Some("a.0:10".parse().unwrap()), ..Published::default() };
+    for id in (0..300).map(|length| "x".repeat(length) + "\"é") {
+        let expected =
+            json!({"id": id, "source": "/t", "offset": null, "duplicate": false, "cursor": "a.0:10"});
+        assert_eq!(accepted(&id, "/t", &published).to_string(), expected.to_string());
+    }
 }
 
 #[test]
