@@ -8,6 +8,7 @@ mod a2a_delivery;
 mod a2a_kills;
 mod a2a_mesh;
 mod access;
+mod allocations;
 mod amqp;
 mod amqp_captures;
 mod amqp_cross_protocol;

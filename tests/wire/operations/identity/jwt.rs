@@ -188,6 +188,26 @@ fn connection_ends_when_its_token_expires() {
     wait_until("the refusal", || (!accepts(&gateway, &token)).then_some(()));
 }
 
+/// Asserts that the verification itself refuses a token, and not the later check of a login.
+fn assert_refused_for(gateway: &Gateway, token: &str, cause: &str) {
+    let response = send(gateway, "http", &format!("Bearer {token}"), "POST /v1/topics/t/events", &json!(1));
+    assert!(response.status == 401 && response.text().contains(cause), "{}", response.text());
+}
+
+#[test]
+fn cached_token_follows_new_vhosts_and_settings() {
+    let config = hmac_config() + "scope_prefix = 'rabbitmq.'\n";
+    let gateway = start(&config);
+    let token = token(json!({"scope": "rabbitmq.write:prod-*/*"}));
+    let route = "POST /v1/topics/t/events?vhost=prod-eu";
+    let publish = || send(&gateway, "http", &format!("Bearer {token}"), route, &json!(1)).status;
+    assert_eq!([publish(), publish()], [403, 403]);
+    admin(&gateway, "PUT /vhosts/prod-eu", json!({}));
+    assert_eq!([publish(), publish()], [202, 202]);
+    reload(&gateway, &with_root(&config.replace("audience = 'framegate'", "audience = 'other'")));
+    assert_refused_for(&gateway, &token, "its audience is not");
+}
+
 #[test]
 fn public_key_is_rotated_by_reload_and_is_no_hmac_secret() {
     let dir = tempfile::tempdir().unwrap();
@@ -231,9 +251,11 @@ fn published_keys_are_cached_followed_and_kept_during_an_outage() {
 
     issuer.react(|_| Reaction::Endless(200));
     wait_until("the failure", || gateway.log().contains("cannot fetch the JWT keys").then_some(()));
-    assert!(accepts(&gateway, &old.token()));
+    let cached = old.token();
+    assert!(accepts(&gateway, &cached));
     publish_keys(&issuer, &[new.jwk()]);
     assert_closed(withdrawn, "the credentials were changed");
+    assert_refused_for(&gateway, &cached, "no key has its algorithm");
     assert!(accepts(&gateway, &new.token()) && !accepts(&gateway, &old.token()));
 }
 
