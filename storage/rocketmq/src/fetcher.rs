@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use framegate_engine::{EngineError, Partition, ReadEvent, RecordPosition};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::command::{COMMAND_BYTES_MAX, Malformed, Request, RequestCode, Response, status};
@@ -29,8 +29,6 @@ const FLAG_SUBSCRIPTION: u32 = 4;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const EMPTY_RESPONSE_DELAY: Duration = Duration::from_millis(50);
-/// Messages that follow a longer silence may belong to a queue that was truncated or created again.
-const SILENCE_MAX: Duration = Duration::from_millis(100);
 
 /// The result of one pull.
 pub(crate) struct Chunk {
@@ -57,7 +55,8 @@ struct Anchor {
     offset: u64,
     /// `None` if the broker no longer had the message.
     identity: Option<(u64, u64)>,
-    seen_at: Instant,
+    /// Whether it came with other messages, so that a response probably has room to repeat it.
+    is_small: bool,
 }
 
 impl Fetcher {
@@ -87,7 +86,8 @@ impl Fetcher {
                 Step::Failed
             });
             if let Some(Message { offset, identity, .. }) = chunk.messages.back() {
-                anchor = Some(Anchor { offset: *offset, identity: Some(*identity), seen_at: Instant::now() });
+                let is_small = chunk.messages.len() > 1;
+                anchor = Some(Anchor { offset: *offset, identity: Some(*identity), is_small });
             } else if matches!(chunk.event, Some(ReadEvent::OutOfRange(_))) {
                 anchor = None;
             }
@@ -118,7 +118,7 @@ impl Fetcher {
     }
 
     /// Pulls at the fetcher's offset. Reports an interruption first if the message before it has changed,
-    /// because the broker answers a held pull from whichever queue has the name by then.
+    /// because the broker answers each pull from whichever queue has the name by then.
     async fn pull_next(
         &self,
         is_long_poll: bool,
@@ -127,35 +127,37 @@ impl Fetcher {
         if anchor.is_none()
             && let Some(offset) = self.offset.checked_sub(1)
         {
-            *anchor =
-                Some(Anchor { offset, identity: self.identify(offset).await?, seen_at: Instant::now() });
+            *anchor = Some(Anchor { offset, identity: self.identify(offset).await?, is_small: false });
+        }
+        // Pulling the anchor again with the messages checks it without a second request.
+        if let Some(anchor) = anchor.as_ref().filter(|anchor| anchor.is_small && !is_long_poll) {
+            let response = self.pull(anchor.offset, PULL_MESSAGES_MAX, false).await?;
+            if identity_in(&response, anchor.offset)? == anchor.identity
+                && response.offset("nextBeginOffset")? > self.offset
+            {
+                return Ok(response);
+            }
         }
         let response = self.pull(self.offset, PULL_MESSAGES_MAX, is_long_poll).await?;
         if let Some(anchor) = anchor
             && response.code == status::SUCCESS
-            && anchor.seen_at.elapsed() > SILENCE_MAX
         {
             let identity = self.identify(anchor.offset).await?;
-            if identity.is_some() && identity != anchor.identity {
+            if identity != anchor.identity {
                 let (queue, event) = (self.queue.clone(), Some(ReadEvent::Interrupted(self.queue.clone())));
                 if let Some(_permit) = self.reserve(0).await {
                     let messages = VecDeque::new();
                     let _ = self.output.send(Chunk { queue, fetcher_id: self.id, messages, event, _permit });
                 }
             }
-            (anchor.identity, anchor.seen_at) = (identity, Instant::now());
+            (anchor.identity, anchor.is_small) = (identity, false);
         }
         Ok(response)
     }
 
     /// Returns the identity of the message at an offset, if the broker has one.
     async fn identify(&self, offset: u64) -> Result<Option<(u64, u64)>, EngineError> {
-        let response = self.pull(offset, 1, false).await?;
-        if response.code != status::SUCCESS {
-            return Ok(None);
-        }
-        let messages = Message::decode_all(response.body)?;
-        Ok(messages.iter().find(|message| message.offset == offset).map(|message| message.identity))
+        Ok(identity_in(&self.pull(offset, 1, false).await?, offset)?)
     }
 
     async fn pull(
@@ -221,6 +223,15 @@ impl Fetcher {
         }
         Ok(if self.offset < end { Step::Behind } else { Step::AtEnd })
     }
+}
+
+/// Returns the identity of the message at an offset, if the response has it.
+fn identity_in(response: &Response, offset: u64) -> Result<Option<(u64, u64)>, Malformed> {
+    if response.code != status::SUCCESS {
+        return Ok(None);
+    }
+    let messages = Message::decode_all(response.body.clone())?;
+    Ok(messages.iter().find(|message| message.offset == offset).map(|message| message.identity))
 }
 
 /// What a pull found.

@@ -1,16 +1,20 @@
 //! Tests that need no broker. `tests/engines` runs the engine against real ones.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use framegate_engine::{EngineError, EnginePlugin, EngineSettings, Partition, Record, TopicEngine};
+use framegate_engine::{
+    EngineError, EnginePlugin, EngineSettings, Partition, ReadEvent, Record, TopicEngine,
+};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
 
-use crate::command::Response;
+use crate::command::{RequestCode, Response};
 use crate::compression::{DECOMPRESSED_BYTES_MAX, decompress};
 use crate::message::{
     DECOMPRESSION_ERROR_HEADER, ENTRY_BYTES_MAX, FLAG_BATCH, FLAG_BORN_HOST_V6, FLAG_COMPRESSED,
@@ -317,5 +321,76 @@ async fn dropping_the_engine_in_a_task_fails_its_sends() {
         let result = send(&*engine);
         drop(engine);
         assert_eq!(result().to_string(), "the RocketMQ client was closed");
+    }
+}
+
+/// Answers as the name server and broker of one queue, four messages at a time. The queue has `old_end`
+/// messages for the first `old_pulls` pulls, and has then been created again with 100 others.
+fn serve_recreated_queue(
+    mut socket: TcpStream,
+    pulls: &AtomicUsize,
+    old_end: u64,
+    old_pulls: usize,
+) -> Option<()> {
+    loop {
+        let mut len = [0; 4];
+        socket.read_exact(&mut len).ok()?;
+        let mut request = vec![0; u32::from_be_bytes(len) as usize];
+        socket.read_exact(&mut request).ok()?;
+        let request: Value = serde_json::from_slice(&request[4..]).unwrap();
+        let (mut fields, mut body) = (json!({}), Vec::new());
+        if request["code"] == RequestCode::Pull as i32 {
+            let number = |name: &str| request["extFields"][name].as_str().unwrap().parse::<u64>().unwrap();
+            let is_old = pulls.fetch_add(1, Ordering::Relaxed) < old_pulls;
+            let (text, end) = if is_old { (b"old", old_end) } else { (b"new", 100) };
+            let next = end.min(number("queueOffset") + number("maxMsgNums").min(4));
+            for offset in number("queueOffset")..next {
+                let mut message = stored(MAGIC_V1, 0, offset, text, b"");
+                // The position in the commit log, which identifies the message.
+                message[28..31].copy_from_slice(text);
+                body.extend(message);
+            }
+            fields =
+                json!({"minOffset": "0", "maxOffset": end.to_string(), "nextBeginOffset": next.to_string()});
+        } else {
+            let address = socket.local_addr().unwrap().to_string();
+            let broker = json!({"brokerAddrs": {"0": address}, "brokerName": "a", "cluster": "c"});
+            let queues = json!({"brokerName": "a", "perm": 6, "readQueueNums": 1, "writeQueueNums": 1});
+            body = json!({"brokerDatas": [broker], "queueDatas": [queues]}).to_string().into_bytes();
+        }
+        let header = json!({"code": 0, "flag": 1, "opaque": request["opaque"], "extFields": fields});
+        let response = command(0, header.to_string().as_bytes(), &body);
+        socket.write_all(&[&(response.len() as u32).to_be_bytes(), &response[..]].concat()).ok()?;
+    }
+}
+
+#[test]
+fn a_queue_that_is_created_again_between_any_two_pulls_interrupts_the_reader() {
+    // The reader is at the end of the old queue in the first two cases, and behind it in the others.
+    for (old_end, old_pulls) in [(1, 1), (2, 1), (50, 1), (50, 3)] {
+        let (engine, listener) = open_with_listener(Duration::from_secs(30));
+        std::thread::spawn(move || {
+            let pulls = Arc::new(AtomicUsize::new(0));
+            for socket in listener.incoming().flatten() {
+                let pulls = Arc::clone(&pulls);
+                std::thread::spawn(move || serve_recreated_queue(socket, &pulls, old_end, old_pulls));
+            }
+        });
+        let queue = Route::parse("t", ROUTE).unwrap().writable[0].clone();
+        let mut reader = engine.reader(None).unwrap();
+        reader.assign(&[(queue, 0)].into()).unwrap();
+        let poll = || Some(reader.poll(100, 1 << 20, Duration::from_secs(30))).filter(|it| !it.is_empty());
+        let mut next = 0;
+        let first_other = std::iter::from_fn(poll).flatten().find(|event| {
+            let is_next = matches!(event, ReadEvent::Record(at, record)
+                if at.offset == next && record.value.as_deref() == Some(b"old"));
+            next += u64::from(is_next);
+            !is_next
+        });
+        assert!(
+            matches!(first_other, Some(ReadEvent::Interrupted(_))),
+            "{old_end} {old_pulls}: {first_other:?}"
+        );
+        assert_eq!(next, old_end.min(1 + 3 * old_pulls as u64));
     }
 }
