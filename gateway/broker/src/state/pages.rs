@@ -49,6 +49,13 @@ impl<T> Page<T> {
     }
 }
 
+/// Returns the capacity to which a page grows: four steps for each doubling, like the allocator's size classes.
+/// With many short sequences, such as one topic per user, doubling would leave up to half of the memory unused.
+fn next_capacity(capacity: usize) -> usize {
+    let step = if capacity < 16 { capacity } else { (1 << capacity.ilog2()) / 4 };
+    capacity + step
+}
+
 /// An append-only sequence from which any entry can be removed.
 #[derive(Debug, Clone)]
 pub(crate) struct Pages<T> {
@@ -114,7 +121,7 @@ impl<T: Vacant> Pages<T> {
         }
         let (at, capacity) = (page.index(number), page.entries.capacity());
         if at >= capacity {
-            let grown = (2 * capacity).max(at + 1).max(reserved).min(page.index(page.start + SIZE));
+            let grown = next_capacity(capacity).max(at + 1).max(reserved).min(page.index(page.start + SIZE));
             page.entries.reserve_exact(grown - page.entries.len());
             self.capacity += page.entries.capacity() - capacity;
         }
@@ -305,6 +312,15 @@ mod tests {
             pages.put(number, Cell(number));
             assert_eq!(pages.take(number - 1), Some(Cell(number - 1)));
             pages.shrink();
+        }
+    }
+
+    #[test]
+    fn growing_sequence_leaves_at_most_a_fifth_of_its_page_unused() {
+        let mut pages = Pages::starting_at(0);
+        for count in 1..=SIZE {
+            pages.put(count - 1, Cell(count));
+            assert!(pages.capacity as u64 <= (count + count / 4).max(16), "{} for {count}", pages.capacity);
         }
     }
 
