@@ -4,9 +4,11 @@
 //! queues. In a snapshot, a `Dedup` record with [`OWNER_KEY`] names the owner of the entries after it.
 //! Version 0.1.1 reads that record as an expired entry.
 
-use std::collections::HashMap;
+use std::hash::BuildHasher as _;
 
+use foldhash::quality::RandomState;
 use framegate_storage::Lsn;
+use hashbrown::HashTable;
 
 use super::State;
 use super::pages::{Pages, Vacant};
@@ -87,8 +89,10 @@ impl Vacant for DedupEntry {
 /// Deduplication entries in arrival order, indexed by key.
 #[derive(Debug)]
 pub(crate) struct Dedups {
-    /// Indices into `order`.
-    by_key: HashMap<[u8; 16], u64>,
+    /// The low bits of each entry's number in `order`, by the hash of its key. The window is far shorter than
+    /// 2^32 entries, and a map with its own keys would take five times the memory.
+    by_key: HashTable<u32>,
+    hasher: RandomState,
     order: Pages<DedupEntry>,
     /// The owner of the entries that a snapshot restores next.
     restored_owner: Owner,
@@ -96,7 +100,8 @@ pub(crate) struct Dedups {
 
 impl Default for Dedups {
     fn default() -> Self {
-        Self { by_key: HashMap::new(), order: Pages::starting_at(0), restored_owner: Owner::Unknown }
+        let (by_key, hasher) = Default::default();
+        Self { by_key, hasher, order: Pages::starting_at(0), restored_owner: Owner::Unknown }
     }
 }
 
@@ -129,17 +134,36 @@ impl State {
             }
             _ => return,
         };
-        if let Some(entry) =
-            self.dedups.by_key.get(&key).and_then(|number| self.dedups.order.get_mut(*number))
-        {
+        if let Some(entry) = self.dedups.find(&key).and_then(|number| self.dedups.order.get_mut(number)) {
             entry.original = original;
         }
     }
 }
 
+/// Returns the number of the newest entry that has these low bits.
+fn full_number(order: &Pages<DedupEntry>, low_bits: u32) -> u64 {
+    order.next() - u64::from((order.next() as u32).wrapping_sub(low_bits))
+}
+
 impl Dedups {
+    /// Returns the number of a key's entry.
+    fn find(&self, key: &[u8; 16]) -> Option<u64> {
+        let number = |low_bits: &u32| full_number(&self.order, *low_bits);
+        let has_key =
+            |low_bits: &u32| self.order.get(number(low_bits)).is_some_and(|entry| entry.key == *key);
+        self.by_key.find(self.hasher.hash_one(key), has_key).map(number)
+    }
+
+    fn remove(&mut self, number: u64) {
+        let Some(entry) = self.order.take(number) else { return };
+        let hash = self.hasher.hash_one(entry.key);
+        if let Ok(found) = self.by_key.find_entry(hash, |low_bits| *low_bits == number as u32) {
+            found.remove();
+        }
+    }
+
     fn get(&self, key: &[u8; 16], now_ms: u64) -> Option<OriginalPublish> {
-        let entry = self.order.get(*self.by_key.get(key)?)?;
+        let entry = self.order.get(self.find(key)?)?;
         // Expired entries are evicted only by later publishes.
         (entry.time_ms.saturating_add(WINDOW_MS) >= now_ms).then_some(entry.original)
     }
@@ -152,19 +176,21 @@ impl Dedups {
             if !is_old && (self.by_key.len() as u64) < KEYS_MAX {
                 break;
             }
-            let key = first.key;
-            self.by_key.remove(&key);
-            self.order.take(number);
+            self.remove(number);
         }
     }
 
     /// Appends an entry, which replaces any other with its key.
     fn insert(&mut self, entry: DedupEntry) {
-        let number = self.order.next();
-        if let Some(replaced) = self.by_key.insert(entry.key, number) {
-            self.order.take(replaced);
+        if let Some(replaced) = self.find(&entry.key) {
+            self.remove(replaced);
         }
+        let number = self.order.next();
         self.order.put(number, entry);
+        let Self { by_key, hasher, order, .. } = self;
+        by_key.insert_unique(hasher.hash_one(entry.key), number as u32, |low_bits| {
+            order.get(full_number(order, *low_bits)).map_or(0, |entry| hasher.hash_one(entry.key))
+        });
     }
 
     /// Applies a snapshot's `Dedup` record.
@@ -193,7 +219,7 @@ impl Dedups {
 
     /// Shares the entries with a snapshot.
     pub(super) fn freeze(&self) -> Pages<DedupEntry> {
-        let Self { by_key: _, order, restored_owner: _ } = self;
+        let Self { by_key: _, hasher: _, order, restored_owner: _ } = self;
         order.clone()
     }
 }
@@ -217,6 +243,22 @@ mod tests {
         state.record_publish([3; 16], copy(3, None), 1001 + WINDOW_MS);
         assert!(state.original_publish(&[2; 16], 1001 + WINDOW_MS).is_some());
         assert_eq!(state.dedups.freeze().iter().count(), 2);
+    }
+
+    #[test]
+    fn keys_are_found_and_evicted_where_their_numbers_pass_32_bits() {
+        let mut state = State::default();
+        state.dedups.order = Pages::starting_at((1 << 32) - 500);
+        let key = |number: u64| u128::from(number).to_le_bytes();
+        for number in 0..1000 {
+            state.record_publish(key(number), copy(number, None), number);
+        }
+        state.record_publish(key(1000), copy(1000, None), WINDOW_MS + 250);
+        assert_eq!(state.dedups.len(), 751);
+        for number in 0..=1000 {
+            let expected = (number >= 250).then_some(copy(number, None));
+            assert_eq!(state.original_publish(&key(number), 0), expected, "{number}");
+        }
     }
 
     #[test]
