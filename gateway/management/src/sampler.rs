@@ -110,14 +110,18 @@ impl Sampler {
         if let Ok(counts) = timeout(ROUTES_TIMEOUT, self.read_routes()).await {
             self.route_counts = counts;
         }
-        let counts: Vec<_> = counts(statistics).chain(self.route_counts.iter().cloned()).collect();
-        for (object, counts) in &counts {
+        let mut rates = HashMap::with_capacity(self.rates.latest().rates.len());
+        for (object, counts) in counts(statistics).chain(self.route_counts.iter().cloned()) {
             let is_selected = |vhost| self.large_vhosts.contains(vhost) || was_large.contains(vhost);
-            if matches!(object, Object::Topic(vhost, _) | Object::AllTopics(vhost) if is_selected(vhost)) {
-                self.counts.resume(object, *counts);
+            if matches!(&object, Object::Topic(vhost, _) | Object::AllTopics(vhost) if is_selected(vhost)) {
+                self.counts.resume(&object, counts);
+            }
+            if let Some(before) = self.counts.update(&object, counts) {
+                rates.insert(object, Rates::between(before, counts, elapsed));
             }
         }
-        Ok((self.counts.update(counts.into_iter(), elapsed), Arc::new(backlogs)))
+        self.counts.end_sample();
+        Ok((rates, Arc::new(backlogs)))
     }
 
     /// Takes the rates of the topics that a large vhost does not list from the paths of their publishers.
@@ -160,7 +164,10 @@ impl Sampler {
         let group_of = |member: ConsumerInfo| Some(((member.connection, member.consumer), member.group?));
         let groups: HashMap<_, _> = members.into_iter().filter_map(group_of).collect();
 
-        let mut paths: HashMap<Name, Vec<PathRate>> = HashMap::new();
+        let mut lengths = HashMap::<&Name, usize>::new();
+        transfers.iter().for_each(|transfer| *lengths.entry(&transfer.vhost).or_default() += 1);
+        let mut paths: HashMap<Name, Vec<PathRate>> =
+            lengths.into_iter().map(|(vhost, len)| (vhost.clone(), Vec::with_capacity(len))).collect();
         for transfer in transfers {
             let group = match transfer.path {
                 // Requests without a connection share one id, which therefore identifies no group.
@@ -200,7 +207,10 @@ fn backlogs(statistics: &Statistics) -> HashMap<Object, Backlog> {
     });
     let all = queues.chain(groups).map(|(object, ready, unacked)| (object, Backlog { ready, unacked }));
     let all = all.chain(statistics.topics.iter().map(topic_backlog));
-    all.filter(|(_, backlog)| *backlog != Backlog::default()).collect()
+    let all = all.filter(|(_, backlog)| *backlog != Backlog::default());
+    let mut backlogs = HashMap::with_capacity(all.clone().count());
+    backlogs.extend(all);
+    backlogs
 }
 
 fn topic_backlog(topic: &TopicStats) -> (Object, Backlog) {
@@ -208,32 +218,31 @@ fn topic_backlog(topic: &TopicStats) -> (Object, Backlog) {
     (Object::Topic(topic.vhost.clone(), topic.name.clone()), Backlog { ready, unacked: 0 })
 }
 
-/// The counts of the previous sample. An object that is missing had none.
+/// The counts of the previous sample, and whether the current one has replaced them. An object that is missing
+/// had none. The table is updated in place, because a second one would cost megabytes with many topics.
 #[derive(Default)]
-struct PreviousCounts(HashMap<Object, Counts>);
+struct PreviousCounts(HashMap<Object, (Counts, bool)>);
 
 impl PreviousCounts {
     /// Keeps a count from appearing as traffic if it was not read last time, or has lost a deleted topic.
     fn resume(&mut self, object: &Object, counts: Counts) {
-        let previous = self.0.entry(object.clone()).or_insert(counts);
+        let (previous, _) = self.0.entry(object.clone()).or_insert((counts, false));
         previous.published = previous.published.min(counts.published);
     }
 
-    fn update(
-        &mut self,
-        sample: impl Iterator<Item = (Object, Counts)>,
-        elapsed: Duration,
-    ) -> HashMap<Object, Rates> {
-        let sample: HashMap<_, _> = sample.filter(|(_, counts)| *counts != Counts::default()).collect();
-        let mut rates = HashMap::new();
-        for (object, after) in &sample {
-            let before = self.0.get(object).copied().unwrap_or_default();
-            if before != *after {
-                rates.insert(object.clone(), Rates::between(before, *after, elapsed));
-            }
+    /// Stores an object's counts. Returns the previous ones if there was traffic since.
+    fn update(&mut self, object: &Object, counts: Counts) -> Option<Counts> {
+        if counts == Counts::default() {
+            return None;
         }
-        self.0 = sample;
-        rates
+        let (before, _) = self.0.insert(object.clone(), (counts, true)).unwrap_or_default();
+        (before != counts).then_some(before)
+    }
+
+    /// Forgets the objects that the sample did not have.
+    fn end_sample(&mut self) {
+        self.0.retain(|_, (_, is_current)| std::mem::take(is_current));
+        self.0.shrink_to(2 * self.0.len());
     }
 }
 

@@ -22,11 +22,11 @@ impl Broker {
     /// this periodically, so nothing else in a server may.
     #[must_use]
     pub fn take_transfers(&self) -> Vec<Transfer> {
-        let counts = self.shared().meter.take();
+        let meter = &self.shared().meter;
         let topology = self.shared().topology.load_full();
         let mut queue_names = HashMap::default();
-        let mut transfers = Vec::with_capacity(counts.len());
-        for ((vhost, protocol), path, messages) in counts {
+        let mut transfers = Vec::with_capacity(meter.paths());
+        meter.take(&mut |(vhost, protocol), path, messages| {
             let path = match path {
                 Path::Named(path) => Some(path),
                 Path::ToQueue(exchange, id) => {
@@ -41,7 +41,7 @@ impl Broker {
                 }
             };
             transfers.extend(path.map(|path| Transfer { vhost, protocol, path, messages }));
-        }
+        });
         transfers
     }
 }

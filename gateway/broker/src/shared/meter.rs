@@ -101,13 +101,18 @@ impl Meter {
         Arc::clone(counters.entry(key).or_default())
     }
 
-    /// Returns the counts and resets them. A path can occur more than once.
-    pub(crate) fn take(&self) -> Vec<(Scope, Path, u64)> {
-        let mut taken = Vec::new();
+    /// Returns the number of paths that have counters.
+    pub(crate) fn paths(&self) -> usize {
+        let counted: usize = self.stripes.iter().map(|stripe| lock(stripe).paths).sum();
+        counted + lock(&self.subscriptions).len()
+    }
+
+    /// Passes the counts to `visit` and resets them. A path can occur more than once.
+    pub(crate) fn take(&self, visit: &mut dyn FnMut(Scope, Path, u64)) {
         for stripe in &self.stripes {
             let stripe = std::mem::take(&mut *lock(stripe));
             for (scope, counts) in stripe.scopes {
-                taken.extend(counts.into_iter().map(|(path, messages)| (scope.clone(), path, messages)));
+                counts.into_iter().for_each(|(path, messages)| visit(scope.clone(), path, messages));
             }
         }
         lock(&self.subscriptions).retain(|(scope, path), counter| {
@@ -115,11 +120,10 @@ impl Meter {
             let is_live = Arc::get_mut(counter).is_none();
             let messages = counter.swap(0, Ordering::Relaxed);
             if is_live || messages > 0 {
-                taken.push((scope.clone(), Path::Named(path.clone()), messages));
+                visit(scope.clone(), Path::Named(path.clone()), messages);
             }
             is_live
         });
-        taken
     }
 }
 
@@ -130,6 +134,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn take(meter: &Meter) -> Vec<(Scope, Path, u64)> {
+        let mut taken = Vec::new();
+        meter.take(&mut |scope, path, messages| taken.push((scope, path, messages)));
+        taken
+    }
 
     fn scope() -> Scope {
         (Name::from_static("/"), "test")
@@ -143,16 +153,16 @@ mod tests {
                 tally.add(Path::Named(TransferPath::FromJobQueue(Name::new(&index.to_string()).unwrap())), 2);
             }
         });
-        let taken = meter.take();
+        let taken = take(&meter);
         assert_eq!(taken.len(), PATHS_MAX + 1);
         assert!(taken.contains(&(scope(), Path::Named(TransferPath::FromOther), 20)));
-        assert_eq!(meter.take(), []);
+        assert_eq!(take(&meter), []);
     }
 
     #[test]
     fn ended_subscription_is_reported_once_more() {
         let meter = Meter::default();
-        let counts = || meter.take().into_iter().map(|(_, _, messages)| messages).collect::<Vec<_>>();
+        let counts = || take(&meter).into_iter().map(|(_, _, messages)| messages).collect::<Vec<_>>();
         let counter = meter.subscription(scope(), &[Name::from_static("orders.*")]);
         assert_eq!(counts(), [0]);
         counter.fetch_add(3, Ordering::Relaxed);
