@@ -2,6 +2,7 @@
 
 mod browsers;
 mod connections;
+mod direct;
 mod logins;
 mod parameters;
 mod proxies;
