@@ -18,8 +18,7 @@ use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireField
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private, names, unescape_bytes};
 
 use crate::codec::{Item, MapWriter, Raw};
-use crate::commands::{Fields, utf16_len};
-use crate::limits::JOB_NAME_UNITS_MAX;
+use crate::commands::{Fields, is_valid_name};
 
 /// Registry name; the private attribute is `~bunqueue`.
 pub(crate) const ADAPTOR: &str = "bunqueue";
@@ -100,10 +99,7 @@ pub(crate) fn parse_fields(bytes: &[u8]) -> Fields<'_> {
 
 /// Returns the job name, which for a message from another protocol is its event type.
 pub(crate) fn job_name(frame: &Frame) -> &str {
-    frame
-        .attr(names::TYPE)
-        .filter(|name| !name.is_empty() && utf16_len(name) <= JOB_NAME_UNITS_MAX)
-        .unwrap_or(DEFAULT_NAME)
+    frame.attr(names::TYPE).filter(|name| is_valid_name(name)).unwrap_or(DEFAULT_NAME)
 }
 
 /// Joins the header and the body of a MessagePack value.
@@ -128,7 +124,7 @@ impl FrameAdaptor for Bunqueue {
         }
         let head = parse_fields(&message.head);
         let name = head.text("name").unwrap_or(DEFAULT_NAME);
-        if name.is_empty() || utf16_len(name) > JOB_NAME_UNITS_MAX {
+        if !is_valid_name(name) {
             return invalid("name", "must be 1 to 256 characters");
         }
         let is_undefined = Raw::parse(&message.body).is_some_and(|raw| raw.is_undefined());
@@ -138,19 +134,20 @@ impl FrameAdaptor for Bunqueue {
 
     fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
         let Some(name) = message.text("name") else { return self.to_frame(message.to_message()?) };
-        let mut private = BytesMut::new();
+        let is_set = |value: &WireField<'_>| matches!(value, WireField::Bytes(_) | WireField::Flag(true));
+        if !message.fields.iter().any(|(_, value)| is_set(value)) {
+            return build(name, message.body, None).map(Inbound::new);
+        }
+        let mut private = BytesMut::with_capacity(64);
         let mut map = MapWriter::begin(&mut private);
-        let mut has_options = false;
-        for (option, value) in message.fields {
+        for (option, value) in message.fields.iter().filter(|(_, value)| is_set(value)) {
             match value {
                 WireField::Bytes(bytes) => map.raw(option, bytes),
-                WireField::Flag(true) => map.bool(option, true),
-                _ => continue,
+                _ => map.bool(option, true),
             }
-            has_options = true;
         }
         map.end();
-        build(name, message.body, has_options.then_some(&private)).map(Inbound::new)
+        build(name, message.body, Some(&private)).map(Inbound::new)
     }
 
     fn encode_data(&self, frame: &Frame, format: &mut dyn Any) -> Result<Bytes, AdaptError> {

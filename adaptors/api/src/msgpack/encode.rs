@@ -10,6 +10,14 @@ use bytes::BytesMut;
 use rmp::Marker;
 use serde::Serializer as _;
 
+// The most frequent formats are written directly, which is several times cheaper than through `rmp`.
+const NIL: u8 = 0xC0;
+const FALSE: u8 = 0xC2;
+const FLOAT64: u8 = 0xCB;
+const FIXINT_MAX: u8 = 0x7F;
+const FIXSTR: u8 = 0xA0;
+const FIXSTR_BYTES_MAX: u8 = 31;
+
 /// An infallible writer, which is why this module discards the encoders' results.
 struct Sink<'b>(&'b mut BytesMut);
 
@@ -37,18 +45,20 @@ fn serializer(buffer: &mut BytesMut) -> rmp_serde::Serializer<Sink<'_>> {
 /// Appends nil.
 #[inline]
 pub fn put_nil(buffer: &mut BytesMut) {
-    let _ = serializer(buffer).serialize_unit();
+    buffer.extend_from_slice(&[NIL]);
 }
 
 /// Appends a boolean.
 #[inline]
 pub fn put_bool(buffer: &mut BytesMut, flag: bool) {
-    let _ = serializer(buffer).serialize_bool(flag);
+    buffer.extend_from_slice(&[FALSE + u8::from(flag)]);
 }
 
 /// Appends an integer in its shortest encoding, or as a float64 if it exceeds 32 bits.
 pub fn put_int(buffer: &mut BytesMut, number: i64) {
-    if (i64::from(i32::MIN)..=i64::from(u32::MAX)).contains(&number) {
+    if let Ok(small @ ..=FIXINT_MAX) = u8::try_from(number) {
+        buffer.extend_from_slice(&[small]);
+    } else if (i64::from(i32::MIN)..=i64::from(u32::MAX)).contains(&number) {
         let _ = serializer(buffer).serialize_i64(number);
     } else {
         put_float(buffer, number as f64);
@@ -62,7 +72,8 @@ pub(super) fn put_big_int(buffer: &mut BytesMut, number: impl serde::Serialize) 
 
 /// Appends a float64.
 pub fn put_float(buffer: &mut BytesMut, number: f64) {
-    let _ = serializer(buffer).serialize_f64(number);
+    let [a, b, c, d, e, f, g, h] = number.to_be_bytes();
+    buffer.extend_from_slice(&[FLOAT64, a, b, c, d, e, f, g, h]);
 }
 
 /// Appends a JavaScript number: an integer if 32 bits represent it exactly, otherwise a float64.
@@ -79,7 +90,11 @@ pub fn put_number(buffer: &mut BytesMut, number: f64) {
 /// Appends a string.
 #[inline]
 pub fn put_text(buffer: &mut BytesMut, text: &str) {
-    let _ = serializer(buffer).serialize_str(text);
+    match u8::try_from(text.len()) {
+        Ok(len @ ..=FIXSTR_BYTES_MAX) => buffer.extend_from_slice(&[FIXSTR | len]),
+        _ => put_string_header(buffer, text.len()),
+    }
+    buffer.extend_from_slice(text.as_bytes());
 }
 
 /// Appends binary data.

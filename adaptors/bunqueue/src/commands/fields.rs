@@ -40,6 +40,14 @@ pub(crate) struct Fields<'a> {
     entries: Vec<(&'a str, Raw<'a>)>,
     /// The number of entries in the original map, including those that `new` skipped.
     count: usize,
+    /// The `name_bit` of every entry. Most lookups are for absent options, and this rules them out.
+    names: u64,
+}
+
+#[inline]
+fn name_bit(name: &str) -> u64 {
+    let first = name.bytes().next().unwrap_or_default();
+    1 << ((name.len() + 5 * usize::from(first)) % 64)
 }
 
 /// Bounds of a number.
@@ -64,19 +72,31 @@ impl Range {
 
 impl<'a> Fields<'a> {
     pub(crate) fn new(map: Map<'a>) -> Self {
-        let mut entries = Vec::with_capacity(map.count().min(64));
+        let mut fields = Self::default();
+        fields.replace(map);
+        fields
+    }
+
+    /// Like `new`, but reuses the memory of the previous map.
+    pub(crate) fn replace(&mut self, map: Map<'a>) {
+        self.entries.clear();
+        (self.count, self.names) = (map.count(), 0);
+        self.entries.reserve(self.count.min(64));
         // If the map has too many fields, keep the first and last ones, because clients put `cmd` and `reqId`
         // there.
-        let count = map.count();
-        let skipped = FIELDS_MAX / 2..count.saturating_sub(FIELDS_MAX / 2);
+        let skipped = FIELDS_MAX / 2..self.count.saturating_sub(FIELDS_MAX / 2);
         for (_, (key, value)) in map.enumerate().filter(|(index, _)| !skipped.contains(index)) {
             if let Item::Text(name) = key.item()
                 && !value.is_undefined()
             {
-                entries.push((name, value));
+                self.push(name, value);
             }
         }
-        Self { entries, count }
+    }
+
+    fn push(&mut self, name: &'a str, value: Raw<'a>) {
+        self.names |= name_bit(name);
+        self.entries.push((name, value));
     }
 
     /// Refuses a map with more fields than `new` indexes.
@@ -97,15 +117,22 @@ impl<'a> Fields<'a> {
     /// Copies fields from another map. Each pair holds the new name and the source name.
     pub(crate) fn copy_from(&mut self, from: &Self, names: &[(&'static str, &str)]) {
         let copied = names.iter().filter_map(|(target, name)| Some((*target, from.raw(name)?)));
-        self.entries.extend(copied);
+        copied.for_each(|(name, value)| self.push(name, value));
     }
 
     /// Returns the encoded value, even if it is nil. The last duplicate wins.
+    #[inline]
     pub(crate) fn raw(&self, name: &str) -> Option<Raw<'a>> {
+        if self.names & name_bit(name) == 0 { None } else { self.find(name) }
+    }
+
+    #[inline(never)]
+    fn find(&self, name: &str) -> Option<Raw<'a>> {
         self.entries.iter().rev().find(|(key, _)| *key == name).map(|(_, value)| *value)
     }
 
     /// Returns the decoded value.
+    #[inline]
     pub(crate) fn item(&self, name: &str) -> Option<Item<'a>> {
         self.raw(name).map(Raw::item).filter(|item| *item != Item::Nil)
     }
@@ -201,6 +228,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Applies JavaScript's truthiness rules.
+    #[inline]
     pub(crate) fn is_truthy(&self, name: &str) -> bool {
         match self.item(name) {
             None | Some(Item::Undefined | Item::Nil | Item::Bool(false) | Item::Int(0) | Item::Text("")) => {

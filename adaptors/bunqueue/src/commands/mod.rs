@@ -19,7 +19,9 @@ pub(crate) use consume::{
 pub(crate) use fields::{CommandError, Fields, PREALLOCATED_ITEMS_MAX, Range, utf16_len};
 pub(crate) use flow::flow;
 pub(crate) use ignored::{warn_ignored, warn_ignored_options, warn_unused_options};
-pub(crate) use options::{BackoffKind, JobInput, Policies, check_group_id, checked_data, with_name};
+pub(crate) use options::{
+    BackoffKind, JobInput, Policies, check_group_id, checked_data, is_valid_name, with_name,
+};
 pub(crate) use queue_name::{checked_queue, lenient_queue};
 pub(crate) use repeat::repeat;
 pub(crate) use table::{Command, Op, command};

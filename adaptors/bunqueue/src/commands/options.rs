@@ -166,11 +166,16 @@ fn name_and_data<'a>(fields: &Fields<'a>) -> Result<NameAndData<'a>, CommandErro
         (Some(Item::Text(name)), _) => (name, bytes_of(data), false),
         (Some(_), _) => ("", Cow::Borrowed(&[][..]), false),
     };
-    if name.is_empty() || utf16_len(name) > JOB_NAME_UNITS_MAX {
+    if !is_valid_name(name) {
         return Err("Job name must be a non-empty string of at most 256 characters".into());
     }
     check_data(data.as_ref(), fields.raw("data"))?;
     Ok((Cow::Borrowed(name), data, is_legacy))
+}
+
+/// Returns whether a job name has 1 to 256 UTF-16 code units.
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    !name.is_empty() && (name.len() <= JOB_NAME_UNITS_MAX || utf16_len(name) <= JOB_NAME_UNITS_MAX)
 }
 
 fn bytes_of(data: Option<Raw<'_>>) -> Cow<'_, [u8]> {
@@ -190,7 +195,8 @@ fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), CommandError> {
     let Some(raw) = raw else { return Ok(()) };
     let may_be_large = bytes.len() as u64 > DATA_UNITS_MAX / UNITS_PER_BYTE;
     // Only 64-bit integers cannot be serialized, and most data does not contain their marker bytes.
-    let may_have_bigint = bytes.iter().any(|byte| matches!(byte, 0xCF | 0xD3));
+    // A fold without an early exit can be vectorized.
+    let may_have_bigint = bytes.iter().fold(false, |any, byte| any | matches!(byte, 0xCF | 0xD3));
     if may_be_large || may_have_bigint {
         match json_units(raw) {
             None => return Err("Job data must be JSON serializable".into()),

@@ -30,14 +30,14 @@ pub(super) fn push(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
         jobs.push(new_job(call.codec, &queue, &job, call.fields)?);
     } else {
         let list = call.fields.required_list("jobs")?;
-        let mut links = 0;
+        let (mut links, mut fields) = (0, Fields::default());
         jobs.reserve(list.count().min(PREALLOCATED_ITEMS_MAX));
         for (index, raw) in list.enumerate() {
             let with_index = |CommandError(text)| CommandError::from(format!("jobs[{index}]: {text}"));
             let Item::Map(map) = raw.item() else {
                 return Err(with_index(CommandError::from("must be an object")));
             };
-            let fields = Fields::new(map);
+            fields.replace(map);
             let job = JobInput::read(&fields, "customId").map_err(with_index)?;
             job.count_links(&mut links)?;
             call.codec.is_legacy |= job.is_legacy;

@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use framegate_broker::{
-    BackoffStrategy, ChildFailurePolicy, JOB_GROUP_HEADER, JobDependencies, JobId, JobInfo, JobReason,
-    JobRepeat, JobState, JobStep, Timing,
+    BackoffStrategy, ChildFailurePolicy, JOB_GROUP_HEADER, JobInfo, JobReason, JobRepeat, JobState, JobStep,
+    Timing,
 };
 use framegate_frame::names;
 
@@ -128,11 +128,10 @@ fn encode_job(
         }
     }
     let dependencies = info.ties.as_deref();
-    let ids = |ids: fn(&JobDependencies) -> &Vec<JobId>| {
-        dependencies.into_iter().flat_map(ids).map(|id| &**id).collect::<Vec<_>>()
-    };
-    put_string_array(map.name("dependsOn"), ids(|dependencies| &dependencies.needs).into_iter());
-    put_string_array(map.name("childrenIds"), ids(|dependencies| &dependencies.children).into_iter());
+    let (needs, children) =
+        dependencies.map(|ties| (&ties.needs[..], &ties.children[..])).unwrap_or_default();
+    put_string_array(map.name("dependsOn"), needs.iter().map(|id| &**id));
+    put_string_array(map.name("childrenIds"), children.iter().map(|id| &**id));
     map.int("childrenCompleted", 0);
     put_stored_option(&mut map, &options, "tags", |buffer| put_array_header(buffer, 0));
     map.number("progress", job.progress);
@@ -298,6 +297,7 @@ fn put_timeline(map: &mut MapWriter<'_>, info: &JobInfo) {
 }
 
 /// Echoes a stored option, or writes a default if the producer did not set it.
+#[inline]
 fn put_stored_option(
     map: &mut MapWriter<'_>,
     options: &Fields<'_>,

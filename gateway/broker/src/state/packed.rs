@@ -4,6 +4,7 @@
 //! page = entry 0, entry 1, ... entry 63, without gaps
 //! ends[n] is the offset at which entry n ends. An empty entry is absent.
 //! ```
+//! Queues remove their oldest entry first. That only advances the page's `start`, and moves no bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ const STEP: usize = 256;
 
 #[derive(Debug, Clone)]
 struct Page {
+    /// The offset at which entry 0 begins.
+    start: u16,
     ends: [u16; ENTRIES],
     bytes: Vec<u8>,
     /// Long values by their index in the page.
@@ -26,11 +29,15 @@ struct Page {
 }
 
 impl Page {
-    const EMPTY: Self = Self { ends: [0; ENTRIES], bytes: Vec::new(), long: BTreeMap::new() };
+    const EMPTY: Self = Self { start: 0, ends: [0; ENTRIES], bytes: Vec::new(), long: BTreeMap::new() };
+
+    fn begin(&self, at: usize) -> usize {
+        at.checked_sub(1).map_or(self.start, |before| self.ends[before]).into()
+    }
 
     fn get(&self, at: usize) -> Option<&[u8]> {
-        let begin = at.checked_sub(1).map_or(0, |before| usize::from(self.ends[before]));
-        let short = self.bytes.get(begin..usize::from(self.ends[at])).filter(|bytes| !bytes.is_empty());
+        let short =
+            self.bytes.get(self.begin(at)..usize::from(self.ends[at])).filter(|bytes| !bytes.is_empty());
         short.or_else(|| self.long.get(&(at as u8)).map(|bytes| &**bytes))
     }
 
@@ -41,23 +48,35 @@ impl Page {
             false => self.long.remove(&(at as u8)),
         };
         let short = if is_long { &[] } else { bytes };
-        let begin = at.checked_sub(1).map_or(0, |before| usize::from(self.ends[before]));
-        let end = usize::from(self.ends[at]);
+        if short.is_empty() && self.begin(at) == usize::from(self.start) {
+            self.start = self.ends[at];
+            return self.ends[..at].fill(self.start);
+        }
+        if self.start > 0 {
+            let start = std::mem::take(&mut self.start);
+            self.bytes.drain(..usize::from(start));
+            self.ends.iter_mut().for_each(|end| *end -= start);
+        }
+        let (begin, end) = (self.begin(at), usize::from(self.ends[at]));
         let (old_len, new_len, len) = (end - begin, short.len(), self.bytes.len());
         if self.bytes.capacity() < len - old_len + new_len {
             self.bytes.reserve_exact((new_len - old_len).max(len.min(STEP)));
         }
-        self.bytes.resize(len.max(len - old_len + new_len), 0);
-        self.bytes.copy_within(end..len, begin + new_len);
-        self.bytes.truncate(len - old_len + new_len);
-        self.bytes[begin..begin + new_len].copy_from_slice(short);
+        if begin == len {
+            self.bytes.extend_from_slice(short);
+        } else {
+            self.bytes.resize(len.max(len - old_len + new_len), 0);
+            self.bytes.copy_within(end..len, begin + new_len);
+            self.bytes.truncate(len - old_len + new_len);
+            self.bytes[begin..begin + new_len].copy_from_slice(short);
+        }
         // The resulting offsets are at most `ENTRIES * SHORT_MAX`, so wrapping arithmetic is exact.
         let delta = (new_len as u16).wrapping_sub(old_len as u16);
         self.ends[at..].iter_mut().for_each(|end| *end = end.wrapping_add(delta));
     }
 
     fn is_empty(&self) -> bool {
-        self.bytes.is_empty() && self.long.is_empty()
+        self.bytes.len() == usize::from(self.start) && self.long.is_empty()
     }
 
     fn stored_bytes(&self) -> u64 {

@@ -1,9 +1,10 @@
 //! A compact sorted set of `(time, number)` pairs.
 //!
 //! Entries are stored in sorted chunks and take little more than 12 bytes each in any insertion order,
-//! whereas a B-tree leaves its nodes half empty. An update moves entries within one chunk only.
+//! whereas a B-tree leaves its nodes half empty. An update moves entries within one chunk only, and
+//! removing the oldest entry moves none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 /// The maximum number of entries per chunk.
@@ -38,7 +39,7 @@ impl Key {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TimeIndex {
     /// Chunks keyed by a lower bound that is above every entry of the previous chunk.
-    chunks: BTreeMap<Key, Vec<Key>>,
+    chunks: BTreeMap<Key, VecDeque<Key>>,
     len: usize,
 }
 
@@ -52,10 +53,10 @@ impl TimeIndex {
         let key = Key::new(entry);
         // Most entries arrive in order.
         if let Some(mut newest) = self.chunks.last_entry()
-            && newest.get().last().is_some_and(|last| *last < key)
+            && newest.get().back().is_some_and(|last| *last < key)
             && newest.get().len() < newest.get().capacity().min(CHUNK)
         {
-            newest.get_mut().push(key);
+            newest.get_mut().push_back(key);
             self.len += 1;
             return true;
         }
@@ -79,7 +80,7 @@ impl TimeIndex {
             return true;
         }
         // When appending, start a new chunk so that the old one stays full.
-        let mut upper = if at == CHUNK { Vec::new() } else { chunk.split_off(CHUNK / 2) };
+        let mut upper = if at == CHUNK { VecDeque::new() } else { chunk.split_off(CHUNK / 2) };
         let (half, at) = match at {
             CHUNK => (&mut upper, 0),
             at if at > CHUNK / 2 => (&mut upper, at - CHUNK / 2),
@@ -88,7 +89,7 @@ impl TimeIndex {
         half.reserve_exact(STEP);
         half.insert(at, key);
         chunk.shrink_to(CHUNK / 2 + STEP);
-        if let Some(first) = upper.first().copied() {
+        if let Some(first) = upper.front().copied() {
             self.chunks.insert(first, upper);
         }
         true
@@ -110,7 +111,7 @@ impl TimeIndex {
 
     pub(crate) fn first(&self) -> Option<(u64, u64)> {
         let (_, chunk) = self.chunks.first_key_value()?;
-        chunk.first().copied().map(Key::unpack)
+        chunk.front().copied().map(Key::unpack)
     }
 
     /// Returns the entry at a position. Skips whole chunks, from the nearer end.
@@ -125,10 +126,11 @@ impl TimeIndex {
     pub(crate) fn iter_from(&self, entry: (u64, u64)) -> impl DoubleEndedIterator<Item = (u64, u64)> + '_ {
         let key = Key::new(entry);
         // Take the tail of the chunk that covers the key, then all later chunks.
-        let tail = self.chunks.range(..=key).next_back().map(|(_, chunk)| &chunk[..]).unwrap_or_default();
-        let tail = &tail[tail.partition_point(|other| *other < key)..];
+        let covering = self.chunks.range(..=key).next_back().into_iter();
+        let tail =
+            covering.flat_map(move |(_, chunk)| chunk.range(chunk.partition_point(|other| *other < key)..));
         let later = self.chunks.range((Bound::Excluded(key), Bound::Unbounded));
-        tail.iter().chain(later.flat_map(|(_, chunk)| chunk)).copied().map(Key::unpack)
+        tail.chain(later.flat_map(|(_, chunk)| chunk)).copied().map(Key::unpack)
     }
 
     /// Iterates over the entries below `bound`, descending.
@@ -141,7 +143,7 @@ impl TimeIndex {
     /// Returns the memory used, in bytes.
     pub(crate) fn stored_bytes(&self) -> u64 {
         // A chunk's share of the tree.
-        const CHUNK_OVERHEAD: usize = size_of::<Key>() + size_of::<Vec<Key>>() + 16;
+        const CHUNK_OVERHEAD: usize = size_of::<Key>() + size_of::<VecDeque<Key>>() + 16;
         self.chunks.values().map(|chunk| (CHUNK_OVERHEAD + chunk.capacity() * size_of::<Key>()) as u64).sum()
     }
 }
