@@ -76,11 +76,10 @@ impl FrameAdaptor for Amqp {
         let context = message.context::<DecodeContext>();
         // On a connection, a content header without flags is malformed.
         let raw = if message.head.is_empty() && context.is_none() { &[0, 0] } else { message.head };
+        let parsed = Properties::parse(raw);
         let properties =
-            Properties::parse(raw).map_err(|error| AdaptError::invalid("properties", error.to_string()))?;
-        let Some(context) = context else {
-            return Ok(Incoming::new(properties, raw, None, None)?.begin(body_len, &Limits::GATEWAY)?);
-        };
+            parsed.as_ref().map_err(|error| AdaptError::invalid("properties", error.to_string()))?;
+        let Some(context) = context else { return begin(properties, raw, None, None, body_len) };
         let reply_to = match properties.reply_to {
             Some(Short(REPLY_TO)) => {
                 Some(message.text(REPLY_QUEUE_FIELD).ok_or(InvalidMessage::NoReplyConsumer)?)
@@ -91,8 +90,7 @@ impl FrameAdaptor for Amqp {
             let claimed = String::from_utf8_lossy(claimed.0).into_owned();
             return Err(InvalidMessage::UserId { claimed, user: context.user.clone() }.into());
         }
-        Ok(Incoming::new(properties, raw, reply_to, Some(&context.state))?
-            .begin(body_len, &context.limits)?)
+        begin(properties, raw, reply_to, Some(context), body_len)
     }
 
     fn encode(
@@ -124,6 +122,18 @@ impl FrameAdaptor for Amqp {
         }
         Ok(message.frame.data_bytes())
     }
+}
+
+fn begin(
+    properties: &Properties<'_>,
+    raw: &[u8],
+    reply_to: Option<&str>,
+    context: Option<&DecodeContext>,
+    body_len: usize,
+) -> Result<PartialInbound, AdaptError> {
+    let (state, limits) = context.map(|context| (&context.state, &context.limits)).unzip();
+    Ok(Incoming::new(properties, raw, reply_to, state)?
+        .begin(body_len, limits.unwrap_or(&Limits::GATEWAY))?)
 }
 
 impl From<InvalidMessage> for AdaptError {

@@ -41,11 +41,14 @@ pub(crate) enum InvalidMessage {
 /// A validated message whose body has not arrived yet.
 #[derive(Debug)]
 pub(crate) struct Incoming<'a> {
-    properties: Properties<'a>,
+    properties: &'a Properties<'a>,
     /// The encoded properties to store in the private attribute.
     encoded: Cow<'a, [u8]>,
     options: InboundOptions,
-    event: EventHeaders,
+    /// The reply address that replaces the direct reply-to pseudo-queue.
+    reply_to: Option<&'a str>,
+    /// `None` if no header can be a CloudEvents attribute.
+    event: Option<EventHeaders>,
 }
 
 impl<'a> Incoming<'a> {
@@ -53,15 +56,16 @@ impl<'a> Incoming<'a> {
     ///
     /// `reply_to` replaces the direct reply-to pseudo-queue. `x-delay` is read only for a connection, which
     /// passes `state` for the warning about an invalid value.
+    #[inline]
     pub(crate) fn new(
-        mut properties: Properties<'a>,
+        properties: &'a Properties<'a>,
         raw: &'a [u8],
         reply_to: Option<&'a str>,
         state: Option<&ServerState>,
     ) -> Result<Self, InvalidMessage> {
         let ttl_ms = properties.expiration.map(expiration).transpose()?;
         let (mut keys, mut delay_ms, mut has_bcc) = (Keys::new(), 0, false);
-        let mut event = EventHeaders::default();
+        let mut event: Option<EventHeaders> = None;
         if let Some(table) = properties.headers {
             for entry in table.iter() {
                 match (entry.key, entry.value) {
@@ -75,17 +79,15 @@ impl<'a> Incoming<'a> {
                     }
                     // Fast path: only headers that start with `c` can have a CloudEvents prefix.
                     (key @ [b'c' | b'C', ..], value) => {
-                        event.add(&String::from_utf8_lossy(key), || typed(&value));
+                        event.get_or_insert_default().add(&String::from_utf8_lossy(key), || typed(&value));
                     }
                     _ => {}
                 }
             }
         }
-        if let Some(name) = reply_to {
-            properties.reply_to = Some(Short::text(name));
-        }
         let encoded = if has_bcc || reply_to.is_some() {
-            Cow::Owned(encode_without_bcc(&properties))
+            let reply_to = reply_to.map(Short::text).or(properties.reply_to);
+            Cow::Owned(encode_without_bcc(&Properties { reply_to, ..*properties }))
         } else {
             Cow::Borrowed(raw)
         };
@@ -95,16 +97,17 @@ impl<'a> Incoming<'a> {
         options.ttl_ms = ttl_ms;
         options.delay_ms = delay_ms;
         options.keys = keys;
-        Ok(Self { properties, encoded, options, event })
+        Ok(Self { properties, encoded, options, reply_to, event })
     }
 
     /// Starts the frame that the body is copied into.
+    #[inline]
     pub(crate) fn begin(self, body_bytes: usize, limits: &Limits) -> Result<PartialInbound, InvalidMessage> {
         Ok(PartialInbound::new(self.frame_builder(body_bytes, limits)?, self.options))
     }
 
     fn frame_builder(&self, body_bytes: usize, limits: &Limits) -> Result<FrameBuilder, InvalidMessage> {
-        let properties = &self.properties;
+        let properties = self.properties;
         // No private attribute is needed for an empty property list or for delivery mode 2 alone, which the
         // envelope records.
         let is_trivial = matches!(*self.encoded, [0, 0] | [0x10, 0, 2] | []);
@@ -121,10 +124,14 @@ impl<'a> Incoming<'a> {
             (names::DATACONTENTTYPE, text(properties.content_type)),
             (names::TIME, time.as_deref()),
             (names::EMCORRELATIONID, text(properties.correlation_id)),
-            (names::REPLYTO, text(properties.reply_to)),
+            (names::REPLYTO, text(self.reply_to.map(Short::text).or(properties.reply_to))),
             (names::CONTENTENCODING, text(properties.content_encoding).filter(|label| !label.is_empty())),
         ];
-        Ok(FrameBuilder::new(head, self.event.merge(&attributes), body_bytes, limits)?)
+        let present = attributes.iter().filter_map(|&(name, value)| Some((name, value?)));
+        Ok(match &self.event {
+            Some(event) => FrameBuilder::new(head, event.merge(&attributes), body_bytes, limits)?,
+            None => FrameBuilder::new(head, present, body_bytes, limits)?,
+        })
     }
 }
 

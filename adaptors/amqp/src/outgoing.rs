@@ -39,7 +39,7 @@ pub(crate) fn put_properties(message: Egress<'_>, changes: Changes<'_>, out: &mu
         Some((ADAPTOR, escaped)) if is_plain && message.frame.attr(names::EMMQOFFSET).is_none() => {
             let start = out.len();
             if unescape_into(escaped, out).is_err()
-                || Properties::parse(out.get(start..).unwrap_or_default()).is_err()
+                || !Properties::is_valid(out.get(start..).unwrap_or_default())
             {
                 out.truncate(start);
                 put_foreign(message, changes, out);

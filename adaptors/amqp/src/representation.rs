@@ -95,7 +95,7 @@ fn is_native(frame: &Frame) -> bool {
 
 /// Returns whether a frame is a CloudEvent that was published over another protocol.
 fn is_foreign_event(frame: &Frame) -> bool {
-    !is_native(frame) && frame.attr(names::SPECVERSION).is_some()
+    frame.attr(names::SPECVERSION).is_some() && !is_native(frame)
 }
 
 fn structured_frame(converter: &Converter, message: Egress<'_>) -> Option<Frame> {

@@ -6,7 +6,7 @@
 //! protocol header, once, before all others: "AMQP" 0 0 9 1
 //! ```
 
-use bytes::{BufMut as _, BytesMut};
+use bytes::BytesMut;
 
 use super::methods::Method;
 
@@ -109,17 +109,15 @@ pub(crate) fn put_frame<T>(
     channel: u16,
     write: impl FnOnce(&mut BytesMut) -> T,
 ) -> T {
-    out.put_u8(kind.octet());
-    out.put_u16(channel);
-    let size_at = out.len();
-    out.put_u32(0);
+    let [c0, c1] = channel.to_be_bytes();
+    out.extend_from_slice(&[kind.octet(), c0, c1, 0, 0, 0, 0]);
     let start = out.len();
     let result = write(out);
     let size = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
-    if let Some(size_field) = out.get_mut(size_at..start) {
+    if let Some(size_field) = out.get_mut(start - size_of::<u32>()..start) {
         size_field.copy_from_slice(&size.to_be_bytes());
     }
-    out.put_u8(FRAME_END);
+    out.extend_from_slice(&[FRAME_END]);
     result
 }
 

@@ -11,6 +11,16 @@ use bytes::{BufMut as _, BytesMut};
 use super::field::{DecodeError, Field, Reader, Short, Writer};
 use super::table::Table;
 
+/// Reads the first word of flags, and skips those that follow it.
+fn read_flags(reader: &mut Reader<'_>) -> Result<u16, DecodeError> {
+    let flags = u16::get(reader)?;
+    let mut more = flags;
+    while more & 1 != 0 {
+        more = u16::get(reader)?;
+    }
+    Ok(flags)
+}
+
 macro_rules! properties {
     ($($bit:literal $name:ident : $type:ty),* $(,)?) => {
         /// The properties of the `basic` class, borrowed from the input.
@@ -23,19 +33,22 @@ macro_rules! properties {
             /// Reads flags and values.
             pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, DecodeError> {
                 let mut reader = Reader::new(bytes);
-                let flags = u16::get(&mut reader)?;
-                let mut more = flags;
-                while more & 1 != 0 {
-                    more = u16::get(&mut reader)?;
-                }
-                let mut properties = Self::default();
-                $(if flags & $bit != 0 {
-                    properties.$name = Some(Field::get(&mut reader)?);
-                })*
+                let flags = read_flags(&mut reader)?;
+                let properties = Self {
+                    $($name: if flags & $bit == 0 { None } else { Some(Field::get(&mut reader)?) },)*
+                };
                 match reader.rest().len() {
                     0 => Ok(properties),
                     more => Err(DecodeError::Trailing(more)),
                 }
+            }
+
+            /// Returns whether `parse` would succeed, without the cost of building its result.
+            pub(crate) fn is_valid(bytes: &'a [u8]) -> bool {
+                let mut reader = Reader::new(bytes);
+                read_flags(&mut reader).is_ok_and(|flags| {
+                    $((flags & $bit == 0 || <$type as Field<'a>>::get(&mut reader).is_ok()) &&)* reader.rest().is_empty()
+                })
             }
 
             /// Appends flags and values.

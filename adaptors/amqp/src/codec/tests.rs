@@ -135,6 +135,8 @@ fn corrupted_frames_are_rejected_or_round_trip() {
             }
             FrameType::Header => {
                 let Ok(header) = ContentHeader::parse(payload) else { continue };
+                let is_valid = Properties::is_valid(header.properties);
+                assert_eq!(is_valid, Properties::parse(header.properties).is_ok(), "{name}");
                 let Ok(properties) = Properties::parse(header.properties) else { continue };
                 let mut out = BytesMut::new();
                 properties.put(&mut out);

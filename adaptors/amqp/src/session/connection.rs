@@ -10,8 +10,8 @@ use std::time::Duration;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
 use framegate_broker::{
-    BrokerError, ConnectionEvent, ConsumerId, HeaderTable, Lease, Name, Outcome, Request, RequestId, Seq,
-    Settle, SettleDetails, SettleVerb, feed,
+    BrokerError, ConnectionEvent, ConsumerId, HeaderTable, Lease, Name, Outcome, Publish, Request, RequestId,
+    Seq, Settle, SettleDetails, SettleVerb, feed,
 };
 use framegate_frame::Limits;
 
@@ -142,6 +142,19 @@ impl ConnectionState {
         id
     }
 
+    /// Like `request`, but builds the publish in place, because it is large.
+    pub(super) fn publish(
+        &mut self,
+        channel: u16,
+        build: impl FnOnce() -> Publish,
+        out: &mut Outbound,
+    ) -> RequestId {
+        self.flush(out);
+        let id = self.next_id(channel);
+        out.requests.extend(std::iter::once_with(|| (id, Request::Publish(build()))));
+        id
+    }
+
     /// Settles deliveries, batching consecutive calls with the same consumer and outcome.
     pub(super) fn settle(
         &mut self,
@@ -178,21 +191,27 @@ impl ConnectionState {
     }
 
     /// Sends the batched settlements.
+    #[inline]
     pub(super) fn flush(&mut self, out: &mut Outbound) {
-        if let Some(SettleBatch { channel, consumer, outcome, verb, seqs }) = self.batch.take() {
-            let id = self.next_id(channel);
-            let multiple = seqs.len() > 1;
-            let settle = Settle { lease: Lease::Positions(consumer, seqs), outcome, answer: false };
-            let request = match verb {
-                Some(verb) => {
-                    let details =
-                        SettleDetails { word: verb, channel: Some(channel.into()), tag: None, multiple };
-                    Request::SettleAs(settle, details)
-                }
-                None => Request::Settle(settle),
-            };
-            out.request(id, request);
+        if let Some(batch) = self.batch.take() {
+            self.send_batch(batch, out);
         }
+    }
+
+    fn send_batch(&mut self, batch: SettleBatch, out: &mut Outbound) {
+        let SettleBatch { channel, consumer, outcome, verb, seqs } = batch;
+        let id = self.next_id(channel);
+        let multiple = seqs.len() > 1;
+        let settle = Settle { lease: Lease::Positions(consumer, seqs), outcome, answer: false };
+        let request = match verb {
+            Some(verb) => {
+                let details =
+                    SettleDetails { word: verb, channel: Some(channel.into()), tag: None, multiple };
+                Request::SettleAs(settle, details)
+            }
+            None => Request::Settle(settle),
+        };
+        out.request(id, request);
     }
 
     /// Reports a channel event, after any batched settlements.

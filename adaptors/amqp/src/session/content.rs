@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use framegate_adaptor_api::{AdaptError, Outbound, PartialInbound, WireField, WireRef};
-use framegate_broker::{Answer, Name, Publish, Request};
+use framegate_broker::{Answer, Keys, Name, Publish};
 
 use super::channel::{Channel, Mode};
 use super::connection::{ConnectionState, name};
@@ -29,7 +29,6 @@ struct Body {
     partial: PartialInbound,
     /// The bytes charged to the connection's budget.
     reserved: usize,
-
     publisher: Option<Name>,
 }
 
@@ -108,13 +107,10 @@ impl Channel {
             .begin_decode(head, body_bytes)
             .map_err(|error| header_failure(&header, error))?;
         let publisher = header.has_user_id().then(|| connection.decode_context.user.clone());
-        if body_bytes == 0 {
-            return self.finish(connection, partial, publisher, out);
-        }
         let reserved = partial.reserved_bytes();
         connection.unfinished += reserved;
         content.body = Some(Body { partial, reserved, publisher });
-        Ok(())
+        if body_bytes == 0 { self.finish(connection, out) } else { Ok(()) }
     }
 
     /// Handles a content body frame.
@@ -137,41 +133,47 @@ impl Channel {
             body.reserved = reserved;
             return Ok(());
         }
-        match content.body.take() {
-            Some(Body { partial, reserved, publisher }) => {
-                connection.unfinished -= reserved;
-                self.finish(connection, partial, publisher, out)
-            }
-            None => Ok(()),
-        }
+        self.finish(connection, out)
     }
 
-    fn finish(
-        &mut self,
-        connection: &mut ConnectionState,
-        partial: PartialInbound,
-        publisher: Option<Name>,
-        out: &mut Outbound,
-    ) -> Result<(), Failure> {
-        let Some(Content { exchange, key, mandatory, .. }) = self.content.take() else { return Ok(()) };
-        let inbound = connection.adaptor.finish_decode(partial).map_err(conversion_failure)?;
+    fn finish(&mut self, connection: &mut ConnectionState, out: &mut Outbound) -> Result<(), Failure> {
+        let Some(Content { exchange, key, mandatory, body: Some(body) }) = self.content.take() else {
+            return Ok(());
+        };
+        connection.unfinished -= body.reserved;
+        let inbound = match connection.adaptor.finish_decode(body.partial) {
+            Ok(inbound) => inbound,
+            Err(error) => return Err(conversion_failure(error)),
+        };
         let is_confirmed = matches!(self.mode, Mode::Confirm { .. });
-        let mut publish = Publish::new(exchange, key, inbound.frame);
-        publish.keys.extend(inbound.keys);
-        publish.mandatory = mandatory;
-        publish.answer = if is_confirmed { Answer::Watermark } else { Answer::None };
-        publish.persistent = inbound.persistent;
-        publish.priority = inbound.priority;
-        publish.ttl_ms = inbound.ttl_ms;
-        publish.publisher = publisher;
-        publish.delay_ms = inbound.delay_ms;
-        publish.delay_by_exchange = true;
+        let mut keys = Keys::from_buf([key]);
+        if !inbound.keys.is_empty() {
+            keys.extend(inbound.keys);
+        }
+        let build = || Publish {
+            exchange,
+            keys,
+            mandatory,
+            create_topic: false,
+            create_queue: false,
+            needs_queue: false,
+            answer: if is_confirmed { Answer::Watermark } else { Answer::None },
+            refuse_held: false,
+            persistent: inbound.persistent,
+            priority: inbound.priority,
+            ttl_ms: inbound.ttl_ms,
+            delay_ms: inbound.delay_ms,
+            delay_by_exchange: true,
+            dedup: None,
+            publisher: body.publisher,
+            frame: inbound.frame,
+        };
         connection.has_published = true;
         self.needs_barrier = true;
         if let Mode::Tx(_) = self.mode {
-            return self.publish_in_tx(connection, publish, PUBLISH, out);
+            return self.publish_in_tx(connection, build(), PUBLISH, out);
         }
-        let id = connection.request(self.number, Request::Publish(publish), out);
+        let id = connection.publish(self.number, build, out);
         if is_confirmed {
             connection.unconfirmed.push_back(id);
         }

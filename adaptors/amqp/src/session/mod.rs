@@ -49,6 +49,8 @@ use crate::settings::Settings;
 
 /// The tick interval of a connection without heartbeats.
 const TICK_MAX: Duration = Duration::from_secs(60);
+/// The size of the smallest publish: a method frame and a header frame.
+const PUBLISH_BYTES_MIN: usize = 39;
 /// AMQP 0-9, which is treated as 0-9-1.
 const OLDER_HEADER: [u8; 8] = *b"AMQP\x01\x01\x00\x09";
 
@@ -108,6 +110,8 @@ pub(crate) struct AmqpSession {
     blocked: bool,
     /// Whether the last notification to the client was `connection.blocked`.
     blocked_notified: bool,
+    /// The number of requests that the previous read produced, plus a margin.
+    last_requests: u16,
     now: Duration,
     last_ack_check: Duration,
 }
@@ -127,6 +131,7 @@ impl AmqpSession {
             certificate_name: None,
             blocked: false,
             blocked_notified: false,
+            last_requests: 0,
             now: Duration::ZERO,
             last_ack_check: Duration::ZERO,
         }
@@ -168,7 +173,7 @@ impl AmqpSession {
                 _ => Err(Failure::unexpected(MethodId::NONE, "type 8, all octets = <<>>")),
             };
         }
-        if channel != 0 && self.state == State::Open {
+        if channel != 0 && matches!(self.state, State::Open) {
             return self.dispatcher.frame(kind, channel, payload, out);
         }
         if kind != FrameType::Method {
@@ -377,7 +382,10 @@ impl Session for AmqpSession {
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         self.heartbeat.received();
+        // Requests are large, so growing their list would copy a lot. The previous read predicts its length.
+        out.requests.reserve(usize::from(self.last_requests).min(input.len() / PUBLISH_BYTES_MIN));
         let progress = self.read_frames(input, out);
+        self.last_requests = u16::try_from(out.requests.len() + out.requests.len() / 8).unwrap_or(u16::MAX);
         if self.blocked {
             self.notify_blocked(out);
         }
