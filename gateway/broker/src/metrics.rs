@@ -117,3 +117,9 @@ impl Metrics {
         counter.fetch_add(n, Ordering::Relaxed);
     }
 }
+
+/// Adds to a counter that only the shard writes. Passes never overlap, so this needs no locked instruction.
+#[inline]
+pub(crate) fn add_in_pass(counter: &AtomicU64, n: u64) {
+    counter.store(counter.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
+}

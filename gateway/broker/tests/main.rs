@@ -1,6 +1,7 @@
 //! Integration tests of this crate, in one binary so that it is linked once.
 
 mod backup;
+mod batches;
 mod clock;
 mod crashes;
 mod depth;

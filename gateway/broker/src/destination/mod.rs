@@ -10,6 +10,7 @@
 mod creation;
 mod identity;
 mod publish;
+mod repeat;
 mod request;
 mod route;
 mod subscription;
@@ -19,6 +20,7 @@ use std::ops::Deref;
 pub(crate) use creation::{Creator, Usage, check_reader_creation};
 pub(crate) use identity::identify_jobs;
 pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
+pub(crate) use repeat::RepeatedRoute;
 pub(crate) use request::{authorize, filter_list};
 pub(crate) use route::{authorize_route_task, check_route};
 pub(crate) use subscription::AuthorizedSubscribe;

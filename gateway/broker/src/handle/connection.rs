@@ -263,6 +263,9 @@ impl Submitter {
                     tasks.shrink_to_fit();
                     break;
                 }
+                if !is_large {
+                    bytes += route::route_repeats(&self.executor, &self.principal, &mut requests, &mut tasks);
+                }
             }
             if bytes > 0
                 && let Some(reason) = shared.gate.blocked_reason()

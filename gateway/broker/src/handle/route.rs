@@ -4,13 +4,14 @@
 //! accepted but not yet durable.
 
 use super::{blob, external};
-use crate::destination;
+use crate::destination::{self, RepeatedRoute};
 use crate::limits::FANOUT_BYTES_PER_QUEUE;
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::shared::Shared;
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
+use crate::types::ids::RequestId;
 use crate::types::internal;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -51,6 +52,38 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
             Err(error) => Task::Refused(error),
         },
     }
+}
+
+/// Routes the next requests while they are small publishes that repeat the route of the last task. Returns
+/// their share of the admission budget.
+pub(super) fn route_repeats(
+    executor: &Executor,
+    principal: &Principal,
+    requests: &mut std::vec::IntoIter<(RequestId, Request)>,
+    tasks: &mut Vec<(RequestId, Task)>,
+) -> usize {
+    let (Some((_, Task::Publish(last))), Some((_, Request::Publish(next)))) =
+        (tasks.last(), requests.as_slice().first())
+    else {
+        return 0;
+    };
+    let Some(route) = RepeatedRoute::of(last, next) else { return 0 };
+    let (shared, blob_bytes_min) = (executor.shared(), executor.blob_bytes_min());
+    let (mut count, mut bytes) = (0, 0);
+    for (_, request) in requests.as_mut_slice() {
+        let Request::Publish(publish) = request else { break };
+        if publish.frame.as_bytes().len() >= blob_bytes_min || !route.admit(shared, principal, publish) {
+            break;
+        }
+        count += 1;
+        bytes += publish.frame.as_bytes().len();
+    }
+    // `extend` builds the tasks in place, whereas `push` would copy each of them.
+    tasks.extend(requests.take(count).map(|(id, request)| match request {
+        Request::Publish(publish) => (id, Task::Publish(route.resolve(publish))),
+        _ => (id, Task::Refused(BrokerError::NotSupported { what: "an unrouted request" })),
+    }));
+    bytes
 }
 
 /// Limits a request that must fit into one block to the larger of the message limit and the admission budget.

@@ -9,6 +9,8 @@ use super::{
     snapshot,
 };
 use crate::limits::{CACHE_COPY_BELOW_BYTES, PASS_BYTES_MAX};
+use crate::types::ids::{QueueId, Seq};
+use crate::types::message::Envelope;
 
 /// Collects the records of a block.
 #[derive(Debug, Default)]
@@ -61,9 +63,8 @@ impl Encoder {
         let mut inline_frame = None;
         match record {
             Record::Enqueue { queue, seq, envelope, body } => {
-                put_varint(&mut content, queue.0.into());
-                flags |= envelope::encode(&mut content, seq.0, next, envelope, name);
-                inline_frame = encode_body(&mut content, *body, frame);
+                self.scratch = content;
+                return self.put_enqueue((*queue, *seq), envelope, *body, frame, (next, name));
             }
             Record::Append { topic, offset, envelope, body } => {
                 put_varint(&mut content, topic.0.into());
@@ -127,14 +128,42 @@ impl Encoder {
                 }
             }
         }
+        self.finish_record(kind, flags, content, inline_frame)
+    }
+
+    /// Like `put` for a `Record::Enqueue`, whose envelope is too large to move into a record for each message.
+    pub(crate) fn put_enqueue(
+        &mut self,
+        (queue, seq): (QueueId, Seq),
+        envelope: &Envelope,
+        body: Body,
+        frame: Option<&Frame>,
+        (next, name): (u64, &str),
+    ) -> Option<Body> {
+        let mut content = std::mem::take(&mut self.scratch);
+        content.clear();
+        let kind = if matches!(body, Body::At(_)) { RecordKind::EnqueueRef } else { RecordKind::Enqueue };
+        put_varint(&mut content, queue.0.into());
+        let flags = kind.flags() | envelope::encode(&mut content, seq.0, next, envelope, name);
+        let inline_frame = encode_body(&mut content, body, frame);
+        self.finish_record(kind, flags, content, inline_frame)
+    }
+
+    /// Appends a record's header, its content and its frame. `content` becomes the scratch buffer.
+    fn finish_record(
+        &mut self,
+        kind: RecordKind,
+        flags: u8,
+        content: Vec<u8>,
+        inline_frame: Option<&Frame>,
+    ) -> Option<Body> {
         if self.current.len() >= PASS_BYTES_MAX {
             // Growing one buffer by doubling would reserve up to twice the size of a large block.
             self.finish_chunk();
             self.current = BytesMut::new();
         }
         let frame_len = inline_frame.map_or(0, |f| f.as_bytes().len());
-        self.current.put_u8(kind as u8);
-        self.current.put_u8(flags);
+        self.current.extend_from_slice(&[kind as u8, flags]);
         let len = (content.len() + frame_len) as u64;
         encode_len(&mut self.current, len);
         self.current.put_slice(&content);
@@ -163,10 +192,10 @@ impl Encoder {
 /// Writes a varint directly into the chunk.
 fn encode_len(out: &mut BytesMut, mut value: u64) {
     while value >= 0x80 {
-        out.put_u8((value as u8) | 0x80);
+        out.extend_from_slice(&[(value as u8) | 0x80]);
         value >>= 7;
     }
-    out.put_u8(value as u8);
+    out.extend_from_slice(&[value as u8]);
 }
 
 /// Writes the location of a body that is already stored. Otherwise returns the frame, to be written inline.

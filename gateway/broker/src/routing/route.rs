@@ -194,6 +194,7 @@ impl<'t> Traversal<'t, '_> {
             Table::Headers(headers) => headers.find(self.input.headers, &mut matches),
             Table::ConsistentHash(consistent_hash) => consistent_hash.find(self.input, &mut matches),
         }
+        self.out.depends_on_content |= matches!(exchange.table, Table::Headers(_) | Table::ConsistentHash(_));
         self.out.comparisons += matches.comparisons;
         // Fanout exchanges and single-key direct exchanges yield sorted entries.
         if !matches.entries.is_sorted_by_key(|entry| entry.order) {

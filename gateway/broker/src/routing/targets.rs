@@ -29,6 +29,8 @@ pub(crate) struct Targets {
     pub(crate) watches: SmallVec<[WatchId; 2]>,
     /// Whether the message passed through `amq.topic`, in which case a disconnected subscriber may miss it.
     pub(crate) via_amq_topic: bool,
+    /// Whether an exchange looked at more of the message than its routing keys.
+    pub(crate) depends_on_content: bool,
     /// Delayed exchanges that hold the message and route it later.
     pub(crate) delayed_exchanges: Vec<Name>,
     /// Topics that engines store. Their outbound queues are also in `queues`, for messages that the shard
@@ -68,6 +70,7 @@ impl Targets {
         self.topics.clear();
         self.watches.clear();
         self.via_amq_topic = false;
+        self.depends_on_content = false;
         self.delayed_exchanges.clear();
         self.external.clear();
         self.comparisons = 0;

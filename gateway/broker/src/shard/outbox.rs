@@ -20,10 +20,11 @@ use super::log::ShardLog;
 use crate::types::error::BrokerError;
 use crate::types::external::Receipt;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
+use crate::types::message::Delivery;
 use crate::types::request::{Effect, Reply};
 
 /// Bounds the memory that a small batch wastes when it follows a large one.
-const PREALLOCATED_EFFECTS_MAX: usize = 128;
+const PREALLOCATED_EFFECTS_MAX: usize = 256;
 
 struct GatedEffect {
     gate: Lsn,
@@ -81,12 +82,16 @@ impl ConnectionOutbox {
         self.gated.iter().position(|gated| gated.receipt.is_some())
     }
 
-    /// Adds an effect to this pass's batch. Consecutive confirms merge, because they are cumulative.
-    fn push(&mut self, id: ConnectionId, effect: Effect, to_flush: &mut Vec<ConnectionId>) {
+    fn begin_batch(&mut self, id: ConnectionId, to_flush: &mut Vec<ConnectionId>) {
         if self.ready.is_empty() {
             to_flush.push(id);
             self.ready.reserve(self.last_batch_len.min(PREALLOCATED_EFFECTS_MAX));
         }
+    }
+
+    /// Adds an effect to this pass's batch. Consecutive confirms merge, because they are cumulative.
+    fn push(&mut self, id: ConnectionId, effect: Effect, to_flush: &mut Vec<ConnectionId>) {
+        self.begin_batch(id, to_flush);
         match (&effect, self.ready.last_mut()) {
             (Effect::Confirmed { upto }, Some(Effect::Confirmed { upto: last })) => *last = *upto,
             _ => self.ready.push(effect),
@@ -173,6 +178,19 @@ impl Outboxes {
                 let index = outbox.first_receipt().unwrap_or(outbox.gated.len());
                 outbox.gated.insert(index, GatedEffect { gate, receipt: None, effect });
             }
+        }
+    }
+
+    /// Like `push`, but moves the delivery straight into the batch.
+    #[inline(always)]
+    pub(crate) fn push_delivery(&mut self, id: ConnectionId, delivery: Delivery) {
+        match self.connections.get_mut(&id).filter(|outbox| outbox.delivery_gate.is_none()) {
+            Some(outbox) => {
+                outbox.begin_batch(id, &mut self.to_flush);
+                // Unlike `push`, this reserves the space first, and builds the effect in it.
+                outbox.ready.extend(std::iter::once(delivery).map(Effect::Delivery));
+            }
+            None => self.push(id, Effect::Delivery(delivery)),
         }
     }
 

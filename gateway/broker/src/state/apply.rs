@@ -11,7 +11,8 @@ use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, Topi
 use crate::limits::SEQ_STEP_AFTER_CRASH;
 use crate::record::{Body, Record};
 use crate::types::definition::BindTarget;
-use crate::types::ids::{QueueId, TopicId};
+use crate::types::ids::{QueueId, Seq, TopicId};
+use crate::types::message::Envelope;
 
 /// The location of a record in the log.
 #[derive(Debug, Clone, Copy)]
@@ -38,21 +39,30 @@ impl RecordLocation {
 }
 
 impl State {
+    /// Applies a `Record::Enqueue`.
+    pub(crate) fn enqueue(
+        &mut self,
+        (queue, seq): (QueueId, Seq),
+        envelope: &Envelope,
+        body: Body,
+        at: RecordLocation,
+    ) {
+        self.recover_queue(queue);
+        self.jobs.note_enqueue(queue);
+        if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
+            let owner = Owner::Queue(queue);
+            let copy = OriginalPublish { content: dedup.content, lsn: at.lsn, offset: None, owner };
+            self.record_publish(dedup.key, copy, envelope.time_ms);
+        }
+        if let Some(queue) = self.queue_mut(queue) {
+            queue.enqueue(seq, envelope, body, at.block, at.logged);
+        }
+    }
+
     /// Applies one record.
     pub(crate) fn apply(&mut self, record: Record, at: RecordLocation) {
         match record {
-            Record::Enqueue { queue, seq, envelope, body } => {
-                self.recover_queue(queue);
-                self.jobs.note_enqueue(queue);
-                if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
-                    let owner = Owner::Queue(queue);
-                    let copy = OriginalPublish { content: dedup.content, lsn: at.lsn, offset: None, owner };
-                    self.record_publish(dedup.key, copy, envelope.time_ms);
-                }
-                if let Some(queue) = self.queue_mut(queue) {
-                    queue.enqueue(seq, envelope, body, at.block, at.logged);
-                }
-            }
+            Record::Enqueue { queue, seq, envelope, body } => self.enqueue((queue, seq), &envelope, body, at),
             Record::Ack { queue, seqs } => {
                 for (first, len) in seqs.runs() {
                     self.jobs.remove_range(queue, *first, *len);

@@ -192,15 +192,14 @@ impl<T: Vacant> Pages<T> {
 
     /// Removes an entry, advancing the front if it was the first.
     pub(crate) fn take(&mut self, number: u64) -> Option<T> {
-        let removed = std::mem::replace(self.get_mut(number)?, T::vacant());
         let at = self.find_page(number).ok()?;
         let is_last = at + 1 == self.pages.len();
-        if let Some(page) = self.pages.get_mut(at) {
-            let page = Arc::make_mut(page);
-            page.live -= 1;
-            if page.live == 0 && !is_last {
-                self.capacity -= std::mem::take(&mut page.entries).capacity();
-            }
+        let page = Arc::make_mut(&mut self.pages[at]);
+        let index = page.index(number);
+        let removed = std::mem::replace(page.entries.get_mut(index).filter(|e| !e.is_vacant())?, T::vacant());
+        page.live -= 1;
+        if page.live == 0 && !is_last {
+            self.capacity -= std::mem::take(&mut page.entries).capacity();
         }
         if number == self.first {
             self.advance();

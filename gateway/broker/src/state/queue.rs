@@ -10,7 +10,7 @@ use crate::record::{Body, Extras};
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job_group::JobGroup;
-use crate::types::message::{Envelope, Keys};
+use crate::types::message::{Envelope, Keys, clone_keys};
 use crate::types::name::Name;
 use crate::types::policy::Selection;
 
@@ -188,7 +188,7 @@ impl QueueState {
     }
 
     /// Adds a message. It is transient unless `logged` is set.
-    pub(super) fn enqueue(&mut self, seq: Seq, envelope: Envelope, body: Body, block: u64, logged: bool) {
+    pub(super) fn enqueue(&mut self, seq: Seq, envelope: &Envelope, body: Body, block: u64, logged: bool) {
         let (block, offset) = match body {
             Body::InBlock { offset, .. } => (block, offset),
             Body::At(at) => (at.block.0, at.offset),
@@ -210,7 +210,7 @@ impl QueueState {
     }
 
     /// Interns the route of a plain envelope and returns its index. Other envelopes are stored in full.
-    fn store_envelope(&mut self, envelope: Envelope, seq: Seq, flags: &mut u8) -> u16 {
+    fn store_envelope(&mut self, envelope: &Envelope, seq: Seq, flags: &mut u8) -> u16 {
         let plain = envelope.priority.is_none()
             && !envelope.newest_first
             && envelope.job_group.is_none()
@@ -239,11 +239,12 @@ impl QueueState {
             }
         }
         *flags |= FULL_ENVELOPE;
-        self.envelopes.insert(seq.0, &envelope, &self.spec.name);
+        self.envelopes.insert(seq.0, envelope, &self.spec.name);
         0
     }
 
     /// Rebuilds a message's envelope.
+    #[inline]
     pub(crate) fn envelope(&self, seq: Seq) -> Option<Envelope> {
         let slot = self.slots.get(seq.0)?;
         if slot.flags & FULL_ENVELOPE != 0 {
@@ -251,10 +252,10 @@ impl QueueState {
             envelope.attempts = slot.attempts.into();
             return Some(envelope);
         }
-        let (exchange, keys) = self.routes.get(slot.route as usize)?.clone();
+        let (exchange, keys) = self.routes.get(slot.route as usize)?;
         Some(Envelope {
-            exchange,
-            keys,
+            exchange: exchange.clone(),
+            keys: clone_keys(keys),
             persistent: slot.flags & PERSISTENT != 0,
             time_ms: slot.time_ms,
             attempts: slot.attempts.into(),

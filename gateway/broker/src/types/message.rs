@@ -12,6 +12,15 @@ use crate::types::name::Name;
 /// Routing keys of a message: the key it was published with first, then CC keys.
 pub type Keys = SmallVec<[Name; 1]>;
 
+/// Clones routing keys. For a single key, this is much cheaper than `SmallVec::clone`.
+#[inline]
+pub(crate) fn clone_keys(keys: &Keys) -> Keys {
+    match &keys[..] {
+        [key] => Keys::from_buf([key.clone()]),
+        _ => keys.clone(),
+    }
+}
+
 /// The broker's metadata for one copy of a message. It is stored in the log record, outside the frame.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Envelope {

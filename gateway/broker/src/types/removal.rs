@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::metrics::add_in_pass;
+
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $label:literal,)*) => {
         /// Why a message, job or event left its queue or topic.
@@ -90,11 +92,11 @@ impl MessageCounters {
     }
 
     pub(crate) fn count_added(&self, count: u64) {
-        self.added.fetch_add(count, Relaxed);
+        add_in_pass(&self.added, count);
     }
 
     pub(crate) fn count_removed(&self, reason: RemovalReason, count: u64) {
-        self.removed[reason as usize].fetch_add(count, Relaxed);
+        add_in_pass(&self.removed[reason as usize], count);
     }
 
     pub(crate) fn count_undeliverable(&self, count: u64) {

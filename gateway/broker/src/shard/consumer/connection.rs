@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use super::delivery::{DeliveryMode, Outgoing, SafeSize};
+use super::delivery::{DeliveryMode, SafeSize};
 use super::lease::{LeaseEntry, LeaseSet, lease_deadline};
 use crate::metrics::Metrics;
 use crate::shard::context::Context;
@@ -15,7 +15,7 @@ use crate::shard::ids::{ConsumerKey, IdMap};
 use crate::shard::log::QueueKind;
 use crate::shared::Window;
 use crate::types::ids::{ConsumerId, PoolId, QueueId, Token};
-use crate::types::message::Envelope;
+use crate::types::message::{Delivery, Envelope};
 use crate::types::request::{Consume, Credit};
 
 /// A prefetch limit that several consumers share.
@@ -207,7 +207,7 @@ impl ConnectionConsumers {
         key: ConsumerKey,
         mode: Option<DeliveryMode>,
         kind: QueueKind,
-        message: &Outgoing,
+        message: &Delivery,
         ctx: &mut Context,
     ) -> Option<(DeliveryMode, Option<Token>)> {
         let consumer = self.consumers.get_mut(&key.1)?;

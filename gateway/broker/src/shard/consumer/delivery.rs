@@ -3,7 +3,7 @@
 use framegate_frame::{Frame, FrameKind};
 
 use crate::shard::ids::{AnswerTo, ConsumerKey};
-use crate::types::ids::{ConsumerId, QueueId, Seq, Token};
+use crate::types::ids::{ConsumerId, QueueId, Seq};
 use crate::types::message::{Delivery, Envelope, Origin, Position};
 
 /// Whether and how a delivered message is leased.
@@ -20,28 +20,25 @@ impl DeliveryMode {
     pub(super) const BY_TOKEN: Self = Self { auto_ack: false, lease_ms: None, tokens: true };
 }
 
-/// A message that is about to be delivered.
-pub(crate) struct Outgoing {
-    pub(crate) envelope: Envelope,
-    pub(crate) frame: Frame,
-    pub(crate) origin: Origin,
-    /// Whether the message may have been delivered before, even if no failed attempt is recorded.
-    pub(crate) seen_before: bool,
-}
-
-impl Outgoing {
-    #[inline]
-    pub(super) fn into_delivery(self, consumer: ConsumerId, token: Option<Token>) -> Delivery {
-        Delivery {
-            consumer,
-            position: Position::Queue(Seq(self.origin.seq)),
-            token,
-            attempt: self.envelope.attempts.saturating_add(1),
-            redelivered: self.seen_before || self.envelope.attempts > 0,
-            envelope: self.envelope,
-            frame: self.frame,
-            origin: self.origin,
-        }
+/// Builds a delivery that is not leased yet. `seen_before` is set if the message may have been delivered before,
+/// even if no failed attempt is recorded.
+#[inline(always)]
+pub(crate) fn new_delivery(
+    consumer: ConsumerId,
+    envelope: Envelope,
+    frame: Frame,
+    origin: Origin,
+    seen_before: bool,
+) -> Delivery {
+    Delivery {
+        consumer,
+        position: Position::Queue(Seq(origin.seq)),
+        token: None,
+        attempt: envelope.attempts.saturating_add(1),
+        redelivered: seen_before || envelope.attempts > 0,
+        envelope,
+        frame,
+        origin,
     }
 }
 

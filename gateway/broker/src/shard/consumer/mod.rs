@@ -20,7 +20,7 @@ use self::connection::{ConnectionConsumers, Consumer};
 use self::wait_list::WaitList;
 use crate::limits::WORK_BATCH_MAX;
 use crate::limits::{CONSUMER_BYTES, CONSUMERS_PER_CHECK};
-use crate::metrics::Metrics;
+use crate::metrics::add_in_pass;
 use crate::shard::context::Context;
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap, PullId};
 use crate::shard::log::{QueueKind, ShardLog};
@@ -31,7 +31,7 @@ use crate::types::ids::{ConnectionId, ConsumerId, PoolId, QueueId, Seq, Token};
 use crate::types::message::{Delivery, Envelope};
 use crate::types::request::{Consume, Credit, Fetch, Lease};
 
-pub(crate) use delivery::{DeliveryMode, Outgoing, Pull, SafeSize};
+pub(crate) use delivery::{DeliveryMode, Pull, SafeSize, new_delivery};
 pub(crate) use lease::{LeaseEntry, Leases};
 pub(crate) use wait_list::{WaitEntry, Waiter};
 
@@ -287,30 +287,29 @@ impl Consumers {
         }
     }
 
-    /// Builds a delivery, and charges it to the consumer's credit and window.
+    /// Leases a delivery, sets its token, and charges it to the consumer's credit and window.
     ///
     /// `mode` overrides the consumer's own mode. The returned mode is the one that took effect.
-    #[inline]
-    pub(crate) fn deliver(
+    pub(crate) fn lease(
         &mut self,
         key: ConsumerKey,
         mode: Option<DeliveryMode>,
         kind: QueueKind,
-        message: Outgoing,
+        delivery: &mut Delivery,
         ctx: &mut Context,
-    ) -> Option<(Delivery, DeliveryMode)> {
+    ) -> Option<DeliveryMode> {
         let connection = self.connections.get_mut(&key.0)?;
-        let (mode, token) = connection.lease(key, mode, kind, &message, ctx)?;
+        let (mode, token) = connection.lease(key, mode, kind, delivery, ctx)?;
         if let Some(token) = token {
-            self.tokens.insert(token, (key, Seq(message.origin.seq)));
+            self.tokens.insert(token, (key, Seq(delivery.origin.seq)));
+            delivery.token = Some(token);
         }
-        let delivery = message.into_delivery(key.1, token);
         connection.window.take(delivery.window_bytes());
-        Metrics::add(&ctx.shared.metrics.delivered, 1);
+        add_in_pass(&ctx.shared.metrics.delivered, 1);
         if mode.auto_ack {
-            Metrics::add(&ctx.shared.metrics.acked, 1);
+            add_in_pass(&ctx.shared.metrics.acked, 1);
         }
-        Some((delivery, mode))
+        Some(mode)
     }
 
     pub(crate) fn set_safe_size(&mut self, id: ConnectionId, size: SafeSize) {
@@ -458,11 +457,14 @@ impl Consumers {
             Lease::Positions(consumer, mut seqs) => {
                 let key = (connection, consumer);
                 let leases = self.get(key).ok_or(BrokerError::UnknownDelivery)?.leases.entries();
-                if !seqs.iter().all(|seq| leases.contains_key(&seq.0)) {
-                    return Err(BrokerError::UnknownDelivery);
-                }
                 seqs.sort_unstable();
                 seqs.dedup();
+                // Each run of consecutive messages takes one search.
+                let is_leased =
+                    |run: &[Seq]| leases.range(run[0].0..=run[run.len() - 1].0).count() == run.len();
+                if !seqs.chunk_by(|a, b| a.0 + 1 == b.0).all(is_leased) {
+                    return Err(BrokerError::UnknownDelivery);
+                }
                 Ok((key, seqs))
             }
             Lease::Token(token) => {

@@ -219,7 +219,7 @@ fn store(shard: &mut Shard, dead_letter: DeadLetter, targets: &Targets) -> Small
         if overflow::rejects_by_length(shard, queue) {
             rejected_by.push(queue);
         } else {
-            (_, _, body) = enqueue::enqueue(shard, queue, envelope.clone(), None, body, len);
+            (_, _, body) = enqueue::enqueue(shard, queue, &mut envelope.clone(), None, body, len);
         }
     }
     rejected_by

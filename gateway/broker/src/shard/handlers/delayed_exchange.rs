@@ -34,7 +34,7 @@ pub(super) fn store(
     }
     let existing = shard.queues.delayed_exchange_queue(vhost, &shard.log);
     let queue = existing.or_else(|| define::create_hidden_queue(shard, vhost, DELAYED_QUEUE))?;
-    let (_, lsn, body) = enqueue::enqueue(shard, queue, envelope, Some(frame), body, frame_len(frame));
+    let (_, lsn, body) = enqueue::enqueue(shard, queue, &mut envelope, Some(frame), body, frame_len(frame));
     Some((lsn, body))
 }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
-use crate::shard::consumer::{DeliveryMode, Outgoing, WaitEntry, Waiter};
+use crate::shard::consumer::{DeliveryMode, WaitEntry, Waiter, new_delivery};
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::QueueKind;
 use crate::shard::queue::Queue;
@@ -21,7 +21,6 @@ use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::is_private;
 use crate::types::job_group::JobSelector;
 use crate::types::message::{Delivery, Origin};
-use crate::types::request::Effect;
 
 /// Dispatches every queue that has changed, or that was waiting for read budget.
 pub(super) fn run_pending(shard: &mut Shard) {
@@ -158,7 +157,7 @@ fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, frame: Fr
                 frame
             };
             if let Some(delivery) = deliver(shard, queue, kind, seq, frame, key, None) {
-                shard.outboxes.push(key.0, Effect::Delivery(delivery));
+                shard.outboxes.push_delivery(key.0, delivery);
             }
             shard.consumers.push_back(queue, entry);
         }
@@ -169,6 +168,7 @@ fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, frame: Fr
 /// Leases the next message to a consumer, or acknowledges it. A pull passes its own `mode`.
 ///
 /// Returns `None`, and leaves the message ready, if the consumer is gone.
+#[inline(always)]
 pub(super) fn deliver(
     shard: &mut Shard,
     id: QueueId,
@@ -178,35 +178,47 @@ pub(super) fn deliver(
     key: ConsumerKey,
     mode: Option<DeliveryMode>,
 ) -> Option<Delivery> {
-    let (state, queue) = shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("the queue exists")?;
-    let mut envelope = state.envelope(seq).invariant("a ready message is stored")?;
+    let (state, queue) = shard.log.queue(id).zip(shard.queues.get(id)).invariant("the queue exists")?;
+    let frame = memory::charge_delivery(&shard.ctx.shared, &shard.log, id, seq.0, frame);
+    let (origin, seen_before) = (origin(state, seq.0), queue.was_delivered(seq.0));
+    let envelope = state.envelope(seq).invariant("a ready message is stored")?;
+    let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
+    lease(shard, id, kind, key, mode, &mut delivery)?;
+    Some(delivery)
+}
+
+/// The part of [`deliver`] that does not move the delivery, which is large.
+fn lease(
+    shard: &mut Shard,
+    id: QueueId,
+    kind: QueueKind,
+    key: ConsumerKey,
+    mode: Option<DeliveryMode>,
+    delivery: &mut Delivery,
+) -> Option<()> {
+    let (state, queue) = shard.log.queue(id).zip(shard.queues.get_mut(id))?;
+    let (seq, envelope) = (Seq(delivery.origin.seq), &mut delivery.envelope);
     // Routes and the readers of private queues pass the message on, so they need its whole history.
     if !envelope.deaths.is_empty() && !shard.route_pulls.contains(key.0) && !is_private(&state.spec.name) {
-        hide_moves(&mut envelope);
+        hide_moves(envelope);
     }
-    let message = Outgoing {
-        frame: memory::charge_delivery(&shard.ctx.shared, &shard.log, id, seq.0, frame),
-        envelope,
-        origin: origin(state, seq.0),
-        seen_before: queue.was_delivered(seq.0),
-    };
     let is_pull = mode.is_some();
-    let (delivery, mode) = shard.consumers.deliver(key, mode, kind, message, &mut shard.ctx)?;
-    queue.activity.count_delivery(&delivery, is_pull, &shard.ctx);
+    let mode = shard.consumers.lease(key, mode, kind, delivery, &mut shard.ctx)?;
+    queue.activity.count_delivery(delivery, is_pull, &shard.ctx);
     queue.take(seq.0, state.delivery_attrs(seq));
     if !mode.auto_ack {
         queue.add_lease();
         shard.bodies.mark_delivered(id, seq.0);
     }
     shard.queues.note_delivery(id);
-    shard.emit().message_delivered(key.0, &delivery);
+    shard.emit().message_delivered(key.0, delivery);
     if kind == QueueKind::Job {
-        job::on_delivered(shard, id, seq, key.0, &delivery, mode.lease_ms);
+        job::on_delivered(shard, id, seq, key.0, delivery, mode.lease_ms);
     }
     if mode.auto_ack {
         settle::acknowledge(shard, id, kind, SeqSet::one(seq));
     }
-    Some(delivery)
+    Some(())
 }
 
 pub(super) fn origin(state: &QueueState, seq: u64) -> Origin {

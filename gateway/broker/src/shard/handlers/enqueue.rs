@@ -5,8 +5,8 @@ use framegate_storage::Lsn;
 
 use super::{Shard, dispatch, job, overflow};
 use crate::invariant::Invariant as _;
-use crate::record::{Body, Record};
-use crate::shard::consumer::Outgoing;
+use crate::record::Body;
+use crate::shard::consumer::new_delivery;
 use crate::shard::ids::{ConsumerKey, is_volatile};
 use crate::shard::log::{QueueKind, frame_len, is_in_open_block, open_block_reference};
 use crate::shard::queue::death_history::hide_moves;
@@ -16,25 +16,24 @@ use crate::types::ids::{QueueId, Seq};
 use crate::types::message::Envelope;
 use crate::types::properties::QueueProperties;
 use crate::types::removal::RemovalReason;
-use crate::types::request::Effect;
 
 /// Delivers a message directly if possible, and enqueues it otherwise.
 ///
-/// Returns the LSN and body location as [`enqueue`] does.
+/// Returns the LSN and body location as [`enqueue`] does. The envelope is used up.
 pub(super) fn deliver_or_enqueue(
     shard: &mut Shard,
     queue: QueueId,
-    mut envelope: Envelope,
+    envelope: &mut Envelope,
     frame: &Frame,
     body: Option<Body>,
 ) -> (Lsn, Option<Body>) {
-    if let Some(key) = direct_consumer(shard, queue, &envelope, frame) {
-        hide_moves(&mut envelope);
+    if let Some(key) = direct_consumer(shard, queue, envelope, frame) {
+        hide_moves(envelope);
         deliver_directly(shard, queue, key, envelope, frame);
         return (Lsn(0), body);
     }
     if shard.log.properties(queue).is_some_and(QueueProperties::is_job_queue) {
-        job::apply_headers(shard, &mut envelope, frame);
+        job::apply_headers(shard, envelope, frame);
     }
     let (_, lsn, body) = enqueue(shard, queue, envelope, Some(frame), body, frame_len(frame));
     (lsn, body)
@@ -47,7 +46,7 @@ pub(super) fn deliver_or_enqueue(
 pub(super) fn enqueue(
     shard: &mut Shard,
     queue: QueueId,
-    mut envelope: Envelope,
+    envelope: &mut Envelope,
     frame: Option<&Frame>,
     body: Option<Body>,
     len: u32,
@@ -64,17 +63,17 @@ pub(super) fn enqueue(
     }
     envelope.data_bytes =
         if properties.bytes_max.is_some() { frame.map_or(len, overflow::data_bytes) } else { 0 };
-    let times = Times::of(&envelope);
+    let times = Times::of(envelope);
 
     shard.ctx.shared.messages.count_added(1);
     let (lsn, written) = if !is_volatile(queue) && (envelope.persistent || properties.is_quorum()) {
         let body = body.unwrap_or(Body::Memory { len });
-        shard.log.write(Record::Enqueue { queue, seq, envelope, body }, frame, true)
+        shard.log.enqueue((queue, seq), envelope, body, frame)
     } else {
         // A transient message refers to a stored body only if its frame is not in memory.
         let stored = body.filter(|body| frame.is_none() && !is_in_open_block(*body));
         let body = stored.unwrap_or(Body::Memory { len });
-        shard.log.apply_unlogged(queue, Record::Enqueue { queue, seq, envelope, body });
+        shard.log.enqueue_unlogged((queue, seq), envelope, body);
         (Lsn(0), None)
     };
     if let Some(frame) = frame {
@@ -107,25 +106,30 @@ fn direct_consumer(
     shard.consumers.next_auto_ack(queue, envelope, frame, &shard.ctx)
 }
 
-fn deliver_directly(shard: &mut Shard, id: QueueId, key: ConsumerKey, envelope: Envelope, frame: &Frame) {
+fn deliver_directly(
+    shard: &mut Shard,
+    id: QueueId,
+    key: ConsumerKey,
+    envelope: &mut Envelope,
+    frame: &Frame,
+) {
     let Some((state, queue)) =
         shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("the target queue exists")
     else {
         return;
     };
     let seq = state.slots.next();
-    let message =
-        Outgoing { envelope, frame: frame.clone(), origin: dispatch::origin(state, seq), seen_before: false };
+    let (frame, origin) = (frame.clone(), dispatch::origin(state, seq));
+    let mut delivery = new_delivery(key.1, std::mem::take(envelope), frame, origin, false);
     queue.take(seq, DeliveryAttrs::default());
     shard.log.skip_to(id, seq + 1);
     queue.activity.count_published(&shard.ctx);
     queue.activity.count_acked(1, &shard.ctx);
     shard.ctx.shared.messages.count_added(1);
     shard.ctx.shared.messages.count_removed(RemovalReason::Acked, 1);
-    if let Some((delivery, _)) = shard.consumers.deliver(key, None, QueueKind::Plain, message, &mut shard.ctx)
-    {
+    if shard.consumers.lease(key, None, QueueKind::Plain, &mut delivery, &mut shard.ctx).is_some() {
         queue.activity.count_delivery(&delivery, false, &shard.ctx);
-        shard.outboxes.push(key.0, Effect::Delivery(delivery));
+        shard.outboxes.push_delivery(key.0, delivery);
     }
     shard.queues.note_delivery(id);
 }

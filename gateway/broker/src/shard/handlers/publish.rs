@@ -12,7 +12,7 @@ use super::{
     topic,
 };
 use crate::destination::Creator;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, add_in_pass};
 use crate::record::{Body, Record};
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
@@ -24,7 +24,7 @@ use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
 use crate::types::headers;
 use crate::types::ids::{ConnectionId, Offset, QueueId};
-use crate::types::message::Envelope;
+use crate::types::message::{Envelope, clone_keys};
 use crate::types::name::Name;
 use crate::types::request::{Answer, Effect, Publish, Published, Reply};
 
@@ -146,8 +146,8 @@ pub(super) fn apply(
         return Ok(PublishOutcome { published, gate: original.lsn, rejected_by: SmallVec::new() });
     }
     create_targets(shard, connection, vhost, publish, creator, targets)?;
-    Metrics::add(&shard.ctx.shared.metrics.published, 1);
-    Metrics::add(&shard.ctx.shared.metrics.published_bytes, publish.frame.as_bytes().len() as u64);
+    add_in_pass(&shard.ctx.shared.metrics.published, 1);
+    add_in_pass(&shard.ctx.shared.metrics.published_bytes, publish.frame.as_bytes().len() as u64);
     let emits_events = *source != MessageSource::BrokerEvent;
     if emits_events {
         shard.emit().message_published(vhost, publish);
@@ -197,12 +197,13 @@ pub(super) fn resolve_reply_candidate(shard: &Shard, targets: &mut Targets) {
     }
 }
 
+#[inline]
 fn build_envelope(publish: &Publish, now_ms: u64) -> Envelope {
     Envelope {
         newest_first: false,
         job_group: None,
         exchange: publish.exchange.clone(),
-        keys: publish.keys.clone(),
+        keys: clone_keys(&publish.keys),
         persistent: publish.persistent,
         priority: publish.priority,
         deliver_at_ms: if publish.delay_ms == 0 { 0 } else { now_ms.saturating_add(publish.delay_ms) },
@@ -286,7 +287,7 @@ pub(super) fn distribute(
         && let Some(queue) = targets.only_queue().filter(|queue| shard.queues.contains(*queue))
     {
         // The most common case needs no copy of the envelope.
-        (outcome.gate, _) = enqueue::deliver_or_enqueue(shard, queue, envelope, frame, body);
+        (outcome.gate, _) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
         (outcome.published.queues, outcome.published.routed) = (1, true);
         return outcome;
     }
@@ -298,15 +299,15 @@ pub(super) fn distribute(
         }
         outcome.published.routed = true;
         if !outcome.rejected_by.contains(&queue) {
-            let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, envelope.clone(), frame, body);
+            let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope.clone(), frame, body);
             (outcome.gate, body) = (outcome.gate.max(lsn), stored);
             outcome.published.queues += 1;
         }
     }
     for queue in route::missed_backlogs(shard, &envelope, targets) {
         // The LSN is not needed: the topic's record is written later, so its gate covers this one.
-        let envelope = Envelope { persistent: true, ..envelope.clone() };
-        (_, body) = enqueue::deliver_or_enqueue(shard, queue, envelope, frame, body);
+        let mut envelope = Envelope { persistent: true, ..envelope.clone() };
+        (_, body) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
     }
     for exchange in &targets.delayed_exchanges {
         if let Some((lsn, stored)) = delayed_exchange::store(shard, vhost, exchange, &envelope, frame, body) {
@@ -328,19 +329,21 @@ pub(super) fn distribute(
 fn publish_to_topics(
     shard: &mut Shard,
     vhost: &Name,
-    envelope: Envelope,
+    mut envelope: Envelope,
     frame: &Frame,
     mut body: Option<Body>,
     targets: &Targets,
     outcome: &mut PublishOutcome,
 ) {
     let mut is_retained_under_key = false;
-    for &topic in &targets.topics {
+    for (index, &topic) in targets.topics.iter().enumerate() {
         let Some(state) = shard.log.logged().topic(topic) else { continue };
         let offset = Offset(state.entries.next());
         is_retained_under_key |= state.spec.name == *envelope.key();
         // Retention and time queries use the time of the append, which is later for a dead letter.
-        let envelope = Envelope { time_ms: shard.ctx.now.wall_ms, ..envelope.clone() };
+        let is_last_use = is_retained_under_key && index + 1 == targets.topics.len();
+        let mut envelope = if is_last_use { std::mem::take(&mut envelope) } else { envelope.clone() };
+        envelope.time_ms = shard.ctx.now.wall_ms;
         let record = Record::Append {
             topic,
             offset,

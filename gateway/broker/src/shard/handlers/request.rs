@@ -29,14 +29,19 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::Call { reply, .. } | Command::ChangeVhost { reply, .. } if shard.log.has_failed() => {
             let _ = reply.send(Err(BrokerError::StorageFailed));
         }
-        Command::Call { vhost, task, permit, reply } => {
+        Command::Call { vhost, mut task, permit, reply } => {
             if let Err(error) = shard.ctx.shared.served_vhosts.check_not_removed(&vhost) {
                 let _ = reply.send(Err(error));
                 return;
             }
             let before = shard.log.last_lsn();
             let to = shard.outboxes.register_call(reply);
-            handle_task(shard, to, DETACHED, &vhost, *task);
+            if let Task::Publish(routed) = &mut *task {
+                publish::handle(shard, to, DETACHED, &vhost, routed);
+                overflow::enforce_limits(shard);
+            } else {
+                handle_task(shard, to, DETACHED, &vhost, *task);
+            }
             shard.log.hold_permit(permit, before);
         }
         Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),

@@ -4,12 +4,18 @@ use std::mem;
 
 use framegate_frame::Frame;
 use framegate_storage::{Block, BlockFlags, BodyRef, Lsn, Pos};
+use smallvec::SmallVec;
 
 use crate::record::{Body, Encoder, Record};
 use crate::shard::ids::IdSet;
 use crate::shared::Permit;
 use crate::state::{BodyOwner, OPEN_BLOCK, State};
-use crate::types::ids::{QueueId, TopicId};
+use crate::types::ids::{QueueId, Seq, TopicId};
+use crate::types::message::Envelope;
+
+/// The block of a single publish needs no allocation for these lists.
+pub(super) type BodyOwners = SmallVec<[BodyOwner; 1]>;
+pub(super) type Permits = SmallVec<[Permit; 1]>;
 
 #[derive(Default)]
 pub(super) struct OpenBlock {
@@ -17,9 +23,9 @@ pub(super) struct OpenBlock {
     /// Whether the store must sync the block before it reports it as durable.
     pub(super) sync: bool,
     /// The messages and events whose bodies are in this block.
-    pub(super) bodies: Vec<BodyOwner>,
+    pub(super) bodies: BodyOwners,
     /// Admission permits to release when the block is durable.
-    pub(super) permits: Vec<Permit>,
+    pub(super) permits: Permits,
     /// The queues that have a message in this block.
     queues: IdSet<QueueId>,
     /// The topics that have an event in this block.
@@ -27,28 +33,40 @@ pub(super) struct OpenBlock {
 }
 
 impl OpenBlock {
-    /// Encodes a record. If that writes `frame`, updates the record's body location and returns it.
+    /// Encodes a `Record::Enqueue`. Returns the location of `frame` if it was written.
+    pub(super) fn push_enqueue(
+        &mut self,
+        (queue, seq): (QueueId, Seq),
+        envelope: &Envelope,
+        body: Body,
+        frame: Option<&Frame>,
+        state: &State,
+    ) -> Option<Body> {
+        let expected = state.queue(queue).map(|queue| (queue.next_logged, queue.spec.name.as_str()));
+        let expected = omitted_fields(self.queues.insert(queue), expected);
+        let written = self.encoder.put_enqueue((queue, seq), envelope, body, frame, expected);
+        if is_in_open_block(written.unwrap_or(body)) {
+            self.bodies.push(BodyOwner::Queue(queue, seq));
+        }
+        written
+    }
+
+    /// Encodes any other record. If that writes `frame`, updates the record's body location and returns it.
     pub(super) fn push(&mut self, record: &mut Record, frame: Option<&Frame>, state: &State) -> Option<Body> {
-        let (is_first, expected) = match record {
-            Record::Enqueue { queue, .. } => (
-                self.queues.insert(*queue),
-                state.queue(*queue).map(|queue| (queue.next_logged, queue.spec.name.as_str())),
-            ),
-            Record::Append { topic, .. } => (
+        debug_assert!(!matches!(record, Record::Enqueue { .. }), "messages go through `push_enqueue`");
+        let (next, name) = match record {
+            Record::Append { topic, .. } => omitted_fields(
                 self.topics.insert(*topic),
                 state.topic(*topic).map(|topic| (topic.entries.next(), topic.spec.name.as_str())),
             ),
-            _ => (false, None),
+            _ => (0, ""),
         };
-        let (next, name) = expected.unwrap_or_default();
-        // The encoder omits a sequence number that equals `next`. The first one of each queue or topic is
-        // always written, so that the block can be decoded even if an earlier block is lost.
-        let written = self.encoder.put(record, frame, if is_first { u64::MAX } else { next }, name);
+        let written = self.encoder.put(record, frame, next, name);
 
         let (owner, body) = match record {
-            Record::Enqueue { queue, seq, body, .. }
-            | Record::Spill { queue, seq, body }
-            | Record::Move { queue, seq, body } => (BodyOwner::Queue(*queue, *seq), body),
+            Record::Spill { queue, seq, body } | Record::Move { queue, seq, body } => {
+                (BodyOwner::Queue(*queue, *seq), body)
+            }
             Record::Append { topic, offset, body, .. } | Record::MoveEvent { topic, offset, body } => {
                 (BodyOwner::Topic(*topic, *offset), body)
             }
@@ -74,6 +92,13 @@ impl OpenBlock {
         let sync = mem::take(&mut self.sync) || flags.clean_shutdown;
         Block { first, count, time_ms, records, sync, flags }
     }
+}
+
+/// Returns the sequence number and the name that the encoder may omit. The first number of each queue or topic
+/// in a block is always written, so that the block can be decoded even if an earlier block is lost.
+fn omitted_fields(is_first: bool, expected: Option<(u64, &str)>) -> (u64, &str) {
+    let (next, name) = expected.unwrap_or_default();
+    (if is_first { u64::MAX } else { next }, name)
 }
 
 /// Returns the length of a frame as records store it.

@@ -11,6 +11,7 @@ mod changed_topics;
 pub(crate) mod pin;
 pub(crate) mod recovery;
 pub(crate) mod segment_usage;
+mod write;
 
 use std::collections::VecDeque;
 use std::mem;
@@ -18,10 +19,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
-use framegate_frame::Frame;
 use framegate_storage::{Block, BlockFlags, BodyRef, Claim, Lsn, Pos, ShardStore, StoreError};
 
-use self::block::OpenBlock;
+use self::block::{BodyOwners, OpenBlock, Permits};
 use self::changed_topics::ChangedTopics;
 use crate::limits::PASS_BYTES_MAX;
 use crate::metrics::Metrics;
@@ -31,8 +31,7 @@ use crate::shard::ids::is_volatile;
 use crate::shard::timers::Timer;
 use crate::shared::{Permit, Shared};
 use crate::state::{
-    BodyOwner, DeliveryAttrs, GroupState, NO_BLOCK, OPEN_BLOCK, QueueState, RecordLocation, State,
-    TopicState, is_group,
+    BodyOwner, DeliveryAttrs, GroupState, NO_BLOCK, OPEN_BLOCK, QueueState, State, TopicState, is_group,
 };
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::name::Name;
@@ -60,7 +59,7 @@ pub(crate) struct ClosedBlock {
     pub(crate) pos: Pos,
     pub(crate) bytes: usize,
     /// The messages and events whose bodies can now be read from the store.
-    pub(crate) bodies: Vec<BodyOwner>,
+    pub(crate) bodies: BodyOwners,
 }
 
 /// A block that is not durable yet.
@@ -72,7 +71,7 @@ struct InFlight {
     bytes: u64,
     /// When the store received the block, if it must be synced.
     sync_started_at: Option<Instant>,
-    permits: Vec<Permit>,
+    permits: Permits,
 }
 
 /// Writes and applies records, and tracks their durability.
@@ -241,59 +240,6 @@ impl ShardLog {
         let slot = self.queue(queue)?.slots.get(seq.0)?;
         let location = BodyRef { block: Pos(slot.block), offset: slot.offset, len: slot.len };
         (slot.block != NO_BLOCK).then_some(Body::At(location))
-    }
-
-    /// Appends and applies a record that need not be synced.
-    pub(crate) fn append(&mut self, record: Record) -> Lsn {
-        self.write(record, None, false).0
-    }
-
-    /// Appends and applies a record, and makes the store sync its block.
-    pub(crate) fn append_synced(&mut self, record: Record) -> Lsn {
-        self.write(record, None, true).0
-    }
-
-    /// Appends and applies a record. Returns its LSN and, if `frame` was written, the frame's location.
-    pub(crate) fn write(
-        &mut self,
-        mut record: Record,
-        frame: Option<&Frame>,
-        sync: bool,
-    ) -> (Lsn, Option<Body>) {
-        let written = self.block.push(&mut record, frame, &self.logged);
-        self.block.sync |= sync;
-        Metrics::add(&self.shared.metrics.records, 1);
-        let lsn = self.last_lsn();
-        let position = RecordLocation { lsn, block: OPEN_BLOCK, logged: true };
-        match record {
-            Record::Spill { queue, .. } => self.state_mut(queue).apply(record, position),
-            Record::Put { ref key, body } if is_in_open_block(body) => {
-                let key = key.clone();
-                self.logged.apply(record, position);
-                self.block.bodies.extend(self.logged.kv.id(&key).map(BodyOwner::Value));
-            }
-            Record::Append { topic, .. }
-            | Record::Retain { topic, .. }
-            | Record::DeclareTopic { id: topic, .. }
-            | Record::DefineTopic { id: topic, .. } => {
-                let is_append = matches!(record, Record::Append { .. });
-                self.logged.apply(record, position);
-                self.changed_topics.note(self.logged.topic(topic), is_append, &self.shared.limits);
-            }
-            _ => self.logged.apply(record, position),
-        }
-        (lsn, written)
-    }
-
-    /// Appends a record that the caller applies later, in batches.
-    pub(crate) fn append_unapplied(&mut self, record: &Record) {
-        self.block.encoder.put(record, None, 0, "");
-        Metrics::add(&self.shared.metrics.records, 1);
-    }
-
-    /// Applies a record without writing it.
-    pub(crate) fn apply_unlogged(&mut self, queue: QueueId, record: Record) {
-        self.state_mut(queue).apply(record, RecordLocation { lsn: Lsn(0), block: NO_BLOCK, logged: false });
     }
 
     /// Makes `next` the sequence number of the queue's next message.

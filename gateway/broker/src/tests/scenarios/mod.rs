@@ -53,6 +53,7 @@ pub(super) mod rig;
 mod route_steps;
 mod schedules;
 mod single_active;
+mod sizes;
 mod split_blocks;
 pub(super) mod store;
 mod timers;

@@ -14,7 +14,7 @@ use super::settlement::settle;
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Record, SeqSet, Settled};
-use crate::shard::consumer::{DeliveryMode, Outgoing, Pull, Waiter};
+use crate::shard::consumer::{DeliveryMode, Pull, Waiter, new_delivery};
 use crate::shard::group::{Assignment, Group, GroupView};
 use crate::shard::handlers::{Shard, memory, pull, reply};
 use crate::shard::ids::{ConsumerKey, PullId};
@@ -175,9 +175,9 @@ fn deliver(
     let origin =
         Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: group.topic.0, seq: offset };
     let seen_before = shard.groups.get(id)?.is_redelivery(offset);
-    let outgoing = Outgoing { envelope, frame, origin, seen_before };
+    let mut delivery = new_delivery(key.1, envelope, frame, origin, seen_before);
     let is_pull = mode.is_some();
-    let (delivery, mode) = shard.consumers.deliver(key, mode, QueueKind::Group, outgoing, &mut shard.ctx)?;
+    let mode = shard.consumers.lease(key, mode, QueueKind::Group, &mut delivery, &mut shard.ctx)?;
     take_offset(shard, id, key, offset);
     shard.bodies.mark_delivered(id, offset);
     let queue = shard.queues.get_mut(id)?;

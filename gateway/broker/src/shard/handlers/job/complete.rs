@@ -62,7 +62,7 @@ pub(super) fn ack_jobs(
             continue;
         };
         // A job that appears twice in the batch has already moved.
-        if let Some(entry) = shard.log.logged().jobs.at(queue, seq.0) {
+        if let Some(entry) = &mut shard.log.logged().jobs.at(queue, seq.0) {
             shard.queues.count_acked(queue, 1, &shard.ctx);
             replies.extend(entry.reply_to.clone().and_then(|to| Some((to, ack.result.clone()?))));
             vacated.extend(complete(shard, entry, Some(attempt), ack.result, ack.remove));
@@ -83,9 +83,9 @@ pub(crate) fn on_acked(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSe
         return seqs;
     }
     let mut vacated = Vec::new();
-    let plain = settle_released(shard, queue, seqs, |shard, entry, attempt| {
+    let plain = settle_released(shard, queue, seqs, |shard, mut entry, attempt| {
         release_job(shard, &entry);
-        vacated.extend(complete(shard, entry, attempt, None, None));
+        vacated.extend(complete(shard, &mut entry, attempt, None, None));
     });
     remove_vacated(shard, &vacated);
     if let Some(vhost) = shard.log.queue(queue).map(|state| state.vhost.clone()) {
@@ -98,12 +98,12 @@ pub(crate) fn on_acked(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSe
 /// location if it was moved to the archive.
 fn complete(
     shard: &mut Shard,
-    mut entry: JobEntry,
+    entry: &mut JobEntry,
     attempt: Option<Attempt>,
     result: Option<Bytes>,
     remove: Option<bool>,
 ) -> Option<Location> {
-    let successor = prepare_successor(shard, &entry);
+    let successor = prepare_successor(shard, entry);
     lifecycle::record_completion(&mut entry.job, attempt, result, shard.ctx.now.wall_ms);
     if let (Some((next, _)), Some(series)) = (&successor, &mut entry.job.terms.repeat) {
         series.successor = Some(JobId::clone(&next.id));
@@ -112,20 +112,20 @@ fn complete(
     // A job that was published as a plain message (`is_passing`) is removed by default.
     let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
     // Keep a child whose parent has not been pushed yet, so that the parent finds it completed.
-    let vacated = if remove && !flows::awaits_parent(shard.log.logged(), &entry) {
-        remove_job(shard, &entry, RemovalReason::Acked);
-        shard.jobs.dependencies.record_removed(job_key(&entry));
+    let vacated = if remove && !flows::awaits_parent(shard.log.logged(), entry) {
+        remove_job(shard, entry, RemovalReason::Acked);
+        shard.jobs.dependencies.record_removed(job_key(entry));
         None
     } else {
-        archive_job(shard, &entry, &entry.job)
+        archive_job(shard, entry, &entry.job)
     };
 
     if let Some((job, message)) = successor {
-        push_successor(shard, &entry, job, message);
+        push_successor(shard, entry, job, message);
     }
-    resolve_dependents(shard, &entry);
-    emit(shard, &entry, JobEventKind::Completed(entry.job.result.clone()));
-    reply_to_waits(shard, &entry);
+    resolve_dependents(shard, entry);
+    emit(shard, entry, JobEventKind::Completed(entry.job.result.clone()));
+    reply_to_waits(shard, entry);
     vacated
 }
 
@@ -141,7 +141,7 @@ fn prepare_successor(shard: &mut Shard, entry: &JobEntry) -> Option<(Job, JobMes
     Some((repeat::successor(&entry.job, new_job_id(&mut shard.ctx), run_ms, now_ms), message))
 }
 
-fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, message: JobMessage) {
+fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, mut message: JobMessage) {
     let queue = previous.home;
     expire_key_if_held(shard.log.logged(), queue, &mut job);
     let location = message.enqueue(shard, queue);

@@ -39,11 +39,13 @@ pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
 }
 
 /// Describes a job whose frame is in memory.
+#[inline(always)]
 pub(super) fn describe_job(shard: &Shard, entry: JobEntry, frame: Frame, token: Option<Token>) -> JobInfo {
     to_info(shard.log.logged(), capture_head(shard, entry), frame, token)
 }
 
 /// Captures the in-memory state of a job, which may change while its body is read.
+#[inline(always)]
 fn capture_head(shard: &Shard, entry: JobEntry) -> JobHead {
     let attempt = shard.jobs.attempts.get(entry.location);
     JobHead {
@@ -54,6 +56,7 @@ fn capture_head(shard: &Shard, entry: JobEntry) -> JobHead {
     }
 }
 
+#[inline(always)]
 fn to_info(state: &State, head: JobHead, frame: Frame, token: Option<Token>) -> JobInfo {
     JobInfo {
         state: head.state,

@@ -36,6 +36,7 @@ impl JobMessage {
     }
 
     /// Refers to the stored message of a job that is entering `phase`.
+    #[inline]
     pub(super) fn existing(shard: &Shard, (queue, seq): Location, phase: JobPhase) -> Option<Self> {
         let state = shard.log.logged().queue(queue)?;
         let (envelope, frame_len) = (state.envelope(seq)?, state.slots.get(seq.0)?.len);
@@ -46,9 +47,15 @@ impl JobMessage {
         Some(Self { envelope, frame, body, frame_len })
     }
 
-    pub(super) fn enqueue(self, shard: &mut Shard, queue: QueueId) -> Location {
-        let (seq, ..) =
-            enqueue::enqueue(shard, queue, self.envelope, self.frame.as_ref(), self.body, self.frame_len);
+    pub(super) fn enqueue(&mut self, shard: &mut Shard, queue: QueueId) -> Location {
+        let (seq, ..) = enqueue::enqueue(
+            shard,
+            queue,
+            &mut self.envelope,
+            self.frame.as_ref(),
+            self.body,
+            self.frame_len,
+        );
         (queue, seq)
     }
 }
