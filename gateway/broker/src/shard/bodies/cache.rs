@@ -7,7 +7,7 @@
 //! The *open block* is the block that the shard is still filling; its bodies cannot be read back yet. The
 //! *read alarm* reports unreadable bodies to operators.
 
-use std::collections::{VecDeque, hash_map};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::{io, mem};
@@ -15,6 +15,7 @@ use std::{io, mem};
 use framegate_frame::Frame;
 use framegate_storage::StoreError;
 
+use super::frames::Frames;
 use super::read_ahead::ReadBudget;
 use super::reader_pool::{BodyRead, ReaderPool};
 use crate::limits::PASS_BYTES_MAX;
@@ -56,7 +57,7 @@ enum ReadState {
 
 #[derive(Default)]
 struct QueueBodies {
-    frames: IdMap<u64, Frame>,
+    frames: Frames,
     /// The frames that were read back and not yet delivered.
     prefetched: IdSet<u64>,
     cached_bytes: usize,
@@ -144,7 +145,7 @@ impl BodyCache {
     }
 
     pub(crate) fn frame(&self, queue: QueueId, seq: u64) -> Option<&Frame> {
-        self.queues.get(&queue)?.frames.get(&seq)
+        self.queues.get(&queue)?.frames.get(seq)
     }
 
     pub(crate) fn contains(&self, queue: QueueId, seq: u64) -> bool {
@@ -154,7 +155,7 @@ impl BodyCache {
     pub(crate) fn insert(&mut self, queue: QueueId, seq: Seq, frame: Frame) {
         let Some(bodies) = self.queues.get_mut(&queue) else { return };
         let bytes = cost(&frame);
-        if bodies.frames.insert(seq.0, frame).is_none() {
+        if bodies.frames.insert(seq.0, frame) {
             bodies.cached_bytes += bytes;
             self.cached.push(queue, seq.0, bytes);
         }
@@ -171,7 +172,7 @@ impl BodyCache {
 
     pub(crate) fn remove(&mut self, queue: QueueId, seq: Seq) {
         let Some(bodies) = self.queues.get_mut(&queue) else { return };
-        let Some(frame) = bodies.frames.remove(&seq.0) else { return };
+        let Some(frame) = bodies.frames.remove(seq.0) else { return };
         let bytes = cost(&frame);
         if !bodies.prefetched.is_empty() && bodies.prefetched.remove(&seq.0) {
             bodies.prefetched_bytes -= bytes;
@@ -191,7 +192,7 @@ impl BodyCache {
 
     /// Returns the sequence numbers of a queue's frames, in arbitrary order.
     pub(crate) fn seqs(&self, queue: QueueId) -> impl Iterator<Item = u64> {
-        self.queues.get(&queue).into_iter().flat_map(|bodies| bodies.frames.keys().copied())
+        self.queues.get(&queue).into_iter().flat_map(|bodies| bodies.frames.iter().map(|(seq, _)| seq))
     }
 
     pub(crate) fn clear(&mut self, queue: QueueId) {
@@ -208,7 +209,7 @@ impl BodyCache {
             && let Some(bodies) = self.queues.get_mut(&queue)
             && bodies.prefetched.remove(&seq)
         {
-            let bytes = bodies.frames.get(&seq).map_or(0, cost);
+            let bytes = bodies.frames.get(seq).map_or(0, cost);
             bodies.prefetched_bytes -= bytes;
             self.prefetched.bytes -= bytes;
             bodies.cached_bytes += bytes;
@@ -322,7 +323,7 @@ impl BodyCache {
         bodies.read = ReadState::Pending;
         let Some(mut batch) = self.budget.start_batch(queue) else { return true };
         let mut in_open_block = false;
-        for seq in upcoming.filter(|seq| !bodies.frames.contains_key(seq)) {
+        for seq in upcoming.filter(|seq| bodies.frames.get(*seq).is_none()) {
             let Some(location) = log.body_location(queue, seq) else {
                 in_open_block |= log.body_reference(queue, Seq(seq)).is_some();
                 continue;
@@ -371,8 +372,8 @@ impl BodyCache {
             match BodyRead::new(result, location, &**log.store(), log.claim().shard) {
                 BodyRead::Frame(frame) => {
                     alarm.clear(source, seq.0);
-                    if let hash_map::Entry::Vacant(entry) = bodies.frames.entry(seq.0) {
-                        let bytes = cost(entry.insert(frame));
+                    let bytes = cost(&frame);
+                    if bodies.frames.insert(seq.0, frame) {
                         bodies.prefetched.insert(seq.0);
                         bodies.prefetched_bytes += bytes;
                         self.prefetched.push(queue, seq.0, bytes);
@@ -436,7 +437,8 @@ impl BodyCache {
     }
 
     pub(crate) fn check_invariants(&self) {
-        let total: usize = self.queues.values().flat_map(|bodies| bodies.frames.values()).map(cost).sum();
+        let total: usize =
+            self.queues.values().flat_map(|bodies| bodies.frames.iter()).map(|(_, frame)| cost(frame)).sum();
         assert_eq!(self.cached.bytes + self.prefetched.bytes, total, "bytes in memory");
         let prefetched: usize = self.queues.values().map(|bodies| bodies.prefetched_bytes).sum();
         assert_eq!(self.prefetched.bytes, prefetched, "prefetched bytes");

@@ -3,6 +3,7 @@
 mod blob_writer;
 mod cache;
 mod deferred;
+mod frames;
 mod payload_sizes;
 mod read_ahead;
 mod reader_pool;

@@ -7,11 +7,12 @@ use std::{io, mem};
 use framegate_frame::{Frame, Limits};
 use framegate_storage::{BodyRef, BodyStatus, Lsn, ShardId, ShardStore, StoreError};
 
+use super::frames::Frames;
 use super::read_ahead::ReadBatch;
 use super::shared_buffers::SharedBuffers;
 use crate::feed::Page;
 use crate::shard::command::{Command, CommandSender, FetchedBody, JobHead, KvRead, PageRequest};
-use crate::shard::ids::{AnswerTo, IdMap};
+use crate::shard::ids::AnswerTo;
 use crate::shard::log::ShardLog;
 use crate::shard::worker::WorkerPool;
 use crate::shared::{BodySource, LARGE_BYTES_MIN, Shared};
@@ -124,7 +125,7 @@ enum Task {
     Browse(BrowseRead),
     Values(KvRead, Vec<StoredValue>),
     History(AnswerTo, HistoryRead),
-    Drop(IdMap<u64, Frame>),
+    Drop(Frames),
 }
 
 /// Queues reads. Pages and values go directly to the requester; other results return as commands.
@@ -196,7 +197,7 @@ impl ReaderPool {
         mem::take(&mut self.reader.failed_pages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn drop_in_background(&self, frames: IdMap<u64, Frame>) {
+    pub(super) fn drop_in_background(&self, frames: Frames) {
         if frames.len() >= BACKGROUND_DROP_MIN {
             self.workers.send(Task::Drop(frames));
         }
