@@ -158,6 +158,7 @@ pub struct Limits {
     /// largest message.
     pub log_queue_bytes_max: usize,
     /// Interval between checks of free disk space and index size.
+    #[doc(alias = "check_interval_ms")]
     pub look_every_ms: u64,
 }
 

@@ -187,7 +187,7 @@ impl Watcher<'_> {
 
     /// Publishes the periodic statistics events. The first call also marks the hub as ready.
     async fn snapshot(&mut self) -> Result<(), BrokerError> {
-        let JobReply::Figures(stats) = self.call(JobRequest::Figures).await? else { return Ok(()) };
+        let JobReply::Figures(stats) = self.call(JobRequest::stats()).await? else { return Ok(()) };
         if self.snapshots == 0 {
             let schedules = stats.schedules.iter().map(|schedule| Arc::clone(&schedule.name)).collect();
             self.hub.set_known(stats.queues.iter().map(|queue| queue.name.clone()).collect(), schedules);

@@ -22,8 +22,8 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
     let number = |name: &str| fields.lenient_int(name).map(|n| u32::try_from(n.max(0)).unwrap_or(u32::MAX));
     let job = |name: &str| Ok::<_, CommandError>(fields.key(name)?.map(|job_id| id(&job_id)));
     let request = match call.op {
-        Op::Pause => JobRequest::Pause(queue, true),
-        Op::Resume => JobRequest::Pause(queue, false),
+        Op::Pause => JobRequest::pause(queue),
+        Op::Resume => JobRequest::resume(queue),
         Op::Drain => JobRequest::Drain(queue),
         Op::Obliterate => JobRequest::Obliterate(queue),
         Op::Clean => {
@@ -65,8 +65,8 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
             max: number("count").unwrap_or(u32::MAX),
         },
         Op::PromoteJobs => JobRequest::PromoteAll(queue, number("count").unwrap_or(u32::MAX)),
-        Op::RemoveDlqJob => JobRequest::PurgeDead { queue, id: Some(id(&fields.required_key("jobId")?)) },
-        _ => JobRequest::PurgeDead { queue, id: None },
+        Op::RemoveDlqJob => JobRequest::remove_dlq_job(queue, id(&fields.required_key("jobId")?)),
+        _ => JobRequest::purge_dlq(queue),
     };
     call.submit_with(ReplyContext::Queue(queue_name.into()), request);
     Ok(())
@@ -118,8 +118,8 @@ pub(super) fn deduplication_key(call: &mut Call<'_, '_>) -> Result<(), CommandEr
         return Err(format!("invalid queue name '{queue_name}'").into());
     };
     let request = match call.op {
-        Op::RemoveDeduplicationKey => JobRequest::FreeKey(queue, key),
-        _ => JobRequest::KeyHolder(queue, key),
+        Op::RemoveDeduplicationKey => JobRequest::release_deduplication_key(queue, key),
+        _ => JobRequest::find_deduplication_key(queue, key),
     };
     call.submit(request);
     Ok(())
@@ -128,7 +128,7 @@ pub(super) fn deduplication_key(call: &mut Call<'_, '_>) -> Result<(), CommandEr
 /// Releases the deduplication key that a job holds.
 pub(super) fn release_job_key(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let job_id = id(&call.fields.required_key("id")?);
-    call.submit(JobRequest::FreeKeyOf(job_id));
+    call.submit(JobRequest::release_deduplication_key_of(job_id));
     Ok(())
 }
 

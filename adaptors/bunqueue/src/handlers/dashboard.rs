@@ -68,7 +68,7 @@ pub(super) fn queue_page(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let jobs_max = fields.is_truthy("includeJobs").then_some(max.min(DASHBOARD_JOBS_MAX));
     let (priorities, lists) = (Vec::new(), Vec::new());
     let page = Page { name, queue, jobs_max, queue_stats: None, priorities, dead: None, lists };
-    call.submit_with(ReplyContext::Page(Box::new(page)), JobRequest::Figures);
+    call.submit_with(ReplyContext::Page(Box::new(page)), JobRequest::stats());
     Ok(())
 }
 
@@ -91,7 +91,7 @@ pub(super) fn continue_page(
         JobReply::Priorities(counts) => {
             page.priorities = counts;
             let (filter, offset) = (DlqFilter::default(), 0);
-            Some(JobRequest::Dead(DlqList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
+            Some(JobRequest::list_dlq(DlqList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
         }
         JobReply::Jobs(jobs) if page.dead.is_none() => {
             page.dead = Some(jobs);

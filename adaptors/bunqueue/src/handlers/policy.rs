@@ -19,9 +19,9 @@ pub(super) fn configure(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
         return Err(format!("invalid queue name '{queue_name}'").into());
     };
     let request = match call.op {
-        Op::SetStallConfig => JobRequest::SetCare(queue, parse_stall_config(&config(fields)?)?),
-        Op::SetDlqConfig => JobRequest::SetCare(queue, parse_dlq_config(&config(fields)?)?),
-        _ => JobRequest::Care(queue),
+        Op::SetStallConfig => JobRequest::set_queue_policy(queue, parse_stall_config(&config(fields)?)?),
+        Op::SetDlqConfig => JobRequest::set_queue_policy(queue, parse_dlq_config(&config(fields)?)?),
+        _ => JobRequest::queue_policy(queue),
     };
     call.submit(request);
     Ok(())

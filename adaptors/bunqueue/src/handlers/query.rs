@@ -149,9 +149,9 @@ pub(super) fn query_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
                 .min()
                 .map_or(LIST_JOBS_MAX, |max| u32::try_from(max).unwrap_or(u32::MAX));
             let (filter, max) = dlq_filter(&filter).map_or((DlqFilter::default(), 0), |filter| (filter, max));
-            JobRequest::Dead(DlqList { queue, filter, offset: number("offset", 0), max })
+            JobRequest::list_dlq(DlqList { queue, filter, offset: number("offset", 0), max })
         }
-        Op::GetDlqStats => JobRequest::DeadFigures(queue),
+        Op::GetDlqStats => JobRequest::dlq_stats(queue),
         Op::GetCountsPerPriority => JobRequest::Priorities(queue),
         _ => JobRequest::Counts(queue),
     };

@@ -1,7 +1,7 @@
 //! RetryDlq with an offset, which lists a page of the DLQ, retries its jobs by id, and repeats.
 
 use framegate_adaptor_api::{Outbound, now_ms};
-use framegate_broker::{DlqFilter, DlqList, JobReply, JobRequest};
+use framegate_broker::{DlqList, JobReply, JobRequest};
 
 use super::{Call, InProgress, Pending, ReplyContext};
 use crate::reply::ReqId;
@@ -16,7 +16,7 @@ pub(super) struct RangeRetry {
 pub(super) fn start(call: &mut Call<'_, '_>, mut page: DlqList) {
     // A job that fails again in the meantime must not be retried twice.
     page.filter.until_ms = Some(page.filter.until_ms.unwrap_or(u64::MAX).min(now_ms()));
-    let request = JobRequest::Dead(page.clone());
+    let request = JobRequest::list_dlq(page.clone());
     call.submit_with(ReplyContext::Retry(Box::new(RangeRetry { page, retried: 0 })), request);
 }
 
@@ -33,16 +33,12 @@ pub(super) fn advance(
     match reply {
         JobReply::Jobs(jobs) => {
             retry.page.max = retry.page.max.saturating_sub(jobs.len() as u32);
-            requests.extend(jobs.into_iter().map(|info| JobRequest::RetryDead {
-                queue: info.job.queue,
-                id: Some(info.job.id),
-                filter: DlqFilter::default(),
-                max: 1,
-            }));
+            requests
+                .extend(jobs.into_iter().map(|info| JobRequest::retry_dlq_job(info.job.queue, info.job.id)));
         }
         JobReply::Count(count) => {
             retry.retried += count + in_progress.take_batch_count();
-            requests.extend((retry.page.max > 0).then(|| JobRequest::Dead(retry.page.clone())));
+            requests.extend((retry.page.max > 0).then(|| JobRequest::list_dlq(retry.page.clone())));
         }
         _ => {}
     }

@@ -46,7 +46,7 @@ pub(super) fn manage_schedules(call: &mut Call<'_, '_>) -> Result<(), CommandErr
     let request = match call.op {
         Op::CronList => JobRequest::Schedules(None),
         Op::CronGet => JobRequest::Schedules(Some(Arc::from(call.fields.required_text("name")?))),
-        _ => JobRequest::Unschedule(Arc::from(call.fields.required_text("name")?)),
+        _ => JobRequest::delete_schedule(Arc::from(call.fields.required_text("name")?)),
     };
     call.submit(request);
     Ok(())

@@ -91,7 +91,7 @@ pub(super) fn query_stats(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
             JobRequest::TrimEvents(queue, max.unsigned_abs())
         }
         Op::CompactMemory => JobRequest::Compact,
-        _ => JobRequest::Figures,
+        _ => JobRequest::stats(),
     };
     call.submit_with(context, request);
     Ok(())

@@ -91,7 +91,7 @@ impl CommandRunner {
 
     /// Fetches the statistics of all queues.
     pub(crate) async fn stats(&mut self) -> Result<JobStats, BrokerError> {
-        match self.client.call(Request::Job(Box::new(JobRequest::Figures))).await? {
+        match self.client.call(Request::Job(Box::new(JobRequest::stats()))).await? {
             Reply::Job(JobReply::Figures(stats)) => Ok(*stats),
             _ => Ok(JobStats::default()),
         }

@@ -145,7 +145,7 @@ fn missing_settings(
     let JobReply::Counts(counts) = call_broker(JobRequest::Counts(queue.clone()), broker)? else {
         return Err(ImportError::unexpected());
     };
-    let JobReply::Care(policy) = call_broker(JobRequest::Care(queue.clone()), broker)? else {
+    let JobReply::Care(policy) = call_broker(JobRequest::queue_policy(queue.clone()), broker)? else {
         return Err(ImportError::unexpected());
     };
     let positive_u32 = |name: &str| positive(fields, name).map(|max| u32::try_from(max).unwrap_or(u32::MAX));
@@ -156,7 +156,7 @@ fn missing_settings(
             fields.map("dead")?.as_ref().map(parse_dlq_config).transpose()?,
         ];
         let changes = changes.into_iter().flatten().filter(|change| !is_default(change));
-        missing.extend(changes.map(|change| JobRequest::SetCare(queue.clone(), change)));
+        missing.extend(changes.map(|change| JobRequest::set_queue_policy(queue.clone(), change)));
     }
     if let Some(max) = positive_u32("limit").filter(|_| limits.rate.is_none()) {
         let (per_ms, until_ms) = (positive(fields, "duration").unwrap_or(1000), positive(fields, "until"));
@@ -166,7 +166,7 @@ fn missing_settings(
         missing.push(JobRequest::SetConcurrency(queue.clone(), Some(max)));
     }
     if fields.is_truthy("paused") && !counts.is_paused {
-        missing.push(JobRequest::Pause(queue.clone(), true));
+        missing.push(JobRequest::pause(queue.clone()));
     }
     Ok(missing)
 }

@@ -190,6 +190,7 @@ pub enum BrokerError {
     },
     /// Publishers are temporarily blocked and the request does not wait. Nothing was published.
     #[error("publishers are held: {hold}")]
+    #[doc(alias = "Blocked")]
     Held {
         /// Why publishers are blocked.
         hold: crate::types::blocking::BlockedReason,

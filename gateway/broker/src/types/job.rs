@@ -29,8 +29,10 @@ pub struct Job {
     pub is_named: bool,
     /// Whether the job is only passing through: it was published as a plain message rather than pushed as a
     /// job. Such a job is removed on completion unless its worker overrides that.
+    #[doc(alias = "is_plain_message")]
     pub is_passing: bool,
     /// The job's options, which control ordering, retries and removal.
+    #[doc(alias = "options")]
     pub terms: JobOptions,
     /// The creation time, which the client may override.
     pub created_ms: u64,
@@ -45,8 +47,10 @@ pub struct Job {
     /// The number of attempts that failed through lock expiry or missed heartbeats.
     pub stalls: u32,
     /// The number of automatic retries from the dead-letter queue (DLQ) since the last manual retry.
+    #[doc(alias = "auto_retries")]
     pub revivals: u32,
     /// The time of the last automatic DLQ retry.
+    #[doc(alias = "auto_retried_ms")]
     pub revived_ms: Option<u64>,
     /// The time of the last heartbeat or requeue.
     pub heartbeat_ms: u64,
@@ -280,22 +284,29 @@ pub struct JobRules {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobQueuePolicy {
     /// Whether stall detection is enabled for attempts without a lock.
+    #[doc(alias = "detects_stalls")]
     pub watches_silence: bool,
     /// The time without a heartbeat after which a job is stalled.
+    #[doc(alias = "heartbeat_timeout_ms")]
     pub silence_ms: u64,
     /// The period at the start of an attempt during which it cannot stall.
     pub grace_ms: u64,
     /// The number of stalls after which a job fails permanently. At least 1.
     pub stalls_max: u32,
     /// Whether jobs in the DLQ are retried automatically.
+    #[doc(alias = "auto_retry")]
     pub revives: bool,
     /// The delay before the first automatic retry. It doubles with each retry.
+    #[doc(alias = "auto_retry_delay_ms")]
     pub revive_ms: u64,
     /// The maximum number of automatic retries.
+    #[doc(alias = "auto_retries_max")]
     pub revivals_max: u32,
     /// How long jobs stay in the DLQ, or `None` for no limit.
+    #[doc(alias = "dlq_retention_ms")]
     pub dead_ms: Option<u64>,
     /// The capacity of the DLQ, at least 1. The oldest jobs are evicted first.
+    #[doc(alias = "dlq_capacity")]
     pub dead_max: u32,
 }
 
@@ -318,6 +329,7 @@ impl Default for JobQueuePolicy {
 impl JobQueuePolicy {
     /// Returns when a failed job will be retried automatically, in Unix milliseconds.
     #[must_use]
+    #[doc(alias = "auto_retry_ms")]
     pub fn revival_ms(&self, job: &Job) -> Option<u64> {
         let can_retry = self.revives && job.revivals < self.revivals_max;
         let wait_ms = self.revive_ms.saturating_mul(1 << job.revivals.min(32));

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use framegate_broker::{
-    BrokerError, DlqFilter, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob, Reply,
-    Request,
+    BrokerError, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob, Reply, Request,
 };
 
 use super::VhostAdmin;
@@ -29,12 +28,11 @@ impl VhostAdmin {
     pub async fn retry_job(&self, id: &JobId) -> Result<(), Error> {
         let unknown = || BrokerError::Job(JobError::Unknown(id.clone()));
         let (queue, state) = self.locate_job(id).await?.ok_or_else(unknown)?;
-        let only = Some(id.clone());
         let request = match state {
-            JobState::Failed => {
-                JobRequest::RetryDead { queue, id: only, filter: DlqFilter::default(), max: 1 }
+            JobState::Failed => JobRequest::retry_dlq_job(queue, id.clone()),
+            JobState::Completed => {
+                JobRequest::RetryCompleted { queue, id: Some(id.clone()), until_ms: None, max: 1 }
             }
-            JobState::Completed => JobRequest::RetryCompleted { queue, id: only, until_ms: None, max: 1 },
             state => return Err(BrokerError::Job(JobError::WrongState { id: id.clone(), state }).into()),
         };
         self.change_jobs("retry job", id, request).await
@@ -48,7 +46,7 @@ impl VhostAdmin {
     /// Deletes a job that has failed or has not started.
     pub async fn delete_job(&self, id: &JobId) -> Result<(), Error> {
         let request = match self.locate_job(id).await? {
-            Some((queue, JobState::Failed)) => JobRequest::PurgeDead { queue, id: Some(id.clone()) },
+            Some((queue, JobState::Failed)) => JobRequest::remove_dlq_job(queue, id.clone()),
             _ => JobRequest::Change(id.clone(), None, JobChange::Cancel),
         };
         self.change_jobs("delete job", id, request).await
@@ -67,7 +65,7 @@ impl VhostAdmin {
         self.caller.require(Role::Operator)?;
         let (admin, schedule) = (self.clone(), Arc::<str>::from(name));
         let delete = async move {
-            match admin.call_jobs(JobRequest::Unschedule(Arc::clone(&schedule))).await? {
+            match admin.call_jobs(JobRequest::delete_schedule(Arc::clone(&schedule))).await? {
                 JobReply::Count(0) => Err(Error::not_found(format!(
                     "schedule {schedule:?} does not exist in vhost '{}'",
                     admin.name()

@@ -42,16 +42,20 @@ pub enum JobReply {
     /// A queue's rate and concurrency limits.
     Limits(JobLimits),
     /// A queue's stall and dead-letter settings.
+    #[doc(alias = "QueuePolicy")]
     Care(JobQueuePolicy),
     /// Job counts by priority.
     Priorities(Vec<(i32, u64)>),
     /// Statistics for all queues.
+    #[doc(alias = "Stats")]
     Figures(Box<JobStats>),
     /// Per-minute counts of finished jobs.
     History(JobHistory),
     /// Statistics for a dead-letter queue.
+    #[doc(alias = "DlqStats")]
     DeadFigures(DlqStats),
     /// The job that holds a deduplication key.
+    #[doc(alias = "DeduplicationKeyOwner")]
     Holder(Option<JobId>),
     /// Registered workers.
     Workers(Vec<JobWorker>),
@@ -95,10 +99,12 @@ pub struct JobInfo {
     /// The time of the last heartbeat, in Unix milliseconds.
     pub heartbeat_ms: Option<u64>,
     /// The queue's stall and dead-letter settings.
+    #[doc(alias = "queue_policy")]
     pub care: JobQueuePolicy,
     /// The lock token. Set only in the reply to a pull.
     pub token: Option<Token>,
     /// The job's parent, children and dependencies, if any.
+    #[doc(alias = "dependencies")]
     pub ties: Option<Box<JobDependencies>>,
     /// The job's message.
     pub frame: Frame,
@@ -303,6 +309,7 @@ pub enum JobEventKind {
     /// The queue was resumed.
     Resumed,
     /// A notification that only watchers of all queues receive.
+    #[doc(alias = "Notification")]
     Aside(JobNotification),
 }
 
@@ -310,6 +317,7 @@ pub enum JobEventKind {
 #[derive(Debug, Clone)]
 pub enum JobNotification {
     /// The job was moved to the dead-letter queue.
+    #[doc(alias = "DeadLettered")]
     Dead(JobReason),
     /// The job failed permanently. Carries its parent's id and the error.
     ChildDied(JobId, Option<Arc<str>>),
@@ -320,6 +328,7 @@ pub enum JobNotification {
     /// The job's lock expired.
     LockOver,
     /// The job was retried automatically from the dead-letter queue.
+    #[doc(alias = "AutoRetried")]
     Revived,
     /// The named schedule fired.
     Due(Arc<str>, ScheduleOutcome),

@@ -19,6 +19,8 @@ use crate::types::name::Name;
 use crate::types::schedule::{NewSchedule, Schedule};
 
 /// A job request. The requests of a batch are processed in order.
+///
+/// Variants with older names have constructors that use the standard terms, such as [`Self::worker_heartbeat`].
 #[derive(Debug, Clone)]
 pub enum JobRequest {
     /// Creates jobs. Replies with `JobReply::Pushed` once they are durable.
@@ -80,8 +82,10 @@ pub enum JobRequest {
     /// Sets or clears a queue's concurrency limit.
     SetConcurrency(Name, Option<u32>),
     /// Updates a queue's stall and dead-letter settings.
+    #[doc(alias = "SetQueuePolicy")]
     SetCare(Name, JobQueuePolicyChange),
     /// Gets a queue's stall and dead-letter settings. Replies with `JobReply::Care`.
+    #[doc(alias = "QueuePolicy")]
     Care(Name),
     /// Gets a queue's limits. Replies with `JobReply::Limits`.
     Limits(Name),
@@ -103,6 +107,7 @@ pub enum JobRequest {
     /// Gets the outcomes of a job's dependencies. Replies with `JobReply::Children`.
     Children(JobId),
     /// Makes one job the child of another.
+    #[doc(alias = "SetParent")]
     Adopt {
         /// The child's id.
         child: JobId,
@@ -111,6 +116,7 @@ pub enum JobRequest {
     },
     /// Detaches an unfinished job from its parent. Replies with a `JobReply::Count` of 0 if no parent was
     /// waiting for it.
+    #[doc(alias = "RemoveParent")]
     Disown(JobId),
     /// Removes a job's unstarted children.
     RemoveChildren(JobId),
@@ -123,6 +129,7 @@ pub enum JobRequest {
     /// Modifies one job. Requeueing, delaying, discarding or suspending a locked job requires its lock token.
     Change(JobId, Option<Token>, JobChange),
     /// Retries jobs from the dead-letter queue. Replies with `JobReply::Count`.
+    #[doc(alias = "RetryDlq")]
     RetryDead {
         /// The queue.
         queue: Name,
@@ -134,8 +141,10 @@ pub enum JobRequest {
         max: u32,
     },
     /// Lists a dead-letter queue. Replies with `JobReply::Jobs`.
+    #[doc(alias = "ListDlq")]
     Dead(DlqList),
     /// Gets statistics for a dead-letter queue. Replies with `JobReply::DeadFigures`.
+    #[doc(alias = "DlqStats")]
     DeadFigures(Name),
     /// Requeues completed jobs. Replies with `JobReply::Count`.
     RetryCompleted {
@@ -153,16 +162,20 @@ pub enum JobRequest {
     /// Counts queued jobs by priority, excluding active ones. Replies with `JobReply::Priorities`.
     Priorities(Name),
     /// Finds the job that holds a deduplication key. Replies with `JobReply::Holder`.
+    #[doc(alias = "FindDeduplicationKey")]
     KeyHolder(Name, Arc<str>),
     /// Releases a deduplication key. Replies with `JobReply::Count`.
+    #[doc(alias = "ReleaseDeduplicationKey")]
     FreeKey(Name, Arc<str>),
     /// Releases a job's deduplication key. Replies with a `JobReply::Count` of 0 if it holds none.
+    #[doc(alias = "ReleaseDeduplicationKeyOf")]
     FreeKeyOf(JobId),
     /// Registers a worker until its connection closes or it sends no heartbeat for `limits::JOB_WORKER_MS`.
     /// Replies with that worker in `JobReply::Workers`.
     Register(JobWorker),
     /// Records a worker heartbeat, optionally with its active, completed and failed counts. Replies with a
     /// `JobReply::Count` of 0 for an unknown worker.
+    #[doc(alias = "WorkerHeartbeat")]
     Beat(Arc<str>, Option<[u64; 3]>),
     /// Unregisters a worker. Replies with a `JobReply::Count` of 0 for an unknown worker.
     Unregister(Arc<str>),
@@ -183,8 +196,10 @@ pub enum JobRequest {
     /// Lists all schedules in creation order, or only the named one. Replies with `JobReply::Schedules`.
     Schedules(Option<Arc<str>>),
     /// Deletes a schedule. Replies with a `JobReply::Count` of 0 if it does not exist.
+    #[doc(alias = "DeleteSchedule")]
     Unschedule(Arc<str>),
     /// Removes jobs from the dead-letter queue. Replies with `JobReply::Count`.
+    #[doc(alias = "PurgeDlq")]
     PurgeDead {
         /// The queue.
         queue: Name,
@@ -198,6 +213,7 @@ pub enum JobRequest {
     /// Trims a queue's retained events to this many. Replies with `JobReply::Count`.
     TrimEvents(Name, u64),
     /// Gets statistics for all queues. Replies with `JobReply::Figures`.
+    #[doc(alias = "Stats")]
     Figures,
     /// Gets per-minute counts of completed (`true`) or failed (`false`) jobs. Replies with
     /// `JobReply::History`.
@@ -211,22 +227,29 @@ pub enum JobRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobQueuePolicyChange {
     /// Enables or disables stall detection.
+    #[doc(alias = "detects_stalls")]
     pub watches_silence: Option<bool>,
     /// The heartbeat timeout.
+    #[doc(alias = "heartbeat_timeout_ms")]
     pub silence_ms: Option<u64>,
     /// The grace period at the start of an attempt.
     pub grace_ms: Option<u64>,
     /// The maximum number of stalls.
     pub stalls_max: Option<u32>,
     /// Enables or disables automatic retries from the dead-letter queue.
+    #[doc(alias = "auto_retry")]
     pub revives: Option<bool>,
     /// The delay before the first automatic retry.
+    #[doc(alias = "auto_retry_delay_ms")]
     pub revive_ms: Option<u64>,
     /// The maximum number of automatic retries.
+    #[doc(alias = "auto_retries_max")]
     pub revivals_max: Option<u32>,
     /// The retention of failed jobs. `Some(None)` removes the limit.
+    #[doc(alias = "dlq_retention_ms")]
     pub dead_ms: Option<Option<u64>>,
     /// The capacity of the dead-letter queue.
+    #[doc(alias = "dlq_capacity")]
     pub dead_max: Option<u32>,
 }
 
@@ -280,8 +303,10 @@ pub struct NewJob {
     /// Overrides the creation time, in Unix milliseconds.
     pub created_ms: Option<u64>,
     /// The ordering, retry and removal options.
+    #[doc(alias = "options")]
     pub terms: JobOptions,
     /// The parent, children and dependencies.
+    #[doc(alias = "dependencies")]
     pub ties: NewDependencies,
     /// The job group.
     pub group: Option<NewGroup>,
@@ -304,6 +329,7 @@ pub struct JobPull {
     /// Whether the jobs stay active after the connection closes.
     pub detach: bool,
     /// The eligible groups and their limits.
+    #[doc(alias = "selector")]
     pub choice: JobSelector,
 }
 
@@ -315,6 +341,7 @@ pub struct JobList {
     /// The states to include. An empty list includes all.
     pub states: Vec<JobState>,
     /// Whether to include the ready jobs of a paused queue, which otherwise appear only if `states` is empty.
+    #[doc(alias = "include_paused")]
     pub held_back: bool,
     /// The number of matching jobs to skip.
     pub offset: u32,

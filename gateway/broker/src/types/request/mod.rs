@@ -1,5 +1,6 @@
 //! Requests that sessions submit to the broker, and their replies.
 
+mod job_constructors;
 mod job_reply;
 mod job_stats;
 mod jobs;
