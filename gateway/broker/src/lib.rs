@@ -29,6 +29,8 @@ mod histogram;
 mod inspect;
 mod invariant;
 pub mod limits;
+#[doc(hidden)]
+pub mod lock;
 mod metrics;
 pub mod migrate;
 pub mod policy;
