@@ -138,7 +138,7 @@ fn the_table_lists_every_command_and_route() {
                 .filter(|name| !name.ends_with("Ok"))
                 .collect(),
         ),
-        ("bunqueue", command_patterns("adaptors/bunqueue/src/commands/table.rs", r#"name: "(\w+)""#)),
+        ("bunqueue", command_patterns("adaptors/bunqueue/src/commands/table.rs", r#""(\w+)" =>"#)),
         ("bunqueue-http", job_routes.iter().map(|[method, path]| route(method, path)).collect()),
         ("messagex", command_patterns("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"(\w+)""#)),
         ("stomp", command_patterns("adaptors/stomp/src/codec.rs", r#""([A-Z]+)" => Self::"#)),
