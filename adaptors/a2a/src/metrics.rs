@@ -1,15 +1,6 @@
 //! The protocol's counters, which are kept per server.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(crate) fn increment(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
-    }
-}
+use framegate_adaptor_api::Counter;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -60,7 +51,7 @@ impl Counters {
             ("failed_pushes", &self.failed_pushes),
             ("evicted_tasks", &self.evicted_tasks),
         ]
-        .map(|(name, counter)| (name, counter.0.load(Ordering::Relaxed)))
+        .map(|(name, counter)| (name, counter.get()))
         .into()
     }
 }

@@ -44,6 +44,7 @@
 pub mod codec;
 mod compat;
 pub mod connections;
+mod counter;
 mod driver;
 pub mod http;
 mod json;
@@ -65,6 +66,7 @@ pub use codec::WireCodecPlugin;
 pub use compat::post;
 #[allow(deprecated)]
 pub use compat::{RecordQueue, counters, origin_may_ask};
+pub use counter::Counter;
 pub use driver::{DriverDeps, DriverMetrics, SUBSCRIPTIONS_MAX, ServerSocket, drive_stream, drive_websocket};
 pub use framegate_broker::rate_limit;
 pub use http::body::{BodyError, read_body};

@@ -1,18 +1,6 @@
 //! Per-server counters, exported as `framegate_cloudevents_<name>_total`.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
-#[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(crate) fn add(&self, count: u64) {
-        // Skip the atomic write for zero, which avoids contention on the message path.
-        if count > 0 {
-            self.0.fetch_add(count, Ordering::Relaxed);
-        }
-    }
-}
+use framegate_adaptor_api::Counter;
 
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -89,7 +77,7 @@ impl Counters {
             ("webhook_disabled", &self.webhook_disabled),
             ("webhook_refused_handshakes", &self.webhook_refused_handshakes),
         ]
-        .map(|(name, counter)| (name, counter.0.load(Ordering::Relaxed)))
+        .map(|(name, counter)| (name, counter.get()))
         .into()
     }
 }

@@ -37,8 +37,9 @@ pub(crate) async fn send(
     let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::now_v7()), str::to_owned);
     let queue = call.reply_to().clone();
     state.replies.put(&correlation, queue.clone(), Instant::now());
-    let reply =
-        call.send(event::to_topic(topic, inbound), &correlation, wait, state.context.stopping.clone()).await;
+    let reply = call
+        .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
+        .await;
     state.replies.remove(&correlation, &queue);
     reply.map_err(|error| error.to_string())
 }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_adaptor_api::{Inbound, WireMessage};
-use framegate_broker::{Name, Publish};
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
@@ -94,16 +93,6 @@ fn binary_attributes(headers: &HeaderMap) -> Option<Map<String, Value>> {
         head.insert(name.to_owned(), Value::String(text));
     }
     Some(head)
-}
-
-pub(crate) fn to_topic(topic: Name, inbound: Inbound) -> Publish {
-    Publish {
-        persistent: inbound.persistent,
-        priority: inbound.priority,
-        ttl_ms: inbound.ttl_ms,
-        delay_ms: inbound.delay_ms,
-        ..Publish::to_topic(topic, inbound.frame)
-    }
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
         "publish" | "publish-bytes" => {
             let (client, head, body) = request.read(PUBLISH_BYTES_MAX).await?;
             let publish = if action == "publish" {
-                event::to_topic(topic.clone(), event::read(converter, &head.headers, &body)?)
+                event::read(converter, &head.headers, &body)?.into_topic_publish(topic.clone())
             } else if body.is_empty() {
                 return Err(HttpError::bad_request("empty body"));
             } else {

@@ -10,7 +10,6 @@ use framegate_broker::{Access, BrokerError, Define, Kind, Name, Outcome, Request
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::event;
 use super::guard::Guard;
 use super::response::HttpError;
 use super::sessions::Sessions;
@@ -80,7 +79,7 @@ impl HttpState {
     ) -> Result<(), HttpError> {
         let count = events.len();
         self.guard.check(topic, events.iter().map(|event| &event.frame))?;
-        let publishes = events.into_iter().map(|event| event::to_topic(topic.clone(), event)).collect();
+        let publishes = events.into_iter().map(|event| event.into_topic_publish(topic.clone())).collect();
         // Skip the timeout for a topic in an engine, which has its own timeout and a more specific error.
         let is_external = self.context.state().get::<EngineTopics>().contains(&client.vhost, topic);
         let publish = client.publish_all(publishes);
@@ -95,7 +94,8 @@ impl HttpState {
             _ => error,
         };
         let stored = stored.map_err(|_| timed_out()).and_then(|stored| stored.map_err(HttpError::from));
-        if stored.is_ok() { &self.counters.published } else { &self.counters.publish_failed }.add(count);
+        if stored.is_ok() { &self.counters.published } else { &self.counters.publish_failed }
+            .add(count as u64);
         stored.map_err(failed)
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::BytesMut;
 use framegate_adaptor_api::{Inbound, Outbound};
-use framegate_broker::{Answer, ConsumerId, Name, Publish, Request, RequestId};
+use framegate_broker::{ConsumerId, Name, Publish, Request, RequestId};
 
 use crate::codec::command::Command;
 use crate::codec::header::{FAIL, SUCCESS, put_push, put_response};
@@ -29,18 +29,9 @@ pub(super) struct Message {
 
 impl Message {
     pub(super) fn into_publish(self) -> Request {
-        let Inbound { frame, persistent, priority, ttl_ms, delay_ms, .. } = self.inbound;
-        Request::Publish(Publish {
-            answer: Answer::Reply,
-            // Under flow control, reject the publish. Waiting would also stall this connection's acks and
-            // heartbeats.
-            refuse_held: true,
-            persistent,
-            priority,
-            ttl_ms,
-            delay_ms,
-            ..Publish::to_topic(self.topic, frame)
-        })
+        // Under flow control, reject the publish. Waiting would also stall this connection's acks and
+        // heartbeats.
+        Request::Publish(Publish { refuse_held: true, ..self.inbound.into_topic_publish(self.topic) })
     }
 }
 

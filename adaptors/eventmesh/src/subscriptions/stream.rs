@@ -57,7 +57,7 @@ impl DeliveryEncoder {
         let [head, tail] = self.converter.encode_split(delivery).ok()?;
         self.replies.track(&delivery.frame);
         self.counters.dispatched.add(1);
-        self.counters.redelivered.add(usize::from(delivery.attempt > 1));
+        self.counters.redelivered.add(u64::from(delivery.attempt > 1));
         let id = mailbox.delivery_id(token);
         let start = format!(r#"{{"deliveryId":"{id}","event":"#);
         Some(EncodedDelivery { id, segments: [start.into(), head, tail, "}".into()] })
