@@ -276,6 +276,7 @@ limits_section! {
     /// Unwritten log bytes above which publishers are blocked.
     log_queue_bytes_max: usize,
     /// The interval between checks of disk space and index memory.
+    #[serde(alias = "check_interval_ms")]
     look_every_ms: u64,
 }
 

@@ -56,6 +56,17 @@ fn typed_values_equal_their_canonical_form() {
 }
 
 #[test]
+fn the_check_interval_has_two_names() {
+    let expected = check("limits.look_every_ms = 2000", &[], &[]).expect("accepted");
+    assert!(expected.contains("look_every_ms = 2000"), "{expected}");
+    assert_eq!(check("limits.check_interval_ms = \"2s\"", &[], &[]).as_ref(), Ok(&expected));
+    assert_eq!(check("", &[("FRAMEGATE_LIMITS__CHECK_INTERVAL_MS", "2000")], &[]).as_ref(), Ok(&expected));
+    let both = "[limits]\nlook_every_ms = 1\ncheck_interval_ms = 2";
+    let error = check(both, &[], &[]).expect_err("refused");
+    assert!(error.contains("duplicate field `look_every_ms`"), "{error}");
+}
+
+#[test]
 fn invalid_units_name_the_key_and_the_value() {
     for (setting, expected) in [
         (r#"limits.window_bytes = "1,5MB""#, "a size such as"),
