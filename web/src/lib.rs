@@ -7,4 +7,7 @@ mod access;
 mod api;
 mod assets;
 
+#[cfg(feature = "schema")]
+#[doc(hidden)]
+pub use api::openapi::schemas::schemas;
 pub use api::router;

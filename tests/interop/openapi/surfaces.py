@@ -64,7 +64,8 @@ def main():
     receiver = ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
     os.environ["FRAMEGATE_SINK"] = f"http://127.0.0.1:{receiver.server_port}/"
-    passed = failed = 0
+    # The wire tests check the admin API's responses, so its document is only validated.
+    passed, failed = lint("admin", f"http://{os.environ['FRAMEGATE_HTTP']}/admin/v1/openapi.json")
     for name, url in SURFACES.items():
         for good, bad in (lint(name, url), fuzz(name, url, sys.argv[1:])):
             passed, failed = passed + good, failed + bad

@@ -8,8 +8,8 @@ use framegate_adaptor_api::now_ms;
 use framegate_management::identity::{
     Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };
-use framegate_management::{Error, Role};
-use serde::Deserialize;
+use framegate_management::{Error, Role, TokenEntry};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::input::{body, nullable};
@@ -33,21 +33,37 @@ pub(super) fn routes() -> Router {
         .route("/vhosts/{name}", get(show_vhost).put(store_vhost).delete(remove_vhost))
 }
 
+/// The user of a request.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct Identity<'a> {
+    name: &'a str,
+    tags: Vec<&'a str>,
+    may_monitor: bool,
+    may_administer: bool,
+    /// Whether the server accepts requests without credentials.
+    anonymous: bool,
+    /// The vhost of the listener.
+    default_vhost: &'a str,
+    /// The vhosts that the user may enter. Empty for a user without tags.
+    vhosts: Vec<String>,
+}
+
 pub(super) async fn whoami(admin: Admin) -> ApiResult {
     let principal = admin.caller.principal();
     let tags: Vec<&str> = principal.tags().iter().map(|tag| tag.as_str()).collect();
     // A user without tags may not list vhosts.
     let vhosts = admin.caller.vhosts().unwrap_or_default().into_iter().map(|vhost| vhost.name);
     let vhosts: Vec<_> = vhosts.filter(|vhost| principal.may_enter(vhost)).collect();
-    Ok(Json::ok(json!({
-        "name": principal.name().as_str(),
-        "tags": tags,
-        "may_monitor": admin.caller.has_role(Role::Monitor),
-        "may_administer": admin.caller.has_role(Role::Administrator),
-        "anonymous": admin.context.allows_anonymous(),
-        "default_vhost": admin.context.vhost.as_str(),
-        "vhosts": vhosts,
-    })))
+    Ok(Json::ok(Identity {
+        name: principal.name().as_str(),
+        tags,
+        may_monitor: admin.caller.has_role(Role::Monitor),
+        may_administer: admin.caller.has_role(Role::Administrator),
+        anonymous: admin.context.allows_anonymous(),
+        default_vhost: admin.context.vhost.as_str(),
+        vhosts,
+    }))
 }
 
 /// Applies changes, and returns whether the first one created its object.
@@ -61,8 +77,9 @@ async fn remove(admin: &Admin, change: Change) -> ApiResult {
 
 /// Permissions in a vhost. `vhost` defaults to that of the request.
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewPermission"))]
 #[serde(deny_unknown_fields)]
-struct PermissionBody {
+pub(super) struct PermissionBody {
     vhost: Option<String>,
     configure: String,
     write: String,
@@ -89,10 +106,12 @@ async fn show_user(admin: Admin, Path(name): Path<String>) -> ApiResult {
 
 /// A user to create or update. An absent member keeps its value.
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewUser"))]
 #[serde(deny_unknown_fields)]
-struct UserBody {
-    /// Not typed as a string, because serde's error would repeat a password of another type.
+pub(super) struct UserBody {
+    // Not typed as a string, because serde's error would repeat a password of another type.
     #[serde(default, deserialize_with = "nullable")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     password: Option<Option<serde_json::Value>>,
     password_hash: Option<String>,
     tags: Option<Vec<String>>,
@@ -160,8 +179,9 @@ async fn topic_permissions(admin: Admin) -> ApiResult {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewTopicPermission"))]
 #[serde(deny_unknown_fields)]
-struct KeyPatterns {
+pub(super) struct KeyPatterns {
     write: String,
     read: String,
 }
@@ -188,8 +208,9 @@ async fn tokens(admin: Admin) -> ApiResult {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewTokenTopicPermission"))]
 #[serde(deny_unknown_fields)]
-struct TopicPermissionBody {
+pub(super) struct TopicPermissionBody {
     vhost: Option<String>,
     exchange: String,
     write: String,
@@ -197,8 +218,9 @@ struct TopicPermissionBody {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewToken"))]
 #[serde(deny_unknown_fields)]
-struct TokenBody {
+pub(super) struct TokenBody {
     name: String,
     #[serde(default)]
     tags: Vec<String>,
@@ -207,6 +229,15 @@ struct TokenBody {
     #[serde(default)]
     topic_permissions: Vec<TopicPermissionBody>,
     expires_in_ms: Option<std::num::NonZeroU64>,
+}
+
+/// A new token, with the secret that only this response shows.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct TokenWithSecret {
+    #[serde(flatten)]
+    entry: TokenEntry,
+    token: String,
 }
 
 async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
@@ -221,10 +252,8 @@ async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
         let vhost = vhost_or_default(vhost, &admin)?;
         token.topic_permissions.push(TopicPermission::new(vhost, exchange, write, read));
     }
-    let (entry, secret) = admin.caller.create_token(token).await?;
-    let mut fields = json!(entry);
-    fields["token"] = secret.into();
-    Ok(Json::created(fields))
+    let (entry, token) = admin.caller.create_token(token).await?;
+    Ok(Json::created(TokenWithSecret { entry, token }))
 }
 
 async fn remove_token(admin: Admin, Path(name): Path<String>) -> ApiResult {
@@ -241,8 +270,9 @@ async fn show_vhost(admin: Admin, Path(name): Path<String>) -> ApiResult {
 
 /// A vhost to create or update. An absent member keeps its value.
 #[derive(Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewVhost"))]
 #[serde(deny_unknown_fields)]
-struct VhostBody {
+pub(super) struct VhostBody {
     description: Option<String>,
     tags: Option<Vec<String>>,
     default_queue_type: Option<String>,

@@ -50,6 +50,7 @@ pub(super) fn default_true() -> bool {
 
 /// A queue to declare.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewQueue"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct QueueBody {
     name: String,
@@ -62,11 +63,13 @@ pub(super) struct QueueBody {
     deliver_durable: bool,
     dead_letter_exchange: Option<String>,
     dead_letter_key: Option<String>,
+    #[cfg_attr(feature = "schema", schemars(range(min = 1)))]
     max_priority: Option<u8>,
     message_ttl_ms: Option<u64>,
     expires_ms: Option<u64>,
     length_max: Option<u64>,
     bytes_max: Option<u64>,
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["drop-head", "reject-publish", "reject-publish-dlx"])))]
     overflow: Option<String>,
     #[serde(default)]
     single_active: bool,
@@ -109,6 +112,7 @@ impl QueueBody {
 
 /// An exchange to declare.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewExchange"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ExchangeBody {
     name: String,
@@ -147,6 +151,7 @@ impl ExchangeBody {
 
 /// A binding to create or remove. Its target is either `queue` or `to_exchange`.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewBinding"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct BindingBody {
     exchange: String,
@@ -195,6 +200,7 @@ fn argument(key: &str, value: Value) -> Result<(Name, HeaderValue<'static>), Err
 
 /// A topic to declare.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewTopic"))]
 #[serde(deny_unknown_fields)]
 pub(super) struct TopicBody {
     name: String,

@@ -7,9 +7,10 @@ use framegate_adaptor_api::{Adaptors, Egress, FrameAdaptor, Preview, task};
 use framegate_broker::{Browsed, Offset, Seq};
 use framegate_frame::Frame;
 use framegate_management::Error;
+use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::messages::message;
+use super::messages::{Message, message};
 use super::payload::Excerpt;
 use super::{Admin, ApiResult, Json, name, queue_name};
 
@@ -18,6 +19,54 @@ const PART_BYTES_MAX: usize = 16 * 1024;
 /// Larger frames are not converted, because every adaptor would make a copy.
 const CONVERTED_BYTES_MAX: usize = 8 * 1024 * 1024;
 const HEX_BYTES_MAX: usize = 256;
+
+/// A stored message, its frame, and what each adaptor would deliver.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct Inspection<'a> {
+    message: Message<'a>,
+    frame: InspectedFrame<'a>,
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<Delivery<'a>>"))]
+    deliveries: Vec<Value>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct InspectedFrame<'a> {
+    kind: String,
+    bytes: usize,
+    attributes: Vec<Attribute>,
+    data: Excerpt<'a>,
+    /// The first bytes of the frame.
+    hex: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct Attribute {
+    name: String,
+    value: String,
+    /// Whether only the protocol that set the attribute reads it.
+    private: bool,
+}
+
+/// A message as one adaptor would deliver it, or the reason that it cannot.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct Delivery<'a> {
+    adaptor: &'a str,
+    error: Option<&'a str>,
+    fields: Vec<Field>,
+    head: Option<Excerpt<'a>>,
+    body: Option<Excerpt<'a>>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct Field {
+    name: String,
+    value: String,
+}
 
 pub(super) fn routes() -> Router {
     Router::new()
@@ -46,28 +95,26 @@ async fn inspect(admin: &Admin, page: Vec<Browsed>, seq: u64, source: &str) -> A
     let stored = stored.ok_or_else(|| Error::not_found(format!("{source} has no message {seq}")))?;
     let adaptors = admin.context.adaptors.clone();
     let render = move || {
-        let deliveries: Vec<_> =
-            adaptors.iter().map(|adaptor| delivery(&adaptors, &**adaptor, &stored)).collect();
+        // Each preview is rendered and dropped before the next one is made.
+        let deliveries = adaptors.iter().map(|adaptor| delivery(&adaptors, &**adaptor, &stored)).collect();
         let message = message(&stored, adaptors.headers(), PART_BYTES_MAX);
-        json!({ "message": message, "frame": frame(&stored.frame), "deliveries": deliveries })
+        json!(Inspection { message, frame: frame(&stored.frame), deliveries })
     };
     let rendered = task::run_blocking(render).await;
     rendered.map(Json::ok).map_err(|error| Error::internal(format!("an adaptor failed: {error}")))
 }
 
-fn frame(frame: &Frame) -> Value {
-    let mut attributes = fields(frame.attrs());
-    for attribute in &mut attributes {
-        attribute["private"] = attribute["name"].as_str().is_some_and(|name| name.starts_with('~')).into();
-    }
+fn frame(frame: &Frame) -> InspectedFrame<'_> {
+    let attribute = |Field { name, value }| Attribute { private: name.starts_with('~'), name, value };
+    let attributes = fields(frame.attrs()).into_iter().map(attribute).collect();
     let hex: Vec<_> = frame.as_bytes().iter().take(HEX_BYTES_MAX).map(|byte| format!("{byte:02x}")).collect();
-    json!({
-        "kind": format!("{:?}", frame.kind()).to_lowercase(),
-        "bytes": frame.as_bytes().len(),
-        "attributes": attributes,
-        "data": Excerpt::new(frame.data(), PART_BYTES_MAX),
-        "hex": hex.concat(),
-    })
+    InspectedFrame {
+        kind: format!("{:?}", frame.kind()).to_lowercase(),
+        bytes: frame.as_bytes().len(),
+        attributes,
+        data: Excerpt::new(frame.data(), PART_BYTES_MAX),
+        hex: hex.concat(),
+    }
 }
 
 fn delivery(adaptors: &Adaptors, adaptor: &dyn FrameAdaptor, stored: &Browsed) -> Value {
@@ -78,29 +125,29 @@ fn delivery(adaptors: &Adaptors, adaptor: &dyn FrameAdaptor, stored: &Browsed) -
             Err(format!("no preview: the frame has {bytes} bytes, and the limit is {CONVERTED_BYTES_MAX}"))
         }
     };
-    let (preview, error) = (preview.as_ref().ok(), preview.as_ref().err());
+    let (preview, error) = (preview.as_ref().ok(), preview.as_ref().err().map(String::as_str));
     let pairs = preview.iter().flat_map(|preview| &preview.fields).map(|(name, value)| (&**name, &**value));
     let part =
         |select: fn(&Preview) -> &[u8]| preview.map(|preview| Excerpt::new(select(preview), PART_BYTES_MAX));
-    json!({
-        "adaptor": adaptor.name(),
-        "error": error,
-        "fields": fields(pairs),
-        "head": part(|preview| &preview.message.head),
-        "body": part(|preview| &preview.message.body),
+    json!(Delivery {
+        adaptor: adaptor.name(),
+        error,
+        fields: fields(pairs),
+        head: part(|preview| &preview.message.head),
+        body: part(|preview| &preview.message.body),
     })
 }
 
 /// Renders names and values. The value that exceeds the limit ends with an ellipsis, and is the last one.
-fn fields<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Value> {
+fn fields<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Field> {
     let (mut fields, mut space) = (Vec::new(), PART_BYTES_MAX);
     for (name, value) in pairs {
         let Some(left) = space.checked_sub(name.len() + value.len() + 1) else {
             let cut = |text: &'a str| &text[..text.floor_char_boundary(space.max(HEX_BYTES_MAX))];
-            fields.push(json!({ "name": cut(name), "value": format!("{}…", cut(value)) }));
+            fields.push(Field { name: cut(name).to_owned(), value: format!("{}…", cut(value)) });
             break;
         };
-        fields.push(json!({ "name": name, "value": value }));
+        fields.push(Field { name: name.to_owned(), value: value.to_owned() });
         space = left;
     }
     fields

@@ -12,7 +12,7 @@ use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Offset, Outcome, Pu
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
 use framegate_management::{Error, VhostAdmin, header_json};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::input::{body, default_true, integer};
@@ -51,14 +51,17 @@ fn page_size(admin: &Admin) -> Result<u32, Error> {
 fn page(admin: &Admin, (messages, more): (Vec<Browsed>, bool)) -> ApiResult {
     let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let headers = admin.context.adaptors.headers();
-    let messages: Vec<Value> = messages.iter().map(|browsed| message(browsed, headers, data_max)).collect();
+    let messages: Vec<_> = messages.iter().map(|browsed| message(browsed, headers, data_max)).collect();
     Ok(Json::ok(json!({ "messages": messages, "more": more })))
 }
 
 #[derive(Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Take"))]
 #[serde(deny_unknown_fields)]
-struct GetBody {
+pub(super) struct GetBody {
+    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = framegate_broker::limits::BROWSE_MESSAGES_MAX)))]
     count: Option<u32>,
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["ack", "requeue", "reject"])))]
     outcome: Option<String>,
 }
 
@@ -78,15 +81,16 @@ async fn take(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResul
     let (deliveries, remaining) = vhost.get(&queue_name(&queue)?, count.unwrap_or(1), outcome).await?;
     let describe = |Delivery { redelivered, envelope, frame, origin, .. }| {
         let browsed = Browsed { seq: Seq(origin.seq), held: false, redelivered, envelope, frame, origin };
-        message(&browsed, admin.context.adaptors.headers(), usize::MAX)
+        json!(message(&browsed, admin.context.adaptors.headers(), usize::MAX))
     };
     let messages: Vec<Value> = deliveries.into_iter().map(describe).collect();
     Ok(Json::ok(json!({ "messages": messages, "remaining": remaining })))
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Move"))]
 #[serde(deny_unknown_fields)]
-struct MoveBody {
+pub(super) struct MoveBody {
     target: String,
     origin: Option<String>,
     count: Option<std::num::NonZeroU64>,
@@ -105,8 +109,9 @@ async fn move_messages(admin: Admin, Path(source): Path<String>, bytes: Bytes) -
 
 /// A message to publish. Its payload is either `data` or `data_base64`.
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewMessage"))]
 #[serde(deny_unknown_fields)]
-struct PublishBody {
+pub(super) struct PublishBody {
     data: Option<String>,
     data_base64: Option<String>,
     key: Option<String>,
@@ -182,8 +187,48 @@ async fn send(vhost: &VhostAdmin, publish: Publish) -> ApiResult {
     Ok(Json::ok(json!({ "routed": published.routed, "queues": published.queues })))
 }
 
+/// A stored message. Times are in Unix milliseconds.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct Message<'a> {
+    /// The position in the queue, or the offset in the topic.
+    seq: u64,
+    /// Whether the message is leased or delayed.
+    held: bool,
+    redelivered: bool,
+    attempts: u32,
+    exchange: &'a str,
+    keys: Vec<&'a str>,
+    persistent: bool,
+    priority: Option<i32>,
+    time_ms: u64,
+    expires_at_ms: Option<u64>,
+    deliver_at_ms: Option<u64>,
+    deaths: Vec<Death<'a>>,
+    attributes: Map<String, Value>,
+    headers: Map<String, Value>,
+    /// The size of the whole payload.
+    bytes: usize,
+    /// Whether a part of the payload, attributes or headers is left out.
+    truncated: bool,
+    /// The payload, if it is UTF-8.
+    data: Option<&'a str>,
+    /// The payload, if it is not UTF-8.
+    data_base64: Option<String>,
+}
+
+/// How often a queue has dead-lettered a message for one reason.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct Death<'a> {
+    queue: &'a str,
+    reason: &'a str,
+    count: u64,
+    time_ms: u64,
+}
+
 /// Renders a message with at most `data_max` bytes of its payload.
-pub(super) fn message(message: &Browsed, table: &HeaderTable, data_max: usize) -> Value {
+pub(super) fn message<'a>(message: &'a Browsed, table: &HeaderTable, data_max: usize) -> Message<'a> {
     let (envelope, frame) = (&message.envelope, &message.frame);
     let keys: Vec<&str> = envelope.keys.iter().map(|key| key.as_str()).collect();
     // Attributes that start with `~` are private to their protocol.
@@ -198,38 +243,36 @@ pub(super) fn message(message: &Browsed, table: &HeaderTable, data_max: usize) -
     });
     let data = Excerpt::new(frame.data(), data_max);
     let omitted = [&mut attributes, &mut headers].map(|map| limit(map, data_max.max(METADATA_BYTES_MIN)));
-    let deaths: Vec<Value> = envelope
+    let deaths = envelope
         .deaths
         .iter()
-        .map(|death| {
-            json!({
-                "queue": death.queue.as_str(),
-                "reason": death.reason.as_str(),
-                "count": death.count,
-                "time_ms": death.time_ms,
-            })
+        .map(|death| Death {
+            queue: death.queue.as_str(),
+            reason: death.reason.as_str(),
+            count: death.count,
+            time_ms: death.time_ms,
         })
         .collect();
-    json!({
-        "seq": message.seq.0,
-        "held": message.held,
-        "redelivered": message.redelivered,
-        "attempts": envelope.attempts,
-        "exchange": envelope.exchange.as_str(),
-        "keys": keys,
-        "persistent": envelope.persistent,
-        "priority": envelope.priority,
-        "time_ms": envelope.time_ms,
-        "expires_at_ms": time(envelope.expires_at_ms),
-        "deliver_at_ms": time(envelope.deliver_at_ms),
-        "deaths": deaths,
-        "attributes": attributes,
-        "headers": headers,
-        "bytes": data.bytes,
-        "truncated": data.truncated || omitted.contains(&true),
-        "data": data.text,
-        "data_base64": data.base64,
-    })
+    Message {
+        seq: message.seq.0,
+        held: message.held,
+        redelivered: message.redelivered,
+        attempts: envelope.attempts,
+        exchange: envelope.exchange.as_str(),
+        keys,
+        persistent: envelope.persistent,
+        priority: envelope.priority,
+        time_ms: envelope.time_ms,
+        expires_at_ms: time(envelope.expires_at_ms),
+        deliver_at_ms: time(envelope.deliver_at_ms),
+        deaths,
+        attributes,
+        headers,
+        bytes: data.bytes,
+        truncated: data.truncated || omitted.contains(&true),
+        data: data.text,
+        data_base64: data.base64,
+    }
 }
 
 /// Removes the members that do not fit into `space` bytes, and returns whether there were any.

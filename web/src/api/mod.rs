@@ -6,11 +6,12 @@ mod filter;
 mod identity;
 mod input;
 mod inspector;
+mod job_model;
 #[cfg(test)]
 mod job_tests;
 mod jobs;
 mod messages;
-mod openapi;
+pub(crate) mod openapi;
 mod paging;
 mod payload;
 mod plugins;

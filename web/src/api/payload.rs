@@ -6,6 +6,7 @@ use serde::Serialize;
 
 /// A payload as text if it is UTF-8, and otherwise as base64.
 #[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct Excerpt<'a> {
     /// The size of the whole payload.
     pub(super) bytes: usize,

@@ -64,8 +64,9 @@ async fn limits(admin: Admin) -> ApiResult {
 
 /// A change of limits. An absent limit stays, and `null` lifts it.
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewLimits"))]
 #[serde(deny_unknown_fields)]
-struct LimitsBody {
+pub(super) struct LimitsBody {
     #[serde(default, deserialize_with = "nullable")]
     queues_max: Option<Option<u64>>,
     #[serde(default, deserialize_with = "nullable")]

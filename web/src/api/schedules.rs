@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::Path;
 use axum::routing::{delete, get};
 use framegate_broker::{JobReply, JobRequest, Schedule, Timing};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::jobs::{job_request, unexpected_job_reply};
 use super::paging::Listing;
@@ -24,21 +24,36 @@ async fn list(admin: Admin) -> ApiResult {
     Listing::new("schedules", &["name", "queue"]).respond(&admin.query, rows)
 }
 
-fn row(schedule: &Schedule) -> Value {
+/// A job schedule, which has either a cron `pattern` or an interval.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Schedule"))]
+pub(super) struct ScheduleRow<'a> {
+    name: &'a str,
+    queue: &'a str,
+    pattern: Option<&'a str>,
+    every_ms: Option<u64>,
+    timezone: Option<&'a str>,
+    /// The time of the next run, in Unix milliseconds.
+    next_ms: u64,
+    runs: u64,
+    runs_max: Option<u64>,
+}
+
+fn row(schedule: &Schedule) -> ScheduleRow<'_> {
     let (every_ms, pattern, timezone) = match &schedule.what.timing {
-        Timing::Every(every_ms) => (Some(every_ms), None, None),
+        Timing::Every(every_ms) => (Some(*every_ms), None, None),
         Timing::Pattern { text, zone } => (None, Some(&**text), zone.as_deref()),
     };
-    json!({
-        "name": &*schedule.name,
-        "queue": schedule.what.queue.as_str(),
-        "pattern": pattern,
-        "every_ms": every_ms,
-        "timezone": timezone,
-        "next_ms": schedule.next_ms,
-        "runs": schedule.runs,
-        "runs_max": schedule.what.runs_max,
-    })
+    ScheduleRow {
+        name: &schedule.name,
+        queue: schedule.what.queue.as_str(),
+        pattern,
+        every_ms,
+        timezone,
+        next_ms: schedule.next_ms,
+        runs: schedule.runs,
+        runs_max: schedule.what.runs_max,
+    }
 }
 
 async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {

@@ -4,7 +4,8 @@ use axum::Router;
 use axum::routing::get;
 use framegate_bridge::Bridges;
 use framegate_broker::{EventInfo, Kind, Query, Reply, Request};
-use framegate_management::Error;
+use framegate_management::{Alarm, Counts, Error, Listener, Rates, Totals};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::input::integer;
@@ -22,6 +23,28 @@ pub(super) fn routes() -> Router {
         .route("/views", get(views))
 }
 
+/// The totals and rates of one vhost or of all, and the node that answers.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct Overview<'a> {
+    version: String,
+    generation: String,
+    uptime_ms: u64,
+    node: String,
+    user: &'a str,
+    /// The vhost, or null for all.
+    vhost: Option<&'a str>,
+    /// Whether the server accepts requests without credentials.
+    anonymous: bool,
+    listeners: Vec<Listener>,
+    alarms: Vec<Alarm>,
+    totals: Totals,
+    messages: Counts,
+    rates: Rates,
+    /// The broker's metrics, by name.
+    counters: Map<String, Value>,
+}
+
 async fn overview(admin: Admin) -> ApiResult {
     let (scope, caller, broker) = (admin.scope()?, &admin.caller, &admin.context.broker);
     let overview = caller.overview(scope.as_ref()).await?;
@@ -34,21 +57,21 @@ async fn overview(admin: Admin) -> ApiResult {
         .into_iter()
         .map(|(name, value)| (name.to_owned(), json!(value)))
         .collect();
-    Ok(Json::ok(json!({
-        "version": node.version,
-        "generation": broker.generation().to_string(),
-        "uptime_ms": node.uptime_ms,
-        "node": node.name,
-        "user": caller.principal().name().as_str(),
-        "vhost": scope.as_deref(),
-        "anonymous": admin.context.allows_anonymous(),
-        "listeners": listener_list(&admin),
-        "alarms": alarms,
-        "totals": overview.totals,
-        "messages": overview.messages,
-        "rates": overview.rates,
-        "counters": counters,
-    })))
+    Ok(Json::ok(Overview {
+        version: node.version,
+        generation: broker.generation().to_string(),
+        uptime_ms: node.uptime_ms,
+        node: node.name,
+        user: caller.principal().name().as_str(),
+        vhost: scope.as_deref(),
+        anonymous: admin.context.allows_anonymous(),
+        listeners: listener_list(&admin),
+        alarms,
+        totals: overview.totals,
+        messages: overview.messages,
+        rates: overview.rates,
+        counters,
+    }))
 }
 
 async fn nodes(admin: Admin) -> ApiResult {
@@ -63,9 +86,9 @@ async fn listeners(admin: Admin) -> ApiResult {
     Ok(Json::ok(json!({ "listeners": listener_list(&admin) })))
 }
 
-fn listener_list(admin: &Admin) -> Vec<Value> {
+fn listener_list(admin: &Admin) -> Vec<Listener> {
     let listeners = admin.context.listeners.get().map_or(&[][..], Vec::as_slice);
-    listeners.iter().map(|(name, addr)| json!({ "name": name, "addr": addr })).collect()
+    listeners.iter().map(|(name, addr)| Listener::new(name, addr)).collect()
 }
 
 /// Returns the status that each protocol reports.
@@ -95,13 +118,26 @@ async fn events(admin: Admin) -> ApiResult {
     }
 }
 
-fn event(event: &EventInfo) -> Value {
-    json!({
-        "seq": event.seq,
-        "type": event.kind.name(),
-        "subject": event.subject.as_str(),
-        "time_ms": event.time_ms,
+/// A broker event.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct Event<'a> {
+    seq: u64,
+    #[serde(rename = "type")]
+    kind: &'a str,
+    subject: &'a str,
+    time_ms: u64,
+    #[cfg_attr(feature = "schema", schemars(with = "Map<String, Value>"))]
+    data: Value,
+}
+
+fn event(event: &EventInfo) -> Event<'_> {
+    Event {
+        seq: event.seq,
+        kind: event.kind.name(),
+        subject: event.subject.as_str(),
+        time_ms: event.time_ms,
         // Event bodies are always JSON objects.
-        "data": serde_json::from_str::<Value>(&event.body).unwrap_or_default(),
-    })
+        data: serde_json::from_str::<Value>(&event.body).unwrap_or_default(),
+    }
 }

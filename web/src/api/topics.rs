@@ -6,8 +6,8 @@ use axum::extract::Path;
 use axum::routing::{get, post};
 use framegate_broker::limits::TOPICS_LISTED_MAX;
 use framegate_broker::{Define, GroupStart, Offset};
-use framegate_management::{Error, TopicList, TopicOrder, TopicQuery};
-use serde::Deserialize;
+use framegate_management::{Error, Group, Topic, TopicList, TopicOrder, TopicQuery};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::filter::Filter;
@@ -62,11 +62,21 @@ async fn list(admin: Admin) -> ApiResult {
     Ok(response)
 }
 
+/// A topic and its consumer groups.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub(super) struct TopicWithGroups {
+    #[serde(flatten)]
+    topic: Topic,
+    groups: Vec<Group>,
+}
+
 async fn show(admin: Admin, Path(topic): Path<String>) -> ApiResult {
     let (vhost, topic) = (admin.vhost()?, name(&topic)?);
-    let mut fields = json!(vhost.topic(&topic).await?);
-    fields["groups"] = json!(vhost.groups(Some(topic)).await?);
-    Ok(Json::ok(fields))
+    Ok(Json::ok(TopicWithGroups {
+        topic: vhost.topic(&topic).await?,
+        groups: vhost.groups(Some(topic)).await?,
+    }))
 }
 
 async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
@@ -78,8 +88,9 @@ async fn declare(admin: Admin, bytes: Bytes) -> ApiResult {
 
 /// A change of retention. An absent limit stays, and `null` restores the server's default.
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Retention"))]
 #[serde(deny_unknown_fields)]
-struct RetentionBody {
+pub(super) struct RetentionBody {
     #[serde(default, deserialize_with = "nullable")]
     age_ms_max: Option<Option<u64>>,
     #[serde(default, deserialize_with = "nullable")]
@@ -120,8 +131,10 @@ async fn remove_group(admin: Admin, Path((topic, group)): Path<(String, String)>
 
 /// A position in a topic, given by exactly one member.
 #[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Position"))]
 #[serde(deny_unknown_fields)]
-struct SeekBody {
+pub(super) struct SeekBody {
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["earliest", "latest"])))]
     to: Option<String>,
     offset: Option<u64>,
     time_ms: Option<u64>,

@@ -98,6 +98,7 @@ pub struct Vhost {
 
 /// Access to one vhost. Each pattern is searched for in an object's name, and an empty one allows nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TokenPermission"))]
 #[non_exhaustive]
 pub struct Permission {
     /// The vhost, or `*` for every vhost that has no entry of its own.
@@ -131,6 +132,7 @@ impl Permission {
 
 /// The keys that may be used with one exchange, as patterns like those of [`Permission`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TokenTopicPermission"))]
 #[non_exhaustive]
 pub struct TopicPermission {
     /// The vhost, or `*`.

@@ -6,6 +6,7 @@ use crate::identity::{Permission, Token, TopicPermission, User, Vhost};
 
 /// A user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "User"))]
 #[non_exhaustive]
 pub struct UserEntry {
     /// The user's name.
@@ -13,6 +14,7 @@ pub struct UserEntry {
     /// The user's tags.
     pub tags: Vec<String>,
     /// `config` for an entry of the configuration file, and otherwise `stored`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["config", "stored"])))]
     pub source: String,
     /// Whether the user can log in with a password.
     pub has_password: bool,
@@ -37,6 +39,7 @@ impl From<&User> for UserEntry {
 
 /// A token.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Token"))]
 #[non_exhaustive]
 pub struct TokenEntry {
     /// The token's name, which is also the user name of its connections.
@@ -44,6 +47,7 @@ pub struct TokenEntry {
     /// The token's tags.
     pub tags: Vec<String>,
     /// `config` for an entry of the configuration file, and otherwise `stored`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["config", "stored"])))]
     pub source: String,
     /// The token's permissions.
     pub permissions: Vec<Permission>,
@@ -71,6 +75,7 @@ impl From<&Token> for TokenEntry {
 
 /// A vhost.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Vhost"))]
 #[non_exhaustive]
 pub struct VhostEntry {
     /// The vhost's name.
@@ -86,6 +91,7 @@ pub struct VhostEntry {
     /// The shard that holds the vhost.
     pub shard: u16,
     /// `config` for an entry of the configuration file, and otherwise `stored`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["config", "stored"])))]
     pub source: String,
 }
 
@@ -105,6 +111,7 @@ impl VhostEntry {
 
 /// A user's permissions in a vhost. Each pattern is searched in object names; an empty one allows nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Permission"))]
 #[non_exhaustive]
 pub struct PermissionEntry {
     /// The user.
@@ -128,6 +135,7 @@ impl PermissionEntry {
 
 /// The routing keys that a user may use on one exchange.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopicPermission"))]
 #[non_exhaustive]
 pub struct TopicPermissionEntry {
     /// The user.

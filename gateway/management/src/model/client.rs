@@ -15,6 +15,7 @@ const SUBSCRIBER_ID_BASE: u64 = 1 << 48;
 ///
 /// The server's own connections have no protocol, transport or addresses.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Connection {
     /// The id within the shard, which broker events also use.
@@ -118,6 +119,7 @@ impl Connection {
 
 /// A consumer of a queue, a member of a group, or a client that holds pulled messages.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Consumer {
     /// The vhost.

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 /// The busiest part of a vhost, with the rates of the last sampling interval.
 #[derive(Debug, Clone, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Flow {
     /// The current time between two samples.
@@ -18,6 +19,7 @@ pub struct Flow {
 
 /// What a [`FlowNode`] stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum FlowKind {
@@ -41,6 +43,7 @@ pub enum FlowKind {
 
 /// A protocol's clients, or an object of the broker.
 #[derive(Debug, Clone, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct FlowNode {
     /// Identifies the node, also between responses.
@@ -61,6 +64,7 @@ pub struct FlowNode {
 
 /// A path that messages take or can take.
 #[derive(Debug, Clone, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct FlowEdge {
     /// The id of the source.
@@ -73,6 +77,7 @@ pub struct FlowEdge {
 
 /// The numbers of nodes and edges that a [`Flow`] leaves out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct FlowOmissions {
     /// Nodes that are less busy than those shown.

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 /// The samples of a vhost or an object, oldest first. All columns have the same length.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct History {
     /// The current time between two samples.
@@ -28,6 +29,7 @@ pub struct History {
 
 /// The traffic of one protocol's clients in a vhost.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ProtocolHistory {
     /// The protocol.

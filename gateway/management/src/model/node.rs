@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A server process. A figure is `None` if the platform or the storage backend does not report it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Node {
     /// The node's name in the cluster.
@@ -85,6 +86,7 @@ fn describe(kind: &str) -> String {
 
 /// A listening socket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Listener {
     /// The listener's name in the configuration.
@@ -103,6 +105,7 @@ impl Listener {
 
 /// A condition of a shard that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Alarm {
     /// The node that raised the alarm.

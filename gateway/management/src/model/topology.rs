@@ -12,6 +12,7 @@ use super::{Counts, Rates};
 
 /// A queue with its declared properties, its policies and its statistics.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Queue {
     /// The queue's vhost.
@@ -29,6 +30,7 @@ pub struct Queue {
     /// Whether the queue holds jobs.
     pub job_queue: bool,
     /// `durable` if a message is delivered only once it is durable, and otherwise `applied`.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["applied", "durable"])))]
     pub deliver: String,
     /// The exchange that receives dead letters.
     pub dead_letter_exchange: Option<String>,
@@ -155,6 +157,7 @@ impl Queue {
 
 /// An exchange.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Exchange {
     /// The exchange's vhost.
@@ -201,6 +204,7 @@ impl Exchange {
 
 /// A binding, whose destination is either `queue` or `to_exchange`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Binding {
     /// The binding's vhost.
@@ -237,6 +241,7 @@ impl Binding {
 
 /// A topic or stream.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Topic {
     /// The topic's vhost.
@@ -298,6 +303,7 @@ impl Topic {
 
 /// A consumer group of a topic.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Group {
     /// The group's vhost.
@@ -350,6 +356,7 @@ impl Group {
 
 /// A policy or an operator policy.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Policy"))]
 #[non_exhaustive]
 pub struct PolicyEntry {
     /// The policy's vhost.

@@ -10,6 +10,7 @@ use crate::rates::per_second;
 
 /// Message counts since the object was declared, or since its shard started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Counts {
     /// Messages that were added.
@@ -49,6 +50,7 @@ impl AddAssign for Counts {
 
 /// The increase of [`Counts`] per second, during the last sampling interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Rates {
     /// The rate of published messages.
@@ -91,6 +93,7 @@ impl AddAssign for Rates {
 
 /// The numbers of objects and messages in whole shards.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Totals {
     /// Connections to the broker.
