@@ -1,212 +1,177 @@
-//! Checks that imports go one way between the broker's modules, and between the components of its shard.
+//! Checks that imports go one way between the modules of the broker, the plugin API and the server.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
 
-/// For each parent module, its children from the lowest layer to the highest.
-const LAYERS: &[(&[&str], &[&str])] = &[
-    (
-        &[],
-        &[
-            "sort",
-            "shared_map",
-            "invariant",
-            "limits",
-            "metrics",
-            "histogram",
-            "clock",
-            "rate_limit",
-            "types",
-            "schedule",
-            "routing",
-            "presence",
-            "feed",
-            "record",
-            "state",
-            "shared",
-            "destination",
-            "shard",
-            "runtime",
-            "handle",
-            "external",
-            "policy",
-            "routes",
-            "inspect",
-            "migrate",
-            "backup",
-            "compat",
-            "tests",
-        ],
-    ),
-    (
-        &["shard"],
-        &[
-            "ids",
-            "timers",
-            "context",
-            "log",
-            "command",
-            "worker",
-            "compaction",
-            "flow_control",
-            "pacing",
-            "bodies",
-            "queue",
-            "consumer",
-            "route_pulls",
-            "outbox",
-            "events",
-            "topic",
-            "group",
-            "job",
-            "policy",
-            "work",
-            "handlers",
-        ],
-    ),
+use proc_macro2::{TokenStream, TokenTree};
+use syn::UseTree;
+use syn::visit::{self, Visit};
+
+use crate::syntax::{is_test_file, parse, remove_tests};
+use crate::workspace::{files, root};
+
+/// The children of a module, from the lowest layer to the highest. Modules in one string import each other.
+type Layers<'a> = &'a [&'a str];
+
+#[rustfmt::skip]
+const BROKER: Layers<'_> = &[
+    "sort", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
+    "types", "schedule", "routing", "presence", "feed", "record", "state", "shared", "destination",
+    "shard", "runtime", "handle", "external", "policy", "routes", "inspect", "migrate", "backup",
+    "compat", "tests",
+];
+
+#[rustfmt::skip]
+const SHARD: Layers<'_> = &[
+    "ids", "timers", "context", "log", "command", "worker", "compaction", "flow_control", "pacing",
+    "bodies", "queue", "consumer", "route_pulls", "outbox", "events", "topic", "group", "job", "policy",
+    "work", "handlers",
+];
+
+#[rustfmt::skip]
+const PLUGIN_API: Layers<'_> = &[
+    "counter", "task", "time", "json", "msgpack", "store",
+    "connections driver http metadata payload plugin session sharding",
+    "codec", "webhook", "compat", "simple", "host", "prelude", "testing",
+];
+
+#[rustfmt::skip]
+const SERVER: Layers<'_> = &[
+    "exit", "files", "config", "log", "engines", "client",
+    "auth cluster http link listeners management metrics node rolling shutdown",
+    "storage", "startup", "reload", "gateway",
+    "backup cli import migrate offline serve",
+    "entry",
 ];
 
 /// A path relative to the crate root.
 type ItemPath = Vec<String>;
 
-/// The source text of each module.
-type Sources = BTreeMap<ItemPath, String>;
-
-/// Splits Rust source into words, `::` and single characters. Drops comments and literals.
-fn tokenize(source: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    let mut rest = source.trim_start();
-    while let Some(first) = rest.chars().next() {
-        let len = comment_or_literal_len(rest).unwrap_or_else(|| {
-            let word = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
-            let len = if rest.starts_with("::") { 2 } else { word.max(first.len_utf8()) };
-            tokens.push(&rest[..len]);
-            len
-        });
-        rest = rest[len..].trim_start();
-    }
-    tokens
+/// What one file refers to.
+#[derive(Default)]
+struct Imports {
+    /// The module that is being visited.
+    scope: ItemPath,
+    /// Every path that starts with `crate`, `super` or `self`, made absolute.
+    paths: Vec<ItemPath>,
+    /// The names that the file imports or re-exports, with their targets.
+    names: BTreeMap<String, ItemPath>,
 }
 
-fn comment_or_literal_len(text: &str) -> Option<usize> {
-    let through = |start: usize, end: &str| {
-        Some(text[start..].find(end).map_or(text.len(), |index| start + index + end.len()))
-    };
-    if let Some(raw) = text.strip_prefix("br").or(text.strip_prefix('r')) {
-        let content = raw.trim_start_matches('#').strip_prefix('"')?;
-        let hashes = "#".repeat(raw.len() - content.len() - 1);
-        return through(text.len() - content.len(), &format!("\"{hashes}"));
+type Modules = BTreeMap<ItemPath, Imports>;
+
+fn is_anchor(segment: &str) -> bool {
+    matches!(segment, "crate" | "super" | "self")
+}
+
+impl Imports {
+    fn of(module: &[String], file: &syn::File) -> Self {
+        let mut imports = Self { scope: module.to_vec(), ..Self::default() };
+        imports.visit_file(file);
+        imports
     }
-    match text.as_bytes() {
-        [b'/', b'/', ..] => through(2, "\n"),
-        [b'/', b'*', ..] => through(2, "*/"),
-        [b'\'', b'\\', ..] => through(3, "'"),
-        // Without the closing quote, this is a lifetime.
-        [b'\'', ..] if text.chars().nth(2) == Some('\'') => through(1, "'"),
-        bytes @ [b'"', ..] => {
-            let mut index = 1;
-            while bytes[index] != b'"' {
-                index += if bytes[index] == b'\\' { 2 } else { 1 };
+
+    fn resolve(&self, segments: &[String]) -> ItemPath {
+        let mut path = self.scope.clone();
+        for segment in segments {
+            match segment.as_str() {
+                "crate" => path.clear(),
+                "super" => drop(path.pop()),
+                "self" => {}
+                _ => path.push(segment.clone()),
             }
-            Some(index + 1)
         }
-        _ => None,
+        path
     }
-}
 
-/// Consumes a path or `use` tree relative to `path`, and adds each leaf with the name that it binds.
-fn parse_tree(tokens: &mut &[&str], mut path: ItemPath, leaves: &mut Vec<(String, ItemPath)>) {
-    while let Some(&token) = tokens.split_off_first() {
-        match token {
-            "{" => {
-                while tokens[0] != "}" {
-                    parse_tree(tokens, path.clone(), leaves);
-                    *tokens = tokens.strip_prefix(&[","]).unwrap_or(tokens);
-                }
-                *tokens = &tokens[1..];
-                return;
-            }
-            "crate" => path.clear(),
-            "super" => drop(path.pop()),
-            "self" => {}
-            name => path.push(name.to_owned()),
+    fn add_path(&mut self, segments: &[String]) {
+        if segments.len() > 1 && is_anchor(&segments[0]) {
+            self.paths.push(self.resolve(segments));
         }
-        let Some(rest) = tokens.strip_prefix(&["::"]) else { break };
-        *tokens = rest;
     }
-    let mut name = path.last().cloned().unwrap_or_default();
-    if let ["as", alias, rest @ ..] = *tokens {
-        (name, *tokens) = ((*alias).to_owned(), rest);
-    }
-    leaves.push((name, path));
-}
 
-/// Returns every path in a file that starts with `crate`, `super` or `self`, made absolute.
-fn references(module: &[String], source: &str) -> Vec<ItemPath> {
-    let tokens = tokenize(source);
-    let mut rest = &tokens[..];
-    // A stack with the enclosing module of each open brace.
-    let mut scopes = vec![module.to_vec()];
-    let mut leaves = Vec::new();
-    while let Some(scope) = scopes.last() {
-        match rest {
-            [] => break,
-            ["crate" | "super" | "self", "::", ..] => {
-                parse_tree(&mut rest, scope.clone(), &mut leaves);
+    fn add_tree(&mut self, prefix: &[String], tree: &UseTree) {
+        let extended = |segment: String| [prefix, &[segment]].concat();
+        let (name, segments) = match tree {
+            UseTree::Path(path) => return self.add_tree(&extended(path.ident.to_string()), &path.tree),
+            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.add_tree(prefix, tree)),
+            UseTree::Name(leaf) => (leaf.ident.to_string(), extended(leaf.ident.to_string())),
+            UseTree::Rename(leaf) => (leaf.rename.to_string(), extended(leaf.ident.to_string())),
+            UseTree::Glob(_) => ("*".to_owned(), extended("*".to_owned())),
+        };
+        self.add_path(&segments);
+        self.names.insert(name, self.resolve(&segments));
+    }
+
+    /// Adds the paths in a macro call, whose tokens `syn` does not parse.
+    fn add_tokens(&mut self, tokens: TokenStream) {
+        let (mut segments, mut colons) = (Vec::new(), 0);
+        for token in tokens {
+            if matches!(&token, TokenTree::Punct(punct) if punct.as_char() == ':') {
+                colons += 1;
                 continue;
             }
-            // A visibility restriction is not an import.
-            ["pub", "(", "in", ..] => {
-                while rest[0] != ")" {
-                    rest = &rest[1..];
-                }
+            if std::mem::take(&mut colons) != 2 || !matches!(token, TokenTree::Ident(_)) {
+                self.add_path(&std::mem::take(&mut segments));
             }
-            ["mod", name, "{", ..] => {
-                scopes.push([&scope[..], &[(*name).to_owned()]].concat());
-                rest = &rest[2..];
+            match token {
+                TokenTree::Ident(identifier) => segments.push(identifier.to_string()),
+                TokenTree::Group(group) => self.add_tokens(group.stream()),
+                _ => {}
             }
-            ["{", ..] => scopes.push(scope.clone()),
-            ["}", ..] => drop(scopes.pop()),
-            _ => {}
         }
-        rest = &rest[1..];
+        self.add_path(&segments);
     }
-    leaves.into_iter().map(|(_, path)| path).collect()
 }
 
-/// Returns the names that a module imports or re-exports, with their targets.
-fn reexports(module: &[String], source: &str) -> BTreeMap<String, ItemPath> {
-    let mut leaves = Vec::new();
-    for mut tree in tokenize(source).split(|token| *token == "use").skip(1) {
-        parse_tree(&mut tree, module.to_vec(), &mut leaves);
+impl Visit<'_> for Imports {
+    fn visit_item_mod(&mut self, module: &syn::ItemMod) {
+        self.scope.push(module.ident.to_string());
+        visit::visit_item_mod(self, module);
+        self.scope.pop();
     }
-    leaves.into_iter().collect()
+
+    fn visit_item_use(&mut self, item: &syn::ItemUse) {
+        self.add_tree(&[], &item.tree);
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        self.add_path(&Vec::from_iter(path.segments.iter().map(|segment| segment.ident.to_string())));
+        visit::visit_path(self, path);
+    }
+
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        self.visit_path(&call.path);
+        self.add_tokens(call.tokens.clone());
+    }
+
+    // `pub(in path)` is not an import.
+    fn visit_visibility(&mut self, _: &syn::Visibility) {}
 }
 
-/// Checks the children of `parent` against `order`.
-fn violations(sources: &Sources, parent: &[&str], order: &[&str]) -> Vec<String> {
+/// Checks the children of `parent` against `layers`.
+fn violations(modules: &Modules, parent: &[&str], layers: Layers<'_>) -> Vec<String> {
     let parent: ItemPath = parent.iter().map(ToString::to_string).collect();
-    let aliases = reexports(&parent, &sources[&parent]);
+    let aliases = &modules[&parent].names;
     let child = |path: &[String]| path.strip_prefix(&parent[..])?.first().cloned();
-    let layer = |name: &str| order.iter().position(|listed| *listed == name);
+    let layer = |name: &str| layers.iter().position(|layer| layer.split(' ').any(|listed| listed == name));
     let mut violations = Vec::new();
-    for (module, source) in sources {
+    for (module, imports) in modules {
         let Some(name) = child(module) else { continue };
         let Some(own_layer) = layer(&name) else {
-            violations.push(format!("{name} is not listed in LAYERS"));
+            violations.push(format!("{name} is not in a layer"));
             continue;
         };
-        for path in references(module, source).into_iter().filter(|path| path.starts_with(&parent)) {
-            let is_allowed = match child(&path) {
+        for path in imports.paths.iter().filter(|path| path.starts_with(&parent)) {
+            let is_allowed = match child(path) {
                 // Importing the parent module, or a glob of it, would hide which children are used.
                 None => false,
                 Some(target) if target == "*" => false,
                 // Unit tests in any layer may use the shared fixtures, which exist only under `cfg(test)`.
                 Some(target) if target == "tests" => true,
                 Some(target) => {
-                    let target = aliases.get(&target).and_then(|path| child(path)).unwrap_or(target);
-                    layer(&target).is_none_or(|layer| layer <= own_layer)
+                    let source = || layer(&child(aliases.get(&target)?)?);
+                    layer(&target).or_else(source).is_none_or(|layer| layer <= own_layer)
                 }
             };
             if !is_allowed {
@@ -217,34 +182,68 @@ fn violations(sources: &Sources, parent: &[&str], order: &[&str]) -> Vec<String>
     violations
 }
 
-fn read_sources(directory: &Path, module: &[String], sources: &mut Sources) {
-    for entry in fs::read_dir(directory).expect("failed to list the sources") {
-        let path = entry.expect("failed to list the sources").path();
-        let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let module =
-            if stem == "mod" || stem == "lib" { module.to_vec() } else { [module, &[stem]].concat() };
-        if path.is_dir() {
-            read_sources(&path, &module, sources);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            sources.insert(module, fs::read_to_string(&path).expect("failed to read a source file"));
+#[derive(Clone, Copy, PartialEq)]
+enum UnitTests {
+    Checked,
+    Skipped,
+}
+
+fn read_modules(directory: &str, unit_tests: UnitTests) -> Modules {
+    let (directory, mut modules) = (root().join(directory), Modules::new());
+    for path in files(&[".rs"]) {
+        let Some(name) = path.strip_prefix(&directory).ok().and_then(|name| name.to_str()) else { continue };
+        if name == "main.rs" || (unit_tests == UnitTests::Skipped && is_test_file(name)) {
+            continue;
         }
+        let mut file = parse(name, &fs::read_to_string(&path).expect("source"));
+        if unit_tests == UnitTests::Skipped {
+            remove_tests(&mut file.items);
+        }
+        let segments = name.trim_end_matches(".rs").split('/').filter(|name| !matches!(*name, "mod" | "lib"));
+        let module: ItemPath = segments.map(str::to_owned).collect();
+        modules.insert(module.clone(), Imports::of(&module, &file));
     }
+    modules
 }
 
 #[test]
 fn broker_modules_import_only_lower_layers() {
-    let mut sources = Sources::new();
-    read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../gateway/broker/src"), &[], &mut sources);
-    let violations: Vec<_> =
-        LAYERS.iter().flat_map(|(parent, order)| violations(&sources, parent, order)).collect();
+    let modules = read_modules("gateway/broker/src", UnitTests::Checked);
+    let violations = [violations(&modules, &[], BROKER), violations(&modules, &["shard"], SHARD)].concat();
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
-/// Returns the violations of `source` as the module `module` of a crate with the layers `low` and `high`.
+/// Asserts that the only upward imports of a crate are `known`, and that each of those still exists.
+fn assert_layered(directory: &str, layers: Layers<'_>, known: &[(&str, &str)]) {
+    let mut violations = violations(&read_modules(directory, UnitTests::Skipped), &[], layers);
+    for (module, target) in known {
+        let (prefix, before) = (format!("{module} must not use crate::{target}"), violations.len());
+        violations.retain(|violation| !violation.starts_with(&prefix));
+        if violations.len() == before {
+            violations.push(format!("{module} no longer uses {target}, so remove that exception"));
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[test]
+fn plugin_api_modules_import_only_lower_layers() {
+    assert_layered("adaptors/api/src", PLUGIN_API, &[("plugin::registry", "compat")]);
+}
+
+#[test]
+fn server_modules_import_only_lower_layers() {
+    // These two files are commands, which live beside the code that they operate on.
+    let known =
+        [("auth::jwt::sign", "serve"), ("storage::recreate", "offline"), ("storage::recreate", "serve")];
+    assert_layered("gateway/server/src", SERVER, &known);
+}
+
+/// Returns the violations of `source` as the module `module` of a crate with three layers.
 fn check_example(module: &str, source: &str) -> Vec<String> {
-    let root = "pub use high::{Item as Alias};".to_owned();
-    let sources = Sources::from([(vec![], root), (vec![module.to_owned()], source.to_owned())]);
-    violations(&sources, &[], &["low", "high"])
+    let sources = [(vec![], "pub use high::{Item as Alias};"), (vec![module.to_owned()], source)];
+    let modules = sources.map(|(path, source)| (path.clone(), Imports::of(&path, &parse(module, source))));
+    violations(&modules.into(), &[], &["low", "left right", "high"])
 }
 
 #[test]
@@ -255,6 +254,9 @@ fn upward_references_are_detected_in_every_form() {
         "use crate::Alias;",
         "use super::*;",
         "fn f<'a>(_: &'a u8) { g('\"', super::high::h::<u8>()) }",
+        "fn f(_: Vec<crate::high::Item>) {}",
+        "fn f() { assert!(g(S { a: crate::high::h() })) }",
+        "fn f() { crate::high::m!() }",
         "mod inner { use super::super::high; }",
         "mod inner { fn f() {} } use super::high;",
     ] {
@@ -265,10 +267,12 @@ fn upward_references_are_detected_in_every_form() {
 #[test]
 fn downward_references_comments_and_literals_are_allowed() {
     assert!(check_example("high", "use crate::low::Item;").is_empty());
+    assert!(check_example("left", "use crate::right::Item;").is_empty());
     for source in [
         "// crate::high\n/* crate::high */",
-        r##"f("\" crate::high", r#"" crate::high"#);"##,
+        r##"fn f() { g!("\" crate::high", r#"" crate::high"#); }"##,
         "mod tests { use super::*; }",
+        "pub(in crate::high) struct S;",
     ] {
         assert!(check_example("low", source).is_empty(), "{source}");
     }
@@ -276,5 +280,5 @@ fn downward_references_comments_and_literals_are_allowed() {
 
 #[test]
 fn unlisted_module_is_rejected() {
-    assert_eq!(check_example("new", ""), ["new is not listed in LAYERS"]);
+    assert_eq!(check_example("new", ""), ["new is not in a layer"]);
 }

@@ -3,8 +3,11 @@
 // Links the protocols into the plugin registry.
 use harness as _;
 
+mod coverage;
 mod crates;
+mod generated;
 mod layers;
 mod links;
 mod sources;
+mod syntax;
 mod workspace;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use regex_lite::Regex;
 
+use crate::syntax::{Words, is_test_file, parse, remove_tests};
 use crate::workspace::{files, root};
 
 fn relative(path: &Path) -> String {
@@ -95,35 +96,59 @@ fn product_code_has_no_mutable_statics() {
     assert!(violations.is_empty(), "statics whose type is not in IMMUTABLE_TYPES: {violations:#?}");
 }
 
+/// Returns the identifiers and literals that contain one of `names`, except those in tests.
+fn mentions(file: &str, source: &str, names: &[&str]) -> Vec<String> {
+    let has_name = |text: &str| {
+        let text = text.to_lowercase();
+        names.iter().any(|name| text.contains(name))
+    };
+    // Parsing is slow, and most files have no such word at all.
+    if !has_name(source) {
+        return Vec::new();
+    }
+    let mut syntax = parse(file, source);
+    remove_tests(&mut syntax.items);
+    let Words { identifiers, literals } = Words::of(&syntax);
+    let found = identifiers.into_iter().chain(literals).filter(|word| has_name(word));
+    found.map(|word| format!("{file}: {word}")).collect()
+}
+
 #[test]
 fn core_crates_do_not_mention_protocols() {
-    let protocols: Vec<_> =
-        framegate_adaptor_api::protocols().expect("registry").iter().map(|p| p.name).collect();
+    let protocols = framegate_adaptor_api::protocols().expect("registry");
     let core = ["gateway/", "storage/", "adaptors/api/"];
+    let mut found = Vec::new();
     for path in files(&[".rs"]) {
-        let name = relative(&path);
+        let file = relative(&path);
         // The client speaks two protocols, and the server does not depend on it.
-        let is_exempt = name.contains("/tests/") || name.starts_with("gateway/client/");
-        if !core.iter().any(|c| name.starts_with(c)) || is_exempt {
+        let is_exempt = is_test_file(&file) || file.starts_with("gateway/client/");
+        if !core.iter().any(|prefix| file.starts_with(prefix)) || is_exempt {
             continue;
         }
-        let text = fs::read_to_string(&path).expect("source");
-        let code = text.split("#[cfg(test)]").next().unwrap_or_default();
         // CloudEvents is also a message format, which the other protocols carry.
         let is_mapping = ["payload", "metadata"]
             .iter()
-            .any(|module| name.starts_with(&format!("adaptors/api/src/{module}/")));
-        for (n, line) in code.lines().enumerate() {
-            let statement = line.split("//").next().unwrap_or_default().to_lowercase();
-            for protocol in protocols.iter().filter(|protocol| !(is_mapping && **protocol == "cloudevents")) {
-                assert!(
-                    !statement.contains(protocol),
-                    "{name}:{}: core code mentions '{protocol}': {line}",
-                    n + 1
-                );
-            }
-        }
+            .any(|module| file.starts_with(&format!("adaptors/api/src/{module}/")));
+        let names = protocols.iter().map(|protocol| protocol.name);
+        let names: Vec<_> = names.filter(|name| !(is_mapping && *name == "cloudevents")).collect();
+        found.extend(mentions(&file, &fs::read_to_string(&path).expect("source"), &names));
     }
+    assert!(found.is_empty(), "core code mentions protocols: {found:#?}");
+}
+
+#[test]
+fn a_protocol_is_found_after_a_test_item_but_not_in_tests_or_comments() {
+    let source = r#"
+        #[cfg(test)]
+        mod amqp_tests;
+        /// AMQP
+        struct AmqpPort; // amqp
+        impl S {
+            #[cfg(test)]
+            fn amqp() {}
+            fn f() { m!("http://host/amqp") }
+        }"#;
+    assert_eq!(mentions("f", source, &["amqp"]), ["f: AmqpPort", "f: http://host/amqp"]);
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Queries the packages and files of the workspace.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::Value;
 
-/// Returns the workspace root.
+/// Returns the workspace root. Cargo runs a test in the directory of its package.
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("workspace root").to_owned()
+    std::env::current_dir().expect("the package").parent().expect("workspace root").to_owned()
 }
 
 /// One package of the dependency graph.

@@ -34,7 +34,6 @@ mod cloudevents_rules;
 mod command_line;
 mod compat;
 mod compliance;
-mod coverage;
 mod crossing;
 mod diagnostics;
 mod embedding;

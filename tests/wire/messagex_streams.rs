@@ -113,6 +113,10 @@ fn topic_is_consumed_as_a_filtered_stream() {
     let from = json!({"streamOffset": 1, "streamFilter": ["blue"], "streamMatchUnfiltered": true});
     others.ok("CONSUME", json!({"queueName": "t", "arguments": from}));
     assert_eq!(bodies(&mut others, 2), [2, 3]);
+    let mut amqp_names = connect(&gateway);
+    let from = json!({"x-stream-offset": 1, "x-stream-filter": "blue", "x-stream-match-unfiltered": true});
+    amqp_names.ok("CONSUME", json!({"queueName": "t", "arguments": from}));
+    assert_eq!(bodies(&mut amqp_names, 2), [2, 3]);
 }
 
 #[test]

@@ -5,10 +5,9 @@
 use std::collections::BTreeSet;
 
 use harness::http::Response;
+use harness::websocket::Ws;
 use harness::{Gateway, http};
 use serde_json::Value;
-
-use crate::coverage::wire_tests;
 
 fn parse_document(response: &Response) -> Value {
     assert_eq!((response.status, response.header("content-type")), (200, Some("application/json")));
@@ -99,20 +98,33 @@ fn recorded_bunqueue_responses_are_documented() {
 }
 
 #[test]
-fn every_bunqueue_route_has_a_test() {
+fn every_bunqueue_route_is_recorded_or_requested_here() {
     let gateway = Gateway::start();
-    let document =
-        parse_document(&http::request(&gateway.address("bunqueue-http"), "GET", "/openapi.json", &[], b""));
+    let address = gateway.address("bunqueue-http");
+    let document = parse_document(&http::request(&address, "GET", "/openapi.json", &[], b""));
     let recorded = recorded_exchanges();
-    // A route that is not in the recording must appear in a wire test.
-    let tests = wire_tests();
-    let literals: Vec<&str> = tests.split(['"', '?']).filter(|text| text.starts_with('/')).collect();
+    let mut requested: Vec<_> = recorded.iter().map(method_and_path).collect();
+    for (method, path, body) in [
+        ("GET", "/openapi.json", ""),
+        ("GET", "/events/queues/q", ""),
+        ("POST", "/queues/q/jobs", r#"{"data": 1, "jobId": "j"}"#),
+        ("GET", "/queues/q/jobs", ""),
+        ("POST", "/jobs/j/move-to-delayed", r#"{"delay": 1000}"#),
+    ] {
+        let response = http::open(&address, method, path, &[], body.as_bytes()).expect(path);
+        assert_eq!(response.status, 200, "{method} {path}");
+        // An event stream has no end.
+        if !path.starts_with("/events") {
+            assert_ne!(response.finish().expect(path).json()["ok"], false, "{method} {path}");
+        }
+        requested.push((method.to_lowercase(), path));
+    }
+    for path in ["/ws", "/ws/queues/q"] {
+        Ws::try_open(&address, path, "").expect(path);
+        requested.push(("get".to_owned(), path));
+    }
     let is_tested = |method: &str, path: &str| {
-        recorded
-            .iter()
-            .map(method_and_path)
-            .any(|request| request.0 == method && matches_template(path, request.1))
-            || literals.iter().any(|text| matches_template(path, text))
+        requested.iter().any(|request| request.0 == method && matches_template(path, request.1))
     };
     let paths = document["paths"].as_object().expect("paths");
     let routes = paths.iter().flat_map(|(path, operations)| {

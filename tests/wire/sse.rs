@@ -156,12 +156,15 @@ fn filters_select_events_and_invalid_filters_are_rejected() {
     let mut by_text =
         Sse::open(&address, &query(r#"[{"suffix":{"id":"3"}},{"not":{"exact":{"id":"13"}}}]"#), &[]);
     let mut by_sql = Sse::open(&address, &query(r#"{"sql":"INT(id) > 3 AND id NOT IN ('5')"}"#), &[]);
+    let mut by_all =
+        Sse::open(&address, &query(r#"{"all":[{"suffix":{"id":"3"}},{"sql":"id <> '3'"}]}"#), &[]);
     for n in [1, 13, 3, 5, 23] {
         publish(&gateway, "t", &n.to_string(), &json!(n));
     }
     let ids = |sse: &mut Sse| [sse.next_event(), sse.next_event()].map(|event| event.json()["data"].clone());
     assert_eq!(ids(&mut by_text), [3, 23]);
     assert_eq!(ids(&mut by_sql), [13, 23]);
+    assert_eq!(ids(&mut by_all), [13, 23]);
     for (filter, expected) in [
         ("x", "is not JSON"),
         (r#"{"near":{"id":"1"}}"#, "/0/near"),
