@@ -102,6 +102,10 @@ impl Commit {
         };
         let end = first.offset + run.iter().map(|pending| pending.next().0 - pending.pos.0).sum::<u64>();
         let terminator = IoSlice::new(end_marker(end, first.capacity));
+        // Small records need no allocation.
+        if let [piece] = &self.pieces[..] {
+            return write_all(file, first.offset, &mut [slice(piece), terminator]);
+        }
         let mut parts: Vec<IoSlice<'_>> = self.pieces.iter().map(slice).chain([terminator]).collect();
         write_all(file, first.offset, &mut parts)
     }

@@ -25,7 +25,7 @@ pub(crate) struct Committer {
 }
 
 enum Work {
-    Group(Vec<Arc<Pending>>),
+    Group,
     Sync,
     /// Sync the log and stop.
     Finish,
@@ -71,9 +71,11 @@ impl Committer {
     }
 
     fn work(&mut self) -> Result<(), Halt> {
+        let mut group = Vec::new();
         loop {
-            match self.next_work() {
-                Work::Group(group) => self.commit_group(&group)?,
+            group.clear();
+            match self.next_work(&mut group) {
+                Work::Group => self.commit_group(&group)?,
                 Work::Sync => self.writer.sync()?,
                 Work::Finish => return self.finish(),
                 Work::Abandon => return Err(Halt::Abandoned),
@@ -81,8 +83,8 @@ impl Committer {
         }
     }
 
-    /// Blocks until there is work.
-    fn next_work(&mut self) -> Work {
+    /// Blocks until there is work. If that is a group, adds its blocks to `group`.
+    fn next_work(&mut self, group: &mut Vec<Arc<Pending>>) -> Work {
         let mut state = lock(&self.shared.state);
         let idle_since = Instant::now();
         loop {
@@ -96,7 +98,8 @@ impl Committer {
                     bytes <= GROUP_BYTES_MAX
                 };
                 let count = state.pending.iter().take_while(fits).count().max(1);
-                return Work::Group(state.pending.range(..count).cloned().collect());
+                group.extend(state.pending.range(..count).cloned());
+                return Work::Group;
             }
             if state.sync_requested.min(self.writer.written) > self.writer.synced {
                 return Work::Sync;

@@ -332,7 +332,7 @@ impl ShardStore for Journal {
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
         let (pos, idle) = {
             let mut state = lock(&self.shared.state);
-            (state.append(&self.shared.options, claim, block)?, state.idle)
+            (state.append(&self.shared.options, claim, block)?, std::mem::take(&mut state.idle))
         };
         if idle {
             self.shared.wake.notify_all();

@@ -70,6 +70,7 @@ impl Shared {
                 return Ok(());
             }
             state.sync_requested = state.sync_requested.max(upto);
+            state.is_sync_awaited = true;
             self.wake.notify_all();
             state = self.sync_done.wait(state).unwrap_or_else(PoisonError::into_inner);
         }

@@ -47,8 +47,10 @@ pub(crate) struct State {
     pub(crate) phase: Phase,
     pub(crate) epoch: Epoch,
     pub(crate) stop: Stop,
-    /// Whether the committer waits for work.
+    /// Whether the committer waits for work, and no append has woken it yet.
     pub(crate) idle: bool,
+    /// Whether a thread has begun to wait for a sync since the last one.
+    pub(crate) is_sync_awaited: bool,
     /// Blocks that are not yet reported, oldest first.
     pub(crate) pending: VecDeque<Arc<Pending>>,
     /// The highest LSN for which a sync was requested.
@@ -71,6 +73,7 @@ impl State {
             epoch: Epoch(0),
             stop: Stop::Running,
             idle: false,
+            is_sync_awaited: false,
             pending: VecDeque::new(),
             sync_requested: Lsn(0),
             synced: Lsn(0),

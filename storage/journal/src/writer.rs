@@ -131,9 +131,9 @@ impl Writer {
         let Some(active) = self.active.as_mut() else { return Ok(()) };
         let stats = self.commit.encode(active.segment.seed, self.epoch, self.synced, run);
         active.dirty = true;
-        let (file, path) = (Arc::clone(&active.file), active.segment.path.clone());
+        let (file, segment) = (Arc::clone(&active.file), Arc::clone(&active.segment));
         while let Err(error) = self.commit.write(&*file, run) {
-            self.wait_for_space("write to", &path, &error)?;
+            self.wait_for_space("write to", &segment.path, &error)?;
         }
         let Some((active, last)) = self.active.as_ref().zip(run.last()) else { return Ok(()) };
         let blocks = run.iter().filter(|pending| !pending.is_mark()).count() as u32;
@@ -163,8 +163,12 @@ impl Writer {
         self.last_sync = Instant::now();
         JournalMetrics::add(&self.shared.metrics.sync_us, (self.last_sync - start).as_micros() as u64);
         self.synced = self.written;
-        lock(&self.shared.state).synced = self.synced;
-        self.shared.sync_done.notify_all();
+        let mut state = lock(&self.shared.state);
+        state.synced = self.synced;
+        // A notification is a system call, even if no thread waits.
+        if std::mem::take(&mut state.is_sync_awaited) {
+            self.shared.sync_done.notify_all();
+        }
         Ok(())
     }
 
