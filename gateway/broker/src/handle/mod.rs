@@ -190,7 +190,7 @@ impl Broker {
         self.shared().pass_fence().await?;
         self.check_vhost(principal, vhost)?;
         let is_large = blob::is_large(&self.executor, &request);
-        let mut task = route::route(self.shared(), principal, vhost, request);
+        let mut task = Box::new(route::route(self.shared(), principal, vhost, request));
         if route::admission_bytes(&task) > 0
             && let Some(hold) = self.shared().gate.blocked_reason()
         {
@@ -201,15 +201,15 @@ impl Broker {
             positions = Box::pin(external::send_and_wait(self.shared(), &mut task)).await?;
         }
         if is_large {
-            blob::store(&self.executor, vhost, &mut task).await?;
+            Box::pin(blob::store(&self.executor, vhost, &mut task)).await?;
         }
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
         let permit = self.shared().admit(bytes).await?;
         let metered = Metered { meter: &self.shared().meter, principal, vhost, connection: ConnectionId(0) };
-        metered.count_tasks(std::iter::once(&task));
+        metered.count_tasks(std::iter::once(&*task));
         let (reply, response) = oneshot::channel();
-        let call = Command::Call { vhost: vhost.clone(), task: Box::new(task), permit, reply };
-        self.executor.submit(call, 1, bytes)?;
+        let _ticket =
+            self.executor.submit_call(Command::Call { vhost: vhost.clone(), task, permit, reply }, bytes)?;
         let mut reply = PendingCall::new(&self.executor, response).wait().await?;
         metered.count_reply(&reply);
         destination::filter_list(principal, vhost, &mut reply);
@@ -276,6 +276,15 @@ impl Broker {
     /// Spawn it once, on the subscribers' runtime. It never completes.
     pub fn wake_subscribers(&self) -> impl Future<Output = ()> + Send + use<> {
         self.shared().hub.clone().run()
+    }
+
+    /// Returns a future that handles the publishes of concurrent [calls](Self::call) together, so that they
+    /// share a block and a sync. Without it, each call is handled as it arrives.
+    ///
+    /// Spawn it once, on the callers' runtime. It never completes. While it exists, publishes by call and
+    /// the confirms that share their syncs wait for it to be polled.
+    pub fn batch_calls(&self) -> impl Future<Output = ()> + Send + use<> {
+        Arc::clone(&self.executor).run_batches()
     }
 
     /// Returns the key-value store of a plugin in a vhost. `namespace` is normally the plugin's name.

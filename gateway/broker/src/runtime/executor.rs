@@ -2,19 +2,23 @@
 //!
 //! If the shard is idle, a small command runs inline on the submitting thread, which avoids a context
 //! switch. Otherwise it is queued for the shard thread. Only that thread ever blocks on the shard's lock.
+//! Concurrent publishes without a connection share a pass on a runtime task (see `batcher`).
 
+use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::Thread;
 use std::time::Duration;
 
-use framegate_storage::{Report, StoreError};
+use framegate_storage::{Lsn, Report, StoreError};
 use tokio::sync::oneshot;
 
+use super::batcher::{self, Batcher, Ticket, Urgency};
 use super::inbox::Inbox;
 use crate::clock::{Clock, Now};
+use crate::feed::{Watch, yield_now};
 use crate::limits::{INLINE_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX, PASS_REQUESTS_MAX};
 use crate::shard::Shard;
 use crate::shard::command::{Command, CommandSender};
@@ -64,6 +68,27 @@ impl ShardDriver {
         self.shard.end_pass();
     }
 
+    /// Runs a pass with the next commands that the batching task may handle. If `held` is set, it receives the
+    /// watches to wake. Returns whether there is more work for the shard thread.
+    fn run_batch(&mut self, held: Option<&mut Vec<Arc<Watch>>>) -> bool {
+        if self.shard.has_more() {
+            return true;
+        }
+        let now = self.read_clock();
+        let (mut requests, mut is_full) = (0, false);
+        while !is_full && let Some(command) = self.inbox.pop_if(batcher::accepts) {
+            self.shard.handle(command, now);
+            requests += 1;
+            is_full = requests >= PASS_REQUESTS_MAX || self.shard.log().is_pass_full();
+        }
+        match held {
+            Some(held) => self.shard.end_pass_without_waking(held),
+            None => self.shard.end_pass(),
+        }
+        // Whoever queued a command of another kind has woken the shard thread.
+        is_full || self.shard.has_more()
+    }
+
     fn run_pass(&mut self) -> PassOutcome {
         let now = self.read_clock();
         let next_timer = self.shard.next_timer();
@@ -110,6 +135,7 @@ impl ShardDriver {
 pub(crate) struct Executor {
     shared: Arc<Shared>,
     commands: CommandSender,
+    batcher: Batcher,
     /// `None` before startup and after shutdown.
     driver: Mutex<Option<ShardDriver>>,
     /// The monotonic time at which the shard thread wakes by itself. Zero if it is not parked.
@@ -120,7 +146,8 @@ pub(crate) struct Executor {
 
 impl Executor {
     pub(crate) fn new(shared: Arc<Shared>, commands: CommandSender, blob_bytes_min: usize) -> Self {
-        Self { shared, commands, driver: Mutex::new(None), wakes_at_ms: AtomicU64::new(0), blob_bytes_min }
+        let (batcher, wakes_at_ms) = (Batcher::new(commands.clone()), AtomicU64::new(0));
+        Self { shared, commands, batcher, driver: Mutex::new(None), wakes_at_ms, blob_bytes_min }
     }
 
     pub(crate) fn shared(&self) -> &Shared {
@@ -155,9 +182,25 @@ impl Executor {
         }
     }
 
-    /// Submits a report from the store. A durability report runs inline on the store's thread if no other
-    /// block is waiting to be written, so that confirms are sent without waking the shard thread.
+    /// Submits a call with this many frame bytes. The caller keeps the ticket until it stops waiting.
+    pub(crate) fn submit_call(&self, call: Command, bytes: usize) -> Result<Option<Ticket<'_>>, BrokerError> {
+        let Some(urgency) = Urgency::of(&call) else { return self.submit(call, 1, bytes).map(|()| None) };
+        let (ticket, unbatched) = self.batcher.offer_call(call, urgency);
+        if let Some(call) = unbatched {
+            self.submit(call, 1, bytes)?;
+        }
+        Ok(Some(ticket))
+    }
+
+    /// Submits a report from the store. A durability report goes to the batching task while calls wait for it.
+    /// Otherwise it runs inline on the store's thread if no other block is waiting to be written. Either way,
+    /// confirms are sent without waking the shard thread.
     pub(crate) fn report(&self, report: Report) {
+        let report = match report {
+            Report::Durable { upto } => self.batcher.offer_report(upto),
+            other => Some(other),
+        };
+        let Some(report) = report else { return };
         let is_durable = matches!(report, Report::Durable { .. });
         let run_inline = |shard: &Shard| is_durable && shard.log().blocks_in_flight() <= 1;
         if let Some(command) = self.try_run(Command::Report(report), run_inline) {
@@ -179,14 +222,51 @@ impl Executor {
         }
         let _guard = WakeOnPanic(&self.commands);
         driver.run_command(command);
+        let has_more = !driver.is_idle();
+        self.end_inline_pass(slot, has_more);
+        None
+    }
+
+    /// Releases the shard, and wakes its thread for remaining work or an earlier timer.
+    fn end_inline_pass(&self, slot: MutexGuard<'_, Option<ShardDriver>>, has_more: bool) {
+        let Some(ShardDriver { shard, .. }) = &*slot else { return };
+        if shard.log().blocks_in_flight() > 0 {
+            self.batcher.note_appended(Lsn(shard.log().open_lsn().0 - 1));
+        }
         let wakes_at_ms = self.wakes_at_ms.load(Ordering::Acquire);
-        let needs_thread =
-            driver.shard.next_timer().is_some_and(|due_ms| due_ms < wakes_at_ms) || !driver.is_idle();
+        let needs_thread = has_more || shard.next_timer().is_some_and(|due_ms| due_ms < wakes_at_ms);
         drop(slot);
         if needs_thread {
             self.commands.wake();
         }
-        None
+    }
+
+    /// The batching task. It never completes, and does nothing if another one is running.
+    pub(crate) async fn run_batches(self: Arc<Self>) {
+        let Some(turns) = self.batcher.start() else { return pending().await };
+        let mut held = HeldWatches { shared: &self.shared, watches: Vec::new() };
+        loop {
+            let callers = poll_fn(|context| turns.poll_next(context)).await;
+            self.run_batch((callers == 1).then_some(&mut held.watches));
+            // A scheduler that is given two tasks at once wakes a second thread, which costs more than they
+            // do. The only subscriber of a lone event therefore follows its publisher.
+            if matches!(&held.watches[..], [watch] if watch.waiting() == 1) {
+                yield_now().await;
+            }
+            held.wake();
+            // Callers on other threads must not keep this task from ever yielding.
+            if turns.is_due() {
+                yield_now().await;
+            }
+        }
+    }
+
+    fn run_batch(&self, held: Option<&mut Vec<Arc<Watch>>>) {
+        let Ok(mut slot) = self.driver.try_lock() else { return self.commands.wake() };
+        let Some(driver) = slot.as_mut() else { return };
+        let _guard = WakeOnPanic(&self.commands);
+        let has_more = driver.run_batch(held);
+        self.end_inline_pass(slot, has_more);
     }
 
     /// Runs a pass on the shard thread. Returns `None` if there is no shard any more.
@@ -221,6 +301,24 @@ impl Executor {
         if let Some(driver) = driver {
             driver.shard.close();
         }
+    }
+}
+
+/// Watches with new events, whose subscribers are woken at the latest on drop.
+struct HeldWatches<'a> {
+    shared: &'a Shared,
+    watches: Vec<Arc<Watch>>,
+}
+
+impl HeldWatches<'_> {
+    fn wake(&mut self) {
+        self.watches.drain(..).for_each(|watch| self.shared.hub.wake(&watch));
+    }
+}
+
+impl Drop for HeldWatches<'_> {
+    fn drop(&mut self) {
+        self.wake();
     }
 }
 

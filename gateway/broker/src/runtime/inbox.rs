@@ -28,6 +28,12 @@ impl Inbox {
         self.received.pop_front().or_else(|| self.receiver.try_recv().ok())
     }
 
+    /// Removes the next command if it meets a condition.
+    pub(super) fn pop_if(&mut self, condition: fn(&Command) -> bool) -> Option<Command> {
+        self.get(0).filter(|command| condition(command))?;
+        self.received.pop_front()
+    }
+
     /// Waits for the next command, for at most `timeout` if that is set.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> Result<Command, RecvTimeoutError> {
         match (self.received.pop_front(), timeout) {

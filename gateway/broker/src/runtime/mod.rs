@@ -1,5 +1,6 @@
 //! Runs a shard: decides which thread executes each pass, and supplies the time and disk measurements.
 
+mod batcher;
 mod disk_monitor;
 pub(crate) mod executor;
 mod inbox;

@@ -286,9 +286,14 @@ impl CommandSender {
 
     /// Queues a command. Returns `false` if the shard has stopped.
     pub(crate) fn send(&self, command: Command) -> bool {
-        let sent = self.sender.send(command).is_ok();
+        let sent = self.enqueue(command);
         self.wake();
         sent
+    }
+
+    /// Like `send`, but does not wake the shard thread. The caller must arrange for a pass.
+    pub(crate) fn enqueue(&self, command: Command) -> bool {
+        self.sender.send(command).is_ok()
     }
 
     /// Registers the thread to unpark when a command arrives.

@@ -130,6 +130,13 @@ impl Shard {
         pass::end(self);
     }
 
+    /// Like `end_pass`, but adds the watches that have new events to `held`. The caller must wake them.
+    pub(crate) fn end_pass_without_waking(&mut self, held: &mut Vec<Arc<crate::feed::Watch>>) {
+        self.topics.held = Some(std::mem::take(held));
+        self.end_pass();
+        *held = self.topics.held.take().unwrap_or_default();
+    }
+
     /// Returns the monotonic time of the next timer.
     pub(crate) fn next_timer(&self) -> Option<u64> {
         self.ctx.timers.next_deadline()

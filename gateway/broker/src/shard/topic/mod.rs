@@ -89,6 +89,8 @@ pub(crate) struct Topics {
     cursors: Cursors,
     /// A reusable buffer for the watches that received events in this pass.
     to_wake: Vec<WatchId>,
+    /// While set, collects those watches instead of waking their subscribers.
+    pub(crate) held: Option<Vec<Arc<Watch>>>,
     /// The scans take turns, one per pass. A subscription has at most one.
     scans: VecDeque<Scan>,
     plan_pool: Arc<Pool>,
@@ -104,6 +106,7 @@ impl Topics {
             gated: VecDeque::new(),
             cursors: Cursors::start_run(log, ctx),
             to_wake: Vec::new(),
+            held: None,
             scans: VecDeque::new(),
             plan_pool: Pool::new(PLANS_BYTES_MAX),
             retention: Retention::start(log.logged(), ctx),
@@ -186,7 +189,10 @@ impl Topics {
         for id in self.to_wake.drain(..) {
             let Some(entry) = self.watches.get_mut(&id) else { continue };
             entry.has_new_events = false;
-            shared.hub.wake(&entry.watch);
+            match &mut self.held {
+                Some(held) => held.push(Arc::clone(&entry.watch)),
+                None => shared.hub.wake(&entry.watch),
+            }
         }
         if let Some(forgotten_to) = log.logged().feeds.deleted.get(&None) {
             self.client.publish_positions(forgotten_to, self.cursors.visible());

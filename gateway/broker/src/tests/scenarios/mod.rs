@@ -1,5 +1,6 @@
 //! Deterministic shard scenarios with injected time and manually controlled durability.
 
+mod batched_calls;
 mod browse;
 mod calls;
 mod clock_steps;
