@@ -1,5 +1,6 @@
 //! A node: the process-wide state, and the shards that the process currently owns.
 
+mod doorbell;
 mod exclusive;
 mod freshness;
 pub(crate) mod identity;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::ShardIdentity;
-use super::{Node, collect_adaptors};
+use super::{Node, collect_adaptors, doorbell};
 use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
@@ -72,6 +72,9 @@ impl LocalShard {
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
         let (waker, mut on_stop) = (Box::pin(broker.wake_subscribers()), stopped.subscribe());
         task::spawn(async move { until_signalled(&mut on_stop, waker).await });
+        let (batches, mut on_stop) =
+            (Box::pin(doorbell::run(Box::pin(broker.batch_calls()))), stopped.subscribe());
+        task::spawn(async move { until_signalled(&mut on_stop, batches).await });
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());
         let converter = Arc::new(adaptors.converter().clone());
