@@ -39,7 +39,7 @@ use pubsub::Transport;
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
-    eventmesh cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
+    eventmesh simple cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan null bunqueue";
 
 fn main() -> ExitCode {
