@@ -23,6 +23,8 @@ pub const SLICE_MESSAGES_MAX: usize = 1024;
 pub(crate) const WORK_BATCH_MAX: usize = SLICE_MESSAGES_MAX;
 /// Maximum number of batches that one connection may have waiting for the shard.
 pub const PENDING_BATCHES_MAX: usize = 4;
+/// The default of [`Broker::set_pacing_latency_ms`](crate::Broker::set_pacing_latency_ms).
+pub const PACING_LATENCY_MS: u64 = 200;
 /// The number of requests that a connection may submit while the lease has run out and their replies are
 /// held.
 pub(crate) const FENCED_REQUESTS_MAX: usize = 1024;

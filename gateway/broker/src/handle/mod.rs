@@ -134,6 +134,12 @@ impl Broker {
         self.open(principal, vhost, label, role)
     }
 
+    /// Sets the backlog that pacing allows an overloaded queue, as the time that its consumers need to take it.
+    /// Zero disables pacing. The default is [`PACING_LATENCY_MS`](crate::limits::PACING_LATENCY_MS).
+    pub fn set_pacing_latency_ms(&self, latency_ms: u64) {
+        self.shared().pacing_latency_ms.store(latency_ms, Ordering::Relaxed);
+    }
+
     /// Like [`connect`](Self::connect), for a task of the server itself, such as a webhook. The connection
     /// does not count against `connections_max`, so the caller must limit the number of such tasks.
     ///

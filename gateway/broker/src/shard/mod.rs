@@ -14,7 +14,7 @@
 //! | `command`, `worker` | the shard's input, and the background threads that produce some of it |
 //! | `compaction` | snapshots and reclaiming disk space |
 //! | `flow_control` | blocking publishers when resources run low |
-//! | `pacing` | slowing publishers that outrun busy consumers |
+//! | `pacing` | slowing the publishers of an overloaded queue |
 //! | `bodies` | the frame cache, read-ahead and blobs |
 //! | `queue` | delivery order, delays, expiry and length limits |
 //! | `consumer` | consumers, pulls, credit and leases |

@@ -23,7 +23,7 @@ use self::space::Space;
 use self::vhosts::ServedVhosts;
 use crate::feed::Hub;
 use crate::histogram::Latencies;
-use crate::limits::Limits;
+use crate::limits::{Limits, PACING_LATENCY_MS};
 use crate::metrics::Metrics;
 use crate::presence;
 use crate::routing::{Topology, TopologyEditor};
@@ -73,6 +73,8 @@ pub(crate) struct Shared {
     pub(crate) unread: Arc<UnreadBudget>,
     /// The memory of exchanges, bindings and queue arguments at the last check of resources.
     pub(crate) definition_bytes: AtomicU64,
+    /// The time in which consumers should be able to take a paced queue's backlog. Zero disables pacing.
+    pub(crate) pacing_latency_ms: AtomicU64,
     /// Publishers wait here while flow control blocks them.
     pub(crate) gate: Gate,
     /// Output waits here while the lease has run out.
@@ -132,6 +134,7 @@ impl Shared {
             stopping: AtomicBool::new(false),
             unread: Arc::default(),
             definition_bytes: AtomicU64::new(0),
+            pacing_latency_ms: AtomicU64::new(PACING_LATENCY_MS),
             gate: Gate::default(),
             fence,
             hub: Hub::default(),

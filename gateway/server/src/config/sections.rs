@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use framegate_adaptor_api::UNFINISHED_BYTES_MAX;
 use framegate_broker::routes::RouteSpec;
+use framegate_broker::limits::PACING_LATENCY_MS;
 use framegate_broker::{Limits, Name};
 use serde::{Deserialize, Serialize};
 
@@ -188,7 +189,7 @@ pub(crate) enum SyncMode {
 
 macro_rules! limits_section {
     ($($(#[$doc:meta])* $name:ident: $type:ty),* $(,)?) => {
-        /// `[limits]`: the broker's limits, plus the budget for partially received messages.
+        /// `[limits]`: the broker's limits and pacing, plus the budget for partially received messages.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub(crate) struct LimitsSection {
@@ -201,6 +202,8 @@ macro_rules! limits_section {
             $($(#[$doc])* pub(crate) $name: $type,)*
             /// Bytes of partially received messages, across all connections.
             pub(crate) unfinished_bytes_max: usize,
+            /// The backlog that pacing allows, as the time that consumers need for it; 0 disables pacing.
+            pub(crate) pacing_latency_ms: u64,
         }
 
         impl Default for LimitsSection {
@@ -211,6 +214,7 @@ macro_rules! limits_section {
                     waiters_max: None,
                     $($name: broker.$name,)*
                     unfinished_bytes_max: UNFINISHED_BYTES_MAX,
+                    pacing_latency_ms: PACING_LATENCY_MS,
                 }
             }
         }
@@ -225,7 +229,7 @@ macro_rules! limits_section {
                 }
             }
 
-            /// Every key with its value, for range checks.
+            /// Every limit with its value, for range checks.
             pub(crate) fn values(&self) -> Vec<(&'static str, u64)> {
                 let limits = self.broker();
                 vec![("connections_max", limits.connections_max as u64),

@@ -93,6 +93,7 @@ fn check_ranges(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     }
     let message = config.limits.message_bytes_max as u64;
     between("limits.message_bytes_max", message, 4096, 129 * 1024 * 1024)?;
+    between("limits.pacing_latency_ms", config.limits.pacing_latency_ms, 0, 3_600_000)?;
     let storage = &config.storage;
     between("storage.interval_ms", storage.interval_ms, 1, 60_000)?;
     between("storage.segment_bytes", storage.segment_bytes, 4096, 1 << 31)?;
@@ -268,6 +269,10 @@ mod tests {
         assert_eq!(
             error_for(|c| c.shutdown.grace_ms = 3_600_001),
             "default configuration: shutdown.grace_ms = 3600001: must be from 0 to 3600000"
+        );
+        assert_eq!(
+            error_for(|c| c.limits.pacing_latency_ms = 3_600_001),
+            "default configuration: limits.pacing_latency_ms = 3600001: must be from 0 to 3600000"
         );
         assert!(error_for(|c| c.vhosts.push("/".to_owned())).contains("must not contain a name twice"));
         assert!(error_for(|c| c.vhosts.clear()).contains("must contain \"/\""));

@@ -96,7 +96,9 @@ pub(crate) fn promote(
     headers: HeaderTable,
 ) -> Result<Broker, StartError> {
     follower.set_external_topics(engines::external_topics(config, shard));
-    follower.promote(config.shard_limits(), headers, config.vhosts_of(shard))
+    let broker = follower.promote(config.shard_limits(), headers, config.vhosts_of(shard))?;
+    broker.set_pacing_latency_ms(config.limits.pacing_latency_ms);
+    Ok(broker)
 }
 
 /// Runs the checks of a server's startup on the stored data, without changing it. Returns `config` with the

@@ -9,7 +9,7 @@ use super::{
 use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
-use crate::shard::pacing::{self, QueueLoad};
+use crate::shard::pacing::QueueLoad;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::name::Name;
@@ -86,8 +86,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
 
 fn handle_batch(shard: &mut Shard, batch: Batch) {
     let Batch { connection, mut tasks, permit, slot, applied } = batch;
-    // The queue of the last publish stands for the whole batch.
-    let (mut publishes, mut last_queue) = (0, None);
+    let (mut publishes, mut last_publish) = (0, None);
     let before = shard.log.last_lsn();
     if let Some(vhost) = shard.outboxes.peer(connection).map(|peer| peer.vhost.clone()) {
         for index in 0..tasks.len() {
@@ -103,19 +102,22 @@ fn handle_batch(shard: &mut Shard, batch: Batch) {
                 publish::handle(shard, to, connection, &vhost, routed);
                 overflow::enforce_limits(shard);
                 publishes += 1;
-                last_queue = routed.targets.queues.first().copied();
+                last_publish = Some(index);
             } else {
                 handle_task(shard, to, connection, &vhost, mem::replace(task, Task::Atomic(Vec::new())));
             }
         }
     }
-    // Pacing a connection that also consumes would delay its acks.
-    if let Some(queue) = last_queue
-        && publishes >= pacing::BATCH_MESSAGES_MIN
+    // The queues of the last publish stand for the whole batch. Pacing a connection that also consumes would
+    // delay its acks.
+    if let Some((_, Task::Publish(routed))) = last_publish.map(|index| &tasks[index])
         && !shard.consumers.is_consuming(connection)
     {
-        let load = queue_load(shard, queue);
-        shard.pacing.on_batch(queue, load, publishes, slot, &mut shard.ctx);
+        // The first queue that keeps the slot ends the search.
+        drop(routed.targets.queues.iter().try_fold(slot, |slot, &queue| {
+            let load = queue_load(shard, queue);
+            shard.pacing.on_batch(queue, load, publishes, slot, &mut shard.ctx)
+        }));
     }
     shard.log.hold_permit(permit, before);
     if let Some(applied) = applied {
@@ -124,10 +126,13 @@ fn handle_batch(shard: &mut Shard, batch: Batch) {
 }
 
 pub(super) fn queue_load(shard: &Shard, id: QueueId) -> QueueLoad {
-    let traffic = shard.queues.get(id).map(|queue| queue.activity.traffic()).unwrap_or_default();
+    let Some(queue) = shard.queues.get(id) else { return QueueLoad::default() };
+    let traffic = queue.activity.traffic();
     QueueLoad {
         ready: shard.queues.ready_count(id, &shard.log),
-        delivered: traffic.delivered + traffic.fetched,
+        unacked: queue.leased(),
+        published: traffic.published,
+        consumed: traffic.acked,
     }
 }
 

@@ -11,10 +11,15 @@ use crate::clock::Now;
 use crate::limits::Limits;
 use crate::types::definition::QueueProperties;
 use crate::types::request::{Define, Publish, Request};
+use crate::{BindTarget, BindingSpec};
 
 fn publishes(count: usize) -> Vec<Request> {
     vec![Request::Publish(Publish { persistent: false, ..message("q", "body") }); count]
 }
+
+/// The time of one step, in which a publisher offers 30 messages and a consumer takes 20.
+const STEP_MS: u64 = 20;
+const OFFERED: usize = 30;
 
 /// A queue with a backlog, and a publisher that has one slot.
 struct Flood {
@@ -22,101 +27,88 @@ struct Flood {
     publisher: Peer,
     consumer: Peer,
     slots: Arc<Semaphore>,
+    message: Publish,
 }
 
 impl Flood {
     fn new() -> Self {
         let mut rig = Rig::new();
         let (mut publisher, consumer) = (rig.connect(), rig.connect());
+        rig.call(&mut publisher, queue("archive", QueueProperties::default())).expect("declare");
         rig.call(&mut publisher, queue("q", QueueProperties::default())).expect("declare");
-        rig.send(&mut publisher, publishes(5000));
+        rig.send(&mut publisher, publishes(1500));
         rig.run_until_idle();
-        Self { rig, publisher, consumer, slots: Arc::new(Semaphore::new(1)) }
+        let message = Publish { persistent: false, ..message("q", "body") };
+        Self { rig, publisher, consumer, slots: Arc::new(Semaphore::new(1)), message }
     }
 
-    /// Each millisecond, publishes a batch if the slot is free, and consumes. Returns the number published.
-    fn run(&mut self, millis: u64, batch: usize, consumed: u32) -> usize {
+    /// Publishes in each step in which the slot is free, and consumes. Returns the number published.
+    fn run(&mut self, steps: usize) -> usize {
         let mut published = 0;
-        for _ in 0..millis {
+        for _ in 0..steps {
             if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
-                self.rig.send_in_slot(&mut self.publisher, publishes(batch), slot);
-                published += batch;
+                let batch = vec![Request::Publish(self.message.clone()); OFFERED];
+                self.rig.send_in_slot(&mut self.publisher, batch, slot);
+                published += OFFERED;
             }
-            if consumed > 0 {
-                self.rig.send(&mut self.consumer, vec![pull(1, "q", consumed, 0, true)]);
-            }
-            self.rig.now.mono_ms += 1;
+            self.rig.send(&mut self.consumer, vec![pull(1, "q", 20, 0, true)]);
+            self.rig.now.mono_ms += STEP_MS;
             self.rig.pass();
         }
         published
     }
-}
 
-#[test]
-fn a_backlog_with_busy_consumers_grows_by_20_messages_per_millisecond() {
-    let mut flood = Flood::new();
-    flood.run(60, 100, 10);
-    let published = flood.run(200, 100, 10);
-    assert!(published.abs_diff(200 * (10 + 20)) <= 100, "{published}");
-}
-
-#[test]
-fn a_queue_without_busy_consumers_accepts_messages_at_full_speed() {
-    let mut flood = Flood::new();
-    assert_eq!(flood.run(120, 100, 0), 120 * 100);
-    assert!(flood.run(120, 100, 10) < 120 * 100);
-    // The end of the consumption is noticed within two periods.
-    flood.run(101, 100, 0);
-    assert_eq!(flood.run(20, 100, 0), 20 * 100);
-}
-
-#[test]
-fn small_batches_are_not_paced() {
-    let mut flood = Flood::new();
-    flood.run(60, 100, 10);
-    flood.rig.send(&mut flood.publisher, publishes(1000));
-    flood.slots.add_permits(1);
-    assert_eq!(flood.run(10, 1, 10), 10);
-}
-
-#[test]
-fn a_slot_is_kept_for_at_most_250_ms() {
-    let mut flood = Flood::new();
-    flood.run(60, 16, 10);
-    assert_eq!(flood.run(1, 20_000, 10), 20_000);
-    for _ in 0..249 {
-        flood.rig.send(&mut flood.consumer, publishes(15));
-        flood.rig.send(&mut flood.consumer, publishes(15));
-        assert_eq!(flood.run(1, 16, 10), 0);
+    /// Returns the number published in the second after a burst that was absorbed.
+    fn run_after_burst(&mut self) -> usize {
+        assert_eq!(self.run(100), 100 * OFFERED);
+        self.run(50)
     }
-    assert_eq!(flood.run(1, 16, 10), 16);
 }
 
 #[test]
-fn a_sudden_backlog_does_not_slow_publishers_for_long() {
+fn a_lasting_overload_slows_publishers_to_three_quarters_of_the_consumers_rate() {
+    let published = Flood::new().run_after_burst();
+    assert!(published.abs_diff(50 * 15) <= 2 * OFFERED, "{published}");
+}
+
+#[test]
+fn any_queue_of_a_fanout_can_slow_the_publisher() {
     let mut flood = Flood::new();
-    flood.run(60, 16, 10);
-    flood.run(1, 30_000, 10);
-    flood.run(200, 16, 10);
-    assert_eq!(flood.run(20, 16, 10), 20 * 16);
+    for target in ["archive", "q"] {
+        let (exchange, target) = (name("amq.fanout"), BindTarget::Queue(name(target)));
+        let binding = BindingSpec { exchange, target, key: name(""), arguments: Vec::new() };
+        flood.rig.call(&mut flood.publisher, Request::Define(Define::Bind(binding))).expect("bind");
+    }
+    flood.message.exchange = name("amq.fanout");
+    let published = flood.run_after_burst();
+    assert!(published.abs_diff(50 * 15) <= 2 * OFFERED, "{published}");
+}
+
+#[test]
+fn a_latency_of_zero_disables_pacing() {
+    let mut flood = Flood::new();
+    flood.rig.shared().pacing_latency_ms.store(0, Ordering::Relaxed);
+    assert_eq!(flood.run_after_burst(), 50 * OFFERED);
 }
 
 #[test]
 fn a_connection_that_also_consumes_is_not_paced() {
     let mut flood = Flood::new();
     flood.rig.send(&mut flood.publisher, vec![pull(2, "q", 1, 0, false)]);
-    assert_eq!(flood.run(120, 100, 10), 120 * 100);
+    assert_eq!(flood.run_after_burst(), 50 * OFFERED);
 }
 
 #[test]
 fn deleting_a_queue_releases_its_publishers() {
     let mut flood = Flood::new();
-    flood.run(60, 16, 10);
-    flood.run(1, 10_000, 10);
-    assert_eq!(flood.slots.available_permits(), 0);
+    flood.run_after_burst();
+    let slots = Arc::new(Semaphore::new(1));
+    let slot = Arc::clone(&slots).try_acquire_owned().expect("a slot");
+    flood.rig.send_in_slot(&mut flood.publisher, publishes(2000), slot);
+    assert_eq!(slots.available_permits(), 0);
     let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false };
     flood.rig.send(&mut flood.consumer, vec![Request::Define(delete)]);
-    assert_eq!(flood.slots.available_permits(), 1);
+    assert_eq!(slots.available_permits(), 1);
 }
 
 #[test]
