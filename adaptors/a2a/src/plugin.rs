@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::{
     AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, RetentionPlugin, Serve, ServerCounterPlugin,
-    inventory,
 };
 
 use crate::adaptor::{A2aAdaptor, NAME};
@@ -15,20 +14,20 @@ use crate::settings::Settings;
 /// The default port of EventMesh's agent gateway.
 const MESH_PORT: u16 = 10_108;
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     AdaptorPlugin { name: NAME, build: || Arc::new(A2aAdaptor), headers: None }
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ServerCounterPlugin::new("a2a", |state| state.get::<Counters>().snapshot())
         .with_help(Counters::HELP)
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     RetentionPlugin::new("a2a", |section| Settings::parse(section).unwrap_or_default().retention())
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ProtocolPlugin {
         name: "a2a",
         mounts: &[

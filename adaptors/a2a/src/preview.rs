@@ -2,13 +2,13 @@
 
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, inventory};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
 use serde_json::Value;
 
 use crate::adaptor::{Artifact, NAME};
 use crate::document;
 
-inventory::submit! { PreviewPlugin::new(NAME, render) }
+framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(NAME, render) }
 
 fn render(
     adaptor: &dyn FrameAdaptor,

@@ -128,9 +128,8 @@ impl PrivateFilterPlugin {
     /// Returns the filter of an adaptor, if it has one.
     #[must_use]
     pub fn find(adaptor: &str) -> Option<PrivateFilter> {
-        inventory::iter::<Self>
-            .into_iter()
-            .find(|plugin| plugin.adaptor == adaptor)
+        crate::plugin::bundled::matching::<Self>(|plugin| plugin.adaptor == adaptor)
+            .next()
             .map(|plugin| plugin.filter)
     }
 }

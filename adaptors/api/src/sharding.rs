@@ -67,7 +67,7 @@ impl VhostRoutes {
     /// Returns the descriptor of a mount, if it has one.
     #[must_use]
     pub fn find(mount: &str) -> Option<&'static Self> {
-        inventory::iter::<Self>.into_iter().find(|routes| routes.mount == mount)
+        crate::plugin::bundled::matching::<Self>(|routes| routes.mount == mount).next()
     }
 
     /// Returns whether `path` belongs to these routes.

@@ -25,16 +25,16 @@ fn open(context: &SessionContext) -> Box<dyn Session> {
     Box::new(BunqueueSession::new(context))
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     AdaptorPlugin { name: ADAPTOR, build: || Arc::new(Bunqueue), headers: None }
 }
 
 // Stored options are only echoed to clients, so any well-formed value is safe.
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     PrivateFilterPlugin::new(ADAPTOR, |options| crate::codec::Raw::parse(options).map(|_| options.into()))
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ProtocolPlugin {
         name: ADAPTOR,
         mounts: &[
@@ -65,10 +65,10 @@ const IMPORT: Option<OpenImport> = Some(crate::import::open);
 #[cfg(not(feature = "import"))]
 const IMPORT: Option<OpenImport> = None;
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ImportPlugin { protocol: ADAPTOR, open: IMPORT }
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     TaskPlugin { protocol: ADAPTOR, start: |context| drop(Services::start(context)) }
 }

@@ -2,11 +2,11 @@
 
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::{Accept, Converter, MSGPACK};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, inventory, readable};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, readable};
 
 use crate::adaptor::{ADAPTOR, DataFormat, job_name};
 
-inventory::submit! { PreviewPlugin::new(ADAPTOR, render) }
+framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(ADAPTOR, render) }
 
 fn render(
     adaptor: &dyn FrameAdaptor,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::{
-    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin, inventory,
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin,
 };
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ use crate::{http, ws};
 
 const SHARED: DefaultListener = DefaultListener::Shared("http");
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     AdaptorPlugin {
         name: adaptor::NAME,
         build: || Arc::new(CloudEventsAdaptor),
@@ -22,12 +22,12 @@ inventory::submit! {
     }
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ServerCounterPlugin::new("cloudevents", |state| state.get::<Counters>().snapshot())
         .with_help(Counters::HELP)
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ProtocolPlugin {
         name: "cloudevents",
         mounts: &[

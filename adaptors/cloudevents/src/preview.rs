@@ -1,9 +1,9 @@
 //! Shows the message inspector the structured event that a subscriber receives.
 
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, inventory};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
 
-inventory::submit! { PreviewPlugin::new(crate::adaptor::NAME, render) }
+framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(crate::adaptor::NAME, render) }
 
 fn render(
     adaptor: &dyn FrameAdaptor,

@@ -45,7 +45,9 @@ inventory::submit! {
 
 // The private attribute holds hints (see `event::hints`). Any ASCII value is safe to accept, because hints
 // only select a representation, and each is checked against the value that it applies to.
-inventory::submit! { PrivateFilterPlugin::new(NAME, |hints| hints.is_ascii().then_some(Cow::Borrowed(hints))) }
+framegate_adaptor_api::submit_bundled! {
+    PrivateFilterPlugin::new(NAME, |hints| hints.is_ascii().then_some(Cow::Borrowed(hints)))
+}
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

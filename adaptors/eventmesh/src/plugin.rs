@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::{
     AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, RetentionPlugin, Serve, ServerCounterPlugin,
-    Session, SessionContext, inventory,
+    Session, SessionContext,
 };
 
 use crate::adaptor::{self, MeshMessage};
@@ -23,23 +23,23 @@ fn open(context: &SessionContext) -> Box<dyn Session> {
     Box::new(EventMeshSession::new(context))
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     AdaptorPlugin { name: adaptor::NAME, build: || Arc::new(MeshMessage), headers: None }
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ServerCounterPlugin::new("eventmesh", |state| state.get::<Counters>().snapshot())
         .with_help(Counters::HELP)
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     RetentionPlugin::new("eventmesh", |section| {
         let idle = Settings::parse(section).unwrap_or_default().subscription_idle;
         vec![("subscription_idle_ms", idle.as_millis() as u64)]
     })
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ProtocolPlugin {
         name: "eventmesh",
         mounts: &[

@@ -22,14 +22,17 @@ fn open(context: &SessionContext) -> Box<dyn Session> {
     Box::new(MessagexSession::new(context))
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     AdaptorPlugin { name: ADAPTOR, build: || Arc::new(Messagex), headers: Some(headers::read) }
 }
 
-inventory::submit! { UserHeaderPlugin::new(ADAPTOR, headers::replace_user) }
-inventory::submit! { PrivateFilterPlugin::new(ADAPTOR, crate::private_filter::filter) }
-
 inventory::submit! {
+    UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
+        .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))
+}
+framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(ADAPTOR, crate::private_filter::filter) }
+
+framegate_adaptor_api::submit_bundled! {
     ProtocolPlugin {
         name: ADAPTOR,
         mounts: &[

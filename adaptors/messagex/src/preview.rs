@@ -1,12 +1,12 @@
 //! Shows the message inspector the properties, headers and body that a MessageX consumer receives.
 
 use framegate_adaptor_api::payload::{Accept, Converter};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, inventory};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin};
 
 use crate::delivery::convert;
 use crate::headers::ADAPTOR;
 
-inventory::submit! { PreviewPlugin::new(ADAPTOR, render) }
+framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(ADAPTOR, render) }
 
 fn render(
     adaptor: &dyn FrameAdaptor,

@@ -1,6 +1,6 @@
 //! STOMP 1.2 over TCP and WebSocket, with RabbitMQ's destination names. It also accepts STOMP 1.0 and 1.1.
 //!
-//! This crate is the worked example of a plugin, and uses nothing but [`framegate_adaptor_api`]. STOMP calls
+//! This crate is the worked example of a `Session`, and uses nothing but [`framegate_adaptor_api`]. STOMP calls
 //! its packets frames; in this code, a `Frame` is always the broker's internal frame.
 
 mod adaptor;
@@ -32,12 +32,15 @@ const MOUNTS: &[Mount] = &[
     ),
 ];
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| heartbeat::min_interval_ms(section).map(drop))
 }
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     AdaptorPlugin::new(NAME, || Arc::new(adaptor::Stomp)).with_headers(adaptor::read_headers)
 }
-inventory::submit! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
-inventory::submit! { UserHeaderPlugin::new(NAME, adaptor::replace_user) }
+framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
+inventory::submit! {
+    UserHeaderPlugin::new(NAME, adaptor::replace_user)
+        .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))
+}
 inventory::submit! { ReplyPrefix::new(REPLY_PREFIX) }

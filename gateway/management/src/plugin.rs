@@ -2,6 +2,7 @@
 
 use axum::Router;
 use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::host::registered;
 use framegate_adaptor_api::openapi::Document;
 
 /// Registers routes of the admin API.
@@ -29,13 +30,13 @@ impl AdminRoutes {
 
     /// Builds the routes of all plugins.
     pub fn build_all(context: &HttpContext) -> Router {
-        let plugins = inventory::iter::<Self>.into_iter();
+        let plugins = registered::<Self>();
         plugins.fold(Router::new(), |router, plugin| router.merge((plugin.build)(context)))
     }
 
     /// Adds the routes of all plugins to `document`.
     pub fn describe_all(document: &mut Document) {
-        inventory::iter::<Self>.into_iter().for_each(|plugin| (plugin.describe)(document));
+        registered::<Self>().for_each(|plugin| (plugin.describe)(document));
     }
 }
 
@@ -60,7 +61,7 @@ impl VhostSelector {
     /// Returns the vhost that `path` names on `mount`.
     #[must_use]
     pub fn select(mount: &str, path: &str) -> Option<String> {
-        let selector = inventory::iter::<Self>.into_iter().find(|selector| selector.mount == mount)?;
+        let selector = registered::<Self>().find(|selector| selector.mount == mount)?;
         (selector.select)(path)
     }
 }

@@ -100,6 +100,9 @@ impl Setup {
         cancelled: watch::Receiver<bool>,
     ) -> Result<Shutdown, FatalError> {
         self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        for (protocol, plugin) in framegate_adaptor_api::host::replaced_protocols() {
+            tracing::info!(protocol, plugin, "an outside plugin replaces a bundled protocol");
+        }
         if self.config.auth.allow_anonymous {
             tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");
         }

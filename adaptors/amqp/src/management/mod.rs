@@ -38,9 +38,9 @@ use self::request::Call;
 /// The name of the listener.
 pub(crate) const LISTENER: &str = "amqp-http";
 
-inventory::submit! { VhostSelector::new(LISTENER, routes::vhost_of) }
+framegate_adaptor_api::submit_bundled! { VhostSelector::new(LISTENER, routes::vhost_of) }
 // The vhost is in the path, so no route reads the `vhost` query parameter.
-inventory::submit! { VhostRoutes::new(LISTENER, |_| false, router) }
+framegate_adaptor_api::submit_bundled! { VhostRoutes::new(LISTENER, |_| false, router) }
 
 pub(crate) fn router(context: &HttpContext) -> Router {
     Router::new().fallback(serve).with_state(Arc::new(context.clone()))

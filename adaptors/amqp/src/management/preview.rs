@@ -4,9 +4,7 @@ use std::borrow::Cow;
 
 use bytes::BytesMut;
 use framegate_adaptor_api::payload::Converter;
-use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, WireMessage, inventory,
-};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, WireMessage};
 use serde_json::Value;
 
 use super::tables::properties_to_json;
@@ -16,7 +14,7 @@ use crate::headers::ADAPTOR;
 use crate::limits::FRAME_BYTES_MAX;
 use crate::outgoing::QueueHeaders;
 
-inventory::submit! { PreviewPlugin::new(ADAPTOR, render) }
+framegate_adaptor_api::submit_bundled! { PreviewPlugin::new(ADAPTOR, render) }
 
 fn render(
     adaptor: &dyn FrameAdaptor,

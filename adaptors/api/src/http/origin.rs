@@ -143,7 +143,7 @@ impl BrowserApi {
     /// Returns the API of a protocol, if it has one.
     #[must_use]
     pub fn find(protocol: &str) -> Option<&'static Self> {
-        inventory::iter::<Self>.into_iter().find(|api| api.protocol == protocol)
+        crate::plugin::bundled::matching::<Self>(|api| api.protocol == protocol).next()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use framegate_broker::sort::SharedSort as _;
 
+use super::bundled::registered;
 use super::state::ServerState;
 
 /// Monotonic counters that a protocol keeps for the whole process. Prefer [`ServerCounterPlugin`].
@@ -37,7 +38,7 @@ impl ServerCounterPlugin {
     /// Returns the help text that a protocol registered for a counter.
     #[must_use]
     pub fn help(protocol: &str, counter: &str) -> Option<&'static str> {
-        let plugins = inventory::iter::<Self>.into_iter().filter(|plugin| plugin.protocol == protocol);
+        let plugins = registered::<Self>().filter(|plugin| plugin.protocol == protocol);
         plugins.flat_map(|plugin| plugin.help).find(|(name, _)| *name == counter).map(|(_, help)| *help)
     }
 }
@@ -63,7 +64,7 @@ pub(crate) fn process_counters() -> impl Iterator<Item = Sample> {
 }
 
 pub(crate) fn state_counters(state: &ServerState) -> impl Iterator<Item = Sample> {
-    inventory::iter::<ServerCounterPlugin>.into_iter().flat_map(|plugin| {
+    registered::<ServerCounterPlugin>().flat_map(|plugin| {
         (plugin.read)(state).into_iter().map(|(name, value)| (plugin.protocol, name, value))
     })
 }

@@ -6,6 +6,7 @@ use framegate_broker::HeadersFn;
 use serde_json::Value;
 
 use super::adaptor::FrameAdaptor;
+use super::bundled::registered;
 use super::registry::{AdaptorPlugin, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin, Serve};
 use crate::http::client::HttpContext;
 use crate::http::cors::check_origin;
@@ -67,14 +68,22 @@ impl ProtocolPlugin {
     /// Returns the registered protocol with this name.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
-        inventory::iter::<Self>.into_iter().find(|plugin| plugin.name == name)
+        registered::<Self>().find(|plugin| plugin.name == name)
     }
 
     /// Returns the registered protocol that has the mount `name`.
     pub(crate) fn of_mount(name: &str) -> Option<&'static Self> {
-        inventory::iter::<Self>
-            .into_iter()
-            .find(|plugin| plugin.mounts.iter().any(|mount| mount.name == name))
+        registered::<Self>().find(|plugin| plugin.mounts.iter().any(|mount| mount.name == name))
+    }
+
+    /// Iterates over the kind and the text of each name that no other protocol may have.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let listeners = self.mounts.iter().map(|mount| ("listener", mount.name));
+        let paths = self.mounts.iter().filter_map(|mount| match mount.serve {
+            Serve::WebSocket { path, .. } => Some(("path", path)),
+            _ => None,
+        });
+        [("protocol", self.name)].into_iter().chain(listeners).chain(paths)
     }
 
     /// Returns the value of `cors_origins` and the other keys, unless the plugin accepts the section whole.

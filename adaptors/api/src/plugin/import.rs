@@ -29,7 +29,7 @@ inventory::collect!(ImportPlugin);
 /// Returns the registered importers, sorted by protocol.
 #[must_use]
 pub fn imports() -> Vec<&'static ImportPlugin> {
-    let mut all: Vec<&ImportPlugin> = inventory::iter::<ImportPlugin>.into_iter().collect();
+    let mut all: Vec<&ImportPlugin> = super::bundled::registered().collect();
     all.shared_sort_by_key(|plugin| plugin.protocol);
     all
 }

@@ -1,6 +1,7 @@
 //! What a plugin registers with the server, and the state that it keeps there.
 
 pub(crate) mod adaptor;
+pub(crate) mod bundled;
 pub(crate) mod counters;
 mod descriptors;
 pub(crate) mod import;

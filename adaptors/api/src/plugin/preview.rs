@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::adaptor::{AdaptError, Egress, FrameAdaptor, WireMessage};
+use super::bundled::registered;
 use super::registry::Adaptors;
 use crate::payload::{Accept, Converter};
 
@@ -57,7 +58,7 @@ impl Adaptors {
     /// # Errors
     /// `Undeliverable` if the protocol cannot represent the message.
     pub fn preview(&self, adaptor: &dyn FrameAdaptor, message: Egress<'_>) -> Result<Preview, AdaptError> {
-        match inventory::iter::<PreviewPlugin>.into_iter().find(|plugin| plugin.adaptor == adaptor.name()) {
+        match registered::<PreviewPlugin>().find(|plugin| plugin.adaptor == adaptor.name()) {
             Some(plugin) => (plugin.render)(adaptor, self.converter(), message),
             None => {
                 let frame = &self.converter().convert(message.frame, Accept::Default);

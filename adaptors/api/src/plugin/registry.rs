@@ -10,6 +10,7 @@ use crate::http::client::HttpContext;
 use crate::metadata::EVENT_ADAPTOR;
 use crate::payload::Converter;
 use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
+use crate::plugin::bundled::registered;
 use crate::plugin::state::ServerState;
 use crate::session::{Session, SessionContext};
 
@@ -106,7 +107,7 @@ pub struct TaskPlugin {
 
 /// Starts the background tasks of `protocol`.
 pub fn start_tasks(protocol: &str, context: &HttpContext) {
-    let tasks = inventory::iter::<TaskPlugin>.into_iter().filter(|task| task.protocol == protocol);
+    let tasks = registered::<TaskPlugin>().filter(|task| task.protocol == protocol);
     tasks.for_each(|task| (task.start)(context));
 }
 
@@ -177,7 +178,7 @@ impl Adaptors {
         crate::compat::register_server(&state);
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
         layers.shared_sort_by_key(|layer| layer.name);
-        for plugin in inventory::iter::<AdaptorPlugin> {
+        for plugin in registered::<AdaptorPlugin>() {
             let adaptor = layers.iter().fold((plugin.build)(), |inner, layer| (layer.wrap)(inner, &state));
             if by_name.insert(plugin.name, adaptor).is_some() {
                 return Err(RegistryError(format!("two adaptors are named '{}'", plugin.name)));
@@ -243,26 +244,19 @@ impl Adaptors {
     }
 }
 
-/// Returns the registered protocols, sorted by name.
+/// Returns the registered protocols, sorted by name. An outside plugin replaces a bundled one of its name.
 ///
 /// # Errors
 /// Fails on a duplicate protocol name, listener name or WebSocket path.
 pub fn protocols() -> Result<Vec<&'static ProtocolPlugin>, RegistryError> {
-    let mut all: Vec<&ProtocolPlugin> = inventory::iter::<ProtocolPlugin>.into_iter().collect();
+    let mut all: Vec<&ProtocolPlugin> = registered().collect();
     all.shared_sort_by_key(|p| p.name);
     let mut seen = BTreeMap::new();
     for plugin in &all {
-        let mut claims = vec![format!("protocol '{}'", plugin.name)];
-        for mount in plugin.mounts {
-            claims.push(format!("listener '{}'", mount.name));
-            if let Serve::WebSocket { path, .. } = mount.serve {
-                claims.push(format!("path '{path}'"));
-            }
-        }
-        for claim in claims {
-            if let Some(other) = seen.insert(claim.clone(), plugin.name) {
+        for (kind, name) in plugin.claims() {
+            if let Some(other) = seen.insert((kind, name), plugin.name) {
                 return Err(RegistryError(format!(
-                    "{claim} is claimed by '{other}' and by '{}'",
+                    "{kind} '{name}' is claimed by '{other}' and by '{}'",
                     plugin.name
                 )));
             }

@@ -223,6 +223,7 @@ impl Unacked {
 ///
 /// A tag combines a counter with 60 random bits per table, so it is cheap and invalid in other sessions.
 #[derive(Debug)]
+#[deprecated(since = "0.1.2", note = "use `Unacked`, and derive the protocol's tags from its numbers")]
 pub struct UnackedUuids {
     /// The upper half of every tag: the table's random bits and the UUID version.
     high: u64,
@@ -235,6 +236,7 @@ const VERSION: u64 = 0x8000;
 const VARIANT: u64 = 1 << 63;
 const COUNTER_MASK: u64 = (1 << 62) - 1;
 
+#[allow(deprecated)]
 impl UnackedUuids {
     /// Creates an empty table.
     #[must_use]
@@ -313,6 +315,7 @@ impl UnackedUuids {
     }
 }
 
+#[allow(deprecated)]
 impl Default for UnackedUuids {
     fn default() -> Self {
         Self::new()
@@ -320,6 +323,7 @@ impl Default for UnackedUuids {
 }
 
 #[cfg(test)]
+#[allow(deprecated)]
 mod tests {
     use super::*;
 

@@ -1,8 +1,8 @@
 //! Admits a request by its origin, and logs it in.
 
 use axum::http::{Extensions, HeaderMap, header};
+use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::origin::{self, BrowserApi, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
-use framegate_adaptor_api::{Client, inventory};
 
 use super::Context;
 use super::problem::Problem;
@@ -10,7 +10,7 @@ use super::query::Query;
 
 const EXPOSED_HEADERS: &str = "x-framegate-resume, framegate-next, framegate-stream, retry-after, location, www-authenticate, allow, accept-post";
 
-inventory::submit! { BrowserApi::new("cloudevents", "/v1/", EXPOSED_HEADERS) }
+framegate_adaptor_api::submit_bundled! { BrowserApi::new("cloudevents", "/v1/", EXPOSED_HEADERS) }
 
 /// Logs in with the request's credentials, or else its cookie. A request with neither becomes an anonymous
 /// reader if it only reads topics (`is_read`).

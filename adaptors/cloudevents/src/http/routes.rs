@@ -10,7 +10,7 @@ use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{DirectRoute, LongPoll, extend_timeout};
 use framegate_adaptor_api::sharding::VhostRoutes;
-use framegate_adaptor_api::{Client, HttpContext, inventory};
+use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;
 use futures_util::future::BoxFuture;
 
@@ -37,7 +37,7 @@ fn routes() -> Router<Arc<Context>> {
     Router::new().route("/v1/{*rest}", any(serve))
 }
 
-inventory::submit! {
+framegate_adaptor_api::submit_bundled! {
     VhostRoutes::new(
         "cloudevents",
         |path| Resource::find_named(RESOURCES, path).is_some(),

@@ -51,6 +51,7 @@ pub type UserHeaderFn = fn(&[u8], Option<&str>) -> Option<Vec<u8>>;
 pub struct UserHeaderPlugin {
     adaptor: &'static str,
     replace: UserHeaderFn,
+    is_active: fn() -> bool,
 }
 
 inventory::collect!(UserHeaderPlugin);
@@ -59,13 +60,20 @@ impl UserHeaderPlugin {
     /// Creates the descriptor, to be passed to `inventory::submit!`.
     #[must_use]
     pub const fn new(adaptor: &'static str, replace: UserHeaderFn) -> Self {
-        Self { adaptor, replace }
+        Self { adaptor, replace, is_active: || true }
+    }
+
+    /// Makes the descriptor of a bundled adaptor give way when an outside plugin replaces that adaptor.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_condition(self, is_active: fn() -> bool) -> Self {
+        Self { is_active, ..self }
     }
 
     pub(crate) fn find(adaptor: &str) -> Option<UserHeaderFn> {
         inventory::iter::<Self>
             .into_iter()
-            .find(|plugin| plugin.adaptor == adaptor)
+            .find(|plugin| plugin.adaptor == adaptor && (plugin.is_active)())
             .map(|plugin| plugin.replace)
     }
 }

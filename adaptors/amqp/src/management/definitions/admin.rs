@@ -18,7 +18,7 @@ use super::import::import;
 use crate::management::error::json_response;
 use crate::management::fields::parse_object;
 
-inventory::submit! { AdminRoutes::new(routes, describe) }
+framegate_adaptor_api::submit_bundled! { AdminRoutes::new(routes, describe) }
 
 fn routes(_: &HttpContext) -> Router {
     Router::new().route("/definitions", get(export_definitions).post(import_definitions))

@@ -1,0 +1,8 @@
+//! What a server calls to run the plugins. A plugin needs none of it.
+
+pub use crate::driver::{DriverDeps, DriverMetrics, ServerSocket, drive_stream, drive_websocket};
+pub use crate::http::websocket::websocket_router;
+pub use crate::plugin::bundled::{Bundled, registered, replaced_protocols};
+pub use crate::plugin::counters::server_counters;
+pub use crate::plugin::import::imports;
+pub use crate::plugin::registry::{protocols, start_tasks};

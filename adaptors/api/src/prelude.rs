@@ -1,0 +1,13 @@
+//! The names that most plugins need: `use framegate_adaptor_api::prelude::*;`.
+
+// For a `SimpleProtocol`.
+pub use crate::simple::{Command, Commands, Event, Input, Message, Output, ParseError, SimpleProtocol};
+pub use crate::{Credentials, register_protocol};
+
+// For a `Session` and its adaptor.
+pub use crate::broker::{Effect, Name, Reply, Request, RequestId};
+pub use crate::{
+    AdaptError, AdaptorPlugin, DefaultListener, Egress, FrameAdaptor, Inbound, Login, LoginError, Mount,
+    Outbound, Progress, ProtocolPlugin, Session, SessionContext, SessionError, Welcome, WireMessage, WireRef,
+    inventory,
+};

@@ -1,0 +1,121 @@
+//! Adds a protocol with two methods.
+//!
+//! Implement [`SimpleProtocol`], and call [`register_protocol!`](crate::register_protocol). The
+//! [crate documentation](crate) has a complete example. One shared session does the rest:
+//!
+//! - **Login.** A client that has not logged in is logged in at its first use of the broker, with its client
+//!   certificate, the credentials of its WebSocket request, or anonymously if the listener allows that.
+//!   Otherwise the command fails with `login_required`, and the connection closes after 10 seconds.
+//! - **Replies.** Every command gets one [`Event::Done`] or [`Event::Failed`], in the order of the commands.
+//! - **Messages** are persistent, and pass through a [`FrameAdaptor`](crate::FrameAdaptor) that is registered
+//!   under the protocol's name. Those of other protocols are converted as the server's `[conversion]` says.
+//! - **Flow control.** While the broker blocks publishers, a publish waits, and so do later commands. On a
+//!   connection that consumes a queue it fails with `blocked` instead, so that acknowledgements still pass.
+//! - **Closing.** A shutdown, an expired token or an operator ends the connection with [`Event::Closing`].
+//!   Unacknowledged messages return to their queues.
+//!
+//! | Limit | Value |
+//! |---|---|
+//! | A packet before login | 16 KiB |
+//! | A packet without a message, and all delimited fields of any packet | 64 KiB |
+//! | A body read with [`Input::take`] | `limits.message_bytes_max` |
+//! | Commands per packet, and unanswered commands before reading pauses | 1,024 |
+//! | Topic subscriptions per connection | 100 |
+//!
+//! Implement [`Session`](crate::Session) instead if the protocol needs timers, transactions, exchanges, the
+//! key-value store, a configuration section or an adaptor of its own.
+
+mod adaptor;
+mod codec;
+mod command;
+mod event;
+mod input;
+
+mod session;
+
+use std::sync::Arc;
+
+use self::codec::Typed;
+pub use self::command::{Command, Commands};
+pub use self::event::{Event, Message, Output};
+pub use self::input::{Input, ParseError};
+use self::session::SimpleSession;
+use crate::{Credentials, FrameAdaptor, Session, SessionContext};
+
+/// The parser and the writer of a protocol. Each connection has its own value, which starts as the default.
+pub trait SimpleProtocol: Default + Send + 'static {
+    /// What [`write`](Self::write) needs to answer a command, such as its type or the client's request id.
+    /// Use `()` if all replies look alike.
+    type Context: Send;
+
+    /// Reads one packet from `input`, and pushes the commands that it stands for: usually one, or none for a
+    /// packet that gets no reply.
+    ///
+    /// If the packet is incomplete, a read fails. Return that error with `?`, and the method is called again
+    /// from the start of the packet when more has arrived. Change `self` only after the last read.
+    ///
+    /// The next packet may be parsed while publishes and settlements await their replies, but not before a
+    /// login or a change of subscriptions has been answered.
+    ///
+    /// # Errors
+    /// Any other error closes the connection with [`Event::Closing`], after the earlier packets have been
+    /// answered. To refuse a command and continue, push [`Command::Fail`].
+    fn parse(
+        &mut self,
+        input: &mut Input<'_>,
+        commands: &mut Commands<'_, Self::Context>,
+    ) -> Result<(), ParseError>;
+
+    /// Encodes an event. On a WebSocket, the output of one call is one message.
+    ///
+    /// Write nothing if the protocol cannot express the event. The session then takes a safe alternative,
+    /// which each [`Event`] describes.
+    fn write(&mut self, event: Event<'_, Self::Context>, out: &mut Output<'_>);
+}
+
+/// Registers a [`SimpleProtocol`] with its listeners and its [`FrameAdaptor`]. Call it outside any function.
+///
+/// `register_protocol!(Lines, name: "lines", tcp: 7000, websocket: 7001);` adds the TCP listener `lines`, and
+/// the listener `lines-ws`, which carries the same byte stream in WebSocket messages at the path `/lines`.
+///
+/// Both are off until an operator gives them an address, as in `--listen lines=127.0.0.1:7000`, and accept
+/// the TLS settings of any listener. The ports are the protocol's usual ones. The name is a lowercase literal.
+#[macro_export]
+macro_rules! register_protocol {
+    ($protocol:ty, name: $name:literal, tcp: $tcp:expr, websocket: $websocket:expr $(,)?) => {
+        const _: () = {
+            const MOUNTS: &[$crate::Mount] = &[
+                $crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
+                    $crate::simple::open::<$protocol>($name, context, None)
+                }),
+                $crate::Mount::websocket(
+                    concat!($name, "-ws"),
+                    $crate::DefaultListener::Off($websocket),
+                    concat!("/", $name),
+                    &[],
+                    |context, request| {
+                        Ok($crate::simple::open::<$protocol>($name, context, request.credentials.clone()))
+                    },
+                ),
+            ];
+            $crate::inventory::submit! { $crate::ProtocolPlugin::new($name, MOUNTS) }
+            $crate::inventory::submit! { $crate::AdaptorPlugin::new($name, || $crate::simple::adaptor($name)) }
+        };
+    };
+}
+
+#[doc(hidden)]
+#[must_use]
+pub fn open<P: SimpleProtocol>(
+    name: &'static str,
+    context: &SessionContext,
+    credentials: Option<Credentials>,
+) -> Box<dyn Session> {
+    SimpleSession::boxed(name, Box::new(Typed::<P>::default()), context, credentials)
+}
+
+#[doc(hidden)]
+#[must_use]
+pub fn adaptor(name: &'static str) -> Arc<dyn FrameAdaptor> {
+    Arc::new(adaptor::SimpleAdaptor(name))
+}

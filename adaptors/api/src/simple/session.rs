@@ -1,0 +1,502 @@
+//! The session that all simple protocols share.
+//!
+//! A parsed command waits in `actions`, then starts and takes a place in `replies`, and is answered from the
+//! front of that queue. Publishes and settlements overlap, and every other action runs alone.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use framegate_broker::feed::From as Start;
+use framegate_broker::{
+    BrokerError, Consume, ConsumerId, Cursor, Delivery, Effect, FeedItem, HeaderTable, Lease, Name, Outcome,
+    Position, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
+};
+
+use super::Event;
+use super::codec::{Codec, Parsed, Protocol};
+use super::command::{Action, COMMANDS_MAX};
+use super::event::Failure;
+use super::input::FIELD_BYTES_MAX;
+use crate::connections::{CloseNotice, ConnectionDetails};
+use crate::{
+    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Login, LoginError, Outbound, Progress,
+    Session, SessionContext, SessionError, Subscribed, Unacked, Welcome,
+};
+
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+const BYTES_BEFORE_LOGIN_MAX: usize = 2 * CREDENTIAL_BYTES_MAX;
+/// An idle connection keeps room for at most this many commands.
+const IDLE_CAPACITY_MAX: usize = 16;
+/// The id of requests that belong to no command.
+const NO_COMMAND: RequestId = RequestId(0);
+
+/// The result of a command.
+type Answer = Result<Option<Cursor>, Failure>;
+
+/// The exclusive action in progress.
+enum Step {
+    /// `is_command` is false if the client did not ask for the login.
+    Login {
+        is_command: bool,
+    },
+    Subscribe(ConsumerId),
+    Consume(ConsumerId),
+    Cancel(ConsumerId),
+}
+
+pub(super) struct SimpleSession {
+    codec: Codec,
+    headers: HeaderTable,
+    packet_bytes_max: usize,
+    /// The credentials for a client that sends none.
+    implicit: Option<Credentials>,
+    /// The vhost of the login, once there is one.
+    vhost: Option<Name>,
+    actions: VecDeque<Action>,
+    step: Option<Step>,
+    /// The results of the started commands, oldest first.
+    replies: VecDeque<Option<Answer>>,
+    /// The request id of the oldest started command.
+    first_id: u64,
+    /// The size of the packets without a message since all commands were last answered. Their contexts may
+    /// hold copies of them.
+    control_bytes: usize,
+    topics: BTreeMap<ConsumerId, Name>,
+    queues: BTreeMap<ConsumerId, Name>,
+    last_consumer: u32,
+    declarations: ConsumeOrDeclare,
+    unacked: Unacked,
+    is_closed: bool,
+}
+
+impl SimpleSession {
+    pub(super) fn boxed(
+        name: &'static str,
+        protocol: Box<dyn Protocol>,
+        context: &SessionContext,
+        credentials: Option<Credentials>,
+    ) -> Box<dyn Session> {
+        Box::new(Self {
+            codec: Codec::new(name, protocol, &context.adaptors),
+            headers: context.headers.clone(),
+            packet_bytes_max: context.message_bytes_max.saturating_add(FIELD_BYTES_MAX),
+            implicit: credentials.or(context.anonymous.then_some(Credentials::Anonymous)),
+            vhost: None,
+            actions: VecDeque::new(),
+            step: None,
+            replies: VecDeque::new(),
+            first_id: NO_COMMAND.0 + 1,
+            control_bytes: 0,
+            topics: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            last_consumer: 0,
+            declarations: ConsumeOrDeclare::default(),
+            unacked: Unacked::new(),
+            is_closed: false,
+        })
+    }
+
+    fn accepts_input(&self) -> bool {
+        !self.is_closed
+            && !self.has_pending_work()
+            && self.replies.len() < COMMANDS_MAX
+            && self.control_bytes < FIELD_BYTES_MAX
+    }
+
+    /// Answers the commands that have finished, and starts those whose turn has come.
+    fn advance(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
+        while !self.is_closed {
+            if let Some(Some(answer)) = self.replies.pop_front_if(|answer| answer.is_some()) {
+                self.first_id += 1;
+                self.answer(answer, out)?;
+                continue;
+            }
+            let Some(next) = self.actions.front().filter(|_| self.step.is_none()) else { break };
+            if next.is_exclusive() && !self.replies.is_empty() {
+                break;
+            }
+            if next.needs_login() && self.log_in_implicitly(out) {
+                break;
+            }
+            if let Some(action) = self.actions.pop_front() {
+                self.start(action, out)?;
+            }
+        }
+        if self.replies.is_empty() && self.actions.is_empty() {
+            self.control_bytes = 0;
+            self.replies.shrink_to(IDLE_CAPACITY_MAX);
+            self.actions.shrink_to(IDLE_CAPACITY_MAX);
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self, answer: Answer, out: &mut Outbound) -> Result<(), SessionError> {
+        match answer {
+            Ok(cursor) => _ = self.codec.write(Event::Done { context: (), cursor }, out),
+            Err(failure) if !self.write_failed(&failure, out) => return Err(self.abort(failure, out)),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn write_failed(&mut self, failure: &Failure, out: &mut Outbound) -> bool {
+        self.codec.write(Event::Failed { context: (), code: failure.code, reason: &failure.reason }, out)
+    }
+
+    /// Returns whether a login has started.
+    fn log_in_implicitly(&mut self, out: &mut Outbound) -> bool {
+        let Some(credentials) = self.implicit.take() else { return false };
+        out.login = Some(Login::new(credentials));
+        self.step = Some(Step::Login { is_command: false });
+        true
+    }
+
+    fn start(&mut self, action: Action, out: &mut Outbound) -> Result<(), SessionError> {
+        let id = RequestId(self.first_id + self.replies.len() as u64);
+        let answer = match action {
+            _ if action.needs_login() && self.vhost.is_none() => Some(Err(LoginError::Required.into())),
+            Action::Publish(mut publish) => {
+                // A publish that waits would hold up the acknowledgements that could unblock it.
+                publish.refuse_held = !self.queues.is_empty() || !self.unacked.is_empty();
+                out.request(id, Request::Publish(publish));
+                None
+            }
+            Action::Settle(tag, outcome) => match self.take_lease(tag, outcome) {
+                Ok(settle) => {
+                    out.request(id, Request::Settle(settle.with_reply()));
+                    None
+                }
+                Err(failure) => Some(Err(failure)),
+            },
+            Action::Answer(result) => Some(result.map(|()| None)),
+            Action::Login(login) => self.log_in(login, out).err().map(Err),
+            Action::Subscribe(pattern, start) => self.subscribe(pattern, start, out),
+            Action::Unsubscribe(pattern) => {
+                if let Some(consumer) = find(&self.topics, &pattern) {
+                    self.topics.remove(&consumer);
+                    out.unsubscribe.push(consumer);
+                }
+                Some(Ok(None))
+            }
+            Action::Consume(queue, prefetch) => self.consume(id, queue, prefetch, out).err().map(Err),
+            Action::Cancel(queue) => match find(&self.queues, &queue) {
+                Some(consumer) => {
+                    out.request(id, Request::Cancel(consumer));
+                    self.step = Some(Step::Cancel(consumer));
+                    None
+                }
+                None => Some(Ok(None)),
+            },
+            Action::Close => {
+                self.is_closed = true;
+                out.close(1000, "");
+                return self.answer(Ok(None), out);
+            }
+            Action::Abort(failure) if failure.code == CloseNotice::draining().code => {
+                let error = self.abort(failure, out);
+                out.close(1001, error.reason);
+                return Ok(());
+            }
+            Action::Abort(failure) => return Err(self.abort(failure, out)),
+        };
+        self.replies.push_back(answer);
+        Ok(())
+    }
+
+    fn take_lease(&mut self, tag: u64, outcome: Outcome) -> Result<Settle, Failure> {
+        let (consumer, seq) = self.unacked.take(tag).map_err(|error| Failure::new("invalid", error))?;
+        Ok(Settle::new(Lease::Positions(consumer, vec![seq]), outcome))
+    }
+
+    fn log_in(&mut self, login: Login, out: &mut Outbound) -> Result<(), Failure> {
+        // A new login would silently end what the connection is receiving.
+        if self.topics.is_empty() && self.queues.is_empty() && self.unacked.is_empty() {
+            out.login = Some(login);
+        } else if let Some(other) = login.vhost.filter(|vhost| self.vhost.as_deref() != Some(vhost)) {
+            return Err(Failure::new(
+                "invalid",
+                format_args!("cannot change to vhost {other:?} while subscribed"),
+            ));
+        } else {
+            out.renew_login(login.credentials);
+        }
+        self.implicit = None;
+        self.step = Some(Step::Login { is_command: true });
+        Ok(())
+    }
+
+    fn finish_login(
+        &mut self,
+        result: Result<(), LoginError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        let is_command = matches!(self.step.take(), Some(Step::Login { is_command: true }));
+        let Err(failure) = result.map_err(Failure::from) else {
+            if is_command && let Some(answer) = self.replies.back_mut() {
+                *answer = Some(Ok(None));
+            }
+            return self.advance(out);
+        };
+        // An implicit login fails the command that needed it. Earlier ones were answered without the broker.
+        let has_command = is_command || self.actions.front().is_some_and(Action::needs_login);
+        if has_command && !self.is_closed {
+            self.is_closed = self.write_failed(&failure, out);
+        }
+        Err(self.abort(failure, out))
+    }
+
+    fn subscribe(&mut self, pattern: Name, start: Start, out: &mut Outbound) -> Option<Answer> {
+        if find(&self.topics, &pattern).is_some() {
+            return Some(match start {
+                Start::Latest => Ok(None),
+                _ => Err(Failure::new("invalid", format_args!("already subscribed to '{pattern}'"))),
+            });
+        }
+        let consumer = match self.next_consumer() {
+            Ok(consumer) => consumer,
+            Err(failure) => return Some(Err(failure)),
+        };
+        out.subscribe.push((consumer, Subscribe::new([pattern.clone()], start)));
+        self.topics.insert(consumer, pattern);
+        self.step = Some(Step::Subscribe(consumer));
+        None
+    }
+
+    fn consume(
+        &mut self,
+        id: RequestId,
+        queue: Name,
+        prefetch: u16,
+        out: &mut Outbound,
+    ) -> Result<(), Failure> {
+        if find(&self.queues, &queue).is_some() {
+            return Err(Failure::new("invalid", format_args!("already consuming '{queue}'")));
+        }
+        let consumer = self.next_consumer()?;
+        let consume = Consume { prefetch: Some(prefetch.into()), ..Consume::new(consumer, queue.clone()) };
+        self.declarations.start(id, consume, QueueSpec { durable: true, ..QueueSpec::default() }, out);
+        self.queues.insert(consumer, queue);
+        self.step = Some(Step::Consume(consumer));
+        Ok(())
+    }
+
+    fn next_consumer(&mut self) -> Result<ConsumerId, Failure> {
+        let limit = BrokerError::Limit { what: "subscriptions in a connection's life", max: u32::MAX.into() };
+        self.last_consumer = self.last_consumer.checked_add(1).ok_or(limit)?;
+        Ok(ConsumerId(self.last_consumer))
+    }
+
+    /// Records the result of the command `id`, which ends the exclusive action if there is one.
+    fn complete(&mut self, id: RequestId, mut answer: Answer) {
+        let index = id.0.checked_sub(self.first_id).and_then(|index| usize::try_from(index).ok());
+        let Some(slot) = index.and_then(|index| self.replies.get_mut(index)) else { return };
+        match self.step.take() {
+            Some(Step::Subscribe(consumer)) if answer.is_err() => drop(self.topics.remove(&consumer)),
+            Some(Step::Consume(consumer)) if answer.is_err() => drop(self.queues.remove(&consumer)),
+            Some(Step::Cancel(consumer)) => {
+                // It fails only if the broker has just ended the consumer itself.
+                answer = Ok(None);
+                self.queues.remove(&consumer);
+            }
+            _ => {}
+        }
+        *slot = Some(answer);
+    }
+
+    fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
+        let Some(queue) = self.queues.get(&delivery.consumer) else { return };
+        let tag = match delivery.position {
+            Position::Queue(seq) => self.unacked.push(delivery.consumer, seq),
+            Position::Topic(..) => self.unacked.skip(),
+        };
+        let (stored, redelivered) = (Egress::from_delivery(delivery, &self.headers), delivery.redelivered);
+        if !self.codec.write_message(
+            stored,
+            queue,
+            &|message| Event::Delivery { message, tag, redelivered },
+            out,
+        ) && let Ok(settle) = self.take_lease(tag, Outcome::Undeliverable)
+        {
+            out.request(NO_COMMAND, Request::Settle(settle));
+        }
+    }
+
+    /// Writes the last event, unless that has been done.
+    fn abort(&mut self, failure: Failure, out: &mut Outbound) -> SessionError {
+        if !std::mem::replace(&mut self.is_closed, true) {
+            self.codec.write(Event::Closing { code: failure.code, reason: &failure.reason }, out);
+        }
+        SessionError::new(failure.reason)
+    }
+}
+
+fn find(consumers: &BTreeMap<ConsumerId, Name>, name: &Name) -> Option<ConsumerId> {
+    consumers.iter().find(|(_, other)| *other == name).map(|(consumer, _)| *consumer)
+}
+
+impl Session for SimpleSession {
+    fn certified(&mut self, name: &str) {
+        if matches!(self.implicit, None | Some(Credentials::Anonymous)) {
+            self.implicit = Some(Credentials::Certificate(name.to_owned()));
+        }
+    }
+
+    fn open(&mut self, out: &mut Outbound) {
+        self.codec.write(Event::Opened, out);
+    }
+
+    fn may_select_vhost(&self) -> bool {
+        self.vhost.is_none() && self.step.is_none()
+    }
+
+    fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
+        let mut consumed = 0;
+        while self.accepts_input() && consumed < input.len() {
+            let is_admitted = self.vhost.is_some() || self.implicit.is_some();
+            let bytes_max = if is_admitted { self.packet_bytes_max } else { BYTES_BEFORE_LOGIN_MAX };
+            match self.codec.parse(&input[consumed..], bytes_max, &mut self.actions) {
+                Parsed::Packet { len, has_message } => {
+                    consumed += len;
+                    self.control_bytes += if has_message { 0 } else { len };
+                }
+                Parsed::Incomplete { need } => {
+                    // A large packet is buffered only for a known user.
+                    if need > BYTES_BEFORE_LOGIN_MAX {
+                        self.log_in_implicitly(out);
+                    }
+                    return Ok(Progress { consumed, need });
+                }
+                Parsed::Invalid(failure) => self.actions.push_back(Action::Abort(failure)),
+            }
+            self.advance(out)?;
+        }
+        let is_ending =
+            self.is_closed || matches!(self.actions.back(), Some(Action::Abort(_) | Action::Close));
+        Ok(Progress { consumed: if is_ending { input.len() } else { consumed }, need: 0 })
+    }
+
+    fn logged_in(
+        &mut self,
+        result: Result<Welcome, LoginError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        let result = result.map(|welcome| self.vhost = Some(welcome.vhost));
+        self.finish_login(result, out)
+    }
+
+    fn login_renewed(
+        &mut self,
+        result: Result<(), LoginError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        self.finish_login(result, out)
+    }
+
+    fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
+        match self.declarations.filter(effect).filter(|_| !self.is_closed) {
+            Some(Effect::Reply(id, result)) => {
+                let cursor =
+                    |reply| if let Reply::Published(published) = reply { published.cursor } else { None };
+                self.complete(id, result.map(cursor).map_err(Failure::from));
+                return self.advance(out);
+            }
+            Some(Effect::Delivery(delivery)) => self.deliver(&delivery, out),
+            Some(Effect::Cancelled { consumer, .. }) => {
+                self.unacked.forget(consumer);
+                if let Some(queue) = self.queues.remove(&consumer)
+                    && !self.codec.write(Event::Cancelled { queue: &queue }, out)
+                {
+                    let reason = format!("the consumer of '{queue}' was cancelled");
+                    return Err(self.abort(Failure::new("cancelled", reason), out));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn subscribed(
+        &mut self,
+        _: ConsumerId,
+        result: Result<Subscribed, BrokerError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        let answer = result.map(|subscribed| Some(subscribed.cursor)).map_err(Failure::from);
+        self.complete(RequestId(self.first_id), answer);
+        self.advance(out)
+    }
+
+    fn feed(
+        &mut self,
+        consumer: ConsumerId,
+        item: &FeedItem,
+        out: &mut Outbound,
+    ) -> Result<bool, SessionError> {
+        let Some(pattern) = self.topics.get(&consumer).filter(|_| !self.is_closed) else { return Ok(true) };
+        let (cursor, cause) = match item {
+            FeedItem::Event(event) => {
+                let (stored, cursor) = (Egress::from_event(event, &self.headers), event.cursor);
+                if self.codec.write_message(
+                    stored,
+                    pattern,
+                    &|message| Event::Message { message, cursor },
+                    out,
+                ) {
+                    return Ok(true);
+                }
+                out.log_error(format_args!("cannot carry a message of topic '{}'", event.topic));
+                (cursor, "the protocol cannot carry one")
+            }
+            FeedItem::Lost { resumed_from, .. } => (*resumed_from, "they were removed before it read them"),
+        };
+        if self.codec.write(Event::Lost { pattern, cursor }, out) {
+            return Ok(true);
+        }
+        let failure = Failure::new("lost", format_args!("subscription '{pattern}' lost messages: {cause}"));
+        Err(self.abort(failure, out))
+    }
+
+    /// Makes the driver wait for the commands of a half-closed client, and limit the input that it buffers.
+    fn has_pending_work(&self) -> bool {
+        self.step.is_some() || !self.actions.is_empty()
+    }
+
+    fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
+        if !self.may_select_vhost() || self.is_closed {
+            return Ok(Duration::MAX);
+        }
+        if now < LOGIN_TIMEOUT {
+            return Ok(LOGIN_TIMEOUT - now);
+        }
+        if self.log_in_implicitly(out) {
+            return Ok(Duration::MAX);
+        }
+        let reason = format!("no login within {} s", LOGIN_TIMEOUT.as_secs());
+        Err(self.abort(Failure::new("login_required", reason), out))
+    }
+
+    fn drain(&mut self, out: &mut Outbound) {
+        let notice = CloseNotice::draining();
+        self.actions.push_back(Action::Abort(Failure::new(notice.code, &notice.detail)));
+        if self.advance(out).is_err() || self.is_closed {
+            out.close(1001, notice.detail);
+        }
+    }
+
+    fn describe(&self, details: &mut ConnectionDetails) {
+        let tags = self.queues.iter().map(|(consumer, queue)| (consumer.0, queue.to_string()));
+        details.consumer_tags.extend(tags);
+    }
+
+    fn closing(&mut self, notice: &CloseNotice, out: &mut Outbound) {
+        self.abort(Failure::new(notice.code, &notice.detail), out);
+    }
+
+    fn is_byte_stream(&self) -> bool {
+        true
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        self.packet_bytes_max
+    }
+}
