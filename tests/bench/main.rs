@@ -27,6 +27,7 @@ mod report;
 mod runner;
 mod scaling;
 mod servers;
+mod simple;
 mod steady;
 mod subscriber;
 mod tools;
@@ -79,6 +80,7 @@ fn main() -> ExitCode {
         "topics" => runtime.block_on(capacity::topics::run(&options)),
         "subscriptions" => runtime.block_on(capacity::subscriptions::run(&options)),
         "streams" => runtime.block_on(capacity::streams::run(&options)),
+        "simple" => simple::run(&options),
         "scrape" => amqp::scrape(&runtime, options.quick),
         "idle" => idle::run(&runtime),
         "jobs" => jobs::run(&runtime, &options),

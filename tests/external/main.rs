@@ -1,5 +1,5 @@
-//! Builds a binary outside the checkout from the packaged crates. It links the STOMP sources as the outside
-//! plugin of docs/plugins.md, and the codec of docs/records.md.
+//! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
+//! docs/plugins.md, the Redis example, the codec of docs/records.md, and a STOMP that replaces the bundled one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use framegate_adaptor_api::DefaultListener;
+use harness::lines::Lines;
 use harness::peers::stomp::Stomp;
 
 fn root() -> PathBuf {
@@ -75,16 +76,29 @@ fn unpack_crates(target: &Path, to: &Path) -> String {
     patch
 }
 
-/// Writes the documented codec as a crate whose only dependency is the adaptor API.
-fn write_codec_crate(directory: &Path) {
-    let [(path, source)] = &code_blocks("docs/records.md", "file")[..] else {
-        panic!("expected one example")
-    };
-    let manifest = "[package]\nname = \"marked\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
-                    [dependencies]\nframegate-adaptor-api = \"*\"\n";
+/// Writes a crate whose only dependency is the adaptor API.
+fn write_crate(project: &Path, name: &str, source: &str) {
+    let manifest = format!(
+        "[package]\nname = \"{name}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
+         [dependencies]\nframegate-adaptor-api = \"0.1\"\n"
+    );
+    let directory = project.join(name);
     fs::create_dir_all(directory.join("src")).expect("directory");
     fs::write(directory.join("Cargo.toml"), manifest).expect("write failed");
-    fs::write(directory.join(path), source).expect("write failed");
+    fs::write(directory.join("src/lib.rs"), source).expect("write failed");
+}
+
+/// Writes a STOMP that registers as those of 0.1.0 and 0.1.1 do, and that has a `server` header of its own.
+fn write_stomp_crate(project: &Path) {
+    let edit = |file: &str, from: &str, to: &str| {
+        let text = fs::read_to_string(root().join("adaptors/stomp/src").join(file)).expect(file);
+        assert!(text.contains(from), "{file} lacks {from}");
+        text.replace(from, to)
+    };
+    copy(&root().join("adaptors/stomp/src"), &project.join("my-stomp/src"), &[]);
+    write_crate(project, "my-stomp", &edit("lib.rs", "submit_bundled!", "inventory::submit!"));
+    let session = edit("session/mod.rs", "\"framegate\"", "\"outside\"");
+    fs::write(project.join("my-stomp/src/session/mod.rs"), session).expect("write failed");
 }
 
 /// Checks that `binary` accepts the documented codec in both settings, and that `other` does not.
@@ -102,7 +116,7 @@ fn assert_codec_is_selectable(binary: &Path, other: &Path, directory: &Path) {
     }
 }
 
-/// Writes a project whose binary is framegate with the documented plugin and codec.
+/// Writes a project whose binary is framegate with the outside plugins and the codec.
 fn write_external_project(project: &Path, patch: &str) {
     // The same profiles let cargo reuse compiled dependencies.
     let workspace = fs::read_to_string(root().join("Cargo.toml")).expect("manifest");
@@ -111,18 +125,23 @@ fn write_external_project(project: &Path, patch: &str) {
     let manifest = format!(
         "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\nframegate = {{ version = \"*\", features = [\"rocketmq\"] }}\n\
+         lines = {{ path = \"lines\" }}\nresp = {{ path = \"resp\" }}\n\
          my-stomp = {{ path = \"my-stomp\" }}\nmarked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
     );
     fs::create_dir_all(project.join("src")).expect("directory");
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
-    copy(&root().join("adaptors/stomp/src"), &project.join("my-stomp/src"), &[]);
+    fs::create_dir_all(project.join("lines/src")).expect("directory");
     let files = code_blocks("docs/plugins.md", "file");
-    assert_eq!(files.len(), 2);
+    assert_eq!(files.len(), 3);
     for (path, text) in files {
-        let codec = if path == "src/main.rs" { "use marked as _;\n" } else { "" };
-        fs::write(project.join(path), format!("{codec}{text}")).expect("write failed");
+        let others =
+            if path == "src/main.rs" { "use {marked as _, my_stomp as _, resp as _};\n" } else { "" };
+        fs::write(project.join(path), format!("{others}{text}")).expect("write failed");
     }
-    write_codec_crate(&project.join("marked"));
+    let [(_, codec)] = &code_blocks("docs/records.md", "file")[..] else { panic!("expected one example") };
+    write_crate(project, "marked", codec);
+    write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
+    write_stomp_crate(project);
     fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");
 }
 
@@ -136,26 +155,33 @@ impl Drop for Server {
     }
 }
 
-/// Checks that `binary` serves the plugin's listener.
+/// Checks that `binary` serves the plugins' listeners.
 fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     let mut command = Command::new(binary);
     command.args(["--data-dir", "data", "--ports-file", "ports.json"]).current_dir(directory);
     let protocols = framegate_adaptor_api::protocols().expect("registry");
     let mounts = protocols.iter().flat_map(|protocol| protocol.mounts);
     let defaults = mounts.filter(|mount| matches!(mount.default, DefaultListener::Port(_)));
-    for name in defaults.map(|mount| mount.name).chain(["http", "stomp"]) {
+    for name in defaults.map(|mount| mount.name).chain(["http", "lines", "stomp"]) {
         command.arg("--listen").arg(format!("{name}=127.0.0.1:0"));
     }
+    let log = fs::File::create(directory.join("log")).expect("log file");
+    command.stdout(log.try_clone().expect("log file")).stderr(log);
     let _server = Server(command.spawn().expect("the server starts"));
     let ports: BTreeMap<String, String> = harness::wait_until("the ports file", || {
         serde_json::from_slice(&fs::read(directory.join("ports.json")).ok()?).ok()
     });
     let mut client = Stomp::open(&ports["stomp"]);
     client.send("CONNECT", &[("accept-version", "1.2")], b"");
-    client.expect("CONNECTED");
-    client.call("SEND", &[("destination", "/queue/q")], b"hello");
+    assert_eq!(client.expect("CONNECTED").header("server"), "outside");
+    Lines::open(&ports["lines"]).ok("PUSH q hello");
     client.send("SUBSCRIBE", &[("id", "1"), ("destination", "/queue/q")], b"");
     assert_eq!(client.expect("MESSAGE").body, b"hello");
+    harness::wait_until("the replacement to be logged", || {
+        fs::read_to_string(directory.join("log"))
+            .ok()
+            .filter(|log| log.contains("replaces a bundled protocol"))
+    });
 }
 
 #[test]
@@ -176,7 +202,6 @@ fn the_documented_plugin_works_with_the_packaged_crates() {
     );
     let project = sources.path().join("mine");
     write_external_project(&project, &unpack_crates(target, sources.path()));
-    // This fails with a duplicate name if a default build links the built-in STOMP.
     let config = cargo(&project, target, "run --offline -- --check");
     assert!(config.contains("[listeners.stomp]"), "{config}");
     assert_eq!(config, run(Command::new(&binary).arg("--check")), "every protocol is linked");

@@ -1,7 +1,12 @@
-//! The server under test: the product's entry point plus a test codec and counters of allocations and conversions.
+//! The server under test: the product's entry point plus the example plugins, a test codec and counters of
+//! allocations and conversions.
 
 mod allocator;
 mod counting;
+#[path = "../../docs/examples/lines.rs"]
+mod lines;
+#[path = "../../docs/examples/redis.rs"]
+mod redis;
 mod reversed;
 
 fn main() -> std::process::ExitCode {

@@ -72,6 +72,7 @@ mod rust_client;
 mod semantics;
 mod shards;
 mod shutdown;
+mod simple;
 mod sse;
 mod stomp;
 mod storage;

@@ -31,8 +31,9 @@ const TO_QUEUES_ONLY: [&str; 1] = ["bunqueue"];
 #[test]
 fn every_registered_protocol_is_in_the_matrix() {
     let covered: BTreeSet<_> = peers().iter().map(|p| p.protocol).collect();
+    let protocols = framegate_adaptor_api::protocols().expect("registry");
     let registered: BTreeSet<_> =
-        framegate_adaptor_api::protocols().expect("registry").iter().map(|p| p.name).collect();
+        protocols.iter().map(|p| p.name).filter(|name| !harness::lines::EXAMPLES.contains(name)).collect();
     assert_eq!(covered, registered, "each protocol needs a publisher and a consumer in harness/peers.rs");
     for protocol in registered {
         assert!(

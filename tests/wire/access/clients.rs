@@ -7,6 +7,7 @@ use harness::amqp_spec::*;
 use harness::bunqueue::{self, Bunqueue};
 use harness::eventmesh::{EventMesh, Generation, user_agent};
 use harness::http;
+use harness::lines::Lines;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
 use harness::peers::stomp::Stomp;
@@ -56,6 +57,7 @@ impl<'a> Client<'a> {
             "bunqueue" => self.bunqueue(name, &fields),
             "messagex" => self.messagex(name, fields),
             "stomp" => self.stomp(name, &fields),
+            "lines" | "redis" => self.lines(transport, name, &fields),
             "eventmesh" => self.eventmesh(name, &fields),
             "eventmesh-form" => self.eventmesh_form(name, &fields),
             "a2a-rpc" => {
@@ -184,6 +186,21 @@ impl<'a> Client<'a> {
             }
         }
         outcome(reply.command != "ERROR", format!("{reply:?}"))
+    }
+
+    /// Sends a line to an example plugin. Redis accepts that too, as an inline command.
+    fn lines(&self, listener: &str, command: &str, fields: &Value) -> Outcome {
+        let is_error = |reply: &str| ["ERR", "BYE", "-"].iter().any(|start| reply.starts_with(start));
+        let mut client = Lines::open(&self.address(listener));
+        let mut reply = client.call(&format!("AUTH {}", self.user));
+        if !is_error(&reply) && command != "AUTH" {
+            reply =
+                client.call(format!("{command} {}", fields["line"].as_str().unwrap_or_default()).trim_end());
+            if self.stays && !is_error(&reply) {
+                return Err(client.rest().concat());
+            }
+        }
+        outcome(!is_error(&reply), reply)
     }
 
     fn eventmesh(&self, command: &str, body: &Value) -> Outcome {

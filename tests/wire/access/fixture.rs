@@ -32,6 +32,8 @@ eventmesh-admin.addr = "127.0.0.1:0"
 eventmesh-a2a.addr = "127.0.0.1:0"
 amqp-http.addr = "127.0.0.1:0"
 stomp.addr = "127.0.0.1:0"
+lines.addr = "127.0.0.1:0"
+redis.addr = "127.0.0.1:0"
 [protocols.bunqueue]
 metrics_auth = true
 webhooks.allow_addresses = ["127.0.0.0/8"]

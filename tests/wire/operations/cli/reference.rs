@@ -153,8 +153,9 @@ fn the_configuration_reference_matches_the_accepted_keys() {
 
 #[test]
 fn each_protocol_page_names_the_keys_of_its_section() {
-    for protocol in framegate_adaptor_api::protocols().expect("the registry").iter().map(|plugin| plugin.name)
-    {
+    let protocols = framegate_adaptor_api::protocols().expect("the registry");
+    let names = protocols.iter().map(|plugin| plugin.name);
+    for protocol in names.filter(|name| !harness::lines::EXAMPLES.contains(name)) {
         let (keys, _) = accepted_keys(&format!("protocols.{protocol} = @"));
         assert!(!keys.is_empty(), "{protocol} lists no keys");
         let missing = &keys - &captures(r"(\w+)", &page(protocol));

@@ -70,6 +70,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("cloudevents/sse", &[Queue, Jobs, Group, NewEvents, History, Pattern], sse).confirming(),
     Consumer::new("cloudevents/websocket", &[Queue, Jobs, Group, NewEvents, History, Pattern], websocket),
     Consumer::new("eventmesh/tcp", &[Group, NewEvents], eventmesh),
+    Consumer::new("lines/tcp", &[Queue, Jobs, NewEvents, Pattern], lines),
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
     Consumer::new("stomp/tcp", &[Queue, Jobs, NewEvents, Pattern], stomp),
 ];
@@ -193,6 +194,23 @@ fn messagex(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Ref
         let delivery = client.delivery();
         ids.push(Id::of_delivery(&delivery.to_string()));
         client.ack(&delivery);
+    }))
+}
+
+fn lines(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
+    let mut client = login.lines();
+    let reply =
+        client.call(&format!("{} {name}", if source.kind() == Kind::Topic { "SUB" } else { "CONSUME" }));
+    accepted_if(reply == "OK", reply)?;
+    Ok(Box::new(move |ids| {
+        let line = std::iter::repeat_with(|| client.line()).find(|line| line != "OK").expect("a line");
+        let [kind @ ("MSG" | "JOB"), _, tag, body] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            panic!("expected a message, got {line}")
+        };
+        ids.push(Id::of_delivery(body));
+        if kind == "JOB" {
+            client.write(format!("ACK {tag}\n"));
+        }
     }))
 }
 

@@ -44,6 +44,7 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("cloudevents/websocket", &[Topic], &[Topic], cloudevents_websocket).deduplicating(),
     Publisher::new("eventmesh/http", &[Topic], &[Topic], eventmesh_http),
     Publisher::new("eventmesh/tcp", &[Topic], &[Topic], eventmesh_tcp),
+    Publisher::new("lines/tcp", ANY, &[Queue, Topic], lines),
     Publisher::new("messagex/tcp", ANY, &[], messagex),
     Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
 ];
@@ -121,6 +122,12 @@ fn eventmesh_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal>
 fn messagex(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let message = json!({"exchangeName": exchange(place), "routingKey": place.name, "body": id.body(), "persistent": true});
     login.messagex().call("PUBLISH", message).map(drop).map_err(|failure| format!("{failure:?}"))
+}
+
+fn lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let command = if place.is_topic() { "PUB" } else { "PUSH" };
+    let reply = login.lines().call(&format!("{command} {} {}", place.name, id.body()));
+    accepted_if(reply == "OK", reply)
 }
 
 fn stomp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

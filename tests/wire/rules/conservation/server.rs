@@ -9,6 +9,7 @@ use harness::amqp_spec::CONNECTION_OPEN_OK;
 use harness::bunqueue::Bunqueue;
 use harness::eventmesh::{EventMesh, Generation, user_agent};
 use harness::gateway::{binary, run_binary};
+use harness::lines::Lines;
 use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
 use harness::peers::stomp::Stomp;
@@ -43,6 +44,7 @@ login_cookie = "login"
 anonymous_read = ["page.#"]
 [listeners]
 stomp.addr = "127.0.0.1:0"
+lines.addr = "127.0.0.1:0"
 amqp-http.addr = "127.0.0.1:0"
 "#;
 
@@ -96,6 +98,12 @@ impl Login<'_> {
         let mut client = Stomp::open(&self.gateway.address("stomp"));
         client.send("CONNECT", &[("accept-version", "1.2"), ("passcode", self.user)], b"");
         client.expect("CONNECTED");
+        client
+    }
+
+    pub(super) fn lines(&self) -> Lines {
+        let mut client = Lines::open(&self.gateway.address("lines"));
+        client.ok(&format!("AUTH {}", self.user));
         client
     }
 

@@ -1,0 +1,48 @@
+//! The session behind `SimpleProtocol`, through the two plugins in `docs/examples`.
+
+mod examples;
+mod lines;
+mod redis;
+mod scripted;
+
+use harness::lines::Lines;
+use harness::{Gateway, Options, http};
+
+const LISTENERS: &str = r#"
+[listeners]
+lines.addr = "127.0.0.1:0"
+lines-ws.addr = "127.0.0.1:0"
+redis.addr = "127.0.0.1:0"
+stomp.addr = "127.0.0.1:0"
+"#;
+
+const USERS: &str = r#"
+[[auth.users]]
+name = "ann"
+password = "a secret"
+permissions = [{ vhost = "/", configure = ".*", write = ".*", read = ".*" }]
+[[auth.users]]
+name = "reader"
+password = "r"
+permissions = [{ vhost = "/", read = "^news$" }]
+"#;
+
+fn start(config: &str) -> Gateway {
+    Gateway::start_with(Options::default().config(config).config(LISTENERS))
+}
+
+fn connect(gateway: &Gateway) -> Lines {
+    Lines::open(&gateway.address("lines"))
+}
+
+fn post(gateway: &Gateway, topic: &str, body: &[u8]) {
+    let (path, headers) = (format!("/v1/topics/{topic}/events"), [("content-type", "text/plain")]);
+    let response = http::request(&gateway.address("http"), "POST", &path, &headers, body);
+    assert_eq!(response.status, 202, "{}", response.text());
+}
+
+#[track_caller]
+fn assert_starts(lines: &[String], prefixes: &[&str]) {
+    let is_match = lines.len() == prefixes.len() && lines.iter().zip(prefixes).all(|(a, b)| a.starts_with(b));
+    assert!(is_match, "expected {prefixes:?}, got {lines:?}");
+}

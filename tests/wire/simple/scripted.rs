@@ -1,0 +1,130 @@
+//! The generic session with scripted time and replies.
+
+use std::time::Duration;
+
+use framegate_adaptor_api::broker::BrokerError;
+use framegate_adaptor_api::prelude::*;
+use framegate_adaptor_api::testing::{SessionScript, session_context};
+use framegate_adaptor_api::{Serve, simple};
+use serde_json::Value;
+
+fn context(anonymous: bool) -> SessionContext {
+    SessionContext { anonymous, ..session_context("lines", Value::Null).expect("the registry") }
+}
+
+fn lines(anonymous: bool) -> SessionScript {
+    let Serve::Stream(open) = ProtocolPlugin::find("lines").expect("lines").mounts[0].serve else {
+        panic!("expected a stream listener")
+    };
+    let mut script = SessionScript::new(open(&context(anonymous)));
+    script.open();
+    script
+}
+
+fn output(script: &mut SessionScript) -> String {
+    String::from_utf8(script.take_output()).expect("text")
+}
+
+#[test]
+fn replies_keep_the_order_of_commands_and_precede_the_last_message() {
+    let mut script = lines(true);
+    script.feed(b"PUB a 1\nPING\nPUB b 2\nWHAT\nACK x\nPING\n");
+    let ids: Vec<_> = script.take_requests().into_iter().map(|(id, _)| id).collect();
+    script.effect(Effect::Reply(ids[1], Err(BrokerError::Stopping)));
+    assert_eq!(output(&mut script), "");
+    script.effect(Effect::Reply(ids[0], Ok(Reply::Done)));
+    assert_eq!(
+        output(&mut script),
+        "OK\nPONG\nERR unavailable the broker is shutting down\n\
+         ERR invalid unknown command or wrong arguments: WHAT\nBYE protocol_error tag \"x\" is not a number\n"
+    );
+    assert!(script.has_ended());
+}
+
+#[test]
+fn a_client_has_ten_seconds_to_log_in_unless_it_needs_no_login() {
+    let mut script = lines(false);
+    script.feed(b"PING\nPUB a 1\n");
+    assert_eq!(output(&mut script), "PONG\nERR login_required credentials are required\n");
+    assert_eq!(script.tick(Duration::from_secs(9)), Some(Duration::from_secs(1)));
+    assert_eq!(script.tick(Duration::from_secs(10)), None);
+    assert_eq!(output(&mut script), "BYE login_required no login within 10 s\n");
+    assert!(script.requests.is_empty() && script.logins.is_empty());
+
+    let mut script = lines(true);
+    script.tick(Duration::from_secs(10));
+    assert!(script.logins.len() == 1 && !script.has_ended());
+}
+
+#[test]
+fn reading_pauses_at_the_limit_of_unanswered_commands() {
+    let mut script = lines(true);
+    script.feed(&b"PUB a 1\n".repeat(1030));
+    assert_eq!(script.take_requests().len(), 1024);
+    script.effect(Effect::Reply(RequestId(1), Ok(Reply::Done)));
+    assert_eq!(script.take_requests().len(), 1);
+}
+
+#[test]
+fn a_blocked_publish_waits_unless_that_would_hold_up_acknowledgements() {
+    let mut script = lines(true).answering(|id, _| vec![Effect::Reply(id, Ok(Reply::Done))]);
+    script.feed(b"PUB a 1\nCONSUME q\nPUB a 2\nCANCEL q\nPUB a 3\n");
+    let refusals = script.requests.iter().filter_map(|(_, request)| match request {
+        Request::Publish(publish) => Some(publish.refuse_held),
+        _ => None,
+    });
+    assert_eq!(refusals.collect::<Vec<_>>(), [false, true, false]);
+}
+
+/// Makes a mistake for each first byte of a packet, and never reports a failure.
+#[derive(Default)]
+struct Careless;
+
+impl SimpleProtocol for Careless {
+    type Context = u8;
+
+    fn parse(&mut self, input: &mut Input<'_>, commands: &mut Commands<'_, u8>) -> Result<(), ParseError> {
+        if input.peek()? == b'0' {
+            return Ok(());
+        }
+        let [kind] = input.array()?;
+        match kind {
+            b'e' => {
+                commands.push(Command::Noop, kind);
+                drop(input.take(2));
+            }
+            b'm' => (0..2000).for_each(|_| commands.push(Command::Noop, kind)),
+            b'r' => {
+                commands.push(Command::Publish { topic: "t", body: b"", attributes: &[("~a", "")] }, kind)
+            }
+            _ => commands.push(Command::Fail("two\nlines"), kind),
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, event: Event<'_, u8>, out: &mut Output<'_>) {
+        match event {
+            Event::Opened => out.put(b">"),
+            Event::Done { context, .. } => out.put(&[context]),
+            Event::Closing { reason, .. } => out.put(reason.as_bytes()),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn the_mistakes_of_a_protocol_are_harmless_or_close_the_connection() {
+    let context = context(true);
+    for (input, expected, ends) in [
+        ("e..e..", ">ee", false),
+        ("0", ">the protocol's parser read no input", true),
+        ("m", ">a packet has more than 1024 commands", true),
+        ("r", ">attribute: \"~a\" is reserved", true),
+        ("f", ">two lines", true),
+    ] {
+        let mut script = SessionScript::new(simple::open::<Careless>("lines", &context, None));
+        script.open();
+        input.bytes().for_each(|byte| script.feed_eagerly(&[byte]));
+        assert_eq!((output(&mut script).as_str(), script.has_ended()), (expected, ends));
+    }
+}
