@@ -3,6 +3,7 @@
 //! A few subscriptions are all polled whenever the task runs. Beyond that, each gets its own waker, so that an
 //! event costs the same however many subscriptions the connection has.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,6 +23,11 @@ use crate::session::{Session, SessionError, Subscribed};
 
 /// The number of subscriptions up to which polling all of them is cheaper than tracking their wake-ups.
 const POLL_ALL_MAX: usize = 4;
+
+thread_local! {
+    /// The list for the next batch of items. An idle subscription keeps none.
+    static SPARE_ITEMS: Cell<Vec<FeedItem>> = const { Cell::new(Vec::new()) };
+}
 
 /// The consumer, the serial number and the result of a subscribe request.
 type Started<F> = (ConsumerId, u64, Result<F, BrokerError>);
@@ -72,11 +78,14 @@ impl<F: Feed> Active<F> {
             return Ok(FeedOutcome::Idle);
         }
         if self.buffered.is_empty() {
-            let mut items = Vec::new();
+            let mut items = SPARE_ITEMS.take();
             match self.feed.poll_next(cx, &mut items, FEED_ITEMS_MAX) {
                 Poll::Ready(true) => self.buffered = items.into(),
                 Poll::Ready(false) => return Ok(FeedOutcome::Stopped),
-                Poll::Pending => return Ok(FeedOutcome::Idle),
+                Poll::Pending => {
+                    SPARE_ITEMS.set(items);
+                    return Ok(FeedOutcome::Idle);
+                }
             }
         }
         while let Some(item) = self.buffered.pop_front() {
@@ -87,7 +96,10 @@ impl<F: Feed> Active<F> {
             }
         }
         if self.buffered.is_empty() {
-            self.buffered = VecDeque::new();
+            SPARE_ITEMS.set(std::mem::take(&mut self.buffered).into());
+        } else if self.buffered.capacity() > 4 * self.buffered.len() {
+            // A paused subscription must not keep the large list of another one.
+            self.buffered.shrink_to_fit();
         }
         Ok(FeedOutcome::Delivered)
     }

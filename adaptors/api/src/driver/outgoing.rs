@@ -3,7 +3,7 @@
 //! A socket copies each frame into its write buffer. Large messages are therefore fragmented, so that slow
 //! clients do not each hold a copy.
 
-use axum::extract::ws::{Message, Utf8Bytes};
+use axum::extract::ws::{Message, Utf8Bytes, WebSocket};
 use bytes::Bytes;
 use tungstenite::protocol::CloseFrame;
 use tungstenite::protocol::frame::Frame;
@@ -14,6 +14,16 @@ use crate::session::MessageFormat;
 
 /// The largest message that is sent as one frame.
 pub(super) const UNFRAGMENTED_BYTES_MAX: usize = 2 << 20;
+
+/// A socket that can take the payload of a message without an item being built for it.
+pub(super) trait DirectWrite {
+    /// Buffers one message. Returns `false` if it must be sent as an item instead.
+    fn try_append(&mut self, _payload: &[Bytes], _format: MessageFormat) -> bool {
+        false
+    }
+}
+
+impl DirectWrite for WebSocket {}
 
 /// The item type of a socket.
 pub(super) trait Outgoing: Sized + Send {

@@ -11,6 +11,7 @@ use tokio::io::AsyncWrite;
 use super::limits::SLICES_MAX;
 use super::transport::Written;
 use crate::session::outbound::Chunk;
+use crate::session::spare::recycle_chunks;
 
 #[derive(Debug, Default)]
 pub(super) struct Output {
@@ -21,13 +22,14 @@ pub(super) struct Output {
 }
 
 impl Output {
-    pub(super) fn push(&mut self, chunks: Vec<Chunk>) {
-        for chunk in chunks {
+    pub(super) fn push(&mut self, mut chunks: Vec<Chunk>) {
+        for chunk in chunks.drain(..) {
             if let Chunk::Bytes(bytes) = chunk {
                 self.bytes += bytes.len();
                 self.chunks.push_back(bytes);
             }
         }
+        recycle_chunks(chunks);
     }
 
     /// Returns the unwritten bytes, and at least 1 until the stream is flushed.

@@ -4,6 +4,7 @@
 //! never shrink, however, so data frames bypass its write buffer, and its read buffer is a small window on
 //! the one in [`BufferedIo`].
 
+use std::cell::Cell;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::task::{Context, Poll, ready};
 
 use axum::Error;
 use axum::extract::ws;
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -28,8 +29,19 @@ use super::fragments::Fragmenter;
 use super::limits::{
     UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES,
 };
+use super::outgoing::DirectWrite;
 use super::upgrade::incoming;
+use crate::session::MessageFormat;
 use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
+
+/// The largest output buffer that a thread keeps. A blocked connection may hold it for a small frame.
+const SPARE_BYTES_MAX: usize = 4096;
+/// The longest header of an unmasked frame.
+const HEADER_BYTES_MAX: usize = 10;
+
+thread_local! {
+    static SPARE_OUTPUT: Cell<BytesMut> = Cell::new(BytesMut::new());
+}
 
 pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
@@ -133,12 +145,37 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
     }
 }
 
+impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
+    fn try_append(&mut self, payload: &[Bytes], format: MessageFormat) -> bool {
+        let io = self.socket.get_mut();
+        if self.is_closing || self.compressors.is_some() || io.must_flush() {
+            return false;
+        }
+        let len: usize = payload.iter().map(Bytes::len).sum();
+        let output = io.reserve_output(HEADER_BYTES_MAX + len);
+        // RFC 6455 5.2: the FIN bit with the opcode, then the length in its shortest form.
+        output.put_u8(if format == MessageFormat::Text { 0x81 } else { 0x82 });
+        match len {
+            0..126 => output.put_u8(len as u8),
+            126..=0xFFFF => {
+                output.put_u8(126);
+                output.put_u16(len as u16);
+            }
+            _ => {
+                output.put_u8(127);
+                output.put_u64(len as u64);
+            }
+        }
+        payload.iter().for_each(|segment| output.extend_from_slice(segment));
+        true
+    }
+}
+
 impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
     type Error = Error;
 
     fn poll_ready(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        let io = self.socket.get_ref();
-        if io.is_control_blocked || io.output.len() >= WEBSOCKET_WRITE_BYTES {
+        if self.socket.get_ref().must_flush() {
             return self.poll_flush(cx);
         }
         Poll::Ready(Ok(()))
@@ -158,9 +195,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
             return Err(Error::new(tungstenite::Error::Protocol(ProtocolError::SendAfterClosing)));
         }
         let frame = self.compress(frame);
-        let output = &mut self.socket.get_mut().output;
-        output.reserve(frame.len());
-        frame.format(&mut bytes::BufMut::writer(output)).map_err(Error::new)
+        let output = self.socket.get_mut().reserve_output(frame.len());
+        frame.format(&mut output.writer()).map_err(Error::new)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
@@ -177,7 +213,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
     }
 }
 
-/// The byte stream under tungstenite. Each buffer is freed as soon as it is empty.
+/// The byte stream under tungstenite. Each buffer is released as soon as it is empty.
 struct BufferedIo<I> {
     io: I,
     partial_header: BytesMut,
@@ -208,6 +244,19 @@ impl<I> BufferedIo<I> {
         (!is_trusted).then(|| UNAUTHENTICATED_BYTES_MAX + self.added_bytes - self.untrusted_bytes)
     }
 
+    /// Returns whether a data frame must wait until the output is written.
+    fn must_flush(&self) -> bool {
+        self.is_control_blocked || self.output.len() >= WEBSOCKET_WRITE_BYTES
+    }
+
+    fn reserve_output(&mut self, bytes: usize) -> &mut BytesMut {
+        if self.output.is_empty() {
+            self.output = SPARE_OUTPUT.take();
+        }
+        self.output.reserve(bytes);
+        &mut self.output
+    }
+
     fn set_unfinished(&mut self, bytes: usize) {
         self.unfinished_bytes = bytes;
         // The message's buffer doubles as it grows.
@@ -217,13 +266,20 @@ impl<I> BufferedIo<I> {
 
 impl<I: AsyncWrite + Unpin> BufferedIo<I> {
     fn poll_write_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.output.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
         while !self.output.is_empty() {
             match ready!(Pin::new(&mut self.io).poll_write(cx, &self.output))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.output.advance(written),
             }
         }
-        self.output = BytesMut::new();
+        let mut buffer = std::mem::take(&mut self.output);
+        // Unlike `capacity`, this includes the part of the allocation that has been written.
+        if !buffer.try_reclaim(SPARE_BYTES_MAX + 1) {
+            SPARE_OUTPUT.set(buffer);
+        }
         Poll::Ready(Ok(()))
     }
 }

@@ -21,12 +21,13 @@ use tungstenite::Error as SocketError;
 
 use super::deflate::InvalidDeflate;
 use super::limits::{CLOSE_REASON_BYTES, MESSAGES_BYTES_MAX, MESSAGES_MAX, PING_INTERVAL, PONGS_MISSED_MAX};
-use super::outgoing::{Outgoing, UNFRAGMENTED_BYTES_MAX, data_message};
+use super::outgoing::{DirectWrite, Outgoing, UNFRAGMENTED_BYTES_MAX, data_message};
 use super::reassembly::Reassembly;
 use super::transport::{Input, Transport, Written};
 use super::wake_filter::WakeFilter;
 use crate::connections::truncate;
 use crate::session::outbound::{Chunk, Close, Outbound, PacketFormats};
+use crate::session::spare::recycle_chunks;
 use crate::session::{MessageFormat, Session, SessionError};
 
 /// The state of the outgoing close frame.
@@ -50,6 +51,8 @@ pub(super) struct WebSocketTransport<S, M> {
     bytes: usize,
     /// The total `weight` of the messages in the socket's buffer.
     unflushed: usize,
+    /// The payload bytes that have bypassed `outgoing` since the last `poll_write`.
+    appended: usize,
     /// The output since the last packet boundary.
     open_packet: Vec<Bytes>,
     ping_interval: Duration,
@@ -72,6 +75,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             outgoing: VecDeque::new(),
             bytes: 0,
             unflushed: 0,
+            appended: 0,
             open_packet: Vec::new(),
             ping_interval: PING_INTERVAL,
             ping_at: Instant::now() + PING_INTERVAL,
@@ -119,12 +123,29 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
         let may_fall_back = format == MessageFormat::Text && (chosen.is_some() || self.stream.is_some());
         if may_fall_back && !is_utf8(packet) { MessageFormat::Binary } else { format }
     }
+}
+
+impl<S: DirectWrite, M: Outgoing> WebSocketTransport<S, M> {
+    /// Queues a message that is sent as one frame.
+    fn push_packet(&mut self, segments: &[Bytes], format: MessageFormat) {
+        if self.outgoing.is_empty()
+            && (format == MessageFormat::Binary || is_utf8(segments))
+            && self.socket.try_append(segments, format)
+        {
+            let len: usize = segments.iter().map(Bytes::len).sum();
+            self.appended += len;
+            self.unflushed += len + 1;
+            return;
+        }
+        let payload = if let [whole] = segments { whole.clone() } else { segments.concat().into() };
+        self.push(data_message(payload, format));
+    }
 
     fn end_packet(&mut self, chosen: Option<MessageFormat>) {
         let segments = std::mem::take(&mut self.open_packet);
         let format = self.format_of(&segments, chosen);
         if segments.iter().map(Bytes::len).sum::<usize>() <= UNFRAGMENTED_BYTES_MAX {
-            return self.push(data_message(segments.concat().into(), format));
+            return self.push_packet(&segments, format);
         }
         for (fragment, len) in M::fragments(segments, format) {
             self.bytes += len + 1;
@@ -174,7 +195,7 @@ fn classify_read_error(error: Error) -> Input {
 
 impl<S, M: Outgoing> Transport for WebSocketTransport<S, M>
 where
-    S: Stream<Item = Result<Message, Error>> + Sink<M, Error = Error> + Unpin + Send,
+    S: Stream<Item = Result<Message, Error>> + Sink<M, Error = Error> + DirectWrite + Unpin + Send,
 {
     fn outbound(&self) -> Outbound {
         Outbound::default()
@@ -274,10 +295,10 @@ where
         }
     }
 
-    fn enqueue(&mut self, chunks: Vec<Chunk>, formats: PacketFormats) {
+    fn enqueue(&mut self, mut list: Vec<Chunk>, formats: PacketFormats) {
         let mut formats = formats.into_iter().peekable();
         let mut chosen_at = |index| formats.next_if(|(end, _)| *end == index).map(|(_, format)| format);
-        let mut chunks = chunks.into_iter().enumerate().peekable();
+        let mut chunks = list.drain(..).enumerate().peekable();
         while let Some((index, chunk)) = chunks.next() {
             match chunk {
                 Chunk::Bytes(bytes)
@@ -285,13 +306,15 @@ where
                         && bytes.len() <= UNFRAGMENTED_BYTES_MAX
                         && chunks.next_if(|(_, next)| matches!(next, Chunk::EndPacket)).is_some() =>
                 {
-                    let format = self.format_of(std::slice::from_ref(&bytes), chosen_at(index + 1));
-                    self.push(data_message(bytes, format));
+                    let packet = [bytes];
+                    self.push_packet(&packet, self.format_of(&packet, chosen_at(index + 1)));
                 }
                 Chunk::Bytes(bytes) => self.open_packet.push(bytes),
                 Chunk::EndPacket => self.end_packet(chosen_at(index)),
             }
         }
+        drop(chunks);
+        recycle_chunks(list);
         // A session that was written for TCP need not mark the end of its packets.
         if self.stream.is_some() && !self.open_packet.is_empty() {
             self.end_packet(None);
@@ -303,7 +326,7 @@ where
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written {
-        let mut written = 0;
+        let mut written = std::mem::take(&mut self.appended);
         let status = loop {
             if self.outgoing.is_empty() {
                 if self.unflushed == 0 {

@@ -7,6 +7,7 @@ pub(crate) mod framing;
 pub(crate) mod held;
 mod login;
 pub(crate) mod outbound;
+pub(crate) mod spare;
 pub(crate) mod unacked;
 
 use std::net::SocketAddr;

@@ -262,6 +262,9 @@ impl Outbound {
 
     fn flush_current(&mut self) {
         if !self.current.is_empty() {
+            if self.chunks.capacity() == 0 {
+                self.chunks = super::spare::take_chunks();
+            }
             self.chunk_bytes += self.current.len();
             self.copied_bytes += self.current.len();
             self.chunks.push(Chunk::Bytes(self.current.split().freeze()));

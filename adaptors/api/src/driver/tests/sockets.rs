@@ -18,6 +18,7 @@ use super::fake_broker::delivery;
 use super::{FakeBroker, FakeSession, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
+use crate::driver::outgoing::DirectWrite;
 use crate::driver::websocket::WebSocketTransport;
 use crate::{MessageFormat, UnfinishedBudget};
 
@@ -26,6 +27,8 @@ struct FakeSocket {
     input: mpsc::UnboundedReceiver<Message>,
     output: mpsc::UnboundedSender<Message>,
 }
+
+impl DirectWrite for FakeSocket {}
 
 impl Stream for FakeSocket {
     type Item = Result<Message, Error>;

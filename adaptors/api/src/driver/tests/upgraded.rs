@@ -11,7 +11,9 @@ use tungstenite::Message;
 use tungstenite::protocol::Role;
 
 use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_WRITE_BYTES};
+use crate::driver::outgoing::DirectWrite as _;
 use crate::driver::upgraded::UpgradedSocket;
+use crate::session::MessageFormat;
 
 type Server = UpgradedSocket<BufWriter<DuplexStream>>;
 type Client = WebSocketStream<DuplexStream>;
@@ -53,6 +55,30 @@ async fn partial_writes_keep_frames_whole_and_in_order() {
         assert_eq!(received, messages);
         assert_eq!(server.buffer_capacity(), 0);
     }
+}
+
+#[tokio::test]
+async fn appended_payloads_become_frames_until_the_buffer_is_full() {
+    let (mut server, mut client) = connect(61, 0, true).await;
+    for len in [0, 125, 126, 65_535, 65_536] {
+        let text = "x".repeat(len);
+        let segments = [&text[..len / 2], &text[len / 2..]].map(|half| half.to_owned().into());
+        for (format, expected) in [
+            (MessageFormat::Text, Message::text(&text)),
+            (MessageFormat::Binary, Message::binary(text.clone())),
+        ] {
+            assert!(server.try_append(&segments, format));
+            let has_room = server.try_append(&segments, format);
+            assert_eq!(has_room, len <= 126);
+            let expected = vec![expected; 1 + usize::from(has_room)];
+            let (flushed, received) = tokio::join!(server.flush(), receive(&mut client, expected.len()));
+            flushed.unwrap();
+            assert_eq!(received, expected);
+            assert_eq!(server.buffer_capacity(), 0);
+        }
+    }
+    server.feed(Message::Close(None)).await.unwrap();
+    assert!(!server.try_append(&[], MessageFormat::Text));
 }
 
 #[tokio::test]

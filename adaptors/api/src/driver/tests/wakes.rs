@@ -15,6 +15,7 @@ use super::sockets::serve_broker;
 use super::{FakeBroker, FakeSession, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
+use crate::driver::outgoing::DirectWrite;
 use crate::driver::websocket::WebSocketTransport;
 use crate::{MessageFormat, UnfinishedBudget};
 
@@ -45,6 +46,8 @@ struct Socket {
     state: Arc<Mutex<State>>,
     output: mpsc::UnboundedSender<Message>,
 }
+
+impl DirectWrite for Socket {}
 
 impl Stream for Socket {
     type Item = Result<Message, Error>;

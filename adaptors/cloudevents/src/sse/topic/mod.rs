@@ -1,7 +1,8 @@
 //! The events of a topic stream.
 
+use std::cell::Cell;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use framegate_broker::{Cursor, FeedEvent, FeedItem, PresenceWatcher, Principal, Subscription};
@@ -12,6 +13,11 @@ use super::encode::{Format, Output, control, topic_comment};
 use crate::codec::Codec;
 use crate::event::DataChunks;
 use crate::limits::STREAM_ITEMS_MAX;
+
+thread_local! {
+    /// The list for the next batch of items. With many streams, one for each would usually have left the CPU cache.
+    static ITEMS: Cell<Vec<FeedItem>> = const { Cell::new(Vec::new()) };
+}
 
 /// A source of topic events.
 pub(crate) trait Feed: Send + Unpin + 'static {
@@ -81,11 +87,11 @@ impl<F: Feed> TopicSource<F> {
     }
 
     /// Appends items to the output. A single shared buffer is returned instead, so that it is not copied.
-    fn encode(&mut self, items: Vec<FeedItem>, output: &mut Output) -> Step {
+    fn encode(&mut self, items: &mut Vec<FeedItem>, output: &mut Output) -> Step {
         let count = items.len() as u64;
         let mut step = Step::Continue;
         let mut skipped = 0;
-        for item in items {
+        for item in items.drain(..) {
             let (cursor, bytes) = match item {
                 FeedItem::Event(event) => (event.cursor, self.encode_event(&event, output)),
                 FeedItem::Lost { requested, resumed_from } => {
@@ -131,15 +137,14 @@ impl<F: Feed> EventSource for TopicSource<F> {
         if let Some(step) = self.take_live_notice() {
             return Poll::Ready(step);
         }
-        // Allocate per poll. With many streams, a per-stream buffer would usually have left the CPU cache.
-        let mut items = Vec::new();
-        let polled = self.feed.poll_next(context, &mut items, STREAM_ITEMS_MAX);
-        if polled.is_pending()
-            && let Some(step) = self.take_live_notice()
-        {
-            return Poll::Ready(step);
-        }
-        Poll::Ready(if ready!(polled) { self.encode(items, output) } else { Step::Stopped })
+        let mut items = ITEMS.take();
+        let step = match self.feed.poll_next(context, &mut items, STREAM_ITEMS_MAX) {
+            Poll::Ready(true) => Poll::Ready(self.encode(&mut items, output)),
+            Poll::Ready(false) => return Poll::Ready(Step::Stopped),
+            Poll::Pending => self.take_live_notice().map_or(Poll::Pending, Poll::Ready),
+        };
+        ITEMS.set(items);
+        step
     }
 
     fn take_position(&mut self) -> Option<Cursor> {
