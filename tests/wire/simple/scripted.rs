@@ -95,7 +95,7 @@ impl SimpleProtocol for Careless {
             }
             b'm' => (0..2000).for_each(|_| commands.push(Command::Noop, kind)),
             b'r' => {
-                commands.push(Command::Publish { topic: "t", body: b"", attributes: &[("~a", "")] }, kind)
+                commands.push(Command::Publish { topic: "t", body: b"", attributes: &[("~a", "")] }, kind);
             }
             _ => commands.push(Command::Fail("two\nlines"), kind),
         }
