@@ -41,6 +41,8 @@ pub(crate) async fn serve(
     run(transport, kind, session, deps, loses_events).await;
 }
 
+impl<S, F> super::outgoing::DirectWrite for futures_util::sink::SinkMapErr<S, F> {}
+
 fn run<W: Transport>(
     transport: W,
     kind: TransportKind,
