@@ -8,6 +8,7 @@ mod lines;
 #[path = "../../docs/examples/redis.rs"]
 mod redis;
 mod reversed;
+mod stateful;
 
 fn main() -> std::process::ExitCode {
     framegate::main()

@@ -70,6 +70,7 @@ mod recovery;
 mod rules;
 mod rust_client;
 mod semantics;
+mod session_store;
 mod shards;
 mod shutdown;
 mod simple;

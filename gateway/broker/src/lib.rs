@@ -101,6 +101,7 @@ pub use types::principal::{AccessRules, Grant, LoginValidator, Principal, Revoca
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;
+pub use types::session_store::{StoreBatch, StoreRequest};
 pub use types::statistics::{
     Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, TopicSummary, Traffic,
 };

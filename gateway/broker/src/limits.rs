@@ -6,6 +6,18 @@ pub(crate) const KV_KEY_BYTES_MAX: usize = 64 * 1024;
 pub(crate) const KV_PAGE_ENTRIES_MAX: usize = 1024;
 /// The value bytes after which a page of a key-value scan ends.
 pub(crate) const KV_PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// The maximum length of a session's key or claimed name.
+pub(crate) const SESSION_KEY_BYTES_MAX: usize = 1024;
+/// The maximum size of a value that a session stores.
+pub(crate) const SESSION_VALUE_BYTES_MAX: usize = 128 * 1024;
+/// The maximum number of writes in a session's commit.
+pub(crate) const SESSION_BATCH_WRITES_MAX: usize = 1024;
+/// The maximum total size of the keys and values in a session's commit.
+pub(crate) const SESSION_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The value bytes after which a page of a session's scan ends.
+pub(crate) const SESSION_PAGE_BYTES: usize = 64 * 1024;
+/// The maximum number of names that one connection claims.
+pub(crate) const CLAIMS_MAX: usize = 16;
 
 /// Maximum length of a name or routing key, matching an AMQP short string.
 pub const NAME_BYTES_MAX: usize = 255;
@@ -177,6 +189,11 @@ impl Limits {
     /// them, so they alone must never block publishers.
     pub(crate) fn definition_bytes_max(&self) -> u64 {
         self.index_bytes_max as u64 / 4
+    }
+
+    /// The budget for the keys and values of sessions. Values count too, which bounds their disk space.
+    pub(crate) fn session_store_bytes_max(&self) -> u64 {
+        self.index_bytes_max as u64 / 8
     }
 }
 

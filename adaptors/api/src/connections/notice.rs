@@ -44,6 +44,7 @@ impl From<&Disconnect> for CloseNotice {
         let code = match disconnect.cause {
             DisconnectCause::Expired => "token_expired",
             DisconnectCause::Revoked => "revoked",
+            DisconnectCause::TakenOver => "taken_over",
             DisconnectCause::Operator | DisconnectCause::Plugin => "closed",
         };
         Self::new(code, disconnect.reason.as_str())

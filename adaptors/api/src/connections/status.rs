@@ -120,8 +120,10 @@ pub enum DisconnectCause {
     Revoked,
     /// The credentials expired.
     Expired,
-    /// A plugin closed it, for example because another connection took over its session.
+    /// A plugin closed it.
     Plugin,
+    /// Another connection has [claimed](crate::Outbound::claim) a name that this one holds.
+    TakenOver,
 }
 
 /// An order to close a connection.

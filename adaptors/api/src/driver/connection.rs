@@ -10,6 +10,7 @@
 mod buffered;
 mod closing;
 mod login;
+mod requests;
 mod signals;
 mod subscriber;
 
@@ -374,7 +375,7 @@ where
         }
         let mut busy = false;
         while self.out.len() < OUTPUT_BYTES_MAX
-            && self.uplink.accepts_effects(self.out.requests.len())
+            && self.uplink.accepts_effects(self.out.request_count())
             && self.out.close.is_none()
         {
             match self.uplink.poll_effects(cx) {
@@ -455,9 +456,8 @@ where
         }
         let before = self.transport.buffered_bytes();
         let result = self.transport.process_buffered(&mut *self.session, &mut self.out);
-        let progressed = self.transport.buffered_bytes() != before
-            || !self.out.is_empty()
-            || !self.out.requests.is_empty();
+        let progressed =
+            self.transport.buffered_bytes() != before || !self.out.is_empty() || self.out.request_count() > 0;
         self.apply_output(result, now);
         self.track_unfinished(now);
         progressed
@@ -547,8 +547,7 @@ where
         if std::mem::take(&mut self.out.tick) {
             self.tick_at = Some(now);
         }
-        let requests = std::mem::take(&mut self.out.requests);
-        let mut before_login = !requests.is_empty() && !self.uplink.push(requests);
+        let mut before_login = self.out.request_count() > 0 && !self.queue_requests();
         for (consumer, request) in std::mem::take(&mut self.out.subscribe) {
             match self.uplink.principal() {
                 Some((principal, vhost)) => {

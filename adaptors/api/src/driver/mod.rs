@@ -31,6 +31,7 @@ mod read_batching;
 mod reassembly;
 mod replies;
 mod socket;
+mod store_queue;
 mod stream;
 mod timer;
 mod transport;

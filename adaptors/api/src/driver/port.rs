@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, FeedItem, Name,
-    PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, Subscribe,
-    Subscription,
+    PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreRequest,
+    Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -55,6 +55,15 @@ pub(super) trait BrokerConnection: Send {
     /// Reports why the connection is closing.
     fn report(&self, _event: ConnectionEvent) {}
     fn set_principal(&mut self, _principal: Principal) {}
+    fn submit_store(
+        &self,
+        _protocol: &'static str,
+        _id: RequestId,
+        _request: StoreRequest,
+        _on_takeover: Box<dyn FnOnce() + Send>,
+    ) -> BoxFuture<'static, Result<(), BrokerError>> {
+        Box::pin(std::future::ready(Err(BrokerError::Stopping)))
+    }
     fn publish_check(&self) -> Option<PublishCheck> {
         None
     }
@@ -156,6 +165,16 @@ impl BrokerConnection for Connection {
 
     fn set_principal(&mut self, principal: Principal) {
         Connection::set_principal(self, principal);
+    }
+
+    fn submit_store(
+        &self,
+        protocol: &'static str,
+        id: RequestId,
+        request: StoreRequest,
+        on_takeover: Box<dyn FnOnce() + Send>,
+    ) -> BoxFuture<'static, Result<(), BrokerError>> {
+        Connection::submit_store(self, protocol, id, request, on_takeover)
     }
 }
 

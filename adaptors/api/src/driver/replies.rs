@@ -30,6 +30,10 @@ impl PendingReplies {
         }
     }
 
+    pub(super) fn on_store_request(&mut self) {
+        self.replies += 1;
+    }
+
     pub(super) fn on_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Reply(id, _) => match self.long_polls.iter().position(|pending| pending == id) {

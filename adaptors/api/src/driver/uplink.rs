@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use framegate_broker::{
     BrokerError, ConnectionEvent, Delivery, Effect, JobInfo, JobReply, JobRequest, Name, Principal,
-    PublishCheck, Reply, Request, RequestId,
+    PublishCheck, Reply, Request, RequestId, StoreRequest,
 };
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -16,6 +16,7 @@ use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
 use super::replies::PendingReplies;
+use super::store_queue::StoreQueue;
 use crate::connections::{LoginStage, Registration};
 use crate::session::{Credentials, Login, LoginError, Welcome};
 
@@ -55,6 +56,8 @@ pub(super) struct Uplink<P: Port> {
     // Declared first, so that the batch in flight is dropped before its connection.
     submitting: Option<BoxFuture<'static, Result<(), BrokerError>>>,
     current: Option<Authenticated<P::BrokerConnection>>,
+    /// The store requests that are queued. They precede `queued`.
+    pub(super) store: StoreQueue,
     queued: Vec<(RequestId, Request)>,
     /// The message bytes that have been queued since the uplink was last idle.
     message_bytes: u32,
@@ -87,6 +90,7 @@ impl<P: Port> Uplink<P> {
         Self {
             submitting: None,
             current: None,
+            store: StoreQueue::default(),
             queued: Vec::new(),
             message_bytes: 0,
             backlog: VecDeque::new(),
@@ -126,9 +130,30 @@ impl<P: Port> Uplink<P> {
         true
     }
 
+    /// Like `push`, for a store request.
+    pub(super) fn push_store(&mut self, id: RequestId, request: StoreRequest) -> bool {
+        if self.current.is_none() {
+            return false;
+        }
+        let mut bytes = self.waiting_bytes() + size_of::<StoreRequest>();
+        if let StoreRequest::Commit(batch) = &request {
+            bytes += batch.written_bytes() + size_of_val(batch.requests.as_slice());
+            bytes += batch.requests.iter().map(message_bytes).sum::<usize>();
+        }
+        self.message_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.replies.on_store_request();
+        self.store.push(&mut self.queued, id, request);
+        true
+    }
+
+    /// Returns whether every request has reached the broker.
+    fn is_flushed(&self) -> bool {
+        self.submitting.is_none() && self.queued.is_empty() && self.store.is_empty()
+    }
+
     /// Returns the bytes of the messages that the broker has not admitted yet.
     pub(super) fn waiting_bytes(&self) -> usize {
-        if self.submitting.is_none() && self.queued.is_empty() { 0 } else { self.message_bytes as usize }
+        if self.is_flushed() { 0 } else { self.message_bytes as usize }
     }
 
     pub(super) fn publish_check(&self) -> Option<PublishCheck> {
@@ -144,7 +169,7 @@ impl<P: Port> Uplink<P> {
 
     /// Returns whether no batch or login is in progress.
     pub(super) fn idle(&self) -> bool {
-        self.submitting.is_none() && self.queued.is_empty() && self.login.is_none() && self.attempt.is_none()
+        self.is_flushed() && self.login.is_none() && self.attempt.is_none()
     }
 
     /// Returns the end of the pause between two reads, if there is one.
@@ -163,7 +188,7 @@ impl<P: Port> Uplink<P> {
 
     /// Returns whether there is space for the requests that further effects may cause.
     pub(super) fn accepts_effects(&self, requests: usize) -> bool {
-        self.queued.len() + requests < REQUESTS_WAITING_MAX
+        self.queued.len() + self.store.len() + requests < REQUESTS_WAITING_MAX || self.store.awaits_reply()
     }
 
     /// Returns whether replies other than long polls are outstanding.
@@ -191,6 +216,14 @@ impl<P: Port> Uplink<P> {
 
     /// Advances the current batch or login. Also returns `Pending` if there is none.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        if let Some(current) = self.current.as_ref().filter(|_| !self.store.is_empty())
+            && self.submitting.is_none()
+        {
+            self.submitting = self.store.submit_next(&current.connection, &self.registration);
+            if self.submitting.is_none() {
+                return Poll::Pending;
+            }
+        }
         if let Some(submitting) = &mut self.submitting {
             let Poll::Ready(result) = submitting.poll_unpin(cx) else { return Poll::Pending };
             self.submitting = None;
@@ -258,6 +291,9 @@ impl<P: Port> Uplink<P> {
             }
             _ => {}
         }
+        if let Effect::Reply(id, result) = effect {
+            self.store.on_reply(*id, result);
+        }
         self.replies.on_effect(effect);
         if let Some(batching) = &mut self.batching {
             batching.on_effect(effect);
@@ -290,6 +326,7 @@ impl<P: Port> Uplink<P> {
     pub(super) fn disconnect(&mut self) {
         self.submitting = None;
         self.queued = Vec::new();
+        self.store = StoreQueue::default();
         self.backlog.clear();
         self.cancel_login();
         self.current = None;

@@ -7,6 +7,7 @@ pub(crate) mod framing;
 pub(crate) mod held;
 mod login;
 pub(crate) mod outbound;
+mod outbound_store;
 pub(crate) mod spare;
 pub(crate) mod unacked;
 
@@ -314,7 +315,7 @@ pub trait Session: Send {
     /// Tells the client why the server is closing its connection, for example because its token expired.
     ///
     /// The session cannot delay the close: its leases are released, and the socket is closed within two
-    /// seconds. Unless it calls [`Outbound::close`], a WebSocket closes with 1008 and the reason.
+    /// seconds, or seven after a takeover. Unless it calls [`Outbound::close`], a WebSocket closes with 1008 and the reason.
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         let _ = (disconnect, out);
     }
@@ -329,7 +330,7 @@ pub trait Session: Send {
 
     /// The last call to a session that was opened, however its connection ends, unless it panicked.
     ///
-    /// Requests in `out`, such as a last will, are submitted without a reply. They are dropped if the user
+    /// Requests and commits in `out`, such as a last will, get no reply. They are dropped if the user
     /// has lost access, or if the server aborts the connection at shutdown. All else in `out` is ignored.
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {
         let _ = (end, out);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use framegate_broker::{
-    BrokerError, ConsumerId, Name, Publish, Request, RequestId, SlowConsumerPolicy, Subscribe, UserPage,
+    BrokerError, ConsumerId, Name, Publish, Request, RequestId, SlowConsumerPolicy, StoreRequest, Subscribe,
+    UserPage,
 };
 
 use crate::connections::truncate;
@@ -20,6 +21,9 @@ const ERROR_BYTES_MAX: usize = 512;
 
 /// The chosen message types, each with the index of the chunk that ends its packet.
 pub(crate) type PacketFormats = Vec<(usize, MessageFormat)>;
+
+/// Store requests, each with the number of other requests that precede it.
+pub(crate) type StoreRequests = Vec<(usize, RequestId, StoreRequest)>;
 
 /// A unit of output.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +55,7 @@ struct Extras {
     formats: PacketFormats,
     errors: Vec<String>,
     presence_requests: Vec<ConsumerId>,
+    store_requests: StoreRequests,
 }
 
 /// The output and requested actions of a session. The driver drains it after each call.
@@ -243,6 +248,19 @@ impl Outbound {
 
     pub(crate) fn take_presence_requests(&mut self) -> Vec<ConsumerId> {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.presence_requests)).unwrap_or_default()
+    }
+
+    pub(super) fn push_store(&mut self, id: RequestId, request: StoreRequest) {
+        self.extras.get_or_insert_default().store_requests.push((self.requests.len(), id, request));
+    }
+
+    /// Returns the number of requests, including those for the store.
+    pub(crate) fn request_count(&self) -> usize {
+        self.requests.len() + self.extras.as_ref().map_or(0, |extras| extras.store_requests.len())
+    }
+
+    pub(crate) fn take_store_requests(&mut self) -> StoreRequests {
+        self.extras.as_mut().map(|extras| std::mem::take(&mut extras.store_requests)).unwrap_or_default()
     }
 
     pub(crate) fn take_renewal(&mut self) -> bool {

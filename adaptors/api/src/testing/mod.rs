@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Name, Request, RequestId, Subscribe,
+    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Name, Request, RequestId, StoreRequest,
+    Subscribe,
 };
 
 use crate::plugin::registry::{Adaptors, RegistryError};
@@ -61,6 +62,8 @@ pub struct SessionScript {
     pub output: Vec<u8>,
     /// All requests in order, including any made before login.
     pub requests: Vec<(RequestId, Request)>,
+    /// The commits, reads and claims in order. Answer them with [`Self::effect`].
+    pub store_requests: Vec<(RequestId, StoreRequest)>,
     /// Logins in order.
     pub logins: Vec<Login>,
     /// The subscriptions that await [`Self::subscribed`].
@@ -96,6 +99,7 @@ impl SessionScript {
             packets: Vec::new(),
             output: Vec::new(),
             requests: Vec::new(),
+            store_requests: Vec::new(),
             logins: Vec::new(),
             subscriptions: Vec::new(),
             unsubscribed: Vec::new(),
@@ -305,6 +309,10 @@ impl SessionScript {
             self.asked_before_login |= !self.logged_in;
             self.effects.extend((self.responder)(id, &request));
             self.requests.push((id, request));
+        }
+        for (_, id, request) in self.out.take_store_requests() {
+            self.asked_before_login |= !self.logged_in;
+            self.store_requests.push((id, request));
         }
         self.asked_before_login |= !self.logged_in && !self.out.subscribe.is_empty();
         self.subscriptions.append(&mut self.out.subscribe);

@@ -1,5 +1,7 @@
 //! A client's connection to the broker, and the outbox from which it receives effects.
 
+mod store;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

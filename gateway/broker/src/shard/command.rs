@@ -23,7 +23,7 @@ use crate::types::event::ConnectionEvent;
 use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
-use crate::types::kv::{KeyRange, KvEntry, KvWrite};
+use crate::types::kv::{KeyRange, KvEntry, KvWrite, ScopedKey};
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
@@ -111,6 +111,7 @@ pub(crate) enum Command {
     Pin(ReplyTo<Arc<PinnedState>>),
     WriteBlob(BlobWrite),
     KvRead(Box<KvRead>),
+    Store(Box<StoreCommand>),
     Subscribe {
         vhost: Name,
         request: AuthorizedSubscribe,
@@ -247,6 +248,28 @@ pub(crate) struct PageRequest {
 pub(crate) struct KvRead {
     pub(crate) range: KeyRange,
     pub(crate) reply: ReplyTo<Vec<KvEntry>>,
+}
+
+/// A step of a session's store request. It keeps its place among the batches of its connection.
+pub(crate) struct StoreCommand {
+    pub(crate) connection: ConnectionId,
+    pub(crate) step: StoreStep,
+}
+
+pub(crate) enum StoreStep {
+    Read(KvRead),
+    Claim(ClaimRequest),
+    /// Sends the result of an earlier step to the session, after the replies before it.
+    Answer(RequestId, Result<Reply, BrokerError>),
+}
+
+/// Tells the holder of a claim to close.
+pub(crate) type Takeover = Box<dyn FnOnce() + Send>;
+
+pub(crate) struct ClaimRequest {
+    pub(crate) name: ScopedKey,
+    pub(crate) on_takeover: Takeover,
+    pub(crate) reply: ReplyTo<()>,
 }
 
 /// A job's state at the time of a query, carried along while its body is read.

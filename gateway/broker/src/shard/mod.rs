@@ -19,6 +19,7 @@
 //! | `queue` | delivery order, delays, expiry and length limits |
 //! | `consumer` | consumers, pulls, credit and leases |
 //! | `route_pulls` | ordering between the routes of one queue |
+//! | `claims` | the names that sessions have claimed |
 //! | `outbox` | ordered effects that wait for durability |
 //! | `events` | broker events |
 //! | `topic` | subscriptions, replay and retention |
@@ -27,6 +28,7 @@
 //! | `work` | long operations that continue over several passes |
 
 pub(crate) mod bodies;
+mod claims;
 pub(crate) mod command;
 mod compaction;
 mod consumer;

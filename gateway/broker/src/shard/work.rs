@@ -82,6 +82,10 @@ impl WorkQueue {
         self.pending.push_back(Work::Requeue(queue, leases));
     }
 
+    pub(crate) fn has_requeues(&self) -> bool {
+        self.pending.iter().any(|work| matches!(work, Work::Requeue(..)))
+    }
+
     pub(crate) fn push_bulk(&mut self, operation: BulkOperation) {
         self.pending.push_back(Work::Bulk(Box::new(operation)));
     }

@@ -44,6 +44,8 @@ pub(crate) struct KvIndex {
     pages: ValuePages,
     last_id: u64,
     memory_bytes: u64,
+    /// The memory of the keys of sessions, plus the size of their values.
+    session_bytes: u64,
 }
 
 impl KvIndex {
@@ -72,6 +74,19 @@ impl KvIndex {
         self.memory_bytes
     }
 
+    pub(crate) fn session_bytes(&self) -> u64 {
+        self.session_bytes
+    }
+
+    /// Returns what a value of `len` bytes for a session's key would add to `session_bytes`.
+    pub(crate) fn growth(&self, key: &ScopedKey, len: u32) -> u64 {
+        session_bytes(key, len).saturating_sub(self.current_session_bytes(key))
+    }
+
+    fn current_session_bytes(&self, key: &ScopedKey) -> u64 {
+        self.id(key).and_then(|id| self.get(id)).map_or(0, |value| session_bytes(key, value.body.len))
+    }
+
     pub(super) fn freeze(&self) -> ValuePages {
         self.pages.clone()
     }
@@ -82,6 +97,10 @@ impl KvIndex {
     }
 
     pub(super) fn put(&mut self, key: ScopedKey, body: BodyRef) {
+        if key.is_of_session() {
+            self.session_bytes =
+                self.session_bytes - self.current_session_bytes(&key) + session_bytes(&key, body.len);
+        }
         if let Some(current) = self.id(&key).and_then(|id| self.body_mut(id)) {
             *current = body;
             return;
@@ -94,6 +113,9 @@ impl KvIndex {
     }
 
     pub(super) fn delete(&mut self, key: &ScopedKey) {
+        if key.is_of_session() {
+            self.session_bytes -= self.current_session_bytes(key);
+        }
         let Some(id) = self.ids.remove(key) else { return };
         self.memory_bytes -= ENTRY_BYTES + key.key.len() as u64;
         let page = self.pages.page_mut(id);
@@ -102,4 +124,8 @@ impl KvIndex {
             self.pages.0.remove(&(id.0 / PAGE_IDS));
         }
     }
+}
+
+fn session_bytes(key: &ScopedKey, value_len: u32) -> u64 {
+    ENTRY_BYTES + key.key.len() as u64 + u64::from(value_len)
 }

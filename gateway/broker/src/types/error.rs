@@ -229,6 +229,13 @@ pub enum BrokerError {
         /// The group that is furthest behind.
         group: Name,
     },
+    /// Another user's connection holds the name that a session tried to claim.
+    #[error("the name '{name}' is claimed by another user")]
+    #[non_exhaustive]
+    ClaimedByOtherUser {
+        /// The name, possibly truncated.
+        name: String,
+    },
 }
 
 const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use framegate_frame::{Frame, FrameKind, Limits};
 
-use crate::limits::KV_KEY_BYTES_MAX;
+use crate::limits::{KV_KEY_BYTES_MAX, KV_PAGE_BYTES, KV_PAGE_ENTRIES_MAX, SESSION_PAGE_BYTES};
 use crate::types::error::BrokerError;
 use crate::types::external::ExternalMessage;
 use crate::types::name::Name;
 use crate::types::request::Request;
+use crate::types::session_store::NAMESPACE_PREFIX;
 
 /// A key with its scope. The keys of one namespace sort next to each other.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,6 +19,12 @@ pub(crate) struct ScopedKey {
     pub(crate) vhost: Name,
     pub(crate) namespace: Name,
     pub(crate) key: Arc<str>,
+}
+
+impl ScopedKey {
+    pub(crate) fn is_of_session(&self) -> bool {
+        self.namespace.starts_with(NAMESPACE_PREFIX)
+    }
 }
 
 /// The keys that a read selects.
@@ -29,15 +36,33 @@ pub(crate) enum KeyRange {
         prefix: ScopedKey,
         after: Option<Arc<str>>,
     },
+    /// Like `Prefix`, for a session, whose pages are smaller.
+    Page {
+        prefix: ScopedKey,
+        after: Option<Arc<str>>,
+        limit: usize,
+    },
 }
 
 impl KeyRange {
     pub(crate) fn start(&self) -> Bound<ScopedKey> {
         match self {
-            Self::Prefix { prefix, after: Some(after) } if *after >= prefix.key => {
+            Self::Prefix { prefix, after: Some(after) } | Self::Page { prefix, after: Some(after), .. }
+                if *after >= prefix.key =>
+            {
                 Bound::Excluded(ScopedKey { key: Arc::clone(after), ..prefix.clone() })
             }
-            Self::Exact(start) | Self::Prefix { prefix: start, .. } => Bound::Included(start.clone()),
+            Self::Exact(start) | Self::Prefix { prefix: start, .. } | Self::Page { prefix: start, .. } => {
+                Bound::Included(start.clone())
+            }
+        }
+    }
+
+    /// Returns whether a page with this many entries and value bytes is complete.
+    pub(crate) fn is_page_full(&self, entries: usize, bytes: usize) -> bool {
+        match self {
+            Self::Page { limit, .. } => entries >= *limit || bytes >= SESSION_PAGE_BYTES,
+            Self::Exact(_) | Self::Prefix { .. } => entries >= KV_PAGE_ENTRIES_MAX || bytes >= KV_PAGE_BYTES,
         }
     }
 
@@ -45,7 +70,7 @@ impl KeyRange {
     pub(crate) fn extends_to(&self, key: &ScopedKey) -> bool {
         match self {
             Self::Exact(exact) => key == exact,
-            Self::Prefix { prefix, .. } => {
+            Self::Prefix { prefix, .. } | Self::Page { prefix, .. } => {
                 key.vhost == prefix.vhost
                     && key.namespace == prefix.namespace
                     && key.key.starts_with(&*prefix.key)
@@ -62,6 +87,13 @@ pub struct KvEntry {
     pub key: Arc<str>,
     /// The stored value.
     pub value: Bytes,
+}
+
+impl KvEntry {
+    /// Creates an entry, for example for a scripted reply in a test.
+    pub fn new(key: &str, value: impl Into<Bytes>) -> Self {
+        Self { key: key.into(), value: value.into() }
+    }
 }
 
 /// A put, or a delete if `value` is `None`.

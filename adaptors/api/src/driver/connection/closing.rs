@@ -6,7 +6,7 @@ use framegate_broker::BrokerError;
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::connections::{ConnectionEnd, Disconnect};
+use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
     CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, LINGER_TIMEOUT, WRITE_TIMEOUT,
@@ -138,14 +138,19 @@ where
         let close = self.out.close.take();
         let close = close.unwrap_or_else(|| Close { code: 1008, reason: disconnect.reason.clone() });
         if disconnect.is_access_lost() {
-            self.out.requests.clear();
+            self.discard_requests();
         }
+        // The successor waits for this connection's last writes, so they get as long as in an ordinary close.
+        let (flush_timeout, close_timeout) = match disconnect.cause {
+            DisconnectCause::TakenOver => (CLOSING_TIMEOUT, CLOSING_TIMEOUT + FORCED_CLOSE_TIMEOUT),
+            _ => (FORCED_FLUSH_TIMEOUT, FORCED_CLOSE_TIMEOUT),
+        };
         self.apply_output(Ok(()), now);
         self.close(CloseReason::Forced(disconnect), close, now);
         if let Phase::Closing { until, .. } = &mut self.phase {
-            *until = Some(now + FORCED_FLUSH_TIMEOUT);
+            *until = Some(now + flush_timeout);
         }
-        self.abort_at = Some(now + FORCED_CLOSE_TIMEOUT);
+        self.abort_at = Some(now + close_timeout);
     }
 
     /// Reports the first reason for closing to the broker, the log and the session. Returns whether the
@@ -163,9 +168,12 @@ where
         self.uplink.registration.end(&end.reason, is_warning);
         self.session.closed(&end, &mut self.out);
         self.out.take_chunks();
-        let requests = std::mem::take(&mut self.out.requests);
-        let is_access_lost = matches!(reason, CloseReason::Forced(order) if order.is_access_lost());
-        !requests.is_empty() && !is_access_lost && self.uplink.push(requests)
+        if matches!(reason, CloseReason::Forced(order) if order.is_access_lost()) {
+            self.discard_requests();
+        }
+        let has_requests = self.out.request_count() > 0 && self.queue_requests();
+        self.uplink.store.cancel_reads();
+        has_requests
     }
 
     /// Leaves the registry without calling the session again.

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use framegate_storage::Lsn;
 
-use super::{Shard, external, kv, overflow, publish, reply, request};
+use super::{Shard, external, kv, overflow, publish, reply, request, session_store};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::types::error::BrokerError;
@@ -56,6 +56,7 @@ fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Resu
     let mut settled = BTreeSet::new();
     let mut content_by_key = HashMap::new();
     let mut reservations = IdMap::default();
+    let mut growth = 0;
     for task in tasks {
         match task {
             Task::Refused(error) | Task::RefusedPublish(error) => return Err(error.clone()),
@@ -85,7 +86,7 @@ fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Resu
                     return Err(BrokerError::UnknownDelivery);
                 }
             }
-            Task::KvWrite(..) => {}
+            Task::KvWrite(write, _) => session_store::admit_write(shard, write, &mut growth)?,
             Task::Atomic(_) | Task::Job(..) | Task::Route(_) => return Err(UNSUPPORTED),
         }
     }

@@ -71,6 +71,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
 
 /// Cancels a connection's pulls and consumers, requeues its messages and deletes its exclusive queues.
 pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
+    shard.claims.release(id);
     if id == DETACHED || shard.outboxes.peer(id).is_none() {
         return;
     }

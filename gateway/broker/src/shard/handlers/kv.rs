@@ -3,7 +3,6 @@
 use framegate_storage::{BodyStatus, Lsn, StoredBody};
 
 use super::{Shard, publish};
-use crate::limits::{KV_PAGE_BYTES, KV_PAGE_ENTRIES_MAX};
 use crate::record::{Body, Record};
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::KvRead;
@@ -14,6 +13,7 @@ use crate::types::kv::KvWrite;
 /// Applies a put or a delete, and returns the LSN at which it is durable.
 pub(super) fn write(shard: &mut Shard, KvWrite { key, value }: KvWrite, blob: Option<&StoredBody>) -> Lsn {
     shard.ctx.shared.read_alarm.clear_key(&key);
+    let is_of_session = key.is_of_session();
     let record = match &value {
         Some(frame) => {
             let body = publish::blob_reference(shard, blob).unwrap_or(Body::Memory { len: frame_len(frame) });
@@ -21,7 +21,11 @@ pub(super) fn write(shard: &mut Shard, KvWrite { key, value }: KvWrite, blob: Op
         }
         None => Record::Delete { key },
     };
-    shard.log.write(record, value.as_ref(), true).0
+    let lsn = shard.log.write(record, value.as_ref(), true).0;
+    if is_of_session {
+        shard.claims.record_write(lsn);
+    }
+    lsn
 }
 
 /// Selects one page of a range and passes it to the reader pool.
@@ -33,7 +37,7 @@ pub(super) fn read(shard: &mut Shard, request: KvRead) {
     }
     let (mut page, mut discarded, mut bytes) = (Vec::new(), Vec::new(), 0);
     for value in log.logged().kv.range(&request.range) {
-        if page.len() == KV_PAGE_ENTRIES_MAX || bytes >= KV_PAGE_BYTES {
+        if request.range.is_page_full(page.len(), bytes) {
             break;
         }
         if value.body.block.0 != OPEN_BLOCK

@@ -34,6 +34,7 @@ mod reply;
 mod request;
 mod restrictions;
 mod route;
+mod session_store;
 mod settle;
 mod startup;
 mod statistics;
@@ -54,6 +55,7 @@ use crate::clock::{ClockOffset, Now};
 use crate::record::Record;
 use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, DeferredReads, PayloadSizes};
+use crate::shard::claims::Claims;
 use crate::shard::command::{Command, CommandSender};
 use crate::shard::compaction::Compactor;
 use crate::shard::consumer::Consumers;
@@ -83,6 +85,7 @@ pub(crate) struct Shard {
     queues: Queues,
     consumers: Consumers,
     route_pulls: RoutePulls,
+    claims: Claims,
     bodies: BodyCache,
     deferred_reads: DeferredReads,
     blobs: BlobWriter,

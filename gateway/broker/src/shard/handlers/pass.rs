@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::{
     Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, publish, pull,
-    removal, request, settle, storage, topic,
+    removal, request, session_store, settle, storage, topic,
 };
 use crate::metrics::Metrics;
 use crate::shard::timers::Timer;
@@ -63,6 +63,7 @@ pub(super) fn end(shard: &mut Shard) {
         pull::end_abandoned(shard);
         continue_work(shard);
         dispatch::run_pending(shard);
+        session_store::grant_claims(shard);
         publish::flush_events(shard);
         overflow::enforce_limits(shard);
         define::publish_topology(shard);

@@ -69,6 +69,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::Pin(reply) => shard.compactor.pins.request(reply, &mut shard.log),
         Command::WriteBlob(request) => shard.blobs.write(request),
         Command::KvRead(request) => kv::read(shard, *request),
+        Command::Store(command) => super::session_store::handle(shard, *command),
         Command::Subscribe { vhost, request, reply } => topic::subscribe(shard, vhost, request, reply),
         Command::Unsubscribe(watch) => shard.topics.unsubscribe(watch, &mut shard.topology),
         Command::Page(request) => topic::read_page(shard, request),

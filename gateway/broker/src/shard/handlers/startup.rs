@@ -8,6 +8,7 @@ use super::{Shard, arguments, connection, define, external, group, job, policy};
 use crate::record::Record;
 use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, PayloadSizes};
+use crate::shard::claims::Claims;
 use crate::shard::command::CommandSender;
 use crate::shard::compaction::Compactor;
 use crate::shard::context::Context;
@@ -40,6 +41,7 @@ pub(super) fn recover(
         queues: Default::default(),
         consumers: Default::default(),
         route_pulls: Default::default(),
+        claims: Claims::default(),
         deferred_reads: Default::default(),
         outboxes: Default::default(),
         groups: Default::default(),

@@ -1,5 +1,6 @@
 //! Replies and effects that the broker sends to sessions.
 
+use bytes::Bytes;
 use framegate_frame::Frame;
 
 use crate::types::cursor::Cursor;
@@ -8,6 +9,7 @@ use crate::types::error::BrokerError;
 use crate::types::event::EventInfo;
 use crate::types::group::{GroupInfo, History, Presence};
 use crate::types::ids::{ConsumerId, Offset, RequestId, Seq};
+use crate::types::kv::KvEntry;
 use crate::types::message::{Delivery, Envelope};
 use crate::types::name::Name;
 
@@ -75,6 +77,10 @@ pub enum Reply {
     Stats(Stats),
     /// The reply to a job request.
     Job(super::JobReply),
+    /// The value of a session's key, if the key exists.
+    Value(Option<Bytes>),
+    /// A page of a session's keys, in key order.
+    Entries(Vec<KvEntry>),
 }
 
 /// The result of a publish.

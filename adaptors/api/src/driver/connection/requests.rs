@@ -1,0 +1,37 @@
+//! Passes the session's requests to the uplink.
+
+use std::mem;
+
+use super::Connection;
+use crate::driver::port::Port;
+use crate::driver::transport::Transport;
+
+impl<P: Port, W: Transport> Connection<P, W>
+where
+    P::Feed: 'static,
+{
+    /// Queues requests and store requests in the order in which the session made them. Returns `false` before
+    /// login.
+    pub(super) fn queue_requests(&mut self) -> bool {
+        let (requests, store_requests) = (mem::take(&mut self.out.requests), self.out.take_store_requests());
+        if store_requests.is_empty() {
+            return self.uplink.push(requests);
+        }
+        let (mut requests, mut taken) = (requests.into_iter(), 0);
+        for (position, id, request) in store_requests {
+            if position > taken {
+                self.uplink.push(requests.by_ref().take(position - taken).collect());
+                taken = position;
+            }
+            if !self.uplink.push_store(id, request) {
+                return false;
+            }
+        }
+        requests.len() == 0 || self.uplink.push(requests.collect())
+    }
+
+    pub(super) fn discard_requests(&mut self) {
+        self.out.requests.clear();
+        self.out.take_store_requests();
+    }
+}

@@ -1,0 +1,122 @@
+//! Orders a session's commits, reads and claims with its other requests.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use framegate_broker::{BrokerError, Reply, Request, RequestId, StoreRequest};
+use futures_util::future::BoxFuture;
+
+use super::port::BrokerConnection;
+use crate::connections::{Disconnect, DisconnectCause, Registration};
+
+enum Step {
+    Requests(Vec<(RequestId, Request)>),
+    Store(RequestId, StoreRequest),
+}
+
+impl Step {
+    fn is_read(&self) -> bool {
+        matches!(self, Self::Store(_, StoreRequest::Get(_) | StoreRequest::Scan { .. }))
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Requests(requests) => requests.len(),
+            Self::Store(..) => 1,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Steps {
+    queued: VecDeque<Step>,
+    /// The number of requests in `queued`.
+    len: usize,
+    /// The read whose reply the session has not received. The next read waits for it, so that a peer that
+    /// does not read makes the server hold at most one page.
+    unanswered_read: Option<RequestId>,
+}
+
+/// The store requests that wait for submission, and the requests before them. It allocates on first use.
+#[derive(Default)]
+pub(super) struct StoreQueue(Option<Box<Steps>>);
+
+impl StoreQueue {
+    /// Queues a store request after the requests in `earlier`, which it takes.
+    pub(super) fn push(
+        &mut self,
+        earlier: &mut Vec<(RequestId, Request)>,
+        id: RequestId,
+        request: StoreRequest,
+    ) {
+        let steps = self.0.get_or_insert_default();
+        steps.len += earlier.len() + 1;
+        if !earlier.is_empty() {
+            steps.queued.push_back(Step::Requests(mem::take(earlier)));
+        }
+        steps.queued.push_back(Step::Store(id, request));
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |steps| steps.len)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns whether nothing can be submitted until the session has received a read's reply.
+    pub(super) fn awaits_reply(&self) -> bool {
+        self.0.as_ref().is_some_and(|steps| {
+            steps.unanswered_read.is_some() && steps.queued.front().is_some_and(Step::is_read)
+        })
+    }
+
+    /// Starts the next submission, unless there is none or it must wait.
+    pub(super) fn submit_next(
+        &mut self,
+        connection: &impl BrokerConnection,
+        registration: &Registration,
+    ) -> Option<BoxFuture<'static, Result<(), BrokerError>>> {
+        if self.awaits_reply() {
+            return None;
+        }
+        let steps = self.0.as_mut()?;
+        let step = steps.queued.pop_front()?;
+        steps.len -= step.len();
+        if steps.queued.is_empty() {
+            steps.queued = VecDeque::new();
+        }
+        let is_read = step.is_read();
+        Some(match step {
+            Step::Requests(requests) => connection.submit(requests),
+            Step::Store(id, request) => {
+                if is_read {
+                    steps.unanswered_read = Some(id);
+                }
+                let (holder, reason) = (registration.handle(), "another connection took over the session");
+                let close = move || {
+                    holder.close(Disconnect::new(DisconnectCause::TakenOver, reason));
+                };
+                connection.submit_store(registration.protocol(), id, request, Box::new(close))
+            }
+        })
+    }
+
+    pub(super) fn on_reply(&mut self, id: RequestId, result: &Result<Reply, BrokerError>) {
+        // A session may use one id for several requests.
+        if let Some(steps) = &mut self.0
+            && matches!(result, Ok(Reply::Value(_) | Reply::Entries(_)) | Err(_))
+        {
+            steps.unanswered_read.take_if(|read| *read == id);
+        }
+    }
+
+    /// Drops the queued reads of a session that receives no more replies.
+    pub(super) fn cancel_reads(&mut self) {
+        if let Some(steps) = &mut self.0 {
+            steps.queued.retain(|step| !step.is_read());
+            steps.len = steps.queued.iter().map(Step::len).sum();
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Submits a session's commits, reads and claims in order with its other requests.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::{Connection, Submitter};
+use crate::handle::{Broker, KvStore, blob, external, route};
+use crate::limits::{
+    KV_PAGE_ENTRIES_MAX, SESSION_BATCH_BYTES_MAX, SESSION_BATCH_WRITES_MAX, SESSION_KEY_BYTES_MAX,
+    SESSION_VALUE_BYTES_MAX,
+};
+use crate::shard::command::{ClaimRequest, Command, KvRead, StoreCommand, StoreStep, Takeover, Task};
+use crate::types::error::BrokerError;
+use crate::types::ids::RequestId;
+use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
+use crate::types::name::Name;
+use crate::types::request::{Reply, Request};
+use crate::types::session_store::{NAMESPACE_PREFIX, StoreBatch, StoreRequest};
+
+impl Broker {
+    /// Returns the keys that the sessions of `protocol` have in a vhost, for example to expire them.
+    ///
+    /// # Errors
+    /// `Invalid` if the protocol's name is too long.
+    pub fn session_store(&self, vhost: &Name, protocol: &str) -> Result<KvStore, BrokerError> {
+        Ok(KvStore::new(Arc::clone(&self.executor), vhost.clone(), namespace(protocol)?))
+    }
+}
+
+impl Connection {
+    /// Submits a request for the keys or claims that the sessions of `protocol` have in this vhost. An
+    /// [`Effect::Reply`](crate::Effect::Reply) with `id` reports the result, in request order. Complete the
+    /// future before the next submission.
+    ///
+    /// If the request is a claim, the shard calls `on_takeover` when another connection claims the same name.
+    /// It must not block, and must cause this connection to be dropped.
+    ///
+    /// # Errors
+    /// `Stopping` or `StorageFailed` if the broker has stopped.
+    pub fn submit_store(
+        &self,
+        protocol: &'static str,
+        id: RequestId,
+        request: StoreRequest,
+        on_takeover: Box<dyn FnOnce() + Send>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
+        let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(1));
+        Box::pin(async move {
+            // This makes the checks that precede every submission.
+            submitter.clone().submit(Vec::new(), is_fenced).await?;
+            let result = match namespace(protocol) {
+                Ok(namespace) => {
+                    Store { submitter: &submitter, namespace }.run(id, request, on_takeover).await
+                }
+                Err(error) => Err(error),
+            };
+            if let Some(result) = result.transpose() {
+                submitter.send_step(StoreStep::Answer(id, result));
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Submitter {
+    fn send_step(&self, step: StoreStep) {
+        self.executor.send(Command::Store(Box::new(StoreCommand { connection: self.id, step })));
+    }
+}
+
+fn namespace(protocol: &str) -> Result<Name, BrokerError> {
+    Name::new(&format!("{NAMESPACE_PREFIX}{protocol}"))
+}
+
+/// One connection's access to the keys and claims of its protocol.
+struct Store<'a> {
+    submitter: &'a Submitter,
+    namespace: Name,
+}
+
+impl Store<'_> {
+    /// Returns the reply, or `None` if the shard sends it.
+    async fn run(
+        &self,
+        id: RequestId,
+        request: StoreRequest,
+        on_takeover: Takeover,
+    ) -> Result<Option<Reply>, BrokerError> {
+        Ok(Some(match request {
+            StoreRequest::Commit(batch) => return self.commit(id, batch).await.map(|()| None),
+            StoreRequest::Get(key) => {
+                let entry = self.read(KeyRange::Exact(self.scoped("key", &key)?)).await?.pop();
+                Reply::Value(entry.map(|entry| entry.value))
+            }
+            StoreRequest::Scan { prefix, after, limit } => {
+                if !(1..=KV_PAGE_ENTRIES_MAX).contains(&limit) {
+                    let (value, reason) = (limit.to_string(), "must be between 1 and 1024");
+                    return Err(BrokerError::Invalid { what: "scan limit", value, reason });
+                }
+                let (prefix, after) = (self.scoped("prefix", &prefix)?, after.map(Arc::from));
+                Reply::Entries(self.read(KeyRange::Page { prefix, after, limit }).await?)
+            }
+            StoreRequest::Claim(name) => {
+                let (name, (reply, granted)) = (self.scoped("claim", &name)?, oneshot::channel());
+                self.submitter.send_step(StoreStep::Claim(ClaimRequest { name, on_takeover, reply }));
+                granted.await.map_err(|_| self.submitter.executor.shared().closed_error())??;
+                Reply::Done
+            }
+        }))
+    }
+
+    async fn commit(&self, id: RequestId, batch: StoreBatch) -> Result<(), BrokerError> {
+        let Submitter { executor, principal, vhost, .. } = self.submitter;
+        let (shared, writes) = (executor.shared(), self.write_tasks(&batch)?);
+        let publishes = batch.requests.iter().any(|request| matches!(request, Request::Publish(_)));
+        let request = Request::Atomic(batch.requests);
+        // Writes and settlements proceed while publishers are blocked, because they may drain the backlog.
+        if let Some(hold) = shared.gate.blocked_reason().filter(|_| publishes) {
+            if !route::waits_when_blocked(&request) {
+                return Err(BrokerError::Held { hold });
+            }
+            self.submitter.wait_until_unblocked().await;
+        }
+        let mut task = route::route(shared, principal, vhost, request);
+        if let Task::Atomic(tasks) = &mut task {
+            tasks.extend(writes);
+        }
+        if external::has_unsent(&task) {
+            // The store cannot fence a write to an engine.
+            shared.pass_fence().await?;
+            external::send_and_wait(shared, &mut task).await?;
+        }
+        blob::store(executor, vhost, &mut task).await?;
+        let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
+        self.submitter.send_batch(vec![(id, task)], bytes, None).await
+    }
+
+    fn write_tasks(&self, batch: &StoreBatch) -> Result<Vec<Task>, BrokerError> {
+        let check = |amount: usize, max: usize, what| match amount > max {
+            true => Err(BrokerError::Limit { what, max: max as u64 }),
+            false => Ok(()),
+        };
+        check(batch.writes.len(), SESSION_BATCH_WRITES_MAX, "writes per commit")?;
+        check(batch.written_bytes(), SESSION_BATCH_BYTES_MAX, "bytes of keys and values per commit")?;
+        let mut writes = WriteBatch::new(self.submitter.vhost.clone(), self.namespace.clone());
+        for (key, value) in &batch.writes {
+            check_length("key", key)?;
+            match value {
+                Some(value) => {
+                    check(value.len(), SESSION_VALUE_BYTES_MAX, "bytes per stored value")?;
+                    writes.put(key, value);
+                }
+                None => writes.delete(key),
+            }
+        }
+        writes.into_parts().0.into_iter().map(|write| Ok(Task::KvWrite(write?, None))).collect()
+    }
+
+    async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {
+        let (reply, page) = oneshot::channel();
+        self.submitter.send_step(StoreStep::Read(KvRead { range, reply }));
+        page.await.map_err(|_| self.submitter.executor.shared().closed_error())?
+    }
+
+    fn scoped(&self, what: &'static str, key: &str) -> Result<ScopedKey, BrokerError> {
+        check_length(what, key)?;
+        Ok(ScopedKey {
+            vhost: self.submitter.vhost.clone(),
+            namespace: self.namespace.clone(),
+            key: key.into(),
+        })
+    }
+}
+
+fn check_length(what: &'static str, key: &str) -> Result<(), BrokerError> {
+    if key.len() > SESSION_KEY_BYTES_MAX {
+        let value = key.escape_debug().take(80).collect();
+        return Err(BrokerError::Invalid { what, value, reason: "is longer than 1 KiB" });
+    }
+    Ok(())
+}
