@@ -228,3 +228,14 @@ fn fan_out_encodes_each_event_once_per_format() {
     let encoded = gateway.metric("framegate_cloudevents_sse_encoded_total") - before;
     assert!((encoded - 40.0).abs() < 0.5, "expected 40 encodings for 20 events in 2 formats, got {encoded}");
 }
+
+#[test]
+fn pattern_cut_at_an_unescaped_hash_gets_a_warning() {
+    let gateway = Gateway::start();
+    let mut stream = Sse::open(&gateway.address("http"), "topic=orders.", &[]);
+    let mut next = || stream.try_next().expect("a read").expect("an event");
+    assert_eq!(next().json()["subscribed"], true);
+    let (event, warning) = (next(), "topic 'orders.' ends with a dot; in a URL, write the wildcard # as %23");
+    assert_eq!((event.name.as_str(), event.json()), ("framegate", json!({"warning": warning})));
+    wait_until("the warning in the log", || gateway.log().contains(warning).then_some(()));
+}

@@ -61,6 +61,11 @@ pub(crate) async fn open(
             let mut subscription =
                 client.subscribe(Subscribe { patterns: patterns.clone(), from: from.clone() }).await?;
             tracked.set_subscriptions(patterns);
+            if let Some(warning) = request.warning()
+                && context.http.state().should_warn(crate::adaptor::NAME, "topic ends with a dot")
+            {
+                tracing::warn!("{warning}");
+            }
             subscription.set_slow_consumer_policy(*slow);
             let resumed = resume::header_value(from, subscription.resumed_exactly());
             let (start, presence) =

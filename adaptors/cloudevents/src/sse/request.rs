@@ -95,6 +95,14 @@ impl StreamRequest {
         Ok(Self { source, filters, credit, format, has_presence, announces_live, pad, accept })
     }
 
+    /// Returns a warning if a pattern ends with a dot, which is what an unescaped `#` leaves of `orders.#`.
+    /// Such a name is valid, so it cannot be refused.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Source::Topics(patterns, ..) = &self.source else { return None };
+        let pattern = patterns.iter().find(|pattern| pattern.ends_with('.'))?;
+        Some(format!("topic '{pattern}' ends with a dot; in a URL, write the wildcard # as %23"))
+    }
+
     /// Returns the first bytes of the stream.
     ///
     /// `start` is sent to a client that has no cursor yet, so that it misses nothing if it is disconnected
@@ -104,6 +112,9 @@ impl StreamRequest {
         put_opening(&mut out, settings.retry_ms, self.pad);
         if let Some(cursor) = start {
             out.extend_from_slice(&control(Some(&cursor.to_string()), &json!({"subscribed": true})));
+        }
+        if let Some(warning) = self.warning() {
+            out.extend_from_slice(&control(None, &json!({"warning": warning})));
         }
         out.into()
     }
