@@ -63,6 +63,7 @@ mod message_loss;
 mod messagex;
 mod messagex_sdk;
 mod messagex_streams;
+mod messagex_topics;
 mod openapi;
 mod operations;
 mod polling;

@@ -39,13 +39,14 @@ pub(crate) struct DeliveryContext<'p> {
     pub(crate) end: &'p str,
 }
 
-/// Writes a delivery into the packet that `begin` starts.
-///
-/// If it does not fit, the message is tried without conversion, and then without the headers that hold its
-/// dead-letter history (its "deaths").
-///
-/// # Errors
-/// Fails and writes nothing if the message cannot be converted or does not fit a packet.
+/// How a message is converted for its receiver.
+pub(crate) struct Conversion<'p> {
+    pub(crate) adaptor: &'p dyn FrameAdaptor,
+    pub(crate) converter: &'p Converter,
+    pub(crate) accept: Accept,
+}
+
+/// Writes a delivery into the packet that `begin` starts. Fails as [`put_message`] does.
 pub(crate) fn put_delivery(
     delivery: &Delivery,
     context: &DeliveryContext<'_>,
@@ -53,32 +54,58 @@ pub(crate) fn put_delivery(
     format: &mut DeliveryFormat,
     out: &mut Outbound,
 ) -> Result<(), TooLarge> {
+    let &DeliveryContext { adaptor, converter, accept, .. } = context;
+    let begin = |out: &mut Outbound| {
+        let packet = begin(out);
+        put_head(out.buffer(), context);
+        packet
+    };
+    let end = |tail: &mut BytesMut| {
+        put_tail(tail, delivery, context.dialect);
+        tail.put_slice(context.end.as_bytes());
+    };
+    let message = Egress::from_delivery(delivery, context.headers);
+    put_message(message, &Conversion { adaptor, converter, accept }, begin, end, format, out)
+}
+
+/// Writes a message's members into the object that `begin` opens and `end` closes.
+///
+/// If it does not fit, the message is tried without conversion, and then without the headers that hold its
+/// dead-letter history (its "deaths").
+///
+/// # Errors
+/// Fails and writes nothing if the message cannot be converted or does not fit a packet.
+pub(crate) fn put_message(
+    message: Egress<'_>,
+    conversion: &Conversion<'_>,
+    begin: impl Fn(&mut Outbound) -> Packet,
+    end: impl Fn(&mut BytesMut),
+    format: &mut DeliveryFormat,
+    out: &mut Outbound,
+) -> Result<(), TooLarge> {
     // The encoded body is almost never shorter than the data.
-    if delivery.frame.data().len() > PAYLOAD_BYTES_MAX {
+    if message.frame.data().len() > PAYLOAD_BYTES_MAX {
         return Err(TooLarge);
     }
-    let message = Egress::from_delivery(delivery, context.headers);
     let mut attempt = |message: Egress<'_>, with_deaths, is_converted| {
         let start = out.buffer().len();
         let packet = begin(out);
-        put_head(out.buffer(), context);
         format.with_deaths = with_deaths;
         format.is_converted = is_converted;
-        let Ok(body) = context.adaptor.encode(message, format, out.buffer()) else {
+        let Ok(body) = conversion.adaptor.encode(message, format, out.buffer()) else {
             out.buffer().truncate(start);
             return Err(TooLarge);
         };
-        put_tail(&mut format.tail, delivery, context.dialect);
-        format.tail.put_slice(context.end.as_bytes());
+        end(&mut format.tail);
         packet.end_with(body, &format.tail, out)
     };
-    if let Cow::Owned(frame) = &convert(message.frame, context.converter, context.accept)
+    if let Cow::Owned(frame) = &convert(message.frame, conversion.converter, conversion.accept)
         && attempt(Egress { frame, ..message }, true, true).is_ok()
     {
         return Ok(());
     }
     match attempt(message, true, false) {
-        Err(TooLarge) if !delivery.envelope.deaths.is_empty() => attempt(message, false, false),
+        Err(TooLarge) if !message.envelope.deaths.is_empty() => attempt(message, false, false),
         result => result,
     }
 }

@@ -6,7 +6,7 @@ use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
 use framegate_broker::{
     BrokerError, CancelReason, ConsumerId, Delivery, Effect, HeaderTable, Kind, Lease, Name, Outcome,
-    Position, Query, Reply, Request, RequestId, Settle,
+    Position, Principal, Query, Reply, Request, RequestId, Settle,
 };
 use serde_json::json;
 
@@ -19,6 +19,7 @@ use crate::errors::Failure;
 use crate::headers::ADAPTOR;
 use crate::pending::{Continuation, InProgress, Pending};
 use crate::streams::Streams;
+use crate::topics::Topics;
 use crate::unsettled::Unsettled;
 
 /// The commands in progress, consumers and unsettled deliveries of a connection.
@@ -26,9 +27,12 @@ pub(crate) struct Handler {
     pub(crate) in_progress: InProgress,
     pub(crate) consumers: Consumers,
     pub(crate) streams: Streams,
+    pub(crate) topics: Topics,
     pub(crate) unsettled: Unsettled,
     /// The authenticated user.
     pub(crate) user: Name,
+    pub(crate) principal: Option<Principal>,
+    pub(crate) vhost: Name,
     pub(crate) dialect: Dialect,
     /// Whether to send MESSAGE_RETURNED, CONNECTION_BLOCKED and CONNECTION_UNBLOCKED.
     pub(crate) return_events: bool,
@@ -54,8 +58,11 @@ impl Handler {
             in_progress: InProgress::default(),
             consumers: Consumers::default(),
             streams: Streams::default(),
+            topics: Topics::default(),
             unsettled: Unsettled::new(random),
             user: Name::default(),
+            principal: None,
+            vhost: Name::default(),
             dialect: Dialect::Standard,
             return_events: false,
             prefetch: 0,
@@ -220,6 +227,8 @@ impl Handler {
             Continuation::Published(publication) => {
                 return self.published(request_id, &publication, reply, out);
             }
+            Continuation::TopicPublished(id) => Self::topic_published(request_id, &id, &reply, out),
+            Continuation::Subscribing => Err(UnexpectedReply),
             Continuation::Settled(settlement) => return settlement.finish(request_id, &reply, out),
             Continuation::Consuming(consumer) => return self.consume_reply(request_id, consumer, out),
             Continuation::Cancelling(consumer) => return self.cancelled_by_client(request_id, consumer, out),

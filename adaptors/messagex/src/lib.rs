@@ -38,4 +38,5 @@ mod schema;
 mod session;
 mod settings;
 mod streams;
+mod topics;
 mod unsettled;

@@ -24,6 +24,18 @@ pub(crate) const CONSUMERS_MAX: usize = 1024;
 pub(crate) const UNSETTLED_MAX: u32 = 65_535;
 /// Values in one stream filter.
 pub(crate) const FILTER_VALUES_MAX: usize = 100;
+/// Topic patterns in one subscription.
+pub(crate) const PATTERNS_PER_SUBSCRIPTION_MAX: usize = 100;
+/// Topic patterns in all subscriptions of a connection.
+pub(crate) const PATTERNS_MAX: usize = 1000;
+/// The patterns of a connection that are not charged to the memory budget, and the charge of each further one.
+pub(crate) const PATTERNS_UNCHARGED: usize = 100;
+pub(crate) const PATTERN_BYTES: usize = 2048;
+/// Past events with which a subscription can start.
+pub(crate) const REWIND_MAX: i64 = 10_000;
+/// The default and the maximum number of events that a `drop_oldest` subscription keeps.
+pub(crate) const SLOW_EVENTS_DEFAULT: u32 = 1000;
+pub(crate) const SLOW_EVENTS_MAX: i64 = 4096;
 /// Delivery tags in one settlement.
 pub(crate) const TAGS_PER_COMMAND_MAX: usize = 65_535;
 /// Consecutive invalid JSON payloads that a connection tolerates.

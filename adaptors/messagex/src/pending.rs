@@ -42,6 +42,10 @@ pub(crate) enum Continuation {
     Exchanges,
     /// PUBLISH.
     Published(Publication),
+    /// TOPIC_PUBLISH, with the message's id.
+    TopicPublished(String),
+    /// TOPIC_SUBSCRIBE, which the start of its subscription completes.
+    Subscribing,
     /// CONSUME.
     Consuming(ConsumerId),
     /// CANCEL.

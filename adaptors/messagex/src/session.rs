@@ -11,7 +11,7 @@ use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Packet as ParsedPacket, Progress, Session, SessionContext,
     SessionError, Subscribed, Welcome,
 };
-use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
+use framegate_broker::{BrokerError, ConsumerId, Cursor, Effect, FeedItem, Principal};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -52,6 +52,8 @@ enum PacketOutcome {
     Consumed,
     /// The packet must be read again after the login.
     RetryAfterLogin,
+    /// The packet must be read again once the commands in progress have completed.
+    RetryWhenIdle,
 }
 
 pub(crate) struct MessagexSession {
@@ -113,6 +115,10 @@ impl MessagexSession {
         if self.start_implicit_login(&envelope, out) {
             return Ok(PacketOutcome::RetryAfterLogin);
         }
+        // Subscriptions bypass the order of requests, so TOPIC_SUBSCRIBE runs alone.
+        if envelope.command.op == Op::TopicSubscribe && !self.handler.in_progress.is_empty() {
+            return Ok(PacketOutcome::RetryWhenIdle);
+        }
         if let Err(failure) = self.command(&envelope, out) {
             put_failure(Some(request_id), &failure, out);
         }
@@ -173,7 +179,10 @@ impl MessagexSession {
         }
         let payload = Payload::parse(self.handler.dialect.fields(envelope.command), envelope.payload)?;
         match op {
-            Op::Ping => put_success(request_id, out, &pong_json()),
+            Op::Ping => {
+                put_success(request_id, out, &pong_json());
+                out.request_feed_positions();
+            }
             Op::Auth => self.auth(request_id, &payload, self.has_greeted && envelope.name == "AUTH", out)?,
             Op::Disconnect => {
                 self.state = State::Draining { disconnect_id: Some(Arc::from(request_id)), since: None };
@@ -223,7 +232,8 @@ impl MessagexSession {
 
     fn is_idle(&self, now: Duration) -> bool {
         let idle = self.settings.idle_close;
-        !idle.is_zero() && self.handler.consumers.is_empty() && now.saturating_sub(self.last_input) >= idle
+        let is_receiving = !self.handler.consumers.is_empty() || !self.handler.topics.is_empty();
+        !idle.is_zero() && !is_receiving && now.saturating_sub(self.last_input) >= idle
     }
 }
 
@@ -246,7 +256,9 @@ impl Session for MessagexSession {
                 State::LoggingIn(_) => return Ok(Progress { consumed, need: 0 }),
                 State::AwaitingAuth | State::Open => {}
             }
-            if self.handler.in_progress.len() >= COMMANDS_IN_PROGRESS_MAX {
+            if self.handler.in_progress.len() >= COMMANDS_IN_PROGRESS_MAX
+                || self.handler.topics.starting.is_some()
+            {
                 return Ok(Progress { consumed, need: 0 });
             }
             match next_packet(input.get(consumed..).unwrap_or_default()) {
@@ -254,6 +266,7 @@ impl Session for MessagexSession {
                     match self.handle_packet(payload, out)? {
                         PacketOutcome::Consumed => consumed += bytes,
                         PacketOutcome::RetryAfterLogin => {}
+                        PacketOutcome::RetryWhenIdle => return Ok(Progress { consumed, need: 0 }),
                     }
                 }
                 Ok(ParsedPacket::Partial { need }) => return Ok(Progress { consumed, need }),
@@ -263,6 +276,10 @@ impl Session for MessagexSession {
                 }
             }
         }
+    }
+
+    fn authenticated(&mut self, principal: &Principal) {
+        self.handler.principal = Some(principal.clone());
     }
 
     fn logged_in(
@@ -279,6 +296,7 @@ impl Session for MessagexSession {
             Ok(welcome) => {
                 self.state = State::Open;
                 self.handler.user = welcome.user.clone();
+                self.handler.vhost = welcome.vhost.clone();
                 self.handler.return_events = self.return_events;
                 if let Some(request_id) = request_id {
                     let mut response = welcome_json(&welcome);
@@ -330,11 +348,25 @@ impl Session for MessagexSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
+        if self.handler.topic_item(consumer, item, out) {
+            return Ok(true);
+        }
         Ok(match item {
             FeedItem::Event(event) => self.handler.stream_event(consumer, event, out),
             // The client can detect the gap from the offsets.
             FeedItem::Lost { .. } => true,
         })
+    }
+
+    fn feed_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Outbound) {
+        // The response to DISCONNECT is the last packet.
+        if !matches!(self.state, State::Closed) {
+            self.handler.topic_position(consumer, cursor, out);
+        }
+    }
+
+    fn subscriptions_max(&self) -> usize {
+        self.handler.topics.feeds_max()
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
@@ -359,6 +391,7 @@ impl Session for MessagexSession {
             }
             State::AwaitingAuth | State::LoggingIn(_) | State::Open | State::Closed => {}
         }
+        out.request_feed_positions();
         if self.is_idle(now) {
             out.close(1000, "idle");
             self.state = State::Closed;

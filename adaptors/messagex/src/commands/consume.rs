@@ -21,7 +21,7 @@ use crate::schema::{Key, Payload};
 const POOL: PoolId = PoolId(0);
 
 /// Reads `accept` from the payload or, as in AMQP, from the consumer's arguments.
-fn parse_accept(payload: &Payload<'_>) -> Result<Accept, Failure> {
+pub(super) fn parse_accept(payload: &Payload<'_>) -> Result<Accept, Failure> {
     let parse = |text: &str| {
         text.parse().map_err(|error: InvalidAccept| Failure::new(Code::ValidationError, error.to_string()))
     };

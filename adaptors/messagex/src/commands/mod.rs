@@ -11,6 +11,8 @@ mod session;
 mod settle;
 mod stream;
 mod table;
+mod topic;
+mod topic_options;
 
 pub(crate) use exchange::exchange_json;
 pub(crate) use publish::Publication;
@@ -57,6 +59,9 @@ pub(crate) enum Op {
     Recover,
     Reject,
     Stats,
+    TopicPublish,
+    TopicSubscribe,
+    TopicUnsubscribe,
 }
 
 /// The context of one command.
@@ -84,6 +89,9 @@ impl Handler {
             Op::Consume => self.consume(call),
             Op::Cancel => self.cancel(call),
             Op::Qos => self.qos(call),
+            Op::TopicPublish => self.topic_publish(call),
+            Op::TopicSubscribe => self.topic_subscribe(call),
+            Op::TopicUnsubscribe => self.topic_unsubscribe(call),
             Op::QueueDeclare => self.queue_declare(call),
             Op::QueueDelete => self.queue_delete(call),
             Op::QueuePurge => self.queue_purge(call),

@@ -1,9 +1,9 @@
-//! Handles PUBLISH. Its response is the publisher confirm.
+//! Handles PUBLISH and TOPIC_PUBLISH. The response is the publisher confirm.
 
 use std::cell::Cell;
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{Answer, BrokerError, Name, Publish, Reply, Request};
+use framegate_broker::{AMQ_TOPIC, Answer, BrokerError, Name, Publish, Reply, Request};
 use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
@@ -12,7 +12,7 @@ use super::{Call, Dialect};
 use crate::adaptor::{Incoming, PublishContext};
 use crate::codec::{put_event, put_failure, put_success};
 use crate::errors::{Code, Failure};
-use crate::handler::Handler;
+use crate::handler::{Handler, UnexpectedReply};
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::pending::Continuation;
 use crate::schema::{Key, Payload};
@@ -41,10 +41,40 @@ struct Confirm<'a> {
     routed_queues: Option<u32>,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TopicConfirm<'a> {
+    message_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+}
+
 impl Handler {
     pub(super) fn publish(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
-        let payload = call.payload;
-        let (exchange, key) = self.destination(payload)?;
+        let (exchange, key) = self.destination(call.payload)?;
+        let (publish, message_id) = self.decode(call.payload, exchange.clone(), key.clone())?;
+        let publication = Publication {
+            message_id,
+            sdk_exchange: (self.dialect == Dialect::Sdk).then(|| exchange.clone()),
+            mandatory: publish.mandatory.then(|| Box::new((exchange, key))),
+            was_returned: false,
+        };
+        self.request(call, Request::Publish(publish), Continuation::Published(publication));
+        Ok(())
+    }
+
+    pub(super) fn topic_publish(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+        let topic = cached_name(&mut self.last_key, call.payload.text_or_empty(Key::Topic))?;
+        let (mut publish, message_id) = self.decode(call.payload, Name::from_static(AMQ_TOPIC), topic)?;
+        publish.create_topic = true;
+        self.request(call, Request::Publish(publish), Continuation::TopicPublished(message_id));
+        Ok(())
+    }
+
+    /// Converts a command's message, and returns it with its id.
+    fn decode(&self, payload: &Payload<'_>, exchange: Name, key: Name) -> Result<(Publish, String), Failure> {
         let body = payload.raw(Key::Body).unwrap_or("null");
         let (properties, headers) =
             (payload.raw(Key::Properties).unwrap_or("{}"), payload.raw(Key::Headers).unwrap_or("{}"));
@@ -68,28 +98,16 @@ impl Handler {
             user_id: Cell::default(),
         };
         let inbound = incoming.decode_with(&*self.adaptor, &context)?;
-        let message_id = context.message_id.take();
         let user_id = context.user_id.take();
-        let mandatory = payload.flag(Key::Mandatory);
         let publish = Publish {
-            mandatory,
+            mandatory: payload.flag(Key::Mandatory),
             answer: Answer::Reply,
-            persistent: inbound.persistent,
-            priority: inbound.priority,
-            ttl_ms: inbound.ttl_ms,
             delay_ms: payload.integer(Key::Delay).and_then(|ms| u64::try_from(ms).ok()).unwrap_or_default(),
             // The envelope records `userId` only if it matches the authenticated user.
             publisher: Some(&self.user).filter(|user| user_id.as_deref() == Some(user.as_str())).cloned(),
-            ..Publish::new(exchange.clone(), key.clone(), inbound.frame)
+            ..inbound.into_publish(exchange, key)
         };
-        let publication = Publication {
-            message_id,
-            sdk_exchange: (self.dialect == Dialect::Sdk).then(|| exchange.clone()),
-            mandatory: mandatory.then(|| Box::new((exchange, key))),
-            was_returned: false,
-        };
-        self.request(call, Request::Publish(publish), Continuation::Published(publication));
-        Ok(())
+        Ok((publish, context.message_id.take()))
     }
 
     /// Returns the exchange and routing key. `queueName` selects the default exchange.
@@ -149,6 +167,19 @@ impl Handler {
             routed_queues: exchange_name.map(|_| published.queues),
         };
         put_success(request_id, out, &confirm);
+    }
+
+    pub(crate) fn topic_published(
+        request_id: &str,
+        message_id: &str,
+        reply: &Reply,
+        out: &mut Outbound,
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Published(published) = reply else { return Err(UnexpectedReply) };
+        let offset = published.offset.map(|offset| offset.0);
+        let cursor = published.cursor.map(|cursor| cursor.to_string());
+        put_success(request_id, out, &TopicConfirm { message_id, offset, cursor });
+        Ok(())
     }
 }
 

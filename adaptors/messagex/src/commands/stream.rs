@@ -158,13 +158,18 @@ impl Handler {
         out.subscribe.push((consumer, Subscribe { patterns: vec![queue], from }));
     }
 
-    /// Completes CONSUME with the result of the subscription.
+    /// Completes CONSUME or TOPIC_SUBSCRIBE with the result of the subscription.
     pub(crate) fn subscribed(
         &mut self,
         consumer: ConsumerId,
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) {
+        if self.topics.get_mut(consumer).is_some()
+            && let Some(command) = self.topics.starting.take()
+        {
+            return self.topic_subscribed(command, consumer, result, out);
+        }
         let Some(id) = self.streams.take_pending_consume(consumer) else { return };
         let result = result.map(|_| Reply::Done);
         if result.is_err() {

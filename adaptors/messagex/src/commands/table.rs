@@ -3,7 +3,7 @@
 //! The module `sdk` replaces some schemas on the connections of MessageX's own SDKs.
 
 use crate::commands::Op;
-use crate::limits::{CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PAYLOAD_BYTES_MAX};
+use crate::limits::{CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PAYLOAD_BYTES_MAX, REWIND_MAX, SLOW_EVENTS_MAX};
 use crate::schema::{Field, Key, Kind, Presence};
 
 #[derive(Debug)]
@@ -84,6 +84,20 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
             field(Key::DeliveryTags, "deliveryTags", Kind::Texts, OPTIONAL),
             field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
+        ],
+    ),
+    command(
+        Op::TopicPublish,
+        "TOPIC_PUBLISH",
+        &[],
+        &[
+            field(Key::Topic, "topic", Kind::Name, REQUIRED),
+            field(Key::Body, "body", Kind::Any, REQUIRED),
+            field(Key::Encoding, "encoding", Kind::Text(255), OPTIONAL),
+            field(Key::Properties, "properties", Kind::Object, OPTIONAL),
+            field(Key::Headers, "headers", Kind::Object, OPTIONAL),
+            field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
+            field(Key::Delay, "delay", Kind::Integer(0, DELAY_MS_MAX), OPTIONAL),
         ],
     ),
     command(
@@ -214,6 +228,27 @@ pub(crate) const COMMANDS: &[Command] = &[
         "CANCEL",
         &["UNSUBSCRIBE"],
         &[field(Key::ConsumerTag, "consumerTag", Kind::Name, REQUIRED)],
+    ),
+    command(
+        Op::TopicSubscribe,
+        "TOPIC_SUBSCRIBE",
+        &[],
+        &[
+            field(Key::Topic, "topic", Kind::Name, OPTIONAL),
+            field(Key::Topics, "topics", Kind::Texts, OPTIONAL),
+            field(Key::SubscriptionId, "subscriptionId", Kind::Name, OPTIONAL),
+            field(Key::From, "from", Kind::Name, OPTIONAL),
+            field(Key::Rewind, "rewind", Kind::Integer(0, REWIND_MAX), OPTIONAL),
+            field(Key::Accept, "accept", Kind::Name, OPTIONAL),
+            field(Key::Slow, "slow", Kind::Name, OPTIONAL),
+            field(Key::Buffer, "buffer", Kind::Integer(1, SLOW_EVENTS_MAX), OPTIONAL),
+        ],
+    ),
+    command(
+        Op::TopicUnsubscribe,
+        "TOPIC_UNSUBSCRIBE",
+        &[],
+        &[field(Key::SubscriptionId, "subscriptionId", Kind::Name, REQUIRED)],
     ),
     command(
         Op::Qos,

@@ -71,6 +71,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("cloudevents/websocket", &[Queue, Jobs, Group, NewEvents, History, Pattern], websocket),
     Consumer::new("eventmesh/tcp", &[Group, NewEvents], eventmesh),
     Consumer::new("lines/tcp", &[Queue, Jobs, NewEvents, Pattern], lines),
+    Consumer::new("messagex/topic", &[NewEvents, History, Pattern], messagex_topic),
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
     Consumer::new("stomp/tcp", &[Queue, Jobs, NewEvents, Pattern], stomp),
 ];
@@ -180,6 +181,18 @@ fn eventmesh(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Re
         let push = client.push();
         ids.push(Id::of_delivery(&push.body.to_string()));
         client.ack(&push);
+    }))
+}
+
+fn messagex_topic(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
+    let request = json!({"topic": name, "from": if source == History { "earliest" } else { "latest" }});
+    let mut client = login.messagex();
+    client.call("TOPIC_SUBSCRIBE", request).map_err(|failure| format!("{failure:?}"))?;
+    Ok(Box::new(move |ids| {
+        let mut events = std::iter::repeat_with(|| client.event());
+        let event = events.find(|event| event["event"] != "TOPIC_POSITION").expect("an event");
+        assert_eq!(event["event"], "TOPIC_MESSAGE", "{event}");
+        ids.push(Id::of_delivery(&event.to_string()));
     }))
 }
 

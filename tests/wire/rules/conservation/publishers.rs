@@ -45,6 +45,7 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("eventmesh/http", &[Topic], &[Topic], eventmesh_http),
     Publisher::new("eventmesh/tcp", &[Topic], &[Topic], eventmesh_tcp),
     Publisher::new("lines/tcp", ANY, &[Queue, Topic], lines),
+    Publisher::new("messagex/topic", &[Topic], &[Topic], messagex_topic),
     Publisher::new("messagex/tcp", ANY, &[], messagex),
     Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
 ];
@@ -117,6 +118,11 @@ fn eventmesh_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal>
     let message = json!({"topic": place.name, "properties": {}, "headers": {}, "body": id.body()});
     let reply = login.eventmesh("pub").call("ASYNC_MESSAGE_TO_SERVER", &message);
     accepted_if(reply.code() == 0, reply)
+}
+
+fn messagex_topic(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let message = json!({"topic": place.name, "body": id.body()});
+    login.messagex().call("TOPIC_PUBLISH", message).map(drop).map_err(|failure| format!("{failure:?}"))
 }
 
 fn messagex(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

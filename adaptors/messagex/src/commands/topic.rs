@@ -1,0 +1,164 @@
+//! Handles TOPIC_SUBSCRIBE and TOPIC_UNSUBSCRIBE, and writes the events of subscriptions.
+
+use bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::{Egress, Held, Outbound, Subscribed};
+use framegate_broker::{
+    BrokerError, ConnectionEvent, ConsumerId, Cursor, FeedEvent, FeedItem, Request, RequestId, Subscribe,
+};
+use serde_json::json;
+
+use super::Call;
+use super::consume::parse_accept;
+use super::topic_options::{parse_patterns, parse_slow_consumer_policy, parse_start};
+use crate::codec::{begin_event, put_event, put_failure, put_success};
+use crate::delivery::{Conversion, put_message};
+use crate::errors::{Code, Failure, truncated};
+use crate::handler::Handler;
+use crate::json::{self, Object};
+use crate::limits::{PATTERN_BYTES, PATTERNS_MAX, PATTERNS_UNCHARGED};
+use crate::pending::Continuation;
+use crate::schema::Key;
+use crate::topics::Subscription;
+
+impl Handler {
+    pub(super) fn topic_subscribe(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+        let payload = call.payload;
+        let patterns = parse_patterns(payload)?;
+        let from = parse_start(payload, &patterns)?;
+        let (accept, slow) = (parse_accept(payload)?, parse_slow_consumer_policy(payload)?);
+        let id = match payload.text(Key::SubscriptionId) {
+            Some(id) if self.topics.find(id).is_some() => {
+                let message = format!("Subscription '{id}' exists on this connection");
+                return Err(Failure::new(Code::ConsumerExists, message));
+            }
+            Some(id) => id.into(),
+            None => self.topics.generate_id().into(),
+        };
+        if let Some(principal) = &self.principal {
+            // The broker would accept a pattern that can never deliver anything to this user.
+            principal.check_patterns(&patterns, &self.vhost)?;
+        }
+        let _memory = self.charge_patterns(patterns.len(), call.out)?;
+        let subscription = Subscription { id, patterns: patterns.len(), accept, slow, sent: None, _memory };
+        let consumer = self.topics.add(subscription).ok_or_else(|| {
+            Failure::new(Code::RateLimited, "This connection has used up its consumer numbers; open another")
+        })?;
+        self.topics.starting = Some(self.in_progress.add(call.request_id, Continuation::Subscribing));
+        call.out.subscribe.push((consumer, Subscribe { patterns, from }));
+        Ok(())
+    }
+
+    fn charge_patterns(&self, count: usize, out: &Outbound) -> Result<Held, BrokerError> {
+        let (total, mut memory) = (self.topics.patterns() + count, Held::default());
+        if total > PATTERNS_MAX {
+            return Err(BrokerError::Limit {
+                what: "topic patterns per connection",
+                max: PATTERNS_MAX as u64,
+            });
+        }
+        if total > PATTERNS_UNCHARGED {
+            out.hold(&mut memory, count.min(total - PATTERNS_UNCHARGED) * PATTERN_BYTES)?;
+        }
+        Ok(memory)
+    }
+
+    /// Completes TOPIC_SUBSCRIBE, whose broker request has the id `command`.
+    pub(super) fn topic_subscribed(
+        &mut self,
+        command: RequestId,
+        consumer: ConsumerId,
+        result: Result<Subscribed, BrokerError>,
+        out: &mut Outbound,
+    ) {
+        let (Some(command), Some(subscription)) =
+            (self.in_progress.take(command), self.topics.get_mut(consumer))
+        else {
+            return;
+        };
+        match result {
+            Ok(Subscribed { cursor, exact }) => {
+                subscription.sent = Some(cursor);
+                out.slow.push((consumer, subscription.slow));
+                let response = json!({"subscriptionId": &*subscription.id, "cursor": cursor.to_string(), "lost": !exact});
+                put_success(&command.request_id, out, &response);
+            }
+            Err(error) => {
+                self.topics.remove(consumer);
+                put_failure(Some(&command.request_id), &error.into(), out);
+            }
+        }
+    }
+
+    pub(super) fn topic_unsubscribe(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
+        let id = call.payload.text_or_empty(Key::SubscriptionId);
+        let consumer = self.topics.find(id).ok_or_else(|| {
+            let message = format!("Subscription '{}' does not exist on this connection", truncated(id));
+            Failure::new(Code::ConsumerNotFound, message)
+        })?;
+        self.topics.remove(consumer);
+        call.out.unsubscribe.push(consumer);
+        put_success(call.request_id, call.out, &json!({"subscriptionId": id}));
+        Ok(())
+    }
+
+    /// Writes an item of a topic subscription. Returns `false` if `consumer` is not such a subscription.
+    pub(crate) fn topic_item(&mut self, consumer: ConsumerId, item: &FeedItem, out: &mut Outbound) -> bool {
+        let Some(subscription) = self.topics.get_mut(consumer) else { return false };
+        let event = match item {
+            FeedItem::Event(event) => event,
+            FeedItem::Lost { resumed_from, .. } => {
+                put_loss(subscription, *resumed_from, "GAP", out);
+                return true;
+            }
+        };
+        let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
+        let message = Egress { envelope, frame, origin, headers: &self.headers };
+        let conversion =
+            Conversion { adaptor: &*self.adaptor, converter: &self.converter, accept: subscription.accept };
+        let begin = |out: &mut Outbound| {
+            let packet = begin_event("TOPIC_MESSAGE", out);
+            let mut object = Object::begin(out.buffer());
+            object.field("subscriptionId", &*subscription.id);
+            object.field("topic", event.topic.as_str());
+            object.field("cursor", &format_args!("{}", event.cursor));
+            packet
+        };
+        if put_message(message, &conversion, begin, |tail| put_tail(tail, event), &mut self.format, out)
+            .is_ok()
+        {
+            subscription.sent = Some(event.cursor);
+        } else {
+            put_loss(subscription, event.cursor, "UNDELIVERABLE", out);
+            let skipped = ConnectionEvent::EventSkipped { topic: event.topic.clone() };
+            out.request(self.in_progress.untracked(), Request::Report(skipped));
+        }
+        true
+    }
+
+    /// Sends a subscription's position if it has advanced past events that the client did not get.
+    pub(crate) fn topic_position(&mut self, consumer: ConsumerId, cursor: Cursor, out: &mut Outbound) {
+        if let Some(subscription) = self.topics.get_mut(consumer)
+            && subscription.sent.is_some_and(|sent| cursor.position > sent.position)
+        {
+            subscription.sent = Some(cursor);
+            let position = json!({"subscriptionId": &*subscription.id, "cursor": cursor.to_string()});
+            put_event("TOPIC_POSITION", out, &position);
+        }
+    }
+}
+
+fn put_loss(subscription: &mut Subscription, cursor: Cursor, reason: &str, out: &mut Outbound) {
+    subscription.sent = Some(cursor);
+    let loss = json!({"subscriptionId": &*subscription.id, "cursor": cursor.to_string(), "reason": reason});
+    put_event("TOPIC_LOST", out, &loss);
+}
+
+fn put_tail(tail: &mut BytesMut, event: &FeedEvent) {
+    tail.put_slice(b",\"timestamp\":");
+    json::put(tail, &event.envelope.time_ms);
+    if let Some((_, offset)) = event.kept {
+        tail.put_slice(b",\"offset\":");
+        json::put(tail, &offset.0);
+    }
+    tail.put_slice(b"}}");
+}

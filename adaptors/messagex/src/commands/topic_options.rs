@@ -1,0 +1,68 @@
+//! Parses the options of TOPIC_SUBSCRIBE, which have the names and values of SSE's parameters.
+
+use framegate_broker::feed::From as Start;
+use framegate_broker::{Cursor, Name, Offset, SlowConsumerPolicy};
+
+use crate::errors::{Failure, truncated};
+use crate::limits::{PATTERNS_PER_SUBSCRIPTION_MAX, SLOW_EVENTS_DEFAULT};
+use crate::schema::{Key, Payload};
+
+pub(super) fn parse_patterns(payload: &Payload<'_>) -> Result<Vec<Name>, Failure> {
+    match (payload.text(Key::Topic), payload.texts(Key::Topics)) {
+        (Some(topic), None) => Ok(vec![Name::declared(topic)?]),
+        (None, Some(topics)) if topics.len() > PATTERNS_PER_SUBSCRIPTION_MAX => {
+            let (max, count) = (PATTERNS_PER_SUBSCRIPTION_MAX, topics.len());
+            Err(Failure::field("topics", format_args!("must have at most {max} items, not {count}")))
+        }
+        (None, Some(topics)) => topics.iter().map(|topic| Ok(Name::declared(topic)?)).collect(),
+        (Some(_), Some(_)) => Err(Failure::field("topics", "excludes 'topic'")),
+        (None, None) => Err(payload.missing(Key::Topic)),
+    }
+}
+
+/// Parses `from` and `rewind`. `from` takes precedence, so that a client resumes by adding a cursor.
+pub(super) fn parse_start(payload: &Payload<'_>, patterns: &[Name]) -> Result<Start, Failure> {
+    let Some(text) = payload.text(Key::From) else {
+        return Ok(count(payload, Key::Rewind).map_or(Start::Latest, Start::Last));
+    };
+    match parse_position(text) {
+        Some(Start::Offset(_)) if !matches!(patterns, [topic] if !topic.contains(['*', '#'])) => {
+            Err(Failure::field("from", format_args!("can be '{text}' only for one topic without wildcards")))
+        }
+        Some(start) => Ok(start),
+        None => {
+            let expected = "latest, earliest, last_per_topic, a cursor, offset:N or an RFC 3339 time";
+            Err(Failure::field("from", format_args!("must be {expected}, not '{}'", truncated(text))))
+        }
+    }
+}
+
+fn parse_position(text: &str) -> Option<Start> {
+    Some(match (text, text.strip_prefix("offset:")) {
+        ("latest", _) => Start::Latest,
+        ("earliest", _) => Start::Earliest,
+        ("last_per_topic", _) => Start::last_per_topic(),
+        (_, Some(offset)) => Start::Offset(Offset(offset.parse().ok()?)),
+        _ if text.parse::<Cursor>().is_ok() => Start::After(text.to_owned()),
+        _ => Start::Time(u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).unwrap_or(0)),
+    })
+}
+
+pub(super) fn parse_slow_consumer_policy(payload: &Payload<'_>) -> Result<SlowConsumerPolicy, Failure> {
+    match (payload.text(Key::Slow), count(payload, Key::Buffer)) {
+        (Some("drop_oldest"), buffer) => {
+            Ok(SlowConsumerPolicy::DropsOldest(buffer.unwrap_or(SLOW_EVENTS_DEFAULT)))
+        }
+        (_, Some(_)) => Err(Failure::field("buffer", "requires 'slow' to be drop_oldest")),
+        (None | Some("disconnect"), None) => Ok(SlowConsumerPolicy::Waits),
+        (Some("latest_only"), None) => Ok(SlowConsumerPolicy::LatestOnly),
+        (Some(other), None) => {
+            let expected = "disconnect, drop_oldest or latest_only";
+            Err(Failure::field("slow", format_args!("must be {expected}, not '{}'", truncated(other))))
+        }
+    }
+}
+
+fn count(payload: &Payload<'_>, key: Key) -> Option<u32> {
+    payload.integer(key).and_then(|count| u32::try_from(count).ok())
+}
