@@ -10,6 +10,8 @@
 //! type   i integer, b boolean; attributes that are not listed are text
 //! ```
 
+use std::borrow::Cow;
+
 use framegate_adaptor_api::payload::MediaClass;
 
 use super::model::{Data, Event, Scalar};
@@ -61,19 +63,15 @@ impl<'a> Hints<'a> {
 }
 
 /// Encodes the hints for an event, or returns `None` if it needs none.
-pub(crate) fn write(event: &Event) -> Option<String> {
-    let mut text = String::new();
-    let class = event.content_type().map(MediaClass::of);
-    match (&event.data, class) {
-        (Data::Absent, _) => {}
-        (Data::Json(_), None) => text.push('j'),
-        (Data::Binary(_), None) => text.push('b'),
-        (Data::Text(_), Some(MediaClass::Text)) => {}
-        (Data::Text(_), _) => text.push('t'),
-        (Data::Json(_) | Data::Binary(_), Some(_)) => {}
-    }
+pub(crate) fn write(event: &Event) -> Option<Cow<'static, str>> {
+    let mut text = Cow::from(match (&event.data, event.content_type()) {
+        (Data::Json(_), None) => "j",
+        (Data::Binary(_), None) => "b",
+        (Data::Text(_), media_type) if media_type.map(MediaClass::of) != Some(MediaClass::Text) => "t",
+        _ => "",
+    });
     if !matches!(event.data, Data::Absent) && event.data.bytes().is_empty() {
-        text.push('e');
+        text.to_mut().push('e');
     }
     for attribute in event.attributes.iter() {
         let letter = match attribute.scalar {
@@ -81,6 +79,7 @@ pub(crate) fn write(event: &Event) -> Option<String> {
             Scalar::Integer => 'i',
             Scalar::Boolean => 'b',
         };
+        let text = text.to_mut();
         text.push(';');
         text.push(letter);
         text.push_str(attribute.name);

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::fmt::Write as _;
 use std::iter::once;
 
 use bytes::{Bytes, BytesMut};
@@ -20,6 +21,9 @@ use crate::limits::STREAM_COALESCE_BYTES;
 
 /// The keep-alive comment. It has no trailing blank line, because some clients would report an empty message.
 pub(super) const HEARTBEAT: &[u8] = b": heartbeat\n";
+
+/// Enough for any cursor.
+const CURSOR_BYTES: usize = 32;
 
 /// Event names that only the server may use: control messages, and what `EventSource` fires itself.
 const RESERVED_NAMES: [&str; 3] = [CONTROL_NAME, "error", "open"];
@@ -51,7 +55,10 @@ impl Format {
         };
         event.encoded(cache_key, |event| {
             codec.counters.sse_encoded.add(1);
-            let (id, name) = (event.cursor.to_string(), self.name(&event.frame, codec));
+            let mut id = String::with_capacity(CURSOR_BYTES);
+            // Writing to memory cannot fail.
+            let _ = write!(id, "{}", event.cursor);
+            let name = self.name(&event.frame, codec);
             let encoded = if self.is_bare {
                 BareData::new(&codec.to_event(&event.frame)).map(|BareData { chunks, is_json }| {
                     builder(is_json, &id, name.as_deref()).encode(&chunks.collect::<Vec<_>>().concat())

@@ -41,8 +41,10 @@ impl<'a> Event<'a> {
     /// Encodes the event into a new buffer.
     #[must_use]
     pub fn encode(self, data: &[u8]) -> Bytes {
-        let fields = self.id.map_or(0, str::len) + self.name.map_or(0, str::len);
-        let mut out = Vec::with_capacity("id: \nevent: \ndata: \n\n".len() + fields + data.len());
+        // The size is usually exact, which saves `Bytes` an allocation.
+        let id = self.id.map_or(0, |id| "id: \n".len() + id.len());
+        let name = self.name.map_or(0, |name| "event: \n".len() + name.len());
+        let mut out = Vec::with_capacity(id + name + "data: \n\n".len() + data.len());
         self.put(&mut out, data);
         out.into()
     }
@@ -104,6 +106,10 @@ fn put_data(out: &mut impl BufMut, data: &[u8], is_json: bool) {
 }
 
 fn put_lines(out: &mut impl BufMut, mut rest: &[u8]) {
+    // `contains` checks many bytes at once, and most data has a single line.
+    if !rest.contains(&b'\n') && !rest.contains(&b'\r') {
+        return out.put_slice(rest);
+    }
     while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
         let (line, tail) = rest.split_at(end);
         out.put_slice(line);
