@@ -51,10 +51,14 @@ impl OpenBlock {
         written
     }
 
-    /// Encodes any other record. If that writes `frame`, updates the record's body location and returns it.
+    /// Encodes a record. If that writes `frame`, updates the record's body location and returns it.
     pub(super) fn push(&mut self, record: &mut Record, frame: Option<&Frame>, state: &State) -> Option<Body> {
-        debug_assert!(!matches!(record, Record::Enqueue { .. }), "messages go through `push_enqueue`");
         let (next, name) = match record {
+            Record::Enqueue { queue, seq, envelope, body } => {
+                let written = self.push_enqueue((*queue, *seq), envelope, *body, frame, state);
+                *body = written.unwrap_or(*body);
+                return written;
+            }
             Record::Append { topic, .. } => omitted_fields(
                 self.topics.insert(*topic),
                 state.topic(*topic).map(|topic| (topic.entries.next(), topic.spec.name.as_str())),

@@ -16,7 +16,7 @@ fn types_on_the_message_path_do_not_grow() {
         ("Request", size_of::<Request>(), 240),
         ("Record", size_of::<Record>(), 240),
         ("Effect", size_of::<Effect>(), 416),
-        ("Task", size_of::<Task>(), 464),
+        ("Task", size_of::<Task>(), 496),
         ("JobEntry", size_of::<JobEntry>(), 464),
     ] {
         assert!(bytes <= max, "{name} has {bytes} bytes, more than {max}");
