@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use framegate_broker::Name;
+use framegate_broker::lock::LockExt as _;
 
 use crate::commands::Op;
 
@@ -101,15 +102,12 @@ impl Histogram {
 impl Metrics {
     /// Returns the number of registered and of enabled webhooks in all vhosts.
     pub(crate) fn webhook_counts(&self) -> (usize, usize) {
-        let vhosts = self.webhooks.lock().unwrap_or_else(PoisonError::into_inner);
+        let vhosts = self.webhooks.locked();
         vhosts.values().fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
     }
 
     pub(crate) fn set_webhook_counts(&self, vhost: &Name, registered: usize, enabled: usize) {
-        self.webhooks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(vhost.clone(), (registered, enabled));
+        self.webhooks.locked().insert(vhost.clone(), (registered, enabled));
     }
 
     /// Records the latency of a completed command.

@@ -1,10 +1,11 @@
 //! State shared by the TCP and HTTP listeners of a vhost.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use framegate_adaptor_api::{HttpContext, ServerState};
 use framegate_broker::Name;
+use framegate_broker::lock::LockExt as _;
 
 use crate::events::Hub;
 use crate::metrics::Metrics;
@@ -24,7 +25,7 @@ impl Services {
     /// Returns the services of a vhost, creating them on first use.
     pub(crate) fn get(state: &ServerState, vhost: &Name) -> Arc<Self> {
         let vhosts = state.get::<Vhosts>();
-        let mut vhosts = vhosts.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut vhosts = vhosts.0.locked();
         Arc::clone(vhosts.entry(vhost.clone()).or_insert_with(|| {
             let hub = Arc::new(Hub::new(vhost.clone()));
             Arc::new(Self { metrics: state.get(), hub, webhooks: Webhooks::default() })

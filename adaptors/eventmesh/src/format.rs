@@ -4,8 +4,9 @@
 //! or else the configured format, or else the format in which the message was published.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use framegate_broker::lock::LockExt as _;
 use framegate_frame::{Frame, names};
 
 use crate::adaptor;
@@ -85,7 +86,7 @@ impl FormatHints {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

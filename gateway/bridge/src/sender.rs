@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use framegate_broker::BrokerError;
 use framegate_broker::external::{
     EngineFailure, ExternalMessage, ExternalPosition, SendCallback, TopicSink, parent_topic,
 };
+use framegate_broker::lock::LockExt as _;
 use framegate_engine::{EngineError, Record, RecordPosition, TopicInfo};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -229,7 +230,7 @@ impl Sender {
     }
 
     fn new_topics(&self) -> MutexGuard<'_, HashMap<String, TopicState>> {
-        self.0.new_topics.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.new_topics.locked()
     }
 }
 

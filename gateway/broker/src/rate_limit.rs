@@ -3,8 +3,10 @@
 //! The limiters do not read a clock. Callers pass `now` as the time elapsed since any fixed instant.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
+
+use crate::lock::LockExt as _;
 
 /// A limiter that allows an initial burst and then replenishes permits at a constant rate.
 ///
@@ -96,7 +98,7 @@ impl KeyedRateLimiter {
     ///
     /// A full table evicts its idle keys. If there are none, new keys are rejected.
     pub fn try_acquire(&self, key: &str, per_second: u64, now: Duration) -> bool {
-        let mut limiters = self.limiters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limiters = self.limiters.locked();
         if let Some(limiter) = limiters.get_mut(key) {
             return limiter.try_acquire(1, now);
         }

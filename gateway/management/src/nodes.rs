@@ -4,9 +4,10 @@
 //! cluster also reports its status to shard 0.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
@@ -24,13 +25,13 @@ struct Reports(Mutex<BTreeMap<String, (Instant, Node)>>);
 
 impl Reports {
     fn insert(&self, node: Node, now: Instant) {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.locked();
         reports.retain(|_, (received, _)| now - *received < REPORT_LIFETIME);
         reports.insert(node.name.clone(), (now, node));
     }
 
     fn current(&self, now: Instant) -> Vec<Node> {
-        let reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.0.locked();
         let current = reports.values().filter(|(received, _)| now - *received < REPORT_LIFETIME);
         current.map(|(_, node)| node.clone()).collect()
     }

@@ -1,8 +1,9 @@
 //! The in-memory table of registered agents and their heartbeats.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use framegate_broker::lock::LockExt as _;
 use tokio::time::Instant;
 
 use super::Agent;
@@ -72,7 +73,7 @@ impl AgentRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

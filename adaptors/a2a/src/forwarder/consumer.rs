@@ -1,10 +1,11 @@
 //! Runs one queue consumer per remote agent, and one Tokio task per request in flight.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess, Sink};
 use framegate_adaptor_api::{HttpContext, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Delivery, Effect, Lease, Name, Outcome, Position, Publish,
     Request, RequestId, Seq, Settle,
@@ -31,7 +32,7 @@ pub(crate) struct Forwarders(Mutex<HashMap<String, watch::Sender<()>>>);
 impl Forwarders {
     /// Replaces or removes an agent's forwarder.
     pub(crate) fn set(&self, name: &str, forwarder: Option<Forwarder>) {
-        let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = self.0.locked();
         running.remove(name);
         if let Some(forwarder) = forwarder {
             let (stop_sender, stop) = watch::channel(());

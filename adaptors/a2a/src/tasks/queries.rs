@@ -1,8 +1,9 @@
 //! Correlates `GetTask` and `CancelTask` requests with their replies. Queries do not survive a restart.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use framegate_broker::lock::LockExt as _;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -31,6 +32,6 @@ impl PendingQueries {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, oneshot::Sender<ReplyContent>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }

@@ -6,8 +6,9 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
 use serde_json::Value;
 use uuid::Uuid;
@@ -121,7 +122,7 @@ impl TaskTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.locked()
     }
 
     /// Creates a task for a message, or continues the task that the message names.

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use framegate_adaptor_api::ServerState;
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{LimitRefusals, Name};
 use framegate_management::identity::Identity;
 
@@ -29,7 +30,7 @@ impl Permit {
     pub(super) fn for_channel(state: &ServerState, user: &Name, method: MethodId) -> Result<Self, Failure> {
         let max = Identity::of(state).and_then(|identity| identity.directory().user(user)?.max_channels);
         let usage = state.get::<Usage>();
-        let mut counts = usage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = usage.0.locked();
         let used = counts.get(user).copied().unwrap_or(0);
         if let Some(max) = max.filter(|max| used >= *max) {
             drop(counts);
@@ -48,7 +49,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.usage.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.usage.0.locked();
         if let Entry::Occupied(mut used) = counts.entry(self.user.clone()) {
             *used.get_mut() -= 1;
             if *used.get() == 0 {

@@ -1,7 +1,9 @@
 //! The process-wide view of protocol counters.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use framegate_broker::lock::LockExt as _;
 
 use crate::plugin::counters::{process_counters, state_counters};
 use crate::plugin::state::{ServerState, WeakServerState};
@@ -11,7 +13,7 @@ use crate::plugin::state::{ServerState, WeakServerState};
 static SERVERS: Mutex<Vec<WeakServerState>> = Mutex::new(Vec::new());
 
 pub(crate) fn register_server(state: &ServerState) {
-    let mut servers = SERVERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut servers = SERVERS.locked();
     servers.retain(|server| server.upgrade().is_some());
     servers.push(state.downgrade());
 }
@@ -22,9 +24,7 @@ pub(crate) fn register_server(state: &ServerState) {
 pub fn counters() -> Vec<(&'static str, &'static str, u64)> {
     // Start with an empty state, so that every counter is listed even if no server is running.
     let mut states = vec![ServerState::default()];
-    states.extend(
-        SERVERS.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(WeakServerState::upgrade),
-    );
+    states.extend(SERVERS.locked().iter().filter_map(WeakServerState::upgrade));
     let mut totals = BTreeMap::new();
     for (protocol, name, value) in states.iter().flat_map(state_counters).chain(process_counters()) {
         *totals.entry((protocol, name)).or_default() += value;

@@ -1,9 +1,10 @@
 //! The state that a connection's task shares with the registry.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{ConnectionId, Name, Principal};
 use tokio::sync::oneshot;
 
@@ -61,7 +62,7 @@ impl Entry {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     pub(super) fn status(&self) -> ConnectionStatus {

@@ -1,8 +1,9 @@
 //! Logs the events of connections at a bounded rate, so that clients cannot flood the log.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::rate_limit::RateLimiter;
 use tokio::time::Instant;
 use tracing::Level;
@@ -54,7 +55,7 @@ impl LogLimit {
     }
 
     fn acquire_at(&self, now: Duration) -> Option<u64> {
-        let (limiter, suppressed) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (limiter, suppressed) = &mut *self.state.locked();
         if limiter.try_acquire(1, now) {
             return Some(std::mem::take(suppressed));
         }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, LimitRefusals, Name, Principal};
 use tokio::time::{Instant, timeout_at};
 
@@ -196,7 +197,7 @@ impl Connections {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.locked()
     }
 }
 

@@ -1,12 +1,13 @@
 //! Ties the body of an event stream to its registration, so that other tasks can close or renew it.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use axum::http::Response;
 use bytes::Bytes;
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Principal, Revocation};
 use http_body::Frame;
 
@@ -146,7 +147,7 @@ impl OpenStream {
     }
 
     fn lock(&self) -> MutexGuard<'_, StreamState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

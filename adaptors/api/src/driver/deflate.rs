@@ -3,10 +3,11 @@
 //! Each message is compressed on its own, so an idle connection holds no compression state.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
+use framegate_broker::lock::LockExt as _;
 use tungstenite::Error;
 use tungstenite::error::CapacityError;
 
@@ -54,7 +55,7 @@ impl Compressors {
         if message.len() < COMPRESSED_BYTES_MIN {
             return None;
         }
-        let idle = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = || self.0.locked();
         let reused = idle().pop();
         let mut compressor = reused.unwrap_or_else(|| Compress::new(Compression::fast(), false));
         let mut output = Vec::with_capacity(message.len());

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Wake, Waker};
 
 use framegate_broker::ConsumerId;
+use framegate_broker::lock::LockExt as _;
 use futures_util::task::AtomicWaker;
 
 /// The subscriptions to poll, in the order of their wake-ups.
@@ -35,7 +36,7 @@ impl WokenFeeds {
     }
 
     fn queue(&self) -> MutexGuard<'_, VecDeque<ConsumerId>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.locked()
     }
 }
 

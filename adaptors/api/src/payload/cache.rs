@@ -3,9 +3,10 @@
 //! An entry lives only while a consumer holds its bytes, so the cache needs no size limit or eviction.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use bytes::Bytes;
+use framegate_broker::lock::LockExt as _;
 use framegate_frame::{Frame, Limits};
 
 /// The smallest frame whose conversion is shared. Smaller ones are converted for each consumer, without
@@ -78,7 +79,7 @@ impl ConversionCache {
 
     fn entry(&self, source: &Bytes, conversion: Conversion) -> Arc<Entry> {
         let key = (source.as_ptr().addr(), source.len(), conversion);
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.locked();
         entries.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             entries.retain(|_, entry| entry.strong_count() > 0);
             let entry = Arc::new(Entry { _source: source.clone(), result: OnceLock::new() });

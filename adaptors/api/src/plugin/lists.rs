@@ -1,9 +1,10 @@
 //! The rows that protocols contribute to lists of the admin API, such as their webhooks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use framegate_broker::Name;
+use framegate_broker::lock::LockExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
@@ -32,14 +33,14 @@ impl StatusLists {
     }
 
     fn insert(&self, vhost: &Name, list: &'static str, protocol: &'static str, provider: Provider) {
-        let mut providers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut providers = self.0.locked();
         providers.insert((vhost.clone(), list, protocol), provider);
     }
 
     /// Returns the rows of all protocols. The caller is responsible for authorization.
     pub async fn read(&self, vhost: &Name, list: &str) -> Vec<Value> {
         let providers: Vec<Provider> = {
-            let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let all = self.0.locked();
             let selected = all.iter().filter(|(key, _)| key.0 == *vhost && key.1 == list);
             selected.map(|(_, provider)| Arc::clone(provider)).collect()
         };

@@ -1,8 +1,9 @@
 //! State that all listeners of one vhost share.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use framegate_broker::Name;
+use framegate_broker::lock::LockExt as _;
 
 use crate::http::client::HttpContext;
 
@@ -24,7 +25,7 @@ impl<T> PerVhost<T> {
     /// Returns the value for the context's server and vhost, calling `init` if there is none.
     pub fn of(&self, context: &HttpContext, init: impl FnOnce() -> Arc<T>) -> Arc<T> {
         let server = Arc::downgrade(&context.listeners);
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.locked();
         entries.retain(|(_, _, value)| value.strong_count() > 0);
         let existing =
             entries.iter().find(|(owner, vhost, _)| owner.ptr_eq(&server) && *vhost == context.vhost);

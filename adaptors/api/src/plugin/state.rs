@@ -3,7 +3,9 @@
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use framegate_broker::lock::LockExt as _;
 
 use crate::time::SteadyClock;
 
@@ -66,7 +68,7 @@ impl ServerState {
     }
 
     fn slot<T: Send + Sync + 'static>(&self) -> Arc<OnceLock<Arc<T>>> {
-        let mut values = self.0.values.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut values = self.0.values.locked();
         let existing = values.get(&TypeId::of::<T>()).and_then(|slot| Arc::clone(slot).downcast().ok());
         existing.unwrap_or_else(|| {
             let slot = Arc::new(OnceLock::new());
@@ -85,7 +87,7 @@ impl ServerState {
     #[must_use]
     pub fn should_warn(&self, scope: &'static str, name: &str) -> bool {
         let name = truncate(name);
-        let mut warnings = self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.0.warnings.locked();
         let names = warnings.entry(scope).or_default();
         names.len() < WARNINGS_MAX && !names.contains(name) && names.insert(name.to_owned())
     }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use framegate_broker::lock::LockExt as _;
 use serde_json::{Map, Value};
 
 type ViewFuture = Pin<Box<dyn Future<Output = Value> + Send>>;
@@ -21,12 +22,12 @@ impl Views {
         T: Future<Output = Value> + Send + 'static,
     {
         let provider: Provider = Arc::new(move || Box::pin(provider()));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(protocol, provider);
+        self.0.locked().insert(protocol, provider);
     }
 
     /// Calls every provider, and returns an object keyed by protocol.
     pub async fn read(&self) -> Value {
-        let providers = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let providers = self.0.locked().clone();
         let mut views = Map::new();
         for (protocol, provider) in providers {
             views.insert(protocol.to_owned(), provider().await);

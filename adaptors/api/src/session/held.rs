@@ -1,8 +1,9 @@
 //! Charges what a session keeps for its client, such as an open transaction, to the memory budget.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, Name, Publish, PublishCheck};
 
 use super::budget::{Hold, UnfinishedBudget};
@@ -57,7 +58,7 @@ impl Account {
     }
 
     fn hold(&self) -> MutexGuard<'_, Hold> {
-        self.hold.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hold.locked()
     }
 }
 

@@ -1,11 +1,12 @@
 //! The outbound HTTP/1.1 client. It follows no redirects and ignores proxy environment variables.
 
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
 use bytes::Bytes;
+use framegate_broker::lock::LockExt as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client, ResponseFuture};
@@ -47,7 +48,7 @@ impl ConnectionPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Arc<Connector>, PooledClient)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

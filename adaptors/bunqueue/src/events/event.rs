@@ -1,9 +1,10 @@
 //! A dashboard event. Each wire format is encoded once and shared by all subscribers.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 use framegate_adaptor_api::http::sse;
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Access, Kind, Name, Principal};
 use serde_json::{Value, json};
 
@@ -56,7 +57,7 @@ impl DashboardEvent {
     /// Returns a job event in the format of the TCP protocol. The hub clears it when newer events need the
     /// memory.
     pub(crate) fn raw(&self) -> MutexGuard<'_, Option<String>> {
-        self.raw.lock().unwrap_or_else(PoisonError::into_inner)
+        self.raw.locked()
     }
 
     pub(crate) fn is_job_event(&self) -> bool {

@@ -2,9 +2,10 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use framegate_adaptor_api::{HttpContext, now_ms, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, Name};
 use serde_json::Value;
 use tokio::sync::{Notify, broadcast, watch};
@@ -164,7 +165,7 @@ impl Hub {
     /// Asks the watcher to check whether a limit caused an empty pull.
     pub(crate) fn on_empty_pull(&self, queue: &str) {
         if let (true, Ok(queue)) = (self.is_active(), Name::job_queue(queue)) {
-            self.empty_pulls.lock().unwrap_or_else(PoisonError::into_inner).insert(queue);
+            self.empty_pulls.locked().insert(queue);
             self.wake.notify_one();
         }
     }
@@ -199,7 +200,7 @@ impl Hub {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HubState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Background task that turns a vhost's job events and periodic statistics into dashboard events.
 
 use std::collections::HashSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use framegate_adaptor_api::{Client, HttpContext, now_ms};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     BrokerError, Effect, JobEvent, JobEventKind, JobReply, JobRequest, JobWatch, Name, Principal, Reply,
     Request, RequestId,
@@ -106,7 +107,7 @@ impl Watcher<'_> {
                     }
                 }
                 () = self.hub.wake.notified() => {
-                    let mut empty_pulls = self.hub.empty_pulls.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut empty_pulls = self.hub.empty_pulls.locked();
                     self.empty_pulls.extend(empty_pulls.drain());
                 }
                 () = sleep_until(deadline), if has_changes => {

@@ -1,8 +1,9 @@
 //! Bounds the memory of large HTTP responses across all connections of a server.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use framegate_broker::lock::LockExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::{HTTP_QUERIES_MAX, HTTP_RESPONSE_BYTES_MAX, LARGE_RESPONSE_BYTES};
@@ -43,7 +44,7 @@ impl ResponseBudget {
         if body.len() < LARGE_RESPONSE_BYTES {
             return Some(body.into());
         }
-        let mut bodies = self.bodies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bodies = self.bodies.locked();
         bodies.retain(|other| other.strong_count() > 0);
         let mut total = body.len();
         for other in bodies.iter().filter_map(Weak::upgrade) {

@@ -1,11 +1,12 @@
 //! Formats job events for webhooks and delivers them, with one task per webhook.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use framegate_adaptor_api::webhook::{Endpoint, Payload, RetryPolicy, Signature, Verdict};
 use framegate_adaptor_api::{now_ms, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{JobEvent, JobEventKind};
 use futures_util::stream::{self, StreamExt as _};
 use serde_json::json;
@@ -166,7 +167,7 @@ impl Target {
     }
 
     fn stats(&self) -> MutexGuard<'_, DeliveryStats> {
-        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stats.locked()
     }
 }
 

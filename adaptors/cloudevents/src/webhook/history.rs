@@ -1,8 +1,9 @@
 //! The in-memory log of a subscription's recent delivery attempts.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use framegate_broker::lock::LockExt as _;
 use serde_json::{Value, json};
 
 use crate::event::format_time;
@@ -29,7 +30,7 @@ pub(crate) struct History(Mutex<VecDeque<Attempt>>);
 
 impl History {
     pub(crate) fn push(&self, attempt: Attempt) {
-        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempts = self.0.locked();
         if attempts.len() == WEBHOOK_HISTORY_MAX {
             attempts.pop_front();
         }
@@ -38,14 +39,14 @@ impl History {
 
     /// Returns why the latest attempt failed, if it did.
     pub(crate) fn last_error(&self) -> Option<String> {
-        let attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let attempts = self.0.locked();
         let failed = attempts.back().filter(|attempt| attempt.outcome != "delivered")?;
         Some(failed.response.clone().map_or_else(|error| error, |status| format!("HTTP status {status}")))
     }
 
     /// Returns the attempts, newest first.
     pub(crate) fn json(&self) -> Value {
-        let attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let attempts = self.0.locked();
         let rendered = attempts.iter().rev().map(|attempt| {
             let mut rendered = json!({
                 "id": attempt.id, "events": attempt.events, "attempt": attempt.number, "time": format_time(attempt.at_ms),

@@ -1,10 +1,11 @@
 //! The webhook subscriptions of one vhost. A change is stored before it takes effect.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_adaptor_api::webhook::{WebhookStatus, owner_is_authorized};
 use framegate_adaptor_api::{HttpContext, StatusLists, now_ms, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
 use serde_json::{Value, json};
@@ -262,7 +263,7 @@ impl Webhooks {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.locked()
     }
 }
 

@@ -1,11 +1,12 @@
 //! Checks the signature and the topic's rate limit before an event is published over HTTP.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use aws_lc_rs::hmac;
 use axum::http::StatusCode;
 use framegate_adaptor_api::rate_limit::RateLimiter;
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
 use framegate_frame::{Frame, names};
 use tokio::time::Instant;
@@ -81,7 +82,7 @@ impl Guard {
     }
 
     fn limiters(&self) -> MutexGuard<'_, HashMap<String, RateLimiter>> {
-        self.limiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.limiters.locked()
     }
 }
 

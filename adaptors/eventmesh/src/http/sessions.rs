@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -17,6 +17,7 @@ use framegate_adaptor_api::connections::Transport;
 use framegate_adaptor_api::http::sse;
 use framegate_adaptor_api::{Client, task};
 use framegate_broker::feed::From;
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Access, BrokerError, FeedItem, Kind, Name, Publish, Subscribe, Subscription};
 use futures_util::stream::unfold;
 use serde::Deserialize;
@@ -49,7 +50,7 @@ pub(crate) struct Sessions {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.locked()
 }
 
 impl Sessions {

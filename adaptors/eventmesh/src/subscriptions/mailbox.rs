@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use framegate_adaptor_api::{HttpContext, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -30,7 +31,7 @@ pub(crate) struct Mailbox {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.locked()
 }
 
 impl Mailbox {

@@ -1,10 +1,11 @@
 //! Remembers where the replies of HTTP clients must go.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 use framegate_broker::Name;
+use framegate_broker::lock::LockExt as _;
 use framegate_frame::{Frame, names};
 
 use crate::limits::{REPLY_ROUTE_STALE, REPLY_ROUTES_MAX};
@@ -57,7 +58,7 @@ impl ReplyRoutes {
     }
 
     pub(crate) fn put(&self, correlation: &str, queue: Name, now: Instant) {
-        let mut routes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.0.locked();
         routes.remove(correlation, &queue);
         while let Some((oldest, since)) = routes.find(correlation).first().cloned()
             && now.duration_since(since) >= REPLY_ROUTE_STALE
@@ -74,7 +75,7 @@ impl ReplyRoutes {
     }
 
     pub(crate) fn remove(&self, correlation: &str, queue: &Name) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(correlation, queue);
+        self.0.locked().remove(correlation, queue);
     }
 
     /// Takes the only route that matches a reply.
@@ -83,7 +84,7 @@ impl ReplyRoutes {
         correlation: &str,
         reply_to: Option<&str>,
     ) -> Result<Option<Name>, AmbiguousReply> {
-        let mut routes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.0.locked();
         let mut matches = routes
             .find(correlation)
             .iter()

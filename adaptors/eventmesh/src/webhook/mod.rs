@@ -5,12 +5,13 @@
 mod delivery;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
 use framegate_adaptor_api::{Client, HttpContext, ServerState, StatusLists, inventory, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
 };
@@ -128,7 +129,7 @@ pub(crate) struct Webhooks {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.locked()
 }
 
 impl Webhooks {

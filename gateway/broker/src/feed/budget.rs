@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::watch::Watch;
+use crate::lock::LockExt as _;
 use crate::types::feed_event::FeedEvent;
 use crate::types::ids::WatchId;
 
@@ -66,7 +67,7 @@ impl RingBudget {
 
     /// The lock may be taken while a watch is locked, but not the other way round.
     pub(super) fn rings(&self) -> MutexGuard<'_, BTreeMap<u64, WatchId>> {
-        self.rings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rings.locked()
     }
 }
 

@@ -5,13 +5,14 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use tokio::sync::Notify;
 
 use super::waiters::Wakers;
 use super::watch::Watch;
+use crate::lock::LockExt as _;
 
 /// The number of waiters up to which the caller wakes them directly, which takes about 5 µs.
 const DIRECT_MAX: usize = 64;
@@ -71,7 +72,7 @@ impl Hub {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.locked()
     }
 
     /// Queues a watch. Returns `false` if no task is running the hub.

@@ -4,12 +4,13 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_storage::Lsn;
 
 use super::authorizer::TopicAuthorizer;
 use super::plan::Plan;
+use crate::lock::LockExt as _;
 use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
@@ -33,7 +34,7 @@ pub(crate) struct PageQuery {
 
 impl PageQuery {
     pub(crate) fn plan(&self) -> MutexGuard<'_, Option<Plan>> {
-        self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plan.locked()
     }
 }
 

@@ -3,7 +3,7 @@
 //! The shard pushes events and wakes subscribers once per pass. A watch never waits for a subscriber and
 //! never reads the store.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use framegate_storage::Lsn;
@@ -12,6 +12,7 @@ use super::budget::RingBudget;
 use super::hub::Queued;
 use super::ring::Ring;
 use super::waiters::{Waiters, Wakers};
+use crate::lock::LockExt as _;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 
@@ -74,7 +75,7 @@ impl Watch {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     fn wake_with(&self, take: fn(&mut Waiters, &mut Wakers)) {

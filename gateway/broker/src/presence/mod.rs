@@ -18,8 +18,10 @@ pub use watcher::PresenceWatcher;
 pub(crate) use attendance::Attendance;
 pub(crate) use rooms::Registry;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use crate::lock::LockExt as _;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.locked()
 }

@@ -8,12 +8,13 @@
 //! with the previous block.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use framegate_storage::{Lsn, Report};
 
 use crate::limits::{INLINE_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX};
+use crate::lock::LockExt as _;
 use crate::shard::command::{Command, CommandSender, RoutedPublish, Task};
 
 /// When a call that can be batched must be handled.
@@ -143,7 +144,7 @@ impl Batcher {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 }
 

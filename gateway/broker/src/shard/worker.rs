@@ -2,8 +2,10 @@
 
 use std::io;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+
+use crate::lock::LockExt as _;
 
 /// Threads that process tasks from one channel. Dropping the pool finishes the tasks and joins the threads.
 pub(crate) struct WorkerPool<T> {
@@ -21,7 +23,7 @@ impl<T: Send + 'static> WorkerPool<T> {
             let (receiver, mut handler) = (Arc::clone(&receiver), handler.clone());
             threads.push(std::thread::Builder::new().name(name.to_owned()).spawn(move || {
                 // The closure releases the lock before the task runs.
-                let next = || receiver.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                let next = || receiver.locked().recv();
                 while let Ok(task) = next() {
                     handler(task);
                 }

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use super::ObjectKind;
+use crate::lock::LockExt as _;
 use crate::types::name::Name;
 
 /// A vhost, and a queue or topic in it.
@@ -53,6 +54,6 @@ impl ArgumentRecords {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<ObjectKey, ArgumentRecord>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.locked()
     }
 }

@@ -1,8 +1,9 @@
 //! The policies in force, and the objects that they apply to. Only the shard changes them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use crate::lock::LockExt as _;
 use crate::types::definition::TopicSpec;
 use crate::types::name::Name;
 use crate::types::policy::{PolicySet, Selection};
@@ -79,6 +80,6 @@ impl PolicyTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, VhostEntry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }

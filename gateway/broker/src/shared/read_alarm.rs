@@ -3,8 +3,9 @@
 //! An unreadable message is kept, and its queue, group or subscription pauses there and retries.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use crate::lock::LockExt as _;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::kv::ScopedKey;
 
@@ -28,11 +29,11 @@ pub(crate) struct ReadAlarm {
 
 impl ReadAlarm {
     fn failures(&self) -> MutexGuard<'_, HashMap<BodySource, u64>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.locked()
     }
 
     fn keys(&self) -> MutexGuard<'_, HashSet<ScopedKey>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.locked()
     }
 
     /// Returns the number of queues, groups, topics and plugin keys with an unreadable body.

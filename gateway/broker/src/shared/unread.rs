@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use framegate_frame::{Frame, Limits};
 use framegate_storage::BodyRef;
 
+use crate::lock::LockExt as _;
 use crate::types::error::BrokerError;
 
 /// The smallest frame that is charged on its own.
@@ -101,7 +102,7 @@ impl UnreadBudget {
     }
 
     fn frames(&self) -> MutexGuard<'_, Frames> {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
+        self.frames.locked()
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use framegate_frame::{Frame, Limits};
 use smallvec::SmallVec;
 
+use crate::lock::LockExt as _;
 use crate::types::cursor::Cursor;
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
@@ -85,7 +86,7 @@ impl FeedEvent {
     ///
     /// `format` must identify the format and every option that affects the output.
     pub fn encoded(&self, format: &'static str, encode: impl FnOnce(&Self) -> Bytes) -> Bytes {
-        let mut encodings = self.encodings.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut encodings = self.encodings.locked();
         if let Some((_, bytes)) = encodings.iter().find(|(name, _)| *name == format) {
             return bytes.clone();
         }

@@ -1,9 +1,10 @@
 //! Counts and logs the requests and logins that a limit refuses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use crate::lock::LockExt as _;
 use crate::types::error::BrokerError;
 
 /// The shortest time between two log lines about one limit.
@@ -47,6 +48,6 @@ impl LimitRefusals {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Tally>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }

@@ -1,9 +1,10 @@
 //! Topic permissions: restrictions on the routing keys that a user may use with an exchange.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use regex_lite::Regex;
 
+use crate::lock::LockExt as _;
 use crate::types::error::Access;
 use crate::types::name::Name;
 use crate::types::name_pattern::NamePattern;
@@ -72,7 +73,7 @@ impl TopicGrant {
     /// Like `allows`, with the variables expanded for a user and vhost.
     pub(super) fn allows_user(&self, user: &str, vhost: &str, access: Access, key: Option<&str>) -> bool {
         let Some(expansions) = &self.expansions else { return self.allows(access, key) };
-        let mut expansions = expansions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut expansions = expansions.locked();
         let keys = match expansions.iter().find(|known| *known.user == *user && *known.vhost == *vhost) {
             Some(known) => known.keys.clone(),
             None => {

@@ -4,9 +4,10 @@ mod series;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Name, TransferPath};
 
 use self::series::Series;
@@ -140,7 +141,7 @@ impl HistoryTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

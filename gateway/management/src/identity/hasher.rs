@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
 use framegate_adaptor_api::{LoginError, task};
 use framegate_broker::BrokerError;
+use framegate_broker::lock::LockExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
@@ -153,7 +154,7 @@ impl NameQueues {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, (Turn, usize)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

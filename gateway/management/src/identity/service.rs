@@ -1,12 +1,13 @@
 //! The identity service of a node: the current directory, and the path of a change to shard 0.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::{ServerState, now_ms, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, BrokerError, KvReplica, Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -305,11 +306,11 @@ impl Identity {
     }
 
     fn served(&self) -> MutexGuard<'_, Option<ServedVhosts>> {
-        self.served.lock().unwrap_or_else(PoisonError::into_inner)
+        self.served.locked()
     }
 
     fn store(&self) -> MutexGuard<'_, Option<Broker>> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store.locked()
     }
 }
 

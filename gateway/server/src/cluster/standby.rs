@@ -1,9 +1,10 @@
 //! The standby's role: follows a shard's log, and claims the shard when it becomes vacant.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, Follower, KvReplica, StartError};
 use framegate_storage::{Owner, ShardStore, StoreError};
 use tokio::sync::watch;
@@ -83,7 +84,7 @@ impl Standby {
 
     fn read_identity(&self, follower: &Follower) -> Result<(), StartError> {
         let Some(replica) = &self.identity else { return Ok(()) };
-        let mut replica = replica.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replica = replica.locked();
         match read_from(follower, &mut replica, self.node.users.identity()) {
             // The owner has moved a value and purged its old place since the replay.
             Err(StartError::Store(error @ StoreError::NotFound { .. })) => {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use framegate_adaptor_api::UNFINISHED_BYTES_MAX;
-use framegate_broker::routes::RouteSpec;
 use framegate_broker::limits::PACING_LATENCY_MS;
+use framegate_broker::routes::RouteSpec;
 use framegate_broker::{Limits, Name};
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
+use framegate_broker::lock::LockExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -267,12 +268,12 @@ struct Handover(Mutex<Option<Response<Body>>>);
 impl Handover {
     /// Stores the response and never completes, so hyper writes nothing before it is dropped.
     async fn put(&self, response: Response<Body>) -> Result<Response<Body>, Infallible> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
+        *self.0.locked() = Some(response);
         std::future::pending().await
     }
 
     fn take(&self) -> Option<Response<Body>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.locked().take()
     }
 }
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use axum::body::{Bytes, HttpBody};
+use framegate_broker::lock::LockExt as _;
 use hyper::body::{Frame, Incoming, SizeHint};
 
 /// Decides when hyper sees end of input on one connection. Clones share their state.
@@ -49,7 +50,7 @@ impl State {
 
 impl HalfClose {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Starts hiding end of input for a new request, and wraps its body.

@@ -3,13 +3,14 @@
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use framegate_adaptor_api::http::DirectRoute;
+use framegate_broker::lock::LockExt as _;
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -84,13 +85,13 @@ pub(super) struct SpareTimer(Mutex<Option<Pin<Box<Sleep>>>>);
 
 impl SpareTimer {
     pub(super) fn take(&self, deadline: Instant) -> Pin<Box<Sleep>> {
-        let spare = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let spare = self.0.locked().take();
         let Some(mut timer) = spare else { return Box::pin(sleep_until(deadline)) };
         timer.as_mut().reset(deadline);
         timer
     }
 
     pub(super) fn put(&self, timer: Pin<Box<Sleep>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(timer);
+        *self.0.locked() = Some(timer);
     }
 }

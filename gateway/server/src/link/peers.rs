@@ -1,7 +1,9 @@
 //! Compares this node's settings with those of the standbys that are linked to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use framegate_broker::lock::LockExt as _;
 
 use super::fingerprint::Fingerprint;
 use super::{LinkError, Preamble};
@@ -100,7 +102,7 @@ impl Peers {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

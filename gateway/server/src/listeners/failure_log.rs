@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use tokio::time::Instant;
 
 /// The minimum interval between warnings, so that clients cannot flood the log.
@@ -19,7 +20,7 @@ impl FailureLog {
     /// Warns about invalid input, which needs a configuration change. Other failures are routine, because
     /// health checks cause them.
     pub(super) fn report(&self, context: fmt::Arguments<'_>, error: &io::Error) {
-        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_warning = self.last_warning.locked();
         if error.kind() == io::ErrorKind::InvalidData
             && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
         {

@@ -1,9 +1,10 @@
 //! Limits and counts the connections of all listeners, and keeps some of them free of subscribers.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::stats::ListenerStats;
@@ -133,7 +134,7 @@ impl ConnectionSlot {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.locked()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Threads that read bodies from the store, so that the shard never blocks on the disk.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::{io, mem};
 
 use framegate_frame::{Frame, Limits};
@@ -11,6 +11,7 @@ use super::frames::Frames;
 use super::read_ahead::ReadBatch;
 use super::shared_buffers::SharedBuffers;
 use crate::feed::Page;
+use crate::lock::LockExt as _;
 use crate::shard::command::{Command, CommandSender, FetchedBody, JobHead, KvRead, PageRequest};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::ShardLog;
@@ -194,7 +195,7 @@ impl ReaderPool {
 
     /// Takes the page requests that could not be read, so that they can be retried.
     pub(crate) fn take_failed_pages(&self) -> Vec<PageRequest> {
-        mem::take(&mut self.reader.failed_pages.lock().unwrap_or_else(PoisonError::into_inner))
+        mem::take(&mut self.reader.failed_pages.locked())
     }
 
     pub(super) fn drop_in_background(&self, frames: Frames) {
@@ -313,11 +314,11 @@ impl Reader {
         if let Err(error) = large.try_for_each(|body| self.shared.unread.check(body.len as usize, Some(body)))
         {
             self.shared.refusals.observe(&error);
-            return self.failed_pages.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+            return self.failed_pages.locked().push(request);
         }
         let ReadEvents { events, skipped, failed_at } = self.read_events(read.events);
         if events.is_empty() && !skipped {
-            return self.failed_pages.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+            return self.failed_pages.locked().push(request);
         }
         let mut page = Page { events, ..read.page };
         if let Some((_, position)) = failed_at {

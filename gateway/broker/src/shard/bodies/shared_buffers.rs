@@ -1,10 +1,12 @@
 //! Lets the readers of a large body share one buffer, so that slow clients do not each hold a copy.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use framegate_storage::BodyRef;
+
+use crate::lock::LockExt as _;
 
 /// Smaller bodies are not worth a lock and an allocation.
 const SHARED_BYTES_MIN: usize = 256 * 1024;
@@ -19,7 +21,7 @@ impl SharedBuffers {
         if body.len() < SHARED_BYTES_MIN {
             return body;
         }
-        let mut buffers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffers = self.0.locked();
         if let Some(buffer) = buffers.get(&location).and_then(Weak::upgrade) {
             return Bytes::from_owner(Buffer(buffer));
         }

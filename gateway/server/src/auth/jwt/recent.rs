@@ -2,8 +2,9 @@
 //! the permissions of a JWT user who owns a webhook.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Principal};
 
@@ -67,6 +68,6 @@ impl RecentLogins {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }

@@ -1,9 +1,10 @@
 //! Caches verified tokens by their text, so that a repeated login checks no signature and parses no claims.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use framegate_broker::Principal;
+use framegate_broker::lock::LockExt as _;
 use framegate_management::identity::{Directory, Identity};
 
 use super::JwtSettings;
@@ -102,7 +103,7 @@ impl VerifiedTokens {
 
     fn lock(&self, hash: u64) -> MutexGuard<'_, Vec<Entry>> {
         let sets = self.sets.get_or_init(|| (0..SETS).map(|_| Mutex::default()).collect());
-        sets[hash as usize % SETS].lock().unwrap_or_else(PoisonError::into_inner)
+        sets[hash as usize % SETS].locked()
     }
 }
 

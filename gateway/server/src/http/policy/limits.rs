@@ -2,7 +2,7 @@
 //! concurrent subscribers. Once established, an event stream, WebSocket or long poll no longer counts as a request.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use axum::response::Response;
 use framegate_adaptor_api::http::{LongPollLimit, with_decompression, with_long_poll_limit, with_timer};
 use framegate_adaptor_api::problem;
 use framegate_broker::BrokerError;
+use framegate_broker::lock::LockExt as _;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http_body_util::Limited;
@@ -155,7 +156,7 @@ enum Stage {
 
 impl Admission {
     fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stage.locked()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Logs and counts the origins that a listener refuses. A page sees only a network error, so the log is where
 //! its developer finds the cause.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use framegate_broker::lock::LockExt as _;
 use tokio::time::Instant;
 
 use crate::listeners::ListenerStats;
@@ -53,7 +54,7 @@ impl OriginLog {
     }
 
     fn is_due(&self, message: &str, now: Instant) -> bool {
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.locked();
         recent.retain(|(at, _)| now.duration_since(*at) < INTERVAL);
         let is_due = recent.len() < MESSAGES_MAX && recent.iter().all(|(_, logged)| logged != message);
         if is_due {
