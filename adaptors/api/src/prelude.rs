@@ -6,6 +6,7 @@ pub use crate::{Credentials, register_protocol};
 
 // For a `Session` and its adaptor.
 pub use crate::broker::{Effect, Name, Reply, Request, RequestId};
+pub use crate::store::StoreBatch;
 pub use crate::{
     AdaptError, AdaptorPlugin, DefaultListener, Egress, FrameAdaptor, Inbound, Login, LoginError, Mount,
     Outbound, Progress, ProtocolPlugin, Session, SessionContext, SessionError, Welcome, WireMessage, WireRef,

@@ -16,16 +16,6 @@ pub struct Bundled {
 
 inventory::collect!(Bundled);
 
-/// Like `inventory::submit!`, but an outside plugin can replace the descriptor if this is the package
-/// `framegate-NAME` of the protocol `NAME`. In any other package, the two are the same.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! submit_bundled {
-    ($descriptor:expr) => {
-        $crate::inventory::submit! { $crate::host::Bundled::new(env!("CARGO_PKG_NAME"), &$descriptor) }
-    };
-}
-
 impl Bundled {
     #[must_use]
     pub const fn new(package: &'static str, descriptor: &'static (dyn Any + Sync)) -> Self {

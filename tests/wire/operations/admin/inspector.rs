@@ -68,7 +68,10 @@ fn inspection_is_bounded_and_changes_nothing() {
     // The reply proves that the broker has handled the publish.
     client.declare("barrier");
 
-    let inspection = inspect(&admin, "/queues/q");
+    let mut inspection = inspect(&admin, "/queues/q");
+    // Each adaptor adds a part, and the bound is for those of the product.
+    let deliveries = inspection["deliveries"].as_array_mut().expect("deliveries");
+    deliveries.retain(|delivery| !harness::lines::EXAMPLES.iter().any(|name| delivery["adaptor"] == *name));
     let data = &inspection["frame"]["data"];
     assert_eq!([&data["bytes"], &data["truncated"]], [&json!(90_000), &json!(true)]);
     assert_eq!(data["text"], "€".repeat(16 * 1024 / 3));
