@@ -96,7 +96,7 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     match options.peer.as_deref() {
         None => {}
         Some("bunqueue") if install_dir().is_some() => {
-            servers.extend([ON_DISK, IN_MEMORY].map(ServerKind::Bunqueue))
+            servers.extend([ON_DISK, IN_MEMORY].map(ServerKind::Bunqueue));
         }
         Some("bunqueue") => {
             return Err(io::Error::other(

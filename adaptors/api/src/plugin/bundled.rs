@@ -12,14 +12,45 @@ use super::registry::{AdaptorPlugin, DefaultListener, ProtocolPlugin};
 pub struct Bundled {
     package: &'static str,
     descriptor: &'static (dyn Any + Sync),
+    is_copy: fn(&dyn Any) -> bool,
 }
 
 inventory::collect!(Bundled);
 
+/// A name whose address no string literal shares, because its padding is not valid UTF-8.
+#[doc(hidden)]
+pub struct CopyName {
+    bytes: [u8; 64],
+    len: usize,
+}
+
+impl CopyName {
+    #[must_use]
+    pub const fn new(name: &str) -> Self {
+        let mut bytes = [0xff; 64];
+        bytes.split_at_mut(name.len()).0.copy_from_slice(name.as_bytes());
+        Self { bytes, len: name.len() }
+    }
+
+    #[must_use]
+    pub const fn as_str(&self) -> &str {
+        match std::str::from_utf8(self.bytes.split_at(self.len).0) {
+            Ok(name) => name,
+            Err(_) => "",
+        }
+    }
+}
+
 impl Bundled {
     #[must_use]
     pub const fn new(package: &'static str, descriptor: &'static (dyn Any + Sync)) -> Self {
-        Self { package, descriptor }
+        Self { package, descriptor, is_copy: |_| false }
+    }
+
+    /// Sets the test for the unwrapped copy of the descriptor, which the registry ignores.
+    #[must_use]
+    pub const fn with_copy(self, is_copy: fn(&dyn Any) -> bool) -> Self {
+        Self { is_copy, ..self }
     }
 
     /// Returns whether the descriptors of `package` are in effect.
@@ -37,6 +68,15 @@ fn wrapped<T: Any>() -> impl Iterator<Item = (&'static str, &'static T)> {
     })
 }
 
+fn is_copy(descriptor: &dyn Any) -> bool {
+    inventory::iter::<Bundled>.into_iter().any(|entry| (entry.is_copy)(descriptor))
+}
+
+/// Iterates over the descriptors that were submitted without a wrapper and pass `filter`.
+fn unwrapped<T: inventory::Collect>(filter: impl Fn(&T) -> bool) -> impl Iterator<Item = &'static T> {
+    inventory::iter::<T>.into_iter().filter(move |entry| filter(entry) && !is_copy(*entry))
+}
+
 fn is_bundled(package: &str, plugin: &ProtocolPlugin) -> bool {
     package.strip_prefix("framegate-") == Some(plugin.name)
 }
@@ -50,11 +90,10 @@ fn replacement(bundled: &ProtocolPlugin) -> Option<&'static str> {
         outside.name == bundled.name
             || (is_optional && outside.claims().any(|claim| bundled.claims().any(|own| own == claim)))
     };
-    let copies = wrapped().filter(|(package, plugin)| !is_bundled(package, plugin)).map(|(_, plugin)| plugin);
-    let mut protocols = inventory::iter::<ProtocolPlugin>.into_iter().chain(copies);
-    let mut adaptors = inventory::iter::<AdaptorPlugin>.into_iter().map(|adaptor| adaptor.name);
-    let protocol = protocols.find(|outside| conflicts(outside)).map(|outside| outside.name);
-    protocol.or_else(|| adaptors.find(|name| is_optional && *name == bundled.name))
+    let forks = wrapped().filter(|(package, plugin)| !is_bundled(package, plugin)).map(|(_, plugin)| plugin);
+    let protocol = unwrapped(conflicts).chain(forks.filter(|fork| conflicts(fork))).next();
+    let mut adaptors = unwrapped(|adaptor: &AdaptorPlugin| is_optional && adaptor.name == bundled.name);
+    protocol.map(|outside| outside.name).or_else(|| adaptors.next().map(|adaptor| adaptor.name))
 }
 
 /// Iterates over the descriptors of one type, without those of replaced protocols.
@@ -67,7 +106,7 @@ pub(crate) fn matching<T: inventory::Collect>(
     filter: impl Fn(&T) -> bool + Copy,
 ) -> impl Iterator<Item = &'static T> {
     let bundled = wrapped().filter(move |(package, entry)| filter(entry) && Bundled::is_active(package));
-    inventory::iter::<T>.into_iter().filter(move |entry| filter(entry)).chain(bundled.map(|(_, entry)| entry))
+    unwrapped(filter).chain(bundled.map(|(_, entry)| entry))
 }
 
 /// Returns the name of each bundled protocol that is replaced, with that of the plugin that replaces it.

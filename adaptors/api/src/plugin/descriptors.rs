@@ -6,7 +6,7 @@ use framegate_broker::HeadersFn;
 use serde_json::Value;
 
 use super::adaptor::FrameAdaptor;
-use super::bundled::registered;
+use super::bundled::matching;
 use super::registry::{AdaptorPlugin, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin, Serve};
 use crate::http::client::HttpContext;
 use crate::http::cors::check_origin;
@@ -68,12 +68,12 @@ impl ProtocolPlugin {
     /// Returns the registered protocol with this name.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
-        registered::<Self>().find(|plugin| plugin.name == name)
+        matching::<Self>(|plugin| plugin.name == name).next()
     }
 
     /// Returns the registered protocol that has the mount `name`.
     pub(crate) fn of_mount(name: &str) -> Option<&'static Self> {
-        registered::<Self>().find(|plugin| plugin.mounts.iter().any(|mount| mount.name == name))
+        matching::<Self>(|plugin| plugin.mounts.iter().any(|mount| mount.name == name)).next()
     }
 
     /// Iterates over the kind and the text of each name that no other protocol may have.
