@@ -390,6 +390,10 @@ impl Session for AmqpSession {
             self.notify_blocked(out);
         }
         self.end_call(out);
+        if out.requests.is_empty() {
+            // The driver does not take an empty list, so an idle connection would keep the reservation.
+            out.requests.shrink_to_fit();
+        }
         progress
     }
 

@@ -1,5 +1,6 @@
 //! Tests the session against a scripted broker, without sockets.
 
+mod memory;
 mod method_ids;
 mod ordering;
 mod qos;
