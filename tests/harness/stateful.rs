@@ -108,7 +108,7 @@ impl Stateful {
                 out.request(id, Request::Atomic(publishes.collect::<Option<_>>()?));
             }
             ["CONSUME", queue] => {
-                out.request(id, Request::Consume(Consume::new(CONSUMER, Name::new(queue).ok()?)))
+                out.request(id, Request::Consume(Consume::new(CONSUMER, Name::new(queue).ok()?)));
             }
             ["READY", queue] => out.request(id, Request::Query(Query::Queue(Name::new(queue).ok()?))),
             ["WILL", key] => {

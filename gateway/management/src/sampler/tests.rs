@@ -107,8 +107,10 @@ fn rate_is_the_increase_per_second_and_survives_a_redeclaration() {
     let queue = Object::Queue(name("/"), name("q"));
     let mut counts = PreviousCounts::default();
     let mut rate = |published, seconds| {
-        let sample = [(queue.clone(), Counts::published(published))].into_iter();
-        counts.update(sample, Duration::from_secs(seconds)).get(&queue).map(|rates| rates.published)
+        let after = Counts::published(published);
+        let before = counts.update(&queue, after);
+        counts.end_sample();
+        before.map(|before| Rates::between(before, after, Duration::from_secs(seconds)).published)
     };
     assert_eq!(rate(50, 5), Some(10.0));
     assert_eq!(rate(51, 3), Some(0.33));

@@ -1,6 +1,7 @@
 //! Tests of the topic stream over a channel instead of a broker.
 
 use std::pin::Pin;
+use std::task::ready;
 use std::time::Duration;
 
 use framegate_adaptor_api::Clocks;
