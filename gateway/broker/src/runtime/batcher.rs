@@ -71,7 +71,7 @@ struct State {
     is_busy: bool,
     /// The most urgent of the commands that were queued since the last turn.
     queued: Option<Urgency>,
-    /// The last LSN that the store reported as durable.
+    /// The last LSN that the store reported as durable, or the maximum once it has failed.
     durable: Lsn,
 }
 
@@ -135,6 +135,11 @@ impl Batcher {
     /// Records that the store has yet to report a block that ends at `lsn`.
     pub(super) fn note_appended(&self, lsn: Lsn) {
         self.appended.store(lsn.0, Ordering::Relaxed);
+    }
+
+    /// Records that the store will report no further block, so that later calls do not wait for one.
+    pub(super) fn note_failure(&self) {
+        self.state().durable = Lsn(u64::MAX);
     }
 
     /// Registers the batching task. Returns `None` if there already is one.

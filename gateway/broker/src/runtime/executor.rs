@@ -198,6 +198,10 @@ impl Executor {
     pub(crate) fn report(&self, report: Report) {
         let report = match report {
             Report::Durable { upto } => self.batcher.offer_report(upto),
+            Report::Failed(_) => {
+                self.batcher.note_failure();
+                Some(report)
+            }
             other => Some(other),
         };
         let Some(report) = report else { return };

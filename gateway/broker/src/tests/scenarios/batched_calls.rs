@@ -292,3 +292,17 @@ fn storage_failure_fails_the_queued_calls() {
     fixture.run_shard_thread();
     assert!(calls.iter_mut().all(|call| matches!(call.result(), Some(Err(BrokerError::StorageFailed)))));
 }
+
+#[test]
+fn call_that_is_queued_after_a_storage_failure_waits_for_no_sync() {
+    let (fixture, _subscription) = Fixture::new();
+    let mut task = BatchTask::start(&fixture);
+    let _unsynced = fixture.publish();
+    let error = StoreError::Fatal { action: "sync", path: "test".into(), detail: "injected".into() };
+    fixture.executor.report(Report::Failed(error));
+    fixture.run_shard_thread();
+    // This caller passed admission just before the failure.
+    let mut late = fixture.publish();
+    task.poll();
+    assert!(matches!(late.result(), Some(Err(BrokerError::StorageFailed))));
+}
