@@ -1,5 +1,6 @@
 //! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
-//! docs/plugins.md, the Redis example, the codec of docs/records.md, and a STOMP that replaces the bundled one.
+//! docs/plugins.md, the Redis example, the harness's plugin for the session store, the codec of docs/records.md,
+//! and a STOMP that replaces the bundled one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -126,6 +127,7 @@ fn write_external_project(project: &Path, patch: &str) {
         "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\nframegate = {{ version = \"*\", features = [\"rocketmq\"] }}\n\
          lines = {{ path = \"lines\" }}\nresp = {{ path = \"resp\" }}\n\
+         stateful = {{ path = \"stateful\" }}\n\
          my-stomp = {{ path = \"my-stomp\" }}\nmarked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
     );
     fs::create_dir_all(project.join("src")).expect("directory");
@@ -134,13 +136,17 @@ fn write_external_project(project: &Path, patch: &str) {
     let files = code_blocks("docs/plugins.md", "file");
     assert_eq!(files.len(), 3);
     for (path, text) in files {
-        let others =
-            if path == "src/main.rs" { "use {marked as _, my_stomp as _, resp as _};\n" } else { "" };
+        let others = if path == "src/main.rs" {
+            "use {marked as _, my_stomp as _, resp as _, stateful as _};\n"
+        } else {
+            ""
+        };
         fs::write(project.join(path), format!("{others}{text}")).expect("write failed");
     }
     let [(_, codec)] = &code_blocks("docs/records.md", "file")[..] else { panic!("expected one example") };
     write_crate(project, "marked", codec);
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
+    write_crate(project, "stateful", include_str!("../harness/stateful.rs"));
     write_stomp_crate(project);
     fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");
 }
