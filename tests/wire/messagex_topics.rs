@@ -1,5 +1,7 @@
 //! Publishing and subscribing to topics over the framed JSON protocol.
 
+use std::net::Shutdown;
+
 use harness::messagex::MessageX;
 use harness::sse::Sse;
 use harness::{Gateway, http};
@@ -142,6 +144,24 @@ fn pipelined_commands_subscribe_and_unsubscribe_in_order() {
         assert_eq!((&event["subscriptionId"], &event["body"]), (&json!("kept"), &json!(body)));
     }
     assert_eq!(client.fails("TOPIC_UNSUBSCRIBE", json!({"subscriptionId": "gone"})), "CONSUMER_NOT_FOUND");
+}
+
+#[test]
+fn half_closed_client_gets_the_responses_to_a_subscription_and_to_later_commands() {
+    let gateway = Gateway::start();
+    // The end of the input races with the start of the subscription.
+    for _ in 0..10 {
+        let mut client = connect(&gateway);
+        let commands = [
+            ("TOPIC_SUBSCRIBE", json!({"topic": "a.#"})),
+            ("TOPIC_PUBLISH", json!({"topic": "b", "body": 1, "persistent": false})),
+        ];
+        let ids = commands.map(|(command, payload)| client.try_send(command, payload).expect("sent"));
+        client.socket().shutdown(Shutdown::Write).expect("shut down");
+        for id in ids {
+            client.try_response(&id).expect("a response").expect("success");
+        }
+    }
 }
 
 #[test]

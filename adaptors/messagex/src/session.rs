@@ -369,6 +369,11 @@ impl Session for MessagexSession {
         self.handler.topics.feeds_max()
     }
 
+    /// Makes the driver wait for TOPIC_SUBSCRIBE and the commands behind it if the client has half-closed.
+    fn has_pending_work(&self) -> bool {
+        self.handler.topics.starting.is_some()
+    }
+
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         if std::mem::take(&mut self.received_input) {
             self.last_input = now;
