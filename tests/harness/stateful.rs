@@ -153,7 +153,7 @@ impl Session for Stateful {
             Effect::Reply(id, result) => write_line(out, format_args!("{} {}", id.0, describe(result))),
             Effect::Delivery(delivery) => {
                 if let Position::Queue(seq) = delivery.position {
-                    let body = String::from_utf8_lossy(delivery.frame.data());
+                    let body = delivery.frame.data().escape_ascii();
                     write_line(out, format_args!("MESSAGE {} {body}", seq.0));
                 }
             }

@@ -58,6 +58,7 @@ impl<'a> Client<'a> {
             "messagex" => self.messagex(name, fields),
             "stomp" => self.stomp(name, &fields),
             "lines" | "redis" => self.lines(transport, name, &fields),
+            "stateful" => self.stateful(name, &fields),
             "eventmesh" => self.eventmesh(name, &fields),
             "eventmesh-form" => self.eventmesh_form(name, &fields),
             "a2a-rpc" => {
@@ -201,6 +202,15 @@ impl<'a> Client<'a> {
             }
         }
         outcome(!is_error(&reply), reply)
+    }
+
+    /// Sends a line to the plugin in `harness/stateful.rs`, which numbers its replies.
+    fn stateful(&self, command: &str, fields: &Value) -> Outcome {
+        let mut client = Lines::open(&self.address("stateful"));
+        let login = client.call(&format!("LOGIN {} {}", self.user, self.vhost));
+        outcome(login == "1 OK", login)?;
+        let reply = client.call(&format!("{command} {}", fields["line"].as_str().unwrap_or_default()));
+        outcome(reply.starts_with("2 ") && !reply.starts_with("2 ERR"), reply)
     }
 
     fn eventmesh(&self, command: &str, body: &Value) -> Outcome {

@@ -73,6 +73,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("lines/tcp", &[Queue, Jobs, NewEvents, Pattern], lines),
     Consumer::new("messagex/topic", &[NewEvents, History, Pattern], messagex_topic),
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
+    Consumer::new("stateful/commit", &[Queue], stateful),
     Consumer::new("stomp/tcp", &[Queue, Jobs, NewEvents, Pattern], stomp),
 ];
 
@@ -224,6 +225,24 @@ fn lines(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusa
         if kind == "JOB" {
             client.write(format!("ACK {tag}\n"));
         }
+    }))
+}
+
+/// Holds a claim, and acknowledges each message in a commit that deletes the key of its publisher.
+fn stateful(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
+    let mut client = login.stateful();
+    assert_eq!(client.call(&format!("CLAIM {}/{name}", login.user)), "2 OK");
+    let reply = client.call(&format!("CONSUME {name}"));
+    accepted_if(reply == "3 OK", reply)?;
+    Ok(Box::new(move |ids| {
+        let is_confirm = |line: &str| line.split_once(' ').is_some_and(|(_, reply)| reply == "OK");
+        let line = std::iter::repeat_with(|| client.line()).find(|line| !is_confirm(line)).expect("a line");
+        let ["MESSAGE", seq, body] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
+            panic!("expected a message, got {line}")
+        };
+        let id = Id::of_delivery(body);
+        ids.push(id);
+        client.write(format!("COMMIT ack:{seq} delete:sent/{}\n", id.0));
     }))
 }
 

@@ -8,7 +8,7 @@
 //! | `CONSERVATION_SEED` | Selects the steps. The instant of a kill is not reproducible. |
 //! | `CONSERVATION_SECONDS` | Runs for this long instead of a fixed number of rounds. |
 //! | `CONSERVATION_STEPS` | Runs only these steps, separated by commas. |
-//! | `CONSERVATION_BINARY` | The server to test. It must link `docs/examples/lines.rs`. |
+//! | `CONSERVATION_BINARY` | The server to test. It must link `docs/examples/lines.rs` and `harness/stateful.rs`. |
 
 mod consumers;
 mod ledger;

@@ -47,6 +47,7 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("lines/tcp", ANY, &[Queue, Topic], lines),
     Publisher::new("messagex/topic", &[Topic], &[Topic], messagex_topic),
     Publisher::new("messagex/tcp", ANY, &[], messagex),
+    Publisher::new("stateful/commit", &[Queue, Jobs], &[], stateful),
     Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
 ];
 
@@ -134,6 +135,16 @@ fn lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let command = if place.is_topic() { "PUB" } else { "PUSH" };
     let reply = login.lines().call(&format!("{command} {} {}", place.name, id.body()));
     accepted_if(reply == "OK", reply)
+}
+
+/// Commits a key with the message, and checks that both are accepted or neither.
+fn stateful(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let mut client = login.stateful();
+    let reply = client.call(&format!("COMMIT put:sent/{}=1 send:{}={}", id.0, place.name, id.body()));
+    let is_accepted = reply == "2 OK";
+    let expected = if is_accepted { "3 VALUE 1" } else { "3 NONE" };
+    assert_eq!(client.call(&format!("GET sent/{}", id.0)), expected, "after {reply}");
+    accepted_if(is_accepted, reply)
 }
 
 fn stomp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

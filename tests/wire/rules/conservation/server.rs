@@ -45,6 +45,7 @@ anonymous_read = ["page.#"]
 [listeners]
 stomp.addr = "127.0.0.1:0"
 lines.addr = "127.0.0.1:0"
+stateful.addr = "127.0.0.1:0"
 amqp-http.addr = "127.0.0.1:0"
 "#;
 
@@ -104,6 +105,13 @@ impl Login<'_> {
     pub(super) fn lines(&self) -> Lines {
         let mut client = Lines::open(&self.gateway.address("lines"));
         client.ok(&format!("AUTH {}", self.user));
+        client
+    }
+
+    /// Connects to the plugin in `harness/stateful.rs`. Its replies are numbered, and the login has the first.
+    pub(super) fn stateful(&self) -> Lines {
+        let mut client = Lines::open(&self.gateway.address("stateful"));
+        assert_eq!(client.call(&format!("LOGIN {} /", self.user)), "1 OK");
         client
     }
 
