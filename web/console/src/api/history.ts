@@ -18,6 +18,7 @@ function merge(old: History, added: History): History {
   ];
   const names = new Set([...(old.protocols ?? []), ...(added.protocols ?? [])].map(({ name }) => name));
   return {
+    interval_ms: added.interval_ms,
     time_ms: join(old.time_ms, added.time_ms),
     ready: join(old.ready, added.ready),
     unacked: join(old.unacked, added.unacked),

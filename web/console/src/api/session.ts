@@ -27,8 +27,10 @@ export function endSession(reason?: string): void {
 
 const NOBODY: Identity = {
   name: "",
+  tags: [],
   may_monitor: false,
   may_administer: false,
+  anonymous: false,
   default_vhost: "/",
   vhosts: [],
 };

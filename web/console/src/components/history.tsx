@@ -14,7 +14,7 @@ const RANGES = [
   [60, "1 h"],
 ] as const;
 
-type Key = Exclude<keyof History, "protocols" | "time_ms">;
+type Key = Exclude<keyof History, "interval_ms" | "protocols" | "time_ms">;
 type Labels = Partial<Record<Key, string>>;
 
 interface Props {

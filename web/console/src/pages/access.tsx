@@ -44,7 +44,7 @@ export function permissionFields(existing?: Permission): Field[] {
   return [...vhostField, ...patterns];
 }
 
-export function permissionOf(values: Values, existing?: Permission): Permission {
+export function permissionOf(values: Values, existing?: Permission): Omit<Permission, "user"> {
   return {
     vhost: existing?.vhost ?? values.text("vhost"),
     configure: values.text("configure"),

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { path } from "../api/client";
 import { useResource } from "../api/resource";
-import type { Delivery, Inspection, Message, Payload } from "../api/types";
+import type { Delivery, Excerpt, Inspection, Message } from "../api/types";
 import { isJson } from "../components/form";
 import { Card, Code, type Crumb, DetailPage, type Fact, Facts } from "../components/layout";
 import { ExchangeLink, Link } from "../components/links";
@@ -30,7 +30,7 @@ function indented(text: string): string {
 
 function PayloadView(props: {
   title: string;
-  payload: Payload | null;
+  payload: Excerpt | null;
   collapsed?: boolean;
 }): JSX.Element | null {
   const { title, payload, collapsed } = props;
