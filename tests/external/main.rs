@@ -1,6 +1,6 @@
 //! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
 //! docs/plugins.md, the Redis example, the harness's plugin for the session store, the codec of docs/records.md,
-//! and a STOMP that replaces the bundled one.
+//! and a plugin of each release, which replace the bundled protocols of the same names.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,7 +10,9 @@ use std::process::{Child, Command};
 
 use framegate_adaptor_api::DefaultListener;
 use harness::lines::Lines;
+use harness::messagex::MessageX;
 use harness::peers::stomp::Stomp;
+use serde_json::json;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace root").to_owned()
@@ -77,29 +79,37 @@ fn unpack_crates(target: &Path, to: &Path) -> String {
     patch
 }
 
-/// Writes a crate whose only dependency is the adaptor API.
-fn write_crate(project: &Path, name: &str, source: &str) {
-    let manifest = format!(
+/// Writes the manifest of a crate that depends on the adaptor API and on `others`, and returns its directory.
+fn write_manifest(project: &Path, name: &str, others: &[&str]) -> PathBuf {
+    let mut manifest = format!(
         "[package]\nname = \"{name}\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n\
          [dependencies]\nframegate-adaptor-api = \"0.1\"\n"
     );
+    for other in others {
+        let (name, version) = other.split_once('@').expect("NAME@VERSION");
+        writeln!(manifest, "{name} = {{ version = \"{version}\", default-features = false }}")
+            .expect("write failed");
+    }
     let directory = project.join(name);
     fs::create_dir_all(directory.join("src")).expect("directory");
     fs::write(directory.join("Cargo.toml"), manifest).expect("write failed");
-    fs::write(directory.join("src/lib.rs"), source).expect("write failed");
+    directory
 }
 
-/// Writes a STOMP that registers as those of 0.1.0 and 0.1.1 do, and that has a `server` header of its own.
-fn write_stomp_crate(project: &Path) {
-    let edit = |file: &str, from: &str, to: &str| {
-        let text = fs::read_to_string(root().join("adaptors/stomp/src").join(file)).expect(file);
-        assert!(text.contains(from), "{file} lacks {from}");
-        text.replace(from, to)
-    };
-    copy(&root().join("adaptors/stomp/src"), &project.join("my-stomp/src"), &[]);
-    write_crate(project, "my-stomp", &edit("lib.rs", "submit_bundled!", "inventory::submit!"));
-    let session = edit("session/mod.rs", "\"framegate\"", "\"outside\"");
-    fs::write(project.join("my-stomp/src/session/mod.rs"), session).expect("write failed");
+/// Writes a crate whose only dependency is the adaptor API.
+fn write_crate(project: &Path, name: &str, source: &str) {
+    fs::write(write_manifest(project, name, &[]).join("src/lib.rs"), source).expect("write failed");
+}
+
+/// Unpacks the unchanged sources of MessageX from 0.1.0 and of STOMP from 0.1.1.
+fn write_released_plugins(project: &Path) {
+    let messagex = "framegate-broker@0.1 framegate-frame@0.1 axum@0.8 base64@0.22 bytes@1 inventory@0.3 jiff@0.2 \
+                    serde@1 serde_json@1 thiserror@2 uuid@1";
+    for (release, name, others) in [("v0.1.0", "old-messagex", messagex), ("v0.1.1", "old-stomp", "")] {
+        let directory = write_manifest(project, name, &others.split_whitespace().collect::<Vec<_>>());
+        let archive = root().join("tests/compat").join(release).join("plugin.tar.gz");
+        run(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory));
+    }
 }
 
 /// Checks that `binary` accepts the documented codec in both settings, and that `other` does not.
@@ -128,7 +138,8 @@ fn write_external_project(project: &Path, patch: &str) {
          [dependencies]\nframegate = {{ version = \"*\", features = [\"rocketmq\"] }}\n\
          lines = {{ path = \"lines\" }}\nresp = {{ path = \"resp\" }}\n\
          stateful = {{ path = \"stateful\" }}\n\
-         my-stomp = {{ path = \"my-stomp\" }}\nmarked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
+         old-stomp = {{ path = \"old-stomp\" }}\nold-messagex = {{ path = \"old-messagex\" }}\n\
+         marked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
     );
     fs::create_dir_all(project.join("src")).expect("directory");
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
@@ -137,7 +148,7 @@ fn write_external_project(project: &Path, patch: &str) {
     assert_eq!(files.len(), 3);
     for (path, text) in files {
         let others = if path == "src/main.rs" {
-            "use {marked as _, my_stomp as _, resp as _, stateful as _};\n"
+            "use {marked as _, old_messagex as _, old_stomp as _, resp as _, stateful as _};\n"
         } else {
             ""
         };
@@ -147,7 +158,7 @@ fn write_external_project(project: &Path, patch: &str) {
     write_crate(project, "marked", codec);
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
     write_crate(project, "stateful", include_str!("../harness/stateful.rs"));
-    write_stomp_crate(project);
+    write_released_plugins(project);
     fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");
 }
 
@@ -179,10 +190,17 @@ fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     });
     let mut client = Stomp::open(&ports["stomp"]);
     client.send("CONNECT", &[("accept-version", "1.2")], b"");
-    assert_eq!(client.expect("CONNECTED").header("server"), "outside");
+    client.expect("CONNECTED");
     Lines::open(&ports["lines"]).ok("PUSH q hello");
     client.send("SUBSCRIBE", &[("id", "1"), ("destination", "/queue/q")], b"");
     assert_eq!(client.expect("MESSAGE").body, b"hello");
+    let mut messagex = MessageX::connect(&ports["messagex"]);
+    messagex.publish("q", &json!("from 0.1.0"));
+    assert!(client.expect("MESSAGE").body.windows(10).any(|text| text == b"from 0.1.0"));
+    // The bundled protocols accept both requests.
+    assert_eq!(messagex.fails("TOPIC_PUBLISH", json!({"topic": "t", "body": 1})), "UNKNOWN_COMMAND");
+    client.send("SUBSCRIBE", &[("id", "2"), ("destination", "/queue/r"), ("x-max-length", "1")], b"");
+    client.expect("ERROR");
     harness::wait_until("the replacement to be logged", || {
         fs::read_to_string(directory.join("log"))
             .ok()
