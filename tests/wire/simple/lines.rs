@@ -8,6 +8,7 @@ use serde_json::json;
 use tungstenite::Message;
 
 use super::{USERS, assert_starts, connect, post, start};
+use crate::access::fixture::{Fixture, jwt};
 
 /// Reads `MSG topic cursor body` or `JOB queue tag body`, and returns the third word.
 #[track_caller]
@@ -101,6 +102,15 @@ fn logins_are_required_checked_and_renewed() {
     let mut client = connect(&gateway);
     client.write("x".repeat(16 * 1024));
     assert_eq!(client.rest(), ["BYE too_large a packet exceeds 16384 bytes"]);
+}
+
+#[test]
+fn a_pattern_that_can_never_deliver_to_the_user_is_refused() {
+    let fixture = Fixture::empty();
+    let mut client = connect(&fixture.gateway);
+    client.ok(&format!("AUTH {}", jwt("ann", "read:topic:u.ann", 3600.0)));
+    assert_starts(&[client.call("SUB admin.#")], &["ERR forbidden"]);
+    client.ok("SUB u.*");
 }
 
 #[test]

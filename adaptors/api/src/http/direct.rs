@@ -15,6 +15,7 @@ pub trait DirectRoute: Send + Sync {
     /// Returns whether this route serves a request. It is called for every request of the listener.
     fn matches(&self, method: &Method, path: &str) -> bool;
 
-    /// Responds to a request that [`matches`](Self::matches).
+    /// Responds to a request that [`matches`](Self::matches). Log in inside the future, because the server's checks of
+    /// a login apply only there.
     fn serve(&self, request: Request) -> BoxFuture<'_, Response>;
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use framegate_broker::feed::From as Start;
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Cursor, Delivery, Effect, FeedItem, HeaderTable, Lease, Name, Outcome,
-    Position, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
+    Position, Principal, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
 };
 
 use super::Event;
@@ -52,6 +52,7 @@ pub(super) struct SimpleSession {
     implicit: Option<Credentials>,
     /// The vhost of the login, once there is one.
     vhost: Option<Name>,
+    principal: Option<Principal>,
     actions: VecDeque<Action>,
     step: Option<Step>,
     /// The results of the started commands, oldest first.
@@ -82,6 +83,7 @@ impl SimpleSession {
             packet_bytes_max: context.message_bytes_max.saturating_add(FIELD_BYTES_MAX),
             implicit: credentials.or(context.anonymous.then_some(Credentials::Anonymous)),
             vhost: None,
+            principal: None,
             actions: VecDeque::new(),
             step: None,
             replies: VecDeque::new(),
@@ -252,6 +254,12 @@ impl SimpleSession {
                 _ => Err(Failure::new("invalid", format_args!("already subscribed to '{pattern}'"))),
             });
         }
+        // The broker would accept a pattern that can never deliver anything to this user.
+        if let (Some(principal), Some(vhost)) = (&self.principal, &self.vhost)
+            && let Err(error) = principal.check_patterns(std::slice::from_ref(&pattern), vhost)
+        {
+            return Some(Err(error.into()));
+        }
         let consumer = match self.next_consumer() {
             Ok(consumer) => consumer,
             Err(failure) => return Some(Err(failure)),
@@ -373,6 +381,10 @@ impl Session for SimpleSession {
         let is_ending =
             self.is_closed || matches!(self.actions.back(), Some(Action::Abort(_) | Action::Close));
         Ok(Progress { consumed: if is_ending { input.len() } else { consumed }, need: 0 })
+    }
+
+    fn authenticated(&mut self, principal: &Principal) {
+        self.principal = Some(principal.clone());
     }
 
     fn logged_in(
