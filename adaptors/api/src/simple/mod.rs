@@ -7,7 +7,7 @@
 //!   certificate, the credentials of its WebSocket request, or anonymously if the listener allows that.
 //!   Otherwise the command fails with `login_required`, and the connection closes after 10 seconds.
 //! - **Replies.** Every command gets one [`Event::Done`] or [`Event::Failed`], in the order of the commands.
-//! - **Messages** are persistent, and pass through a [`FrameAdaptor`](crate::FrameAdaptor) that is registered
+//! - **Messages** are persistent, and pass through a [`FrameAdaptor`] that is registered
 //!   under the protocol's name. Those of other protocols are converted as the server's `[conversion]` says.
 //! - **Flow control.** While the broker blocks publishers, a publish waits, and so do later commands. On a
 //!   connection that consumes a queue it fails with `blocked` instead, so that acknowledgements still pass.
@@ -22,7 +22,7 @@
 //! | Commands per packet, and unanswered commands before reading pauses | 1,024 |
 //! | Topic subscriptions per connection | 100 |
 //!
-//! Implement [`Session`](crate::Session) instead if the protocol needs timers, transactions, exchanges, the
+//! Implement [`Session`] instead if the protocol needs timers, transactions, exchanges, the
 //! key-value store, a configuration section or an adaptor of its own.
 
 mod adaptor;
