@@ -38,8 +38,8 @@ const PLUGIN_API: Layers<'_> = &[
 #[rustfmt::skip]
 const SERVER: Layers<'_> = &[
     "exit", "files", "config", "log", "engines", "client",
-    "auth cluster http link listeners management metrics node rolling shutdown",
-    "storage", "startup", "reload", "gateway",
+    "auth cluster http link listeners management metrics node rolling shutdown storage",
+    "startup", "reload", "gateway",
     "backup cli import migrate offline serve",
     "entry",
 ];

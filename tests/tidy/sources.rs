@@ -45,6 +45,7 @@ fn comments_cite_only_documents_in_the_repository() {
 const IMMUTABLE_TYPES: &[&str] = &[
     "&[Route]",
     "&str",
+    "CopyName",
     "IpAddr",
     "[u8;",
     "[QueueArgument;",
