@@ -27,6 +27,7 @@ use super::detect::{HttpStream, Version, detect_version};
 use super::drain::{PendingWork, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
 use super::half_close::HalfClose;
+use super::http2_body::Http2Body;
 use super::idle::{HeadWait, IdleTimer};
 use super::self_wake::SelfWake;
 use super::service::{ConnectionService, Routes};
@@ -208,7 +209,8 @@ impl Shared {
             let (guard, work) = (service_work.begin(), service_work.clone());
             let refused = Arc::clone(&service_refused);
             async move {
-                let mut response = responder.respond(request.map(Body::new)).await;
+                let request = request.map(|body| Body::new(Http2Body(body)));
+                let mut response = responder.respond(request).await;
                 drop(guard);
                 if response.extensions().get::<RefusedConnection>().is_some() {
                     response.headers_mut().remove(CONNECTION);
@@ -282,9 +284,11 @@ mod tests {
     use axum::Router;
     use axum::extract::ConnectInfo;
     use axum::http::header::CONTENT_TYPE;
-    use axum::routing::get;
+    use axum::routing::{get, post};
+    use http_body_util::BodyExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
+    use tokio::sync::mpsc;
 
     use super::*;
     use crate::listeners::{Acceptor, ConnectionLimiter, ListenerStats, accept};
@@ -450,6 +454,49 @@ mod tests {
     /// Preface, empty settings, and GET /large as stream 1 (RFC 9113, RFC 7541).
     const LARGE_OVER_HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\
         \0\0\x0d\x01\x05\0\0\0\x01\x82\x86\x04\x06/large\x41\x01a";
+
+    /// Encodes a frame of stream 1.
+    fn http2_frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+        let length = u8::try_from(payload.len()).expect("a short payload");
+        let header = [0, 0, length, kind, flags, 0, 0, 0, 1];
+        [header.as_slice(), payload].concat()
+    }
+
+    /// Posts five bytes over HTTP/2 and then sends `ending`. Returns whether the route saw a complete body.
+    async fn upload_completes(fields: &[u8], ending: &[u8]) -> bool {
+        let (sender, mut results) = mpsc::unbounded_channel::<bool>();
+        let upload = move |mut body: Body| {
+            let sender = sender.clone();
+            async move {
+                let has_started = body.frame().await.is_some_and(|frame| frame.is_ok());
+                let _ = sender.send(has_started);
+                let is_complete = body.collect().await.is_ok();
+                let _ = sender.send(is_complete);
+            }
+        };
+        let server = start(Router::new().route("/", post(upload)), HttpSection::default()).await;
+        let mut client = TcpStream::connect(server.addr).await.expect("connect failed");
+        let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+        let head = [b"\x83\x86\x84\x41\x01a".as_slice(), fields].concat();
+        let opening = [preface_and_settings, http2_frame(1, 4, &head), http2_frame(0, 0, b"01234")].concat();
+        client.write_all(&opening).await.expect("write failed");
+        assert_eq!(results.recv().await, Some(true));
+        client.write_all(ending).await.expect("write failed");
+        results.recv().await.expect("a result")
+    }
+
+    #[tokio::test]
+    async fn http2_body_is_complete_only_after_end_stream() {
+        let (no_length, length_10) = (b"".as_slice(), b"\x0f\x0d\x0210".as_slice());
+        let reset_without_error = http2_frame(3, 0, &[0; 4]);
+        let last_data = http2_frame(0, 1, b"56789");
+        let data_and_trailers = [http2_frame(0, 0, b"56789"), http2_frame(1, 5, b"\0\x01x\x01y")].concat();
+        for fields in [no_length, length_10] {
+            assert!(!upload_completes(fields, &reset_without_error).await, "{fields:?}");
+            assert!(upload_completes(fields, &last_data).await, "{fields:?}");
+            assert!(upload_completes(fields, &data_and_trailers).await, "{fields:?}");
+        }
+    }
 
     #[tokio::test]
     async fn stalled_peer_does_not_delay_shutdown() {

@@ -11,6 +11,7 @@ mod forward;
 mod half_close;
 mod handover;
 mod health;
+mod http2_body;
 mod idle;
 mod middleware;
 mod policy;
