@@ -253,6 +253,11 @@ impl Http1Service {
         let request = request.map(|body| Body::new(self.half_close.begin_request(body)));
         async move {
             let response = self.service.respond(request).await;
+            if self.half_close.is_body_abandoned() {
+                // On its next poll, hyper discards the rest of the body if that has arrived, and otherwise ends
+                // keep-alive. It sends `Connection: close` only if it has decided that before the response.
+                tokio::task::yield_now().await;
+            }
             let streamed = response.size_hint().exact().is_none();
             self.half_close.begin_response(streamed).await;
             if may_hand_over && streamed && is_event_stream(response.headers()) {
@@ -374,6 +379,24 @@ mod tests {
         let fields: String = (0..20).map(|n| format!("x-{n}: 1\r\n")).collect();
         let response = request(&mut peer, &format!("GET / HTTP/1.1\r\nhost: a\r\n{fields}\r\n")).await;
         assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
+    }
+
+    #[tokio::test]
+    async fn early_response_announces_the_close_unless_the_body_has_arrived() {
+        let server = start_default(HttpSection::default()).await;
+        for unfinished in [
+            "content-length: 1\r\n\r\n",
+            "content-length: 2\r\n\r\nx",
+            "content-length: 1\r\nexpect: 100-continue\r\n\r\n",
+            "transfer-encoding: chunked\r\n\r\n",
+        ] {
+            let mut client = TcpStream::connect(server.addr).await.expect("connect failed");
+            let complete = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx";
+            let kept = request(&mut client, complete).await;
+            assert!(kept.starts_with("HTTP/1.1 405 ") && !kept.contains("connection: close"), "{kept}");
+            let last = request(&mut client, &format!("POST / HTTP/1.1\r\nhost: a\r\n{unfinished}")).await;
+            assert!(last.starts_with("HTTP/1.1 405 ") && last.contains("connection: close"), "{last}");
+        }
     }
 
     /// Serves a large response at `/large` and a stream of two events at `/stream`.

@@ -20,6 +20,8 @@ pub(super) struct HalfClose(Arc<Mutex<State>>);
 struct State {
     phase: Phase,
     at_eof: bool,
+    /// Whether the route has dropped the request body before its end.
+    is_body_abandoned: bool,
     /// Wakes the connection's task once hyper may see the end of input.
     reader: Option<Waker>,
     /// Wakes the task that reads the request body. For a forwarded request, that is a different task.
@@ -56,8 +58,12 @@ impl HalfClose {
     /// Starts hiding end of input for a new request, and wraps its body.
     pub(super) fn begin_request(&self, body: Incoming) -> RequestBody {
         let mut state = self.state();
-        (state.phase, state.at_eof) = (Phase::Handling, false);
-        RequestBody { body, half_close: self.clone() }
+        (state.phase, state.at_eof, state.is_body_abandoned) = (Phase::Handling, false, false);
+        RequestBody { body, half_close: self.clone(), has_ended: false }
+    }
+
+    pub(super) fn is_body_abandoned(&self) -> bool {
+        self.state().is_body_abandoned
     }
 
     /// Stops hiding end of input, so that it cancels the current request.
@@ -113,6 +119,24 @@ impl HalfClose {
 pub(super) struct RequestBody {
     body: Incoming,
     half_close: HalfClose,
+    /// `is_end_stream` does not report the end of a chunked body.
+    has_ended: bool,
+}
+
+impl RequestBody {
+    fn poll_body(&mut self, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(context);
+        self.has_ended = matches!(frame, Poll::Ready(None));
+        frame
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        if !self.has_ended && !self.body.is_end_stream() {
+            self.half_close.state().is_body_abandoned = true;
+        }
+    }
 }
 
 impl HttpBody for RequestBody {
@@ -123,7 +147,7 @@ impl HttpBody for RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let frame = Pin::new(&mut self.body).poll_frame(context);
+        let frame = self.poll_body(context);
         if frame.is_ready() {
             return frame;
         }
@@ -134,7 +158,7 @@ impl HttpBody for RequestBody {
         }
         drop(state);
         // The rest of the body may have arrived since the first poll, just before the end of input.
-        let frame = Pin::new(&mut self.body).poll_frame(context);
+        let frame = self.poll_body(context);
         if frame.is_pending() {
             self.half_close.release();
         }
