@@ -215,13 +215,34 @@ fn slow_subscriber_with_a_lossy_policy_skips_to_the_newest_event() {
 }
 
 #[test]
+fn options_that_cannot_take_effect_are_refused() {
+    let gateway = Gateway::start();
+    let mut client = connect(&gateway);
+    for (command, field, value) in [
+        ("TOPIC_PUBLISH", "delay", json!(60_000)),
+        ("TOPIC_SUBSCRIBE", "filter", json!({"exact": {"type": "a"}})),
+        ("TOPIC_SUBSCRIBE", "group", json!("g")),
+        ("TOPIC_SUBSCRIBE", "presence", json!(true)),
+        ("TOPIC_SUBSCRIBE", "since", json!("2026-01-01T00:00:00Z")),
+    ] {
+        let mut request = json!({"topic": "t", "body": 1});
+        request[field] = value;
+        let failure = client.call(command, request).expect_err(field);
+        let expected = format!("'{field}' is not supported");
+        assert!(failure.code == "VALIDATION_ERROR" && failure.message.contains(&expected), "{failure:?}");
+    }
+    assert_eq!(publish(&mut client, "t", "first")["offset"], 0);
+}
+
+#[test]
 fn invalid_options_and_excess_patterns_are_refused() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
     for (request, expected) in [
         (json!({}), "'topic' is required"),
         (json!({"topic": "t", "topics": ["u"]}), "excludes 'topic'"),
-        (json!({"topics": vec!["t"; 101]}), "at most 100 items, not 101"),
+        (json!({"topics": vec!["t"; 101]}), "1 to 100 items"),
+        (json!({"topics": []}), "1 to 100 items"),
         (json!({"topic": "t", "from": "yesterday"}), "not 'yesterday'"),
         (json!({"topic": "t.*", "from": "offset:1"}), "without wildcards"),
         (json!({"topic": "t", "rewind": 10_001}), "from 0 to 10000"),

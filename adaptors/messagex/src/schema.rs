@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::errors::{Failure, truncated};
 use crate::json::{self, JsonType};
-use crate::limits::{NAME_BYTES_MAX, TAGS_PER_COMMAND_MAX};
+use crate::limits::NAME_BYTES_MAX;
 
 /// Identifies a field. Its JSON name is in the command table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,6 +54,8 @@ pub(crate) enum Key {
     Topic,
     Topics,
     Type,
+    /// Any field of the kind [`Kind::Unsupported`].
+    Unsupported,
     Username,
     Vhost,
 }
@@ -67,14 +69,16 @@ pub(crate) enum Kind {
     NameOrEmpty,
     /// A string of at most this many bytes.
     Text(usize),
-    /// An array of strings.
-    Texts,
+    /// An array of at least one and at most this many strings.
+    Texts(usize),
     Flag,
     /// An integer in this inclusive range.
     Integer(i64, i64),
     Object,
     /// Any JSON value, null included.
     Any,
+    /// An option of a related command or protocol, which is refused with this advice instead of being ignored.
+    Unsupported(&'static str),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,7 +215,7 @@ impl Field {
         match self.kind {
             Kind::Name | Kind::NameOrEmpty => self.parse_name(raw),
             Kind::Text(bytes_max) => self.parse_string(raw, bytes_max).map(Value::Text),
-            Kind::Texts => self.parse_strings(raw),
+            Kind::Texts(items_max) => self.parse_strings(raw, items_max),
             Kind::Flag => match raw {
                 "true" => Ok(Value::Flag(true)),
                 "false" => Ok(Value::Flag(false)),
@@ -223,6 +227,9 @@ impl Field {
                 .ok_or_else(|| self.must(format_args!("be an integer from {min} to {max}"))),
             Kind::Object if json::type_of(raw) != JsonType::Object => Err(self.must("be an object")),
             Kind::Object | Kind::Any => Ok(Value::Raw(raw)),
+            Kind::Unsupported(advice) => {
+                Err(Failure::field(self.name, format_args!("is not supported; {advice}")))
+            }
         }
     }
 
@@ -245,11 +252,11 @@ impl Field {
         Ok(text)
     }
 
-    fn parse_strings<'a>(&self, raw: &'a str) -> Result<Value<'a>, Failure> {
+    fn parse_strings<'a>(&self, raw: &'a str, items_max: usize) -> Result<Value<'a>, Failure> {
         let items: Vec<&'a serde_json::value::RawValue> =
             serde_json::from_str(raw).map_err(|_| self.must("be an array of strings"))?;
-        if items.is_empty() || items.len() > TAGS_PER_COMMAND_MAX {
-            return Err(self.must(format_args!("have 1 to {TAGS_PER_COMMAND_MAX} items")));
+        if items.is_empty() || items.len() > items_max {
+            return Err(self.must(format_args!("have 1 to {items_max} items")));
         }
         let texts: Option<Vec<_>> = items.iter().map(|item| json::text(item.get())).collect();
         texts.map(Value::Texts).ok_or_else(|| self.must("be an array of strings"))
@@ -271,7 +278,7 @@ mod tests {
         field(Key::Prefetch, "prefetch", Kind::Integer(0, 9), Presence::Optional),
         field(Key::Headers, "headers", Kind::Object, Presence::Optional),
         field(Key::Body, "body", Kind::Any, Presence::Optional),
-        field(Key::DeliveryTags, "tags", Kind::Texts, Presence::Optional),
+        field(Key::DeliveryTags, "tags", Kind::Texts(65_535), Presence::Optional),
     ];
 
     const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {

@@ -3,7 +3,10 @@
 //! The module `sdk` replaces some schemas on the connections of MessageX's own SDKs.
 
 use crate::commands::Op;
-use crate::limits::{CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PAYLOAD_BYTES_MAX, REWIND_MAX, SLOW_EVENTS_MAX};
+use crate::limits::{
+    CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PATTERNS_PER_SUBSCRIPTION_MAX, PAYLOAD_BYTES_MAX, REWIND_MAX,
+    SLOW_EVENTS_MAX, TAGS_PER_COMMAND_MAX,
+};
 use crate::schema::{Field, Key, Kind, Presence};
 
 #[derive(Debug)]
@@ -21,6 +24,10 @@ pub(crate) fn find(name: &str) -> Option<&'static Command> {
 
 pub(super) const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
     Field { key, name, aliases: &[], kind, presence }
+}
+
+const fn unsupported(name: &'static str, advice: &'static str) -> Field {
+    field(Key::Unsupported, name, Kind::Unsupported(advice), OPTIONAL)
 }
 
 const fn command(
@@ -82,7 +89,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         &["MESSAGE_ACK"],
         &[
             field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
-            field(Key::DeliveryTags, "deliveryTags", Kind::Texts, OPTIONAL),
+            field(Key::DeliveryTags, "deliveryTags", Kind::Texts(TAGS_PER_COMMAND_MAX), OPTIONAL),
             field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
@@ -97,7 +104,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Properties, "properties", Kind::Object, OPTIONAL),
             field(Key::Headers, "headers", Kind::Object, OPTIONAL),
             field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
-            field(Key::Delay, "delay", Kind::Integer(0, DELAY_MS_MAX), OPTIONAL),
+            unsupported("delay", "use PUBLISH with an x-delayed-message exchange"),
         ],
     ),
     command(
@@ -106,7 +113,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         &["MESSAGE_NACK"],
         &[
             field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
-            field(Key::DeliveryTags, "deliveryTags", Kind::Texts, OPTIONAL),
+            field(Key::DeliveryTags, "deliveryTags", Kind::Texts(TAGS_PER_COMMAND_MAX), OPTIONAL),
             field(Key::Requeue, "requeue", Kind::Flag, DEFAULT_TRUE),
             field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
         ],
@@ -235,13 +242,17 @@ pub(crate) const COMMANDS: &[Command] = &[
         &[],
         &[
             field(Key::Topic, "topic", Kind::Name, OPTIONAL),
-            field(Key::Topics, "topics", Kind::Texts, OPTIONAL),
+            field(Key::Topics, "topics", Kind::Texts(PATTERNS_PER_SUBSCRIPTION_MAX), OPTIONAL),
             field(Key::SubscriptionId, "subscriptionId", Kind::Name, OPTIONAL),
             field(Key::From, "from", Kind::Name, OPTIONAL),
             field(Key::Rewind, "rewind", Kind::Integer(0, REWIND_MAX), OPTIONAL),
             field(Key::Accept, "accept", Kind::Name, OPTIONAL),
             field(Key::Slow, "slow", Kind::Name, OPTIONAL),
             field(Key::Buffer, "buffer", Kind::Integer(1, SLOW_EVENTS_MAX), OPTIONAL),
+            unsupported("filter", "subscribe over SSE or WebSocket"),
+            unsupported("group", "subscribe over SSE or WebSocket"),
+            unsupported("presence", "subscribe over SSE or WebSocket"),
+            unsupported("since", "pass the time as 'from'"),
         ],
     ),
     command(

@@ -4,16 +4,12 @@ use framegate_broker::feed::From as Start;
 use framegate_broker::{Cursor, Name, Offset, SlowConsumerPolicy};
 
 use crate::errors::{Failure, truncated};
-use crate::limits::{PATTERNS_PER_SUBSCRIPTION_MAX, SLOW_EVENTS_DEFAULT};
+use crate::limits::SLOW_EVENTS_DEFAULT;
 use crate::schema::{Key, Payload};
 
 pub(super) fn parse_patterns(payload: &Payload<'_>) -> Result<Vec<Name>, Failure> {
     match (payload.text(Key::Topic), payload.texts(Key::Topics)) {
         (Some(topic), None) => Ok(vec![Name::declared(topic)?]),
-        (None, Some(topics)) if topics.len() > PATTERNS_PER_SUBSCRIPTION_MAX => {
-            let (max, count) = (PATTERNS_PER_SUBSCRIPTION_MAX, topics.len());
-            Err(Failure::field("topics", format_args!("must have at most {max} items, not {count}")))
-        }
         (None, Some(topics)) => topics.iter().map(|topic| Ok(Name::declared(topic)?)).collect(),
         (Some(_), Some(_)) => Err(Failure::field("topics", "excludes 'topic'")),
         (None, None) => Err(payload.missing(Key::Topic)),
