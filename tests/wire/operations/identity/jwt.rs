@@ -260,6 +260,27 @@ fn published_keys_are_cached_followed_and_kept_during_an_outage() {
 }
 
 #[test]
+fn every_reload_fetches_the_key_set_at_once() {
+    let issuer = Receiver::start();
+    let key = SigningKey::new("key");
+    let gateway = start(&hmac_config());
+    let config = with_root(&format!("{}jwks_url = '{}'\n", hmac_config(), issuer.url()));
+    publish_keys(&issuer, &[key.jwk()]);
+    let started = std::time::Instant::now();
+    for fetches in 0..10 {
+        reload(&gateway, &config);
+        wait_until("the fetch", || (issuer.requests().len() > fetches).then_some(()));
+    }
+    // Waiting for the periodic check would take 10 s per reload.
+    assert!(started.elapsed().as_secs() < 80, "{:?}", started.elapsed());
+
+    let withdrawn = session(&gateway, &key.token());
+    publish_keys(&issuer, &[]);
+    reload(&gateway, &config);
+    assert_closed(withdrawn, "the credentials were changed");
+}
+
+#[test]
 fn invalid_settings_are_named_and_secrets_are_masked() {
     let key = |fields: &str| format!("{ISSUER}keys = [{{ {fields} }}]");
     for (config, expected) in [

@@ -23,7 +23,8 @@ use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::{Authenticator as _, LoginError, now_ms};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use framegate_management::identity::Identity;
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use self::jwks::FETCH_INTERVAL_MIN;
 use self::keys::{Digest, digest};
@@ -46,6 +47,8 @@ pub(super) struct JwtLogins {
     recent: RecentLogins,
     verified: VerifiedTokens,
     scope_warnings: LogLimit,
+    /// Wakes the task that fetches the keys.
+    reconfigured: Notify,
 }
 
 impl JwtLogins {
@@ -53,16 +56,17 @@ impl JwtLogins {
         let settings = ArcSwapOption::new(settings.map(Arc::new));
         let scope_warnings = LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST);
         let (recent, verified) = (RecentLogins::default(), VerifiedTokens::default());
-        Arc::new(Self { settings, identity, recent, verified, scope_warnings })
+        Arc::new(Self { settings, identity, recent, verified, scope_warnings, reconfigured: Notify::new() })
     }
 
-    /// Replaces the settings. Keys that were fetched from the same URL stay valid until the next fetch.
+    /// Replaces the settings and starts a fetch. Keys from the same URL stay valid until a fetch succeeds.
     pub(super) fn reconfigure(&self, settings: Option<JwtSettings>) {
         let previous = self.settings.load().as_ref().and_then(|settings| settings.jwks.clone());
         if let Some((jwks, previous)) = settings.as_ref().and_then(|new| new.jwks.as_ref()).zip(previous) {
             jwks.inherit(&previous);
         }
         self.settings.store(settings.map(Arc::new));
+        self.reconfigured.notify_one();
     }
 
     /// Returns whether JWTs are accepted and `secret` has the form of one.
@@ -174,7 +178,8 @@ impl JwtLogins {
             if let Some(jwks) = &jwks {
                 jwks.refresh(jwks.refresh_interval(), &self.identity).await;
             }
-            sleep(jwks.map_or(FETCH_INTERVAL_MIN, |jwks| jwks.retry_interval())).await;
+            let pause = jwks.map_or(FETCH_INTERVAL_MIN, |jwks| jwks.retry_interval());
+            let _ = timeout(pause, self.reconfigured.notified()).await;
         }
     }
 }
