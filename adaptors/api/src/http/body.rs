@@ -21,9 +21,9 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// The body or its `Content-Length` exceeds the limit.
-    #[error("the request body of {bytes} bytes exceeds the limit of {max}")]
+    #[error("the request body exceeds the limit of {max} bytes")]
     TooLarge {
-        /// The bytes announced or received.
+        /// The bytes announced, or those received until the limit was exceeded. The body may be larger.
         bytes: usize,
         /// The limit.
         max: usize,
@@ -164,6 +164,7 @@ mod tests {
         let budget = UnfinishedBudget::new(100);
         let read = read_body(&HeaderMap::new(), chunks(&["abc", "def"]), 5, &budget).await;
         assert_eq!(read, Err(BodyError::TooLarge { bytes: 6, max: 5 }));
+        assert_eq!(read.unwrap_err().to_string(), "the request body exceeds the limit of 5 bytes");
         let announced = [(header::CONTENT_LENGTH, "7".parse().unwrap())].into_iter().collect();
         let read = read_body(&announced, chunks(&[]), 5, &budget).await;
         assert_eq!(read, Err(BodyError::TooLarge { bytes: 7, max: 5 }));

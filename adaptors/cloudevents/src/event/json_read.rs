@@ -28,7 +28,7 @@ const PAIRWISE_MEMBERS_MAX: usize = 16;
 /// Parses one event, skipping a byte order mark.
 pub(crate) fn read_event(text: &Bytes) -> Result<Event, EventError> {
     let start = bom_len(text);
-    let members: Members<'_> = parse(&text[start..], "")?;
+    let members: Members<'_> = parse(&text[start..], "", &OBJECT)?;
     from_members(text, members, "")
 }
 
@@ -39,13 +39,13 @@ pub(crate) fn read_batch(
     events_max: usize,
 ) -> Result<Vec<Result<Event, EventError>>, BatchError> {
     let start = bom_len(text);
-    let elements: Vec<&RawValue> = parse(&text[start..], "")?;
+    let elements: Vec<&RawValue> = parse(&text[start..], "", &ARRAY)?;
     if elements.len() > events_max {
         return Err(BatchError::TooMany { events: elements.len(), max: events_max });
     }
     let read = |(index, element): (usize, &&RawValue)| {
         let prefix = format!("/{index}");
-        let members: Members<'_> = parse(element.get().as_bytes(), &prefix)?;
+        let members: Members<'_> = parse(element.get().as_bytes(), &prefix, &OBJECT)?;
         from_members(text, members, &prefix)
     };
     Ok(elements.iter().enumerate().map(read).collect())
@@ -65,12 +65,31 @@ pub(super) fn bom_len(text: &[u8]) -> usize {
     if text.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 }
 }
 
-fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], pointer: &str) -> Result<T, EventError> {
+/// The JSON type that a text must have.
+struct JsonType {
+    first_byte: u8,
+    /// The error detail for a text of another type.
+    requirement: &'static str,
+}
+
+const OBJECT: JsonType = JsonType { first_byte: b'{', requirement: "must be a JSON object" };
+const ARRAY: JsonType = JsonType {
+    first_byte: b'[',
+    requirement: "must be inside a JSON array, because the content type announces a batch",
+};
+
+fn parse<'a, T: Deserialize<'a>>(
+    text: &'a [u8],
+    pointer: &str,
+    expected: &JsonType,
+) -> Result<T, EventError> {
     serde_json::from_slice(text).map_err(|error| {
-        let detail = if error.is_data() {
+        let detail = if !error.is_data() {
+            format!("is not valid JSON: {error}")
+        } else if text.trim_ascii_start().first() == Some(&expected.first_byte) {
             format!("has an unexpected structure: {error}")
         } else {
-            format!("is not valid JSON: {error}")
+            expected.requirement.to_owned()
         };
         EventError::new(Location::Pointer(pointer.to_owned()), detail)
     })

@@ -381,3 +381,11 @@ fn escaped_size_estimate_is_exact() {
     assert!(json_write::fits_when_escaped(text.as_bytes(), size));
     assert!(!json_write::fits_when_escaped(text.as_bytes(), size - 1));
 }
+
+#[test]
+fn wrong_json_type_is_reported_with_the_expected_one() {
+    let error = read_batch(&Bytes::from_static(b" {}"), 2).unwrap_err().to_string();
+    assert!(error.starts_with("event must be inside a JSON array"), "{error}");
+    let events = read_batch(&Bytes::from_static(b"[[]]"), 2).unwrap();
+    assert_eq!(events[0].as_ref().unwrap_err().to_string(), "/0 must be a JSON object");
+}

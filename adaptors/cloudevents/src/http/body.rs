@@ -6,7 +6,6 @@ use bytes::Bytes;
 use framegate_adaptor_api::{BodyError, UnfinishedBudget, read_body};
 
 use super::problem::Problem;
-use super::publish::too_large;
 
 /// Reads a body. Fails with 413 if it is too large, 408 if it stalls and 400 if it is truncated.
 pub(crate) async fn read(
@@ -16,7 +15,7 @@ pub(crate) async fn read(
     budget: &UnfinishedBudget,
 ) -> Result<Bytes, Problem> {
     read_body(headers, body, bytes_max, budget).await.map_err(|error| match error {
-        BodyError::TooLarge { bytes, max } => too_large(bytes, max),
+        BodyError::TooLarge { .. } => Problem::new(413, "too_large", error.to_string()),
         BodyError::Stalled => Problem::new(408, "timeout", error.to_string()),
         BodyError::Broken => Problem::new(400, "bad_request", error.to_string()),
     })

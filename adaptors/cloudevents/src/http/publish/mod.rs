@@ -139,7 +139,7 @@ pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Res
     }
 }
 
-pub(crate) fn too_large(bytes: usize, max: usize) -> Problem {
+fn too_large(bytes: usize, max: usize) -> Problem {
     Problem::new(413, "too_large", format!("size of {bytes} bytes exceeds the limit of {max}"))
 }
 
