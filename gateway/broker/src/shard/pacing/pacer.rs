@@ -10,14 +10,17 @@ const COST_PER_MESSAGE: u64 = 4;
 /// Under [`Goal::Throughput`], publishers may always add 25 messages per millisecond.
 const THROUGHPUT_CREDIT_PER_MS: u64 = 25 * COST_PER_MESSAGE;
 const UNUSED_CREDIT_MAX: u64 = BACKLOG_MIN * COST_PER_MESSAGE;
-/// The longest time for which a slot is kept. The connection's other requests wait as well.
-const HOLD_MS_MAX: u64 = 250;
+/// The longest time for which a slot is kept is limited, because the connection's other requests wait as well.
+/// It grows with the batch, so that one connection's slots cannot outrun the slowest consumers that cause pacing.
+const HOLD_MS_PER_MESSAGE: u64 = 6;
+const HOLD_MS_MIN: u64 = 250;
+const HOLD_MS_MAX: u64 = 6000;
 
 struct HeldSlot {
     _slot: OwnedSemaphorePermit,
     /// The credit that releases the slot.
     cost: u64,
-    since_ms: u64,
+    until_ms: u64,
 }
 
 pub(super) struct Pacer {
@@ -65,7 +68,8 @@ impl Pacer {
             }
         }
         self.controller.on_wait();
-        self.held.push(HeldSlot { _slot: slot, cost, since_ms: now_ms });
+        let until_ms = now_ms + (messages * HOLD_MS_PER_MESSAGE).clamp(HOLD_MS_MIN, HOLD_MS_MAX);
+        self.held.push(HeldSlot { _slot: slot, cost, until_ms });
         None
     }
 
@@ -80,8 +84,11 @@ impl Pacer {
             let paid = share.min(held.cost);
             self.credit -= paid;
             held.cost -= paid;
-            held.cost > 0 && now_ms - held.since_ms < HOLD_MS_MAX
+            held.cost > 0 && now_ms < held.until_ms
         });
+        if self.is_holding() {
+            self.controller.on_wait();
+        }
     }
 
     /// Grants the credit for the time since the previous call. Returns whether publishers need credit.

@@ -245,13 +245,22 @@ fn a_slow_publisher_keeps_its_rate_beside_a_paced_one() {
 }
 
 #[test]
-fn a_slot_is_kept_for_at_most_250_ms() {
+fn large_batches_do_not_outrun_a_slow_consumer() {
+    let mut simulation = Simulation::new(&[3]);
+    simulation.run(20_000, 2);
+    let outcome = simulation.run(40_000, 2);
+    assert!(outcome.ready_median < 2 * BACKLOG_MIN && outcome.consumed_per_second == 2000, "{outcome:?}");
+}
+
+#[test]
+fn a_slot_is_kept_for_at_most_six_seconds() {
     let mut simulation = Simulation::new(&[100]);
     simulation.run(3000, 70);
+    simulation.load.ready += 1_000_000;
     let (slots, load, now_ms) = (Arc::new(Semaphore::new(1)), simulation.load, simulation.now_ms);
     let slot = Arc::clone(&slots).try_acquire_owned().expect("a slot");
-    assert!(simulation.pacer.on_batch(load, now_ms, PACING_LATENCY_MS, 100_000, slot).is_none());
-    simulation.run(249, 70);
+    assert!(simulation.pacer.on_batch(load, now_ms, PACING_LATENCY_MS, 1_000_000, slot).is_none());
+    simulation.run(5999, 70);
     assert_eq!(slots.available_permits(), 0);
     simulation.run(1, 70);
     assert_eq!(slots.available_permits(), 1);
