@@ -37,6 +37,7 @@ const OK: Answer = Answer::Plain("+OK");
 
 impl SimpleProtocol for Redis {
     type Context = Answer;
+    const WEBSOCKET_FORMAT: MessageFormat = MessageFormat::Binary;
 
     fn parse(&mut self, input: &mut Input<'_>, commands: &mut Batch<'_>) -> Result<(), ParseError> {
         let words = read_words(input)?;
@@ -82,7 +83,7 @@ impl Redis {
                 commands.push(login(Credentials::password(text(user)?, text(password)?)), OK);
             }
             ("ping", [] | [_]) => {
-                commands.push(Command::Noop, Answer::Pong(arguments.first().map(|echo| echo.to_vec())));
+                commands.push(Command::Flush, Answer::Pong(arguments.first().map(|echo| echo.to_vec())));
             }
             ("publish", [channel, body]) => {
                 let publish = Command::Publish { topic: text(channel)?, body, attributes: &[] };

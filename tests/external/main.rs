@@ -1,5 +1,5 @@
 //! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
-//! docs/plugins.md, the Redis example, the harness's plugin for the session store, the codec of docs/records.md,
+//! docs/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/records.md,
 //! and a plugin of each release, which replace the bundled protocols of the same names.
 
 use std::collections::BTreeMap;
@@ -137,7 +137,7 @@ fn write_external_project(project: &Path, patch: &str) {
         "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\nframegate = {{ version = \"*\", features = [\"rocketmq\"] }}\n\
          lines = {{ path = \"lines\" }}\nresp = {{ path = \"resp\" }}\n\
-         stateful = {{ path = \"stateful\" }}\n\
+         sequence = {{ path = \"sequence\" }}\nstateful = {{ path = \"stateful\" }}\n\
          old-stomp = {{ path = \"old-stomp\" }}\nold-messagex = {{ path = \"old-messagex\" }}\n\
          marked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
     );
@@ -148,7 +148,7 @@ fn write_external_project(project: &Path, patch: &str) {
     assert_eq!(files.len(), 3);
     for (path, text) in files {
         let others = if path == "src/main.rs" {
-            "use {marked as _, old_messagex as _, old_stomp as _, resp as _, stateful as _};\n"
+            "use {marked as _, old_messagex as _, old_stomp as _, resp as _, sequence as _, stateful as _};\n"
         } else {
             ""
         };
@@ -157,6 +157,7 @@ fn write_external_project(project: &Path, patch: &str) {
     let [(_, codec)] = &code_blocks("docs/records.md", "file")[..] else { panic!("expected one example") };
     write_crate(project, "marked", codec);
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
+    write_crate(project, "sequence", include_str!("../../docs/examples/sequence.rs"));
     write_crate(project, "stateful", include_str!("../harness/stateful.rs"));
     write_released_plugins(project);
     fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");

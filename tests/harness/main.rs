@@ -8,6 +8,8 @@ mod lines;
 #[path = "../../docs/examples/redis.rs"]
 mod redis;
 mod reversed;
+#[path = "../../docs/examples/sequence.rs"]
+mod sequence;
 mod stateful;
 
 fn main() -> std::process::ExitCode {

@@ -2,7 +2,7 @@
 
 // For a `SimpleProtocol`.
 pub use crate::simple::{Command, Commands, Event, Input, Message, Output, ParseError, SimpleProtocol};
-pub use crate::{Credentials, register_protocol};
+pub use crate::{Credentials, MessageFormat, register_protocol};
 
 // For a `Session` and its adaptor.
 pub use crate::broker::{Effect, Name, Reply, Request, RequestId};

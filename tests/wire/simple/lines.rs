@@ -105,6 +105,21 @@ fn logins_are_required_checked_and_renewed() {
 }
 
 #[test]
+fn own_publishes_arrive_before_the_reply_to_a_flush_or_an_unsubscribe() {
+    let gateway = start("");
+    let mut client = connect(&gateway);
+    // More subscriptions than the driver polls at once, and more output than it writes at once.
+    let topics = ["a", "b", "c", "d", "e", "f"];
+    topics.iter().for_each(|topic| client.ok(&format!("SUB {topic}")));
+    let publishes = topics.map(|topic| format!("PUB {topic} {}\n", "x".repeat(2000)).repeat(10)).concat();
+    for (last, reply) in [("PING", "PONG"), ("UNSUB f\nWHAT", "ERR")] {
+        client.write(format!("{publishes}{last}\n"));
+        let lines = std::iter::repeat_with(|| client.line()).take_while(|line| !line.starts_with(reply));
+        assert_eq!(lines.filter(|line| line.starts_with("MSG ")).count(), 60, "{last}");
+    }
+}
+
+#[test]
 fn a_pattern_that_can_never_deliver_to_the_user_is_refused() {
     let fixture = Fixture::empty();
     let mut client = connect(&fixture.gateway);

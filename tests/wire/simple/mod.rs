@@ -1,9 +1,10 @@
-//! The session behind `SimpleProtocol`, through the two plugins in `docs/examples`.
+//! The session behind `SimpleProtocol`, and the plugins in `docs/examples`.
 
 mod examples;
 mod lines;
 mod redis;
 mod scripted;
+mod sequence;
 
 use harness::lines::Lines;
 use harness::{Gateway, Options, http};
@@ -13,6 +14,7 @@ const LISTENERS: &str = r#"
 lines.addr = "127.0.0.1:0"
 lines-ws.addr = "127.0.0.1:0"
 redis.addr = "127.0.0.1:0"
+sequence.addr = "127.0.0.1:0"
 stomp.addr = "127.0.0.1:0"
 "#;
 

@@ -104,7 +104,7 @@ impl SimpleProtocol for Careless {
 
     fn write(&mut self, event: Event<'_, u8>, out: &mut Output<'_>) {
         match event {
-            Event::Opened => out.put(b">"),
+            Event::Opened { .. } => out.put(b">"),
             Event::Done { context, .. } => out.put(&[context]),
             Event::Closing { reason, .. } => out.put(reason.as_bytes()),
             _ => {}
@@ -127,4 +127,51 @@ fn the_mistakes_of_a_protocol_are_harmless_or_close_the_connection() {
         input.bytes().for_each(|byte| script.feed_eagerly(&[byte]));
         assert_eq!((output(&mut script).as_str(), script.has_ended()), (expected, ends));
     }
+}
+
+/// Greets with what it knows, logs in without credentials on `l`, and skips every failure.
+#[derive(Default)]
+struct Quiet;
+
+impl SimpleProtocol for Quiet {
+    type Context = ();
+
+    fn parse(&mut self, input: &mut Input<'_>, commands: &mut Commands<'_, ()>) -> Result<(), ParseError> {
+        let command = match input.array()? {
+            [b'l'] => Command::Login { credentials: Credentials::Anonymous, vhost: None },
+            [b'f'] => Command::Fail("unknown"),
+            _ => Command::Noop,
+        };
+        commands.push(command, ());
+        Ok(())
+    }
+
+    fn write(&mut self, event: Event<'_, ()>, out: &mut Output<'_>) {
+        match event {
+            Event::Opened { login_required, body_bytes_max, .. } => {
+                write!(out, "{login_required} {body_bytes_max}")
+            }
+            Event::Failed { .. } => out.skip(),
+            _ => out.put(b"."),
+        }
+    }
+}
+
+#[test]
+fn a_greeting_knows_the_limits_and_a_skipped_event_closes_nothing() {
+    for (anonymous, expected) in [(true, "false 1000."), (false, "true 1000.")] {
+        let context = SessionContext { message_bytes_max: 1000, ..context(anonymous) };
+        let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context, None));
+        script.open();
+        script.feed_eagerly(b"fn");
+        assert_eq!((output(&mut script).as_str(), script.has_ended()), (expected, false));
+    }
+}
+
+#[test]
+fn a_login_without_credentials_uses_those_of_the_connection() {
+    let mut session = simple::open::<Quiet>("lines", &context(false), Some(Credentials::token("secret")));
+    let mut out = Outbound::default();
+    session.read(b"l", &mut out).expect("a valid packet");
+    assert_eq!(out.login.map(|login| login.credentials), Some(Credentials::token("secret")));
 }

@@ -12,7 +12,7 @@ use super::event::Failure;
 use super::input::{FIELD_BYTES_MAX, Shortfall};
 use super::{Commands, Event, Input, Message, Output, ParseError, SimpleProtocol};
 use crate::payload::{Accept, Converter};
-use crate::{Adaptors, Egress, FrameAdaptor, Outbound, metadata};
+use crate::{Adaptors, Egress, FrameAdaptor, MessageFormat, Outbound, metadata};
 
 /// A [`SimpleProtocol`] that keeps the contexts of its unanswered commands.
 pub(super) trait Protocol: Send {
@@ -20,6 +20,7 @@ pub(super) trait Protocol: Send {
     /// Drops the contexts of the latest `count` commands.
     fn discard(&mut self, count: usize);
     fn write(&mut self, event: Event<'_, ()>, out: &mut Output<'_>);
+    fn message_format(&self) -> MessageFormat;
 }
 
 /// The only code that is compiled for each protocol.
@@ -48,6 +49,10 @@ impl<P: SimpleProtocol> Protocol for Typed<P> {
             self.protocol.write(event, out);
         }
     }
+
+    fn message_format(&self) -> MessageFormat {
+        P::WEBSOCKET_FORMAT
+    }
 }
 
 /// A protocol with its adaptor.
@@ -60,6 +65,10 @@ pub(super) struct Codec {
 impl Codec {
     pub(super) fn new(name: &'static str, protocol: Box<dyn Protocol>, adaptors: &Adaptors) -> Self {
         Self { protocol, adaptor: adaptors.resolve(name), converter: adaptors.converter().clone() }
+    }
+
+    pub(super) fn message_format(&self) -> MessageFormat {
+        self.protocol.message_format()
     }
 
     /// Parses one packet of at most `bytes_max` bytes. Its commands are added to `actions` only if it is valid.
@@ -87,7 +96,7 @@ impl Codec {
         parsed
     }
 
-    /// Returns whether the protocol wrote anything.
+    /// Returns whether the protocol handled the event.
     pub(super) fn write(&mut self, event: Event<'_, ()>, out: &mut Outbound) -> bool {
         write(&mut *self.protocol, event, None, out)
     }
@@ -132,10 +141,12 @@ fn write(
     out: &mut Outbound,
 ) -> bool {
     let before = out.len();
-    protocol.write(event, &mut Output { out, body });
+    let mut output = Output { out, body, is_skipped: false };
+    protocol.write(event, &mut output);
+    let is_skipped = output.is_skipped;
     let has_written = out.len() > before;
     if has_written {
         out.end_packet();
     }
-    has_written
+    has_written || is_skipped
 }

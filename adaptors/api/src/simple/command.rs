@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use framegate_broker::feed::From as Start;
 use framegate_broker::{BrokerError, Name, Outcome, Publish};
+use framegate_frame::FrameError;
 
 use super::event::Failure;
-use crate::{Credentials, FrameAdaptor, Inbound, Login, WireField, WireRef};
+use crate::{AdaptError, Credentials, FrameAdaptor, Inbound, Login, WireField, WireRef};
 
 /// The limit on the commands of one packet, and on unanswered commands.
 pub(super) const COMMANDS_MAX: usize = 1024;
@@ -23,7 +24,8 @@ pub enum Command<'a> {
     /// While the connection has subscriptions or unacknowledged messages, this renews its login, for example
     /// before a token expires. The user and the vhost must then stay the same.
     Login {
-        /// See [`Credentials::password`] and [`Credentials::token`].
+        /// See [`Credentials::password`] and [`Credentials::token`]. For a greeting without credentials, pass
+        /// [`Credentials::Anonymous`]: it uses those of the connection, if there are any.
         credentials: Credentials,
         /// `None` selects the listener's vhost.
         vhost: Option<&'a str>,
@@ -34,10 +36,12 @@ pub enum Command<'a> {
         topic: &'a str,
         /// The payload.
         body: &'a [u8],
-        /// CloudEvents attributes, such as `("datacontenttype", "text/plain")`. They may be empty.
+        /// CloudEvents attributes, such as `("datacontenttype", "text/plain")`. They may be empty. To answer a
+        /// request, publish to its `replyto` and copy its `emcorrelationid`.
         attributes: &'a [(&'a str, &'a str)],
     },
-    /// Publishes to a durable queue, which is created if necessary. It is done once the message is durable.
+    /// Publishes to a queue, and is done once the message is durable. A missing queue is created as durable,
+    /// which needs the permission `configure`. The name of a declared topic or stream reaches that instead.
     Enqueue {
         /// The queue's name.
         queue: &'a str,
@@ -54,13 +58,14 @@ pub enum Command<'a> {
         /// The text of the cursor to resume after. `None` starts with the next message.
         after: Option<&'a str>,
     },
-    /// Ends a subscription, if it exists. None of its messages follows the reply.
+    /// Ends a subscription, if it exists, after a `Flush`. Messages of other publishers that have not been
+    /// written by then are not delivered.
     Unsubscribe {
         /// The pattern of `Subscribe`.
         pattern: &'a str,
     },
-    /// Starts receiving [`Event::Delivery`](super::Event::Delivery) from a durable queue, which is created if
-    /// necessary. Each delivery needs an `Ack`, a `Requeue` or a `Reject`.
+    /// Starts receiving [`Event::Delivery`](super::Event::Delivery) from a durable queue, which is created as for
+    /// `Enqueue`. Each delivery needs an `Ack`, a `Requeue` or a `Reject`.
     Consume {
         /// The queue's name.
         queue: &'a str,
@@ -81,6 +86,9 @@ pub enum Command<'a> {
     /// Is done as soon as the earlier commands are answered, also before login. Use it for a command that the
     /// protocol answers itself, such as a ping.
     Noop,
+    /// Like `Noop`, but first lets the subscriptions receive what this connection has published. It does not
+    /// wait for a subscription that is still reading stored messages, or for a topic in an external engine.
+    Flush,
     /// Fails in its turn with the code `invalid` and this reason. Use it for an unknown command.
     Fail(&'a str),
     /// Closes the connection after its reply. Later input is ignored.
@@ -112,6 +120,7 @@ pub(super) enum Action {
     /// The reply needs no broker.
     Answer(Result<(), Failure>),
     Login(Login),
+    Flush,
     Subscribe(Name, Start),
     Unsubscribe(Name),
     Consume(Name, u16),
@@ -123,7 +132,7 @@ pub(super) enum Action {
 
 impl Action {
     pub(super) fn needs_login(&self) -> bool {
-        !matches!(self, Self::Answer(_) | Self::Login(_) | Self::Close | Self::Abort(_))
+        !matches!(self, Self::Answer(_) | Self::Login(_) | Self::Flush | Self::Close | Self::Abort(_))
     }
 
     /// Returns whether the action runs alone: after all earlier replies, and before any later action.
@@ -187,6 +196,7 @@ impl Packet<'_> {
             Command::Requeue(tag) => Action::Settle(tag, Outcome::Requeue { delay_ms: 0 }),
             Command::Reject(tag) => Action::Settle(tag, Outcome::Reject),
             Command::Noop => Action::Answer(Ok(())),
+            Command::Flush => Action::Flush,
             Command::Fail(reason) => return Err(Failure::new("invalid", reason)),
             Command::Close => Action::Close,
         })
@@ -195,6 +205,9 @@ impl Packet<'_> {
     fn decode(&self, body: &[u8], attributes: &[(&str, &str)]) -> Result<Inbound, Failure> {
         let fields: Vec<_> = attributes.iter().map(|(name, value)| (*name, WireField::Text(value))).collect();
         let message = WireRef::new(b"", body).with_fields(&fields);
-        self.adaptor.decode(message).map_err(|error| Failure::new("invalid", error))
+        self.adaptor.decode(message).map_err(|error| match error {
+            AdaptError::Frame(FrameError::DataLength { .. }) => Failure::new("too_large", error),
+            _ => Failure::new("invalid", error),
+        })
     }
 }

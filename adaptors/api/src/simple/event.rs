@@ -5,6 +5,7 @@ use std::fmt::{self, Display};
 use bytes::Bytes;
 use framegate_broker::{BrokerError, Cursor};
 use framegate_frame::Frame;
+use framegate_frame::names::PRIVATE_PREFIX;
 
 use crate::connections::truncate;
 use crate::{LoginError, Outbound};
@@ -19,7 +20,14 @@ const REASON_BYTES_MAX: usize = 512;
 #[non_exhaustive]
 pub enum Event<'a, C> {
     /// The connection has opened. Write the greeting, if the protocol has one.
-    Opened,
+    #[non_exhaustive]
+    Opened {
+        /// Whether the client must send credentials, because neither its connection has any nor its listener
+        /// allows anonymous access.
+        login_required: bool,
+        /// The size limit of a message's body.
+        body_bytes_max: usize,
+    },
     /// A command succeeded. Writing nothing is fine.
     #[non_exhaustive]
     Done {
@@ -34,7 +42,7 @@ pub enum Event<'a, C> {
         /// The value that was pushed with the command.
         context: C,
         /// One of `invalid`, `login_required`, `login_refused`, `forbidden`, `not_found`, `too_large`, `limit`,
-        /// `blocked`, `unavailable` and `failed`.
+        /// `blocked`, `unavailable` and `failed`. A bad name, cursor, attribute or tag is `invalid`.
         code: &'static str,
         /// The cause in words.
         reason: &'a str,
@@ -89,7 +97,9 @@ impl<'a> Event<'a, ()> {
     /// Gives a reply the next context. Returns `None` if there is none.
     pub(super) fn with_context<C>(self, next: impl FnOnce() -> Option<C>) -> Option<Event<'a, C>> {
         Some(match self {
-            Self::Opened => Event::Opened,
+            Self::Opened { login_required, body_bytes_max } => {
+                Event::Opened { login_required, body_bytes_max }
+            }
             Self::Done { cursor, .. } => Event::Done { context: next()?, cursor },
             Self::Failed { code, reason, .. } => Event::Failed { context: next()?, code, reason },
             Self::Message { message, cursor } => Event::Message { message, cursor },
@@ -120,6 +130,11 @@ impl<'a> Message<'a> {
     pub fn attribute(&self, name: &str) -> Option<&'a str> {
         self.frame.attr(name)
     }
+
+    /// Iterates over the names and values of the attributes.
+    pub fn attributes(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+        self.frame.attrs().filter(|(name, _)| !name.starts_with(PRIVATE_PREFIX))
+    }
 }
 
 /// The output of one event. `write!(out, ..)` and `writeln!(out, ..)` work on it, and return `()`.
@@ -127,6 +142,7 @@ impl<'a> Message<'a> {
 pub struct Output<'a> {
     pub(super) out: &'a mut Outbound,
     pub(super) body: Option<&'a Bytes>,
+    pub(super) is_skipped: bool,
 }
 
 impl Output<'_> {
@@ -136,6 +152,12 @@ impl Output<'_> {
             Some(body) if std::ptr::eq(bytes, &**body) => self.out.put_bytes(body.clone()),
             _ => self.out.put(bytes),
         }
+    }
+
+    /// Marks the event as handled although nothing is written, as for a message that the client has filtered
+    /// out. A skipped delivery stays with the connection until a later command settles it.
+    pub fn skip(&mut self) {
+        self.is_skipped = true;
     }
 
     /// Appends formatted text. `write!` calls this.

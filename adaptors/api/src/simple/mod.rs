@@ -7,6 +7,8 @@
 //!   certificate, the credentials of its WebSocket request, or anonymously if the listener allows that.
 //!   Otherwise the command fails with `login_required`, and the connection closes after 10 seconds.
 //! - **Replies.** Every command gets one [`Event::Done`] or [`Event::Failed`], in the order of the commands.
+//! - **Order.** A subscription's messages are in order, but those of different subscriptions are not, and a
+//!   reply may overtake them. See [`Command::Flush`].
 //! - **Messages** are persistent, and pass through a [`FrameAdaptor`] that is registered
 //!   under the protocol's name. Those of other protocols are converted as the server's `[conversion]` says.
 //! - **Flow control.** While the broker blocks publishers, a publish waits, and so do later commands. On a
@@ -18,19 +20,20 @@
 //! |---|---|
 //! | A packet before login | 16 KiB |
 //! | A packet without a message, and all delimited fields of any packet | 64 KiB |
-//! | A body read with [`Input::take`] | `limits.message_bytes_max` |
+//! | A body read with [`Input::take`] | 64 MiB, or less under `limits.message_bytes_max` |
 //! | Commands per packet, and unanswered commands before reading pauses | 1,024 |
 //! | Topic subscriptions per connection | 100 |
 //!
-//! Implement [`Session`] instead if the protocol needs timers, transactions, exchanges, the
-//! key-value store, a configuration section or an adaptor of its own.
+//! Implement [`Session`] instead if the protocol needs timers, pulls, priorities, delays, consumer groups,
+//! transactions, exchanges, the key-value store, more subscriptions, a configuration section or an adaptor of
+//! its own.
 
 mod adaptor;
 mod codec;
 mod command;
 mod event;
+mod flush;
 mod input;
-
 mod session;
 
 use std::sync::Arc;
@@ -40,13 +43,17 @@ pub use self::command::{Command, Commands};
 pub use self::event::{Event, Message, Output};
 pub use self::input::{Input, ParseError};
 use self::session::SimpleSession;
-use crate::{Credentials, FrameAdaptor, Session, SessionContext};
+use crate::{Credentials, FrameAdaptor, MessageFormat, Session, SessionContext};
 
 /// The parser and the writer of a protocol. Each connection has its own value, which starts as the default.
 pub trait SimpleProtocol: Default + Send + 'static {
     /// What [`write`](Self::write) needs to answer a command, such as its type or the client's request id.
     /// Use `()` if all replies look alike.
     type Context: Send;
+
+    /// The type of the WebSocket messages that the server sends. Output that is not UTF-8 is always binary.
+    /// Clients may send either type.
+    const WEBSOCKET_FORMAT: MessageFormat = MessageFormat::Text;
 
     /// Reads one packet from `input`, and pushes the commands that it stands for: usually one, or none for a
     /// packet that gets no reply.
@@ -69,7 +76,7 @@ pub trait SimpleProtocol: Default + Send + 'static {
     /// Encodes an event. On a WebSocket, the output of one call is one message.
     ///
     /// Write nothing if the protocol cannot express the event. The session then takes a safe alternative,
-    /// which each [`Event`] describes.
+    /// which each [`Event`] describes. To leave an event out on purpose, call [`Output::skip`].
     fn write(&mut self, event: Event<'_, Self::Context>, out: &mut Output<'_>);
 }
 
@@ -80,9 +87,38 @@ pub trait SimpleProtocol: Default + Send + 'static {
 ///
 /// Both are off until an operator gives them an address, as in `--listen lines=127.0.0.1:7000`, and accept
 /// the TLS settings of any listener. The ports are the protocol's usual ones. The name is a lowercase literal.
+///
+/// # Examples
+///
+/// If the protocol's clients expect another WebSocket path or a subprotocol, give both:
+///
+/// ```
+/// # use framegate_adaptor_api::{Serve, prelude::*};
+/// # #[derive(Default)]
+/// # struct Chat;
+/// # impl SimpleProtocol for Chat {
+/// #     type Context = ();
+/// #     fn parse(&mut self, input: &mut Input<'_>, _: &mut Commands<'_, ()>) -> Result<(), ParseError> {
+/// #         input.line().map(drop)
+/// #     }
+/// #     fn write(&mut self, _: Event<'_, ()>, _: &mut Output<'_>) {}
+/// # }
+/// register_protocol!(Chat, name: "chat", tcp: 7000, websocket: 7001, path: "/", subprotocols: ["chat.v1"]);
+///
+/// let mount = &ProtocolPlugin::find("chat").expect("a registered plugin").mounts[1];
+/// assert!(matches!(mount.serve, Serve::WebSocket { path: "/", subprotocols: ["chat.v1"], .. }));
+/// ```
 #[macro_export]
 macro_rules! register_protocol {
     ($protocol:ty, name: $name:literal, tcp: $tcp:expr, websocket: $websocket:expr $(,)?) => {
+        $crate::register_protocol!(
+            $protocol, name: $name, tcp: $tcp, websocket: $websocket, path: concat!("/", $name), subprotocols: []
+        );
+    };
+    (
+        $protocol:ty, name: $name:literal, tcp: $tcp:expr, websocket: $websocket:expr,
+        path: $path:expr, subprotocols: $subprotocols:expr $(,)?
+    ) => {
         const _: () = {
             const MOUNTS: &[$crate::Mount] = &[
                 $crate::Mount::stream($name, $crate::DefaultListener::Off($tcp), |context| {
@@ -91,8 +127,8 @@ macro_rules! register_protocol {
                 $crate::Mount::websocket(
                     concat!($name, "-ws"),
                     $crate::DefaultListener::Off($websocket),
-                    concat!("/", $name),
-                    &[],
+                    $path,
+                    &$subprotocols,
                     |context, request| {
                         Ok($crate::simple::open::<$protocol>($name, context, request.credentials.clone()))
                     },

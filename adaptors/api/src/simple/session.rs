@@ -4,6 +4,7 @@
 //! front of that queue. Publishes and settlements overlap, and every other action runs alone.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::feed::From as Start;
@@ -11,16 +12,18 @@ use framegate_broker::{
     BrokerError, Consume, ConsumerId, Cursor, Delivery, Effect, FeedItem, HeaderTable, Lease, Name, Outcome,
     Position, Principal, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
 };
+use framegate_frame::Limits;
 
 use super::Event;
 use super::codec::{Codec, Parsed, Protocol};
 use super::command::{Action, COMMANDS_MAX};
 use super::event::Failure;
+use super::flush::Flush;
 use super::input::FIELD_BYTES_MAX;
 use crate::connections::{CloseNotice, ConnectionDetails};
 use crate::{
-    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Login, LoginError, Outbound, Progress,
-    Session, SessionContext, SessionError, Subscribed, Unacked, Welcome,
+    CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Login, LoginError, MessageFormat, Outbound,
+    Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome,
 };
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,12 +45,14 @@ enum Step {
     Subscribe(ConsumerId),
     Consume(ConsumerId),
     Cancel(ConsumerId),
+    /// Precedes the first action.
+    Flush(Flush),
 }
 
 pub(super) struct SimpleSession {
     codec: Codec,
     headers: HeaderTable,
-    packet_bytes_max: usize,
+    message_bytes_max: usize,
     /// The credentials for a client that sends none.
     implicit: Option<Credentials>,
     /// The vhost of the login, once there is one.
@@ -63,6 +68,8 @@ pub(super) struct SimpleSession {
     /// hold copies of them.
     control_bytes: usize,
     topics: BTreeMap<ConsumerId, Name>,
+    /// The cursor of the last publish since the last flush, while there were subscriptions.
+    unflushed: Option<Cursor>,
     queues: BTreeMap<ConsumerId, Name>,
     last_consumer: u32,
     declarations: ConsumeOrDeclare,
@@ -80,7 +87,7 @@ impl SimpleSession {
         Box::new(Self {
             codec: Codec::new(name, protocol, &context.adaptors),
             headers: context.headers.clone(),
-            packet_bytes_max: context.message_bytes_max.saturating_add(FIELD_BYTES_MAX),
+            message_bytes_max: context.message_bytes_max,
             implicit: credentials.or(context.anonymous.then_some(Credentials::Anonymous)),
             vhost: None,
             principal: None,
@@ -90,12 +97,17 @@ impl SimpleSession {
             first_id: NO_COMMAND.0 + 1,
             control_bytes: 0,
             topics: BTreeMap::new(),
+            unflushed: None,
             queues: BTreeMap::new(),
             last_consumer: 0,
             declarations: ConsumeOrDeclare::default(),
             unacked: Unacked::new(),
             is_closed: false,
         })
+    }
+
+    fn packet_bytes_max(&self) -> usize {
+        self.message_bytes_max.saturating_add(FIELD_BYTES_MAX)
     }
 
     fn accepts_input(&self) -> bool {
@@ -115,6 +127,12 @@ impl SimpleSession {
             }
             let Some(next) = self.actions.front().filter(|_| self.step.is_none()) else { break };
             if next.is_exclusive() && !self.replies.is_empty() {
+                break;
+            }
+            if matches!(next, Action::Flush | Action::Unsubscribe(_))
+                && let Some(target) = self.unflushed.take()
+            {
+                self.step = Some(Step::Flush(Flush::new(target)));
                 break;
             }
             if next.needs_login() && self.log_in_implicitly(out) {
@@ -171,6 +189,7 @@ impl SimpleSession {
                 Err(failure) => Some(Err(failure)),
             },
             Action::Answer(result) => Some(result.map(|()| None)),
+            Action::Flush => Some(Ok(None)),
             Action::Login(login) => self.log_in(login, out).err().map(Err),
             Action::Subscribe(pattern, start) => self.subscribe(pattern, start, out),
             Action::Unsubscribe(pattern) => {
@@ -210,7 +229,10 @@ impl SimpleSession {
         Ok(Settle::new(Lease::Positions(consumer, vec![seq]), outcome))
     }
 
-    fn log_in(&mut self, login: Login, out: &mut Outbound) -> Result<(), Failure> {
+    fn log_in(&mut self, mut login: Login, out: &mut Outbound) -> Result<(), Failure> {
+        if let (Credentials::Anonymous, Some(implicit)) = (&login.credentials, &self.implicit) {
+            login.credentials = implicit.clone();
+        }
         // A new login would silently end what the connection is receiving.
         if self.topics.is_empty() && self.queues.is_empty() && self.unacked.is_empty() {
             out.login = Some(login);
@@ -350,7 +372,8 @@ impl Session for SimpleSession {
     }
 
     fn open(&mut self, out: &mut Outbound) {
-        self.codec.write(Event::Opened, out);
+        let body_bytes_max = self.message_bytes_max.min(Limits::GATEWAY.data_bytes_max);
+        self.codec.write(Event::Opened { login_required: self.implicit.is_none(), body_bytes_max }, out);
     }
 
     fn may_select_vhost(&self) -> bool {
@@ -361,7 +384,7 @@ impl Session for SimpleSession {
         let mut consumed = 0;
         while self.accepts_input() && consumed < input.len() {
             let is_admitted = self.vhost.is_some() || self.implicit.is_some();
-            let bytes_max = if is_admitted { self.packet_bytes_max } else { BYTES_BEFORE_LOGIN_MAX };
+            let bytes_max = if is_admitted { self.packet_bytes_max() } else { BYTES_BEFORE_LOGIN_MAX };
             match self.codec.parse(&input[consumed..], bytes_max, &mut self.actions) {
                 Parsed::Packet { len, has_message } => {
                     consumed += len;
@@ -409,7 +432,13 @@ impl Session for SimpleSession {
             Some(Effect::Reply(id, result)) => {
                 let cursor =
                     |reply| if let Reply::Published(published) = reply { published.cursor } else { None };
-                self.complete(id, result.map(cursor).map_err(Failure::from));
+                let answer = result.map(cursor).map_err(Failure::from);
+                if let Ok(Some(cursor)) = answer
+                    && !self.topics.is_empty()
+                {
+                    self.unflushed = Some(cursor);
+                }
+                self.complete(id, answer);
                 return self.advance(out);
             }
             Some(Effect::Delivery(delivery)) => self.deliver(&delivery, out),
@@ -444,6 +473,9 @@ impl Session for SimpleSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
+        if let Some(Step::Flush(flush)) = &mut self.step {
+            flush.on_item(item);
+        }
         let Some(pattern) = self.topics.get(&consumer).filter(|_| !self.is_closed) else { return Ok(true) };
         let (cursor, cause) = match item {
             FeedItem::Event(event) => {
@@ -471,6 +503,17 @@ impl Session for SimpleSession {
     /// Makes the driver wait for the commands of a half-closed client, and limit the input that it buffers.
     fn has_pending_work(&self) -> bool {
         self.step.is_some() || !self.actions.is_empty()
+    }
+
+    fn poll_work(&mut self, _: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
+        let Some(Step::Flush(flush)) = &mut self.step else { return Poll::Pending };
+        if !flush.next_round(self.topics.len()) {
+            self.step = None;
+            if let Err(error) = self.advance(out) {
+                out.close(1008, error.reason);
+            }
+        }
+        Poll::Ready(())
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
@@ -509,6 +552,10 @@ impl Session for SimpleSession {
     }
 
     fn message_bytes_max(&self) -> usize {
-        self.packet_bytes_max
+        self.packet_bytes_max()
+    }
+
+    fn message_format(&self) -> MessageFormat {
+        self.codec.message_format()
     }
 }
