@@ -149,7 +149,7 @@ impl SimpleProtocol for Quiet {
     fn write(&mut self, event: Event<'_, ()>, out: &mut Output<'_>) {
         match event {
             Event::Opened { login_required, body_bytes_max, .. } => {
-                write!(out, "{login_required} {body_bytes_max}")
+                write!(out, "{login_required} {body_bytes_max}");
             }
             Event::Failed { .. } => out.skip(),
             _ => out.put(b"."),
