@@ -19,7 +19,7 @@ use serde_json::json;
 
 const PUBLISH_MAX: f64 = 30.0;
 /// For each subscriber after the first.
-const DELIVERY_MAX: f64 = 1.2;
+const DELIVERY_MAX: f64 = 0.5;
 const ROUNDS: usize = 100;
 const ATTEMPTS_MAX: usize = 8;
 const SUBSCRIBERS: usize = 40;
@@ -186,8 +186,8 @@ fn delivery_to_a_further_subscriber() {
 #[test]
 fn persistent_amqp_message_and_batched_job() {
     const BATCH: usize = 50;
-    const MESSAGE_MAX: f64 = 30.0;
-    const JOB_MAX: f64 = 16.0;
+    const MESSAGE_MAX: f64 = 24.0;
+    const JOB_MAX: f64 = 10.0;
     let gateway = start("");
     let [mut publisher, mut consumer] = [(); 2].map(|()| Amqp::connect(&gateway.address("amqp")));
     publisher.declare("orders");
