@@ -43,7 +43,8 @@ impl SimpleProtocol for Lines {
             ("ACK", Some(tag), None) => Command::Ack(tag_of(tag)?),
             ("NACK", Some(tag), None) => Command::Requeue(tag_of(tag)?),
             ("REJECT", Some(tag), None) => Command::Reject(tag_of(tag)?),
-            ("PING", None, _) => Command::Flush,
+            ("PING", None, _) => Command::Noop,
+            ("FLUSH", None, _) => Command::Flush,
             ("QUIT", None, _) => Command::Close,
             _ => Command::Fail(&format!("unknown command or wrong arguments: {verb}")),
         };
