@@ -228,7 +228,7 @@ fn lines(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusa
     }))
 }
 
-/// Holds a claim, and acknowledges each message in a commit that deletes the key of its publisher.
+/// Holds a claim, and acknowledges each message in a commit that also records its id.
 fn stateful(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
     let mut client = login.stateful();
     assert_eq!(client.call(&format!("CLAIM {}/{name}", login.user)), "2 OK");
@@ -242,7 +242,7 @@ fn stateful(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal>
         };
         let id = Id::of_delivery(body);
         ids.push(id);
-        client.write(format!("COMMIT ack:{seq} delete:sent/{}\n", id.0));
+        client.write(format!("COMMIT ack:{seq} put:received={}\n", id.0));
     }))
 }
 
