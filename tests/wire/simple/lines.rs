@@ -112,7 +112,9 @@ fn own_publishes_arrive_before_the_reply_to_a_flush_or_an_unsubscribe() {
     let topics = ["a", "b", "c", "d", "e", "f"];
     topics.iter().for_each(|topic| client.ok(&format!("SUB {topic}")));
     let publishes = topics.map(|topic| format!("PUB {topic} {}\n", "x".repeat(2000)).repeat(10)).concat();
-    for last in ["FLUSH", "UNSUB f"] {
+    // Without a flush, the messages sometimes arrive first anyway, so one round would prove little.
+    for last in ["FLUSH", "UNSUB f"].repeat(10) {
+        client.ok("SUB f");
         client.write(format!("{publishes}{last}\nPING\n"));
         let lines = std::iter::repeat_with(|| client.line()).take_while(|line| line != "PONG");
         assert_eq!(lines.filter(|line| line.starts_with("MSG ")).count(), 60, "{last}");
