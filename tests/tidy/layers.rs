@@ -24,7 +24,7 @@ const BROKER: Layers<'_> = &[
 #[rustfmt::skip]
 const SHARD: Layers<'_> = &[
     "ids", "timers", "context", "log", "command", "worker", "compaction", "flow_control", "pacing",
-    "bodies", "queue", "consumer", "route_pulls", "claims", "outbox", "events", "topic", "group", "job",
+    "bodies", "queue", "consumer", "route_pulls", "claims", "sessions", "outbox", "events", "topic", "group", "job",
     "policy", "work", "handlers",
 ];
 

@@ -101,6 +101,9 @@ pub use types::principal::{AccessRules, Grant, LoginValidator, Principal, Revoca
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;
+pub use types::session::{
+    Retain, SessionInfo, SessionPage, SessionRequest, SessionSpec, SessionSubscription, SessionTotals, Will,
+};
 pub use types::session_store::{StoreBatch, StoreRequest};
 pub use types::statistics::{
     Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, TopicSummary, Traffic,

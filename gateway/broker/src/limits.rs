@@ -16,6 +16,10 @@ pub(crate) const SESSION_BATCH_WRITES_MAX: usize = 1024;
 pub(crate) const SESSION_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The value bytes after which a page of a session's scan ends.
 pub(crate) const SESSION_PAGE_BYTES: usize = 64 * 1024;
+/// The maximum number of subscriptions of a session.
+pub(crate) const SESSION_SUBSCRIPTIONS_MAX: usize = 16_384;
+/// The maximum number of sessions in a page of their list.
+pub(crate) const SESSION_PAGE_MAX: usize = 1000;
 /// The maximum number of names that one connection claims.
 pub(crate) const CLAIMS_MAX: usize = 16;
 
@@ -194,6 +198,11 @@ impl Limits {
     /// The budget for the keys and values of sessions. Values count too, which bounds their disk space.
     pub(crate) fn session_store_bytes_max(&self) -> u64 {
         self.index_bytes_max as u64 / 8
+    }
+
+    /// The budget for the keys and frames of retained messages. Only the keys are in memory.
+    pub(crate) fn retained_bytes_max(&self) -> u64 {
+        self.index_bytes_max as u64 / 4
     }
 }
 

@@ -13,6 +13,7 @@ mod publish;
 mod repeat;
 mod request;
 mod route;
+mod session;
 mod subscription;
 
 use std::ops::Deref;
@@ -23,6 +24,7 @@ pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
 pub(crate) use repeat::RepeatedRoute;
 pub(crate) use request::{authorize, filter_list};
 pub(crate) use route::{authorize_route_task, check_route};
+pub(crate) use session::{authorize_session, retain};
 pub(crate) use subscription::AuthorizedSubscribe;
 
 /// A request that has passed the permission checks.

@@ -23,6 +23,7 @@ use crate::types::message::{Death, Keys};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Publish;
+use crate::types::session::Retain;
 use crate::types::{internal, reply_address};
 
 /// An authorized publish and its destinations.
@@ -38,6 +39,8 @@ pub(crate) struct RoutedPublish {
     /// The dead-letter history of a message that was read from a topic engine.
     pub(crate) deaths: Vec<Death>,
     pub(crate) source: MessageSource,
+    /// Only a publish of an atomic request changes a retained message.
+    pub(crate) retain: Retain,
 }
 
 /// Authorizes and routes a client's publish.
@@ -60,8 +63,8 @@ pub(crate) fn resolve_publish(
     find_targets(shared, principal, vhost, &mut publish, &mut targets, false)?;
     Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
     let creator = Creator(creates_queue(&publish).then(|| principal.clone()));
-    let (deaths, source) = (Vec::new(), MessageSource::Publish);
-    Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source })
+    let (deaths, source, retain) = (Vec::new(), MessageSource::Publish, Retain::Unchanged);
+    Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source, retain })
 }
 
 /// Authorizes and routes a message that was read from an engine. The reader vouches for the attribute
@@ -84,7 +87,13 @@ pub(crate) fn resolve_external(
         // The exchange marks a broker event, whose delivery must not cause another event.
         publish.exchange = Name::from_static(AMQ_EVENT);
     }
-    Ok(RoutedPublish { publish, targets, creator: Creator(None), blob: None, receipt: None, deaths, source })
+    let (creator, retain) = (Creator(None), Retain::Unchanged);
+    Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source, retain })
+}
+
+/// Returns whether the client addresses a topic, rather than the exchange `amq.topic`.
+fn names_topic(principal: &Principal, publish: &Publish) -> bool {
+    publish.create_topic || (principal.has_client_id() && publish.exchange == AMQ_TOPIC)
 }
 
 fn creates_queue(publish: &Publish) -> bool {
@@ -140,12 +149,19 @@ fn find_targets(
             principal.check(Access::Write, Kind::Queue, key, vhost)?;
             targets.queues.extend(topology.queue(vhost, key));
         }
+        // The reply address of a session is a key of `amq.topic`, but many responders assume a queue.
+        if let Some(key) = publish.keys.first().filter(|_| targets.is_empty() && !creates_queue(publish))
+            && reply_address::is_reply(&publish.frame, key)
+            && principal.check_key(Access::Write, AMQ_TOPIC, Some(key), vhost).is_ok()
+        {
+            topology.route_reply_to_sessions(vhost, key, targets);
+        }
     } else if !from_engine
         && let Some(queue) = reply_queue(&topology, principal, vhost, publish)
         && !targets.queues.contains(&queue)
     {
         targets.queues.push(queue);
-        targets.has_reply_candidate = publish.create_topic;
+        targets.has_reply_candidate = names_topic(principal, publish);
         // A durable queue may share its name with a topic by chance, so the topic still retains the event.
         publish.create_topic &= queue.0 & VOLATILE_BIT == 0;
     }
@@ -159,7 +175,13 @@ fn find_targets(
             targets.external.clear();
         }
     }
-    let is_unrouted = || if publish.mandatory { targets.is_empty() } else { targets.queues.is_empty() };
+    let is_unrouted = || {
+        if publish.mandatory {
+            targets.is_empty()
+        } else {
+            targets.queues.is_empty() && targets.sessions.is_empty()
+        }
+    };
     match publish
         .keys
         .first()
@@ -183,7 +205,9 @@ fn check_address(
 ) -> Result<(), BrokerError> {
     // A permission on a topic also covers `amq.topic`, and one on a queue the default exchange, but no other.
     let (kind, covered_exchange) = match publish.keys.first() {
-        Some(key) if publish.create_topic && !from_engine && reply_address::has_reply_prefix(key) => {
+        Some(key)
+            if names_topic(principal, publish) && !from_engine && reply_address::has_reply_prefix(key) =>
+        {
             principal.check_reply(key, vhost)?;
             publish.keys.truncate(1);
             publish.exchange = Name::default();
@@ -273,7 +297,7 @@ fn reply_queue(
     // A client that publishes to `amq.topic` explicitly expects bindings to apply, so only a key with a reply
     // prefix bypasses them.
     let is_reply = reply_address::is_reply(&publish.frame, key)
-        && (publish.create_topic || reply_address::has_reply_prefix(key));
+        && (names_topic(principal, publish) || reply_address::has_reply_prefix(key));
     if !is_reply {
         return None;
     }

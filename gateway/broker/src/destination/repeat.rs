@@ -11,6 +11,7 @@ use crate::types::ids::QueueId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Publish;
+use crate::types::session::Retain;
 
 /// An authorized route to a single queue, which depends only on the exchange and the routing key. It is valid
 /// for the principal that it was resolved for, until the caller next waits.
@@ -57,6 +58,7 @@ impl RepeatedRoute {
             receipt: None,
             deaths: Vec::new(),
             source: MessageSource::Publish,
+            retain: Retain::Unchanged,
         }
     }
 }

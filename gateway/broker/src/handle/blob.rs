@@ -11,6 +11,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobRequest, Request};
+use crate::types::session::Retain;
 
 /// Returns whether a request has a body that is large enough to be a blob.
 pub(super) fn is_large(executor: &Executor, request: &Request) -> bool {
@@ -55,12 +56,16 @@ fn persistent_bodies<'t>(vhost: &Name, task: &'t mut Task) -> Vec<(&'t Frame, &'
 }
 
 /// Returns whether a publish will be written to the log. Queues that an engine send bypasses do not count.
-fn is_persisted(RoutedPublish { publish, targets, .. }: &RoutedPublish) -> bool {
+fn is_persisted(RoutedPublish { publish, targets, retain, .. }: &RoutedPublish) -> bool {
     let is_bypassed = |queue| targets.external.iter().any(|target| target.outbound_queue == Some(queue));
     let has_durable_queue = publish.create_queue
         || !targets.delayed_exchanges.is_empty()
+        || targets.sessions.iter().any(|queue| !is_volatile(*queue))
         || targets.queues.iter().any(|queue| !is_volatile(*queue) && !is_bypassed(*queue));
-    publish.create_topic || !targets.topics.is_empty() || (publish.persistent && has_durable_queue)
+    publish.create_topic
+        || *retain == Retain::Replace
+        || !targets.topics.is_empty()
+        || (publish.persistent && has_durable_queue)
 }
 
 /// Returns the frame of each job in a request, or `None` for a job that the principal may not write.

@@ -1,6 +1,6 @@
 //! A client's connection to the broker, and the outbox from which it receives effects.
 
-mod store;
+pub(super) mod store;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -14,6 +14,7 @@ mod pending_call;
 mod policy;
 mod presence;
 mod route;
+mod sessions;
 mod startup;
 mod topic_lists;
 mod transfers;

@@ -121,7 +121,10 @@ pub(super) fn reject_blocked(task: &mut Task, hold: BlockedReason) {
 /// small the message is.
 pub(super) fn fanout_bytes(task: &Task) -> usize {
     match task {
-        Task::Publish(routed) => routed.targets.queues.len().saturating_sub(1) * FANOUT_BYTES_PER_QUEUE,
+        Task::Publish(routed) => {
+            (routed.targets.queues.len() + routed.targets.sessions.len()).saturating_sub(1)
+                * FANOUT_BYTES_PER_QUEUE
+        }
         Task::Atomic(tasks) => tasks.iter().map(fanout_bytes).sum(),
         _ => 0,
     }

@@ -318,7 +318,7 @@ impl TopologyEditor {
     }
 
     /// Returns a vhost's tables for modification, copying them if a snapshot shares them.
-    fn edit(&mut self, vhost: &str) -> Option<&mut Vhost> {
+    pub(super) fn edit(&mut self, vhost: &str) -> Option<&mut Vhost> {
         self.edit_topology().vhosts.get_mut(vhost).map(Arc::make_mut)
     }
 

@@ -23,6 +23,7 @@ mod pattern;
 mod queries;
 mod route;
 mod seen;
+mod sessions;
 mod targets;
 #[cfg(test)]
 mod tests;

@@ -186,6 +186,7 @@ impl<'t> Traversal<'t, '_> {
                     trie.find(key, &mut matches);
                     reached |= self.vhost.route_to_topic(key, self.out);
                     reached |= self.vhost.route_to_watches(key, self.out);
+                    reached |= self.vhost.route_to_sessions(key, self.out);
                 }
             }
             Table::Direct(direct) => keys.iter().for_each(|key| direct.find(key, &mut matches)),

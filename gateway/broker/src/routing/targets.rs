@@ -27,6 +27,8 @@ pub(crate) struct Targets {
     pub(crate) topics: SmallVec<[TopicId; 1]>,
     /// The sets of live subscriptions (watches) that have a matching pattern.
     pub(crate) watches: SmallVec<[WatchId; 2]>,
+    /// The queues of stored sessions. They refuse no message, and never slow a publisher.
+    pub(crate) sessions: SmallVec<[QueueId; 4]>,
     /// Whether the message passed through `amq.topic`, in which case a disconnected subscriber may miss it.
     pub(crate) via_amq_topic: bool,
     /// Whether an exchange looked at more of the message than its routing keys.
@@ -47,6 +49,7 @@ impl Targets {
         self.queues.is_empty()
             && self.topics.is_empty()
             && self.watches.is_empty()
+            && self.sessions.is_empty()
             && self.delayed_exchanges.is_empty()
     }
 
@@ -54,7 +57,10 @@ impl Targets {
     pub(crate) fn only_queue(&self) -> Option<QueueId> {
         match self.queues[..] {
             [queue]
-                if self.topics.is_empty() && self.watches.is_empty() && self.delayed_exchanges.is_empty() =>
+                if self.topics.is_empty()
+                    && self.watches.is_empty()
+                    && self.sessions.is_empty()
+                    && self.delayed_exchanges.is_empty() =>
             {
                 Some(queue)
             }
@@ -69,6 +75,7 @@ impl Targets {
         self.has_reply_candidate = false;
         self.topics.clear();
         self.watches.clear();
+        self.sessions.clear();
         self.via_amq_topic = false;
         self.depends_on_content = false;
         self.delayed_exchanges.clear();
@@ -78,9 +85,11 @@ impl Targets {
 
     /// Removes duplicates, keeping the first occurrence.
     pub(super) fn dedup(&mut self) {
-        if self.queues.len() > 1 {
-            let mut seen = VisitedSet::default();
-            self.queues.retain(|id| seen.insert(id.0 as usize));
+        for queues in [&mut self.queues, &mut self.sessions] {
+            if queues.len() > 1 {
+                let mut seen = VisitedSet::default();
+                queues.retain(|id| seen.insert(id.0 as usize));
+            }
         }
         if self.topics.len() > 1 {
             let mut seen = VisitedSet::default();

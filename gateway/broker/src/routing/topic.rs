@@ -55,13 +55,29 @@ impl Trie {
         Arc::make_mut(&mut self.root).unbind(&segments, order);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.root.is_empty()
+    }
+
     /// Adds each entry whose pattern matches `key` once, in arbitrary order.
     pub(super) fn find<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
+        Self::find_below(&self.root, words(key), matches);
+    }
+
+    /// Like `find`, without the patterns that start with a wildcard.
+    pub(super) fn find_by_first_word<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
+        let mut words = words(key);
+        if let Some(node) = words.next().and_then(|first| self.root.words.get(first)) {
+            Self::find_below(node, words, matches);
+        }
+    }
+
+    fn find_below<'t, 'k>(root: &'t Node, words: impl Iterator<Item = &'k str>, matches: &mut Matches<'t>) {
         let (mut active, mut next) = (Nodes::new(), Nodes::new());
         let mut hash_nodes = HashNodes::default();
-        active.push(&self.root);
-        hash_nodes.enter(&self.root);
-        for word in words(key) {
+        active.push(root);
+        hash_nodes.enter(root);
+        for word in words {
             // A `#` node reached by this word starts matching at the next word.
             let hash_node_count = hash_nodes.nodes.len();
             for node in active.drain(..) {
@@ -139,6 +155,10 @@ impl Node {
                 }
             }
         }
+        self.is_empty()
+    }
+
+    fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.words.is_empty() && self.star.is_none() && self.hash.is_none()
     }
 }

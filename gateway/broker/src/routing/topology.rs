@@ -58,6 +58,8 @@ pub(super) struct Vhost {
     pub(super) bound_topics: SharedMap<TopicId, Name>,
     /// Subscription patterns, which `amq.topic` matches in addition to its bindings.
     pub(super) watches: Trie,
+    /// The patterns of stored sessions, which `amq.topic` matches too.
+    pub(super) sessions: Trie,
     /// The engines that store topics of this vhost, each with its index among the broker's engines.
     pub(super) engines: Vec<(usize, Arc<ExternalTopics>)>,
 }

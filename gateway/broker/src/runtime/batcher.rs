@@ -38,8 +38,11 @@ impl Urgency {
         for task in tasks {
             let Task::Publish(RoutedPublish { publish, targets, .. }) = task else { return None };
             bytes += publish.frame.as_bytes().len();
-            copies += (targets.queues.len() + targets.topics.len()).max(1);
-            if !targets.queues.is_empty() || (targets.topics.is_empty() && !publish.create_topic) {
+            copies += (targets.queues.len() + targets.sessions.len() + targets.topics.len()).max(1);
+            if !targets.queues.is_empty()
+                || !targets.sessions.is_empty()
+                || (targets.topics.is_empty() && !publish.create_topic)
+            {
                 urgency = Self::NextTurn;
             }
         }

@@ -67,6 +67,14 @@ impl Claims {
         }
     }
 
+    /// Tells the last claimant of a name to close.
+    pub(crate) fn evict(&mut self, name: &ScopedKey) {
+        let last = self.claimants.get_mut(name).and_then(VecDeque::back_mut);
+        if let Some(close) = last.and_then(|claimant| claimant.on_takeover.take()) {
+            close();
+        }
+    }
+
     /// Ends the claims of a closed connection.
     pub(crate) fn release(&mut self, connection: ConnectionId) {
         for name in self.by_connection.remove(&connection).unwrap_or_default() {

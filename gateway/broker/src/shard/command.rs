@@ -1,6 +1,7 @@
 //! The commands that a shard handles, and the channel that carries them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
@@ -29,6 +30,7 @@ use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
+use crate::types::session::{SessionPage, SessionRequest, SessionTotals};
 use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics, TopicStats};
 
 /// The sending half of a one-off reply.
@@ -112,6 +114,8 @@ pub(crate) enum Command {
     WriteBlob(BlobWrite),
     KvRead(Box<KvRead>),
     Store(Box<StoreCommand>),
+    /// Ends a session on behalf of its owner or an administrator.
+    DeleteSession(Box<(ScopedKey, Principal)>, ReplyTo),
     Subscribe {
         vhost: Name,
         request: AuthorizedSubscribe,
@@ -165,6 +169,15 @@ pub(crate) enum MonitorRequest {
         vhosts: BTreeSet<Name>,
         reply: ReplyTo<Vec<ConsumerInfo>>,
     },
+    /// Lists the sessions whose id contains `search`, and that belong to `user` if that is set.
+    Sessions {
+        vhost: Name,
+        user: Option<Name>,
+        search: String,
+        range: Range<usize>,
+        reply: ReplyTo<SessionPage>,
+    },
+    SessionTotals(ReplyTo<Vec<SessionTotals>>),
     /// Counts the messages, events and schedules of each vhost, whether it is served or not.
     StoredItems(ReplyTo<BTreeMap<Name, u64>>),
 }
@@ -259,6 +272,8 @@ pub(crate) struct StoreCommand {
 pub(crate) enum StoreStep {
     Read(KvRead),
     Claim(ClaimRequest),
+    /// A request about a stored session in this namespace.
+    Session(RequestId, Name, Principal, Authorized<SessionRequest>),
     /// Sends the result of an earlier step to the session, after the replies before it.
     Answer(RequestId, Result<Reply, BrokerError>),
 }

@@ -19,7 +19,7 @@
 //! | `queue` | delivery order, delays, expiry and length limits |
 //! | `consumer` | consumers, pulls, credit and leases |
 //! | `route_pulls` | ordering between the routes of one queue |
-//! | `claims` | the names that sessions have claimed |
+//! | `claims`, `sessions` | the names that connections have claimed, and stored sessions |
 //! | `outbox` | ordered effects that wait for durability |
 //! | `events` | broker events |
 //! | `topic` | subscriptions, replay and retention |
@@ -45,6 +45,7 @@ mod pacing;
 mod policy;
 pub(crate) mod queue;
 mod route_pulls;
+mod sessions;
 mod timers;
 mod topic;
 mod work;

@@ -46,6 +46,8 @@ pub(crate) enum Timer {
     Unused(QueueId),
     /// The message at the head of a queue expires.
     Expire(QueueId),
+    /// A session expires, or its will is due.
+    Sessions,
     /// Delivery progress is due to be logged.
     DeliveryMarks,
     /// The log may have become idle.
@@ -84,6 +86,7 @@ impl Timer {
             | Self::JobMinute
             | Self::JobWait(_)
             | Self::Pull(_)
+            | Self::Sessions
             | Self::DeliveryMarks
             | Self::Idle
             | Self::Retention

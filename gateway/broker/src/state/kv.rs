@@ -7,6 +7,7 @@ use std::sync::Arc;
 use framegate_storage::BodyRef;
 
 use crate::types::kv::{KeyRange, ScopedKey};
+use crate::types::name::Name;
 
 /// Ids per page. A write during a snapshot copies one page.
 const PAGE_IDS: u64 = 1024;
@@ -46,6 +47,9 @@ pub(crate) struct KvIndex {
     memory_bytes: u64,
     /// The memory of the keys of sessions, plus the size of their values.
     session_bytes: u64,
+    /// The same for retained messages, and their number in each vhost.
+    retained_bytes: u64,
+    retained: BTreeMap<Name, u64>,
 }
 
 impl KvIndex {
@@ -78,13 +82,23 @@ impl KvIndex {
         self.session_bytes
     }
 
-    /// Returns what a value of `len` bytes for a session's key would add to `session_bytes`.
-    pub(crate) fn growth(&self, key: &ScopedKey, len: u32) -> u64 {
-        session_bytes(key, len).saturating_sub(self.current_session_bytes(key))
+    pub(crate) fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
     }
 
-    fn current_session_bytes(&self, key: &ScopedKey) -> u64 {
-        self.id(key).and_then(|id| self.get(id)).map_or(0, |value| session_bytes(key, value.body.len))
+    /// Returns the number of retained messages of each vhost that has any.
+    pub(crate) fn retained_counts(&self) -> &BTreeMap<Name, u64> {
+        &self.retained
+    }
+
+    /// Returns what a value of `len` bytes would add to `session_bytes` or `retained_bytes`.
+    pub(crate) fn growth(&self, key: &ScopedKey, len: u32) -> u64 {
+        charge(key, len).saturating_sub(self.charged_bytes(key))
+    }
+
+    /// Returns what a key and its value add to their budget.
+    pub(crate) fn charged_bytes(&self, key: &ScopedKey) -> u64 {
+        self.id(key).and_then(|id| self.get(id)).map_or(0, |value| charge(key, value.body.len))
     }
 
     pub(super) fn freeze(&self) -> ValuePages {
@@ -98,8 +112,11 @@ impl KvIndex {
 
     pub(super) fn put(&mut self, key: ScopedKey, body: BodyRef) {
         if key.is_of_session() {
-            self.session_bytes =
-                self.session_bytes - self.current_session_bytes(&key) + session_bytes(&key, body.len);
+            self.session_bytes = self.session_bytes - self.charged_bytes(&key) + charge(&key, body.len);
+        } else if key.is_retained() {
+            let current = self.charged_bytes(&key);
+            self.retained_bytes = self.retained_bytes - current + charge(&key, body.len);
+            *self.retained.entry(key.vhost.clone()).or_default() += u64::from(current == 0);
         }
         if let Some(current) = self.id(&key).and_then(|id| self.body_mut(id)) {
             *current = body;
@@ -114,7 +131,13 @@ impl KvIndex {
 
     pub(super) fn delete(&mut self, key: &ScopedKey) {
         if key.is_of_session() {
-            self.session_bytes -= self.current_session_bytes(key);
+            self.session_bytes -= self.charged_bytes(key);
+        } else if key.is_retained() && self.id(key).is_some() {
+            self.retained_bytes -= self.charged_bytes(key);
+            match self.retained.get_mut(&key.vhost) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => _ = self.retained.remove(&key.vhost),
+            }
         }
         let Some(id) = self.ids.remove(key) else { return };
         self.memory_bytes -= ENTRY_BYTES + key.key.len() as u64;
@@ -126,6 +149,6 @@ impl KvIndex {
     }
 }
 
-fn session_bytes(key: &ScopedKey, value_len: u32) -> u64 {
+fn charge(key: &ScopedKey, value_len: u32) -> u64 {
     ENTRY_BYTES + key.key.len() as u64 + u64::from(value_len)
 }

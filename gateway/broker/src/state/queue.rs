@@ -17,6 +17,8 @@ use crate::types::policy::Selection;
 /// The maximum number of distinct routes (an exchange with its routing keys) that a queue interns. Messages
 /// with further routes store a full envelope.
 const ROUTES_MAX: usize = 4096;
+/// The number of routes that an empty queue keeps. Each of many sessions may see ever new keys.
+const IDLE_ROUTES_MAX: usize = 32;
 
 /// The block position of a body that exists only in memory.
 pub(crate) const NO_BLOCK: u64 = u64::MAX - 1;
@@ -347,6 +349,9 @@ impl QueueState {
             self.bytes -= u64::from(slot.len);
             if slot.flags & FULL_ENVELOPE != 0 {
                 self.envelopes.remove(seq.0);
+            }
+            if self.count == 0 && self.routes.len() > IDLE_ROUTES_MAX {
+                (self.routes, self.route_ids) = Default::default();
             }
         }
     }

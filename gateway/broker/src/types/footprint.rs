@@ -8,6 +8,7 @@ const BINDING_BYTES: usize = 640;
 const WORD_BYTES: usize = 256;
 /// A binding argument can have its own index in a headers exchange.
 const ARGUMENT_BYTES: usize = 512;
+const SUBSCRIPTION_BYTES: usize = 128;
 const QUEUE_ARGUMENT_BYTES: usize = 96;
 /// How often the text of a binding argument is copied.
 const ARGUMENT_COPIES: usize = 5;
@@ -35,4 +36,10 @@ pub(crate) fn of_binding(binding: &BindingSpec) -> u64 {
 pub(crate) fn of_queue(properties: &QueueProperties) -> u64 {
     let arguments = properties.arguments.iter();
     arguments.map(|(name, value)| QUEUE_ARGUMENT_BYTES + name.len() + 2 * value.len()).sum::<usize>() as u64
+}
+
+/// Counts a session's subscription. A shared one may have a queue to itself.
+pub(crate) fn of_subscription(pattern: &str, group: &str) -> u64 {
+    let queue = if group.is_empty() { 0 } else { 2 * EXCHANGE_BYTES + 3 * (group.len() + pattern.len()) };
+    (SUBSCRIPTION_BYTES + queue + 2 * pattern.len() + WORD_BYTES * pattern.split('.').count()) as u64
 }

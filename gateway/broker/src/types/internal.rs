@@ -32,6 +32,9 @@ impl InternalQueue {
 /// The hidden queue in each vhost that holds messages for delayed exchanges until they are due.
 pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
 
+/// The name of every hidden queue that holds the messages of a session or of a shared subscription.
+pub(crate) const SESSION_QUEUE: &str = "amq.framegate.session";
+
 /// The prefix of the private queues that hold topic events until a route forwards them.
 pub(crate) const ROUTE_BACKLOG_PREFIX: &str = "framegate.route-backlog.";
 
@@ -48,6 +51,9 @@ fn find(queue: &str) -> Option<&'static InternalQueue> {
     }
     if queue.starts_with(OUTBOUND_QUEUE_PREFIX) {
         return Some(&InternalQueue { name: OUTBOUND_QUEUE_PREFIX, accepts_publishes: false });
+    }
+    if queue == SESSION_QUEUE {
+        return Some(&InternalQueue { name: SESSION_QUEUE, accepts_publishes: false });
     }
     inventory::iter::<InternalQueue>.into_iter().find(|internal| internal.name == queue)
 }

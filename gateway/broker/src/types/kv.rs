@@ -11,7 +11,7 @@ use crate::types::error::BrokerError;
 use crate::types::external::ExternalMessage;
 use crate::types::name::Name;
 use crate::types::request::Request;
-use crate::types::session_store::NAMESPACE_PREFIX;
+use crate::types::session_store::{NAMESPACE_PREFIX, RETAINED_NAMESPACE};
 
 /// A key with its scope. The keys of one namespace sort next to each other.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,6 +24,15 @@ pub(crate) struct ScopedKey {
 impl ScopedKey {
     pub(crate) fn is_of_session(&self) -> bool {
         self.namespace.starts_with(NAMESPACE_PREFIX)
+    }
+
+    pub(crate) fn is_retained(&self) -> bool {
+        self.namespace == RETAINED_NAMESPACE
+    }
+
+    /// Returns another key of the same namespace.
+    pub(crate) fn sibling(&self, key: impl Into<Arc<str>>) -> Self {
+        Self { vhost: self.vhost.clone(), namespace: self.namespace.clone(), key: key.into() }
     }
 }
 

@@ -2,10 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::types::request::Request;
+use crate::types::request::{Publish, Request};
+use crate::types::session::{Retain, SessionRequest};
 
 /// The start of the namespaces of sessions. The protocol's name follows.
 pub(crate) const NAMESPACE_PREFIX: &str = "framegate.session.";
+/// The namespace of retained messages.
+pub(crate) const RETAINED_NAMESPACE: &str = "framegate.retained";
 
 /// A session's writes, publishes and settlements that take effect together or not at all.
 ///
@@ -19,6 +22,8 @@ pub struct StoreBatch {
     pub writes: Vec<(String, Option<Bytes>)>,
     /// The publishes and settlements.
     pub requests: Vec<Request>,
+    /// The publishes that change a retained message, by their index in `requests`.
+    pub retained: Vec<(usize, Retain)>,
 }
 
 impl StoreBatch {
@@ -35,6 +40,12 @@ impl StoreBatch {
     /// Adds a publish or a settlement, as in [`Request::Atomic`].
     pub fn push(&mut self, request: Request) {
         self.requests.push(request);
+    }
+
+    /// Adds a publish to `amq.topic`, together with its effect on the retained message of its key.
+    pub fn push_retained(&mut self, publish: Publish, retain: Retain) {
+        self.retained.push((self.requests.len(), retain));
+        self.push(Request::Publish(publish));
     }
 
     /// Returns the total size of the keys and values.
@@ -63,4 +74,6 @@ pub enum StoreRequest {
     },
     /// Takes a name from the connection that holds it. The reply is [`Reply::Done`](crate::Reply::Done).
     Claim(String),
+    /// Opens or changes the connection's stored session.
+    Session(SessionRequest),
 }

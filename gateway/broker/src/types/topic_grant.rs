@@ -12,13 +12,15 @@ use crate::types::principal::AccessRules;
 
 const USERNAME: &str = "{username}";
 const VHOST: &str = "{vhost}";
+const CLIENT_ID: &str = "{client_id}";
 /// The number of vhosts for which a grant keeps its compiled expansions.
 const EXPANSIONS_MAX: usize = 64;
 
 /// Restricts the keys that a user may publish and bind with on one exchange. The user still needs the
 /// permission on the exchange itself. A restriction of `amq.topic` also applies to the names of topics.
 ///
-/// In a pattern, `{username}` and `{vhost}` match exactly the name of the user and of the vhost.
+/// In a pattern, `{username}` and `{vhost}` match exactly the name of the user and of the vhost. On `amq.topic`,
+/// `{client_id}` matches the [id of a session](crate::Principal::with_client_id).
 #[derive(Debug, Clone)]
 pub struct TopicGrant {
     pub(super) vhost: Name,
@@ -70,6 +72,19 @@ impl TopicGrant {
         allows(&self.keys, access, key)
     }
 
+    /// Returns the patterns for one client, or `None` if they do not depend on its id.
+    pub(super) fn for_client(&self, user: &str, vhost: &str, client_id: &str) -> Option<AccessRules> {
+        let patterns = [Access::Write, Access::Read].map(|access| self.keys.pattern(access));
+        if !patterns.iter().flatten().any(|pattern| pattern.as_str().contains(CLIENT_ID)) {
+            return None;
+        }
+        let [write, read] = patterns.map(|pattern| {
+            let text = pattern?.as_str().replace(CLIENT_ID, &escape(client_id));
+            NamePattern::new(&substitute(&text, user, vhost)).ok()
+        });
+        Some(AccessRules::new(None, write, read))
+    }
+
     /// Like `allows`, with the variables expanded for a user and vhost.
     pub(super) fn allows_user(&self, user: &str, vhost: &str, access: Access, key: Option<&str>) -> bool {
         let Some(expansions) = &self.expansions else { return self.allows(access, key) };
@@ -91,7 +106,7 @@ impl TopicGrant {
     }
 }
 
-fn allows(keys: &AccessRules, access: Access, key: Option<&str>) -> bool {
+pub(super) fn allows(keys: &AccessRules, access: Access, key: Option<&str>) -> bool {
     let pattern = keys.pattern(if access == Access::Read { access } else { Access::Write });
     pattern.is_some_and(|pattern| pattern.matches_all() || key.is_some_and(|key| pattern.is_match(key)))
 }
@@ -105,9 +120,12 @@ fn expand(pattern: &NamePattern, user: &str, vhost: &str) -> Option<NamePattern>
     if !has_variables(pattern) {
         return Some(pattern.clone());
     }
+    NamePattern::new(&substitute(pattern.as_str(), user, vhost)).ok()
+}
+
+fn substitute(pattern: &str, user: &str, vhost: &str) -> String {
     // Escaping also keeps a user whose name contains `{vhost}` from being substituted again.
-    let text = pattern.as_str().replace(USERNAME, &escape(user)).replace(VHOST, &escape(vhost));
-    NamePattern::new(&text).ok()
+    pattern.replace(USERNAME, &escape(user)).replace(VHOST, &escape(vhost))
 }
 
 /// Returns a pattern that matches `literal`, also inside a character class and in verbose mode.

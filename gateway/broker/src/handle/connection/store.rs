@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::{Connection, Submitter};
+use crate::destination;
 use crate::handle::{Broker, KvStore, blob, external, route};
 use crate::limits::{
     KV_PAGE_ENTRIES_MAX, SESSION_BATCH_BYTES_MAX, SESSION_BATCH_WRITES_MAX, SESSION_KEY_BYTES_MAX,
@@ -17,6 +18,7 @@ use crate::types::ids::RequestId;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
 use crate::types::request::{Reply, Request};
+use crate::types::session::SessionRequest;
 use crate::types::session_store::{NAMESPACE_PREFIX, StoreBatch, StoreRequest};
 
 impl Broker {
@@ -70,7 +72,7 @@ impl Submitter {
     }
 }
 
-fn namespace(protocol: &str) -> Result<Name, BrokerError> {
+pub(in crate::handle) fn namespace(protocol: &str) -> Result<Name, BrokerError> {
     Name::new(&format!("{NAMESPACE_PREFIX}{protocol}"))
 }
 
@@ -102,13 +104,29 @@ impl Store<'_> {
                 let (prefix, after) = (self.scoped("prefix", &prefix)?, after.map(Arc::from));
                 Reply::Entries(self.read(KeyRange::Page { prefix, after, limit }).await?)
             }
-            StoreRequest::Claim(name) => {
-                let (name, (reply, granted)) = (self.scoped("claim", &name)?, oneshot::channel());
-                self.submitter.send_step(StoreStep::Claim(ClaimRequest { name, on_takeover, reply }));
-                granted.await.map_err(|_| self.submitter.executor.shared().closed_error())??;
-                Reply::Done
+            StoreRequest::Claim(name) => self.claim(&name, on_takeover).await.map(|()| Reply::Done)?,
+            StoreRequest::Session(request) => {
+                let Submitter { executor, principal, vhost, .. } = self.submitter;
+                // A request that is refused must not close the session's holder.
+                let request = destination::authorize_session(executor.shared(), principal, vhost, request)?;
+                if let SessionRequest::Open(spec) = &*request {
+                    self.claim(&spec.id, on_takeover).await?;
+                }
+                self.submitter.send_step(StoreStep::Session(
+                    id,
+                    self.namespace.clone(),
+                    principal.clone(),
+                    request,
+                ));
+                return Ok(None);
             }
         }))
+    }
+
+    async fn claim(&self, name: &str, on_takeover: Takeover) -> Result<(), BrokerError> {
+        let (name, (reply, granted)) = (self.scoped("claim", name)?, oneshot::channel());
+        self.submitter.send_step(StoreStep::Claim(ClaimRequest { name, on_takeover, reply }));
+        granted.await.map_err(|_| self.submitter.executor.shared().closed_error())?
     }
 
     async fn commit(&self, id: RequestId, batch: StoreBatch) -> Result<(), BrokerError> {
@@ -125,6 +143,11 @@ impl Store<'_> {
         }
         let mut task = route::route(shared, principal, vhost, request);
         if let Task::Atomic(tasks) = &mut task {
+            for (index, retain) in batch.retained {
+                if let Some(Task::Publish(routed)) = tasks.get_mut(index) {
+                    destination::retain(routed, retain)?;
+                }
+            }
             tasks.extend(writes);
         }
         if external::has_unsent(&task) {

@@ -6,13 +6,15 @@ use std::collections::{BTreeSet, HashMap};
 
 use framegate_storage::Lsn;
 
-use super::{Shard, external, kv, overflow, publish, reply, request, session_store};
+use super::{Shard, external, kv, overflow, publish, reply, request, session, session_store};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
+use crate::shard::log::frame_len;
 use crate::types::error::BrokerError;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::request::{Outcome, Publish, Reply, Request};
+use crate::types::session::Retain;
 
 const UNSUPPORTED: BrokerError =
     BrokerError::NotSupported { what: "an operation other than publish or settle in an atomic request" };
@@ -29,7 +31,7 @@ pub(super) fn handle(
             publish::resolve_reply_candidate(shard, &mut routed.targets);
         }
     }
-    if let Err(error) = validate(shard, connection, &tasks)
+    if let Err(error) = validate(shard, connection, vhost, &tasks)
         .and_then(|()| create_targets(shard, connection, vhost, &mut tasks))
     {
         return reply::ungated(shard, to, Err(error));
@@ -41,6 +43,9 @@ pub(super) fn handle(
             Task::Publish(mut routed) => {
                 if let Ok(outcome) = publish::apply(shard, to, connection, vhost, &mut routed) {
                     gate = gate.max(outcome.gate);
+                    if !outcome.published.duplicate {
+                        gate = gate.max(session::retained::apply(shard, vhost, &routed));
+                    }
                     published.push(outcome.published);
                 }
             }
@@ -52,15 +57,29 @@ pub(super) fn handle(
     reply::send(shard, to, gate, Ok(Reply::Atomic(published)));
 }
 
-fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Result<(), BrokerError> {
+fn validate(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    tasks: &[Task],
+) -> Result<(), BrokerError> {
     let mut settled = BTreeSet::new();
     let mut content_by_key = HashMap::new();
     let mut reservations = IdMap::default();
-    let mut growth = 0;
+    let (mut growth, mut retained_growth) = (0, 0);
     for task in tasks {
         match task {
             Task::Refused(error) | Task::RefusedPublish(error) => return Err(error.clone()),
-            Task::Publish(RoutedPublish { publish, targets, .. }) => {
+            Task::Publish(RoutedPublish { publish, targets, retain, .. }) => {
+                if let Some(key) = publish.keys.first().filter(|_| *retain == Retain::Replace) {
+                    session::retained::admit(
+                        shard,
+                        vhost,
+                        key,
+                        frame_len(&publish.frame),
+                        &mut retained_growth,
+                    )?;
+                }
                 let original = original_content(shard, publish);
                 if original.is_none() {
                     external::check_groups(shard, targets)?;

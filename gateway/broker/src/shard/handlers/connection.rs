@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Shard, consume, define, job, pull, settle, undeliverable};
+use super::{Shard, consume, define, job, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
 use crate::shard::command::{NewConnection, Peer};
@@ -98,6 +98,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
             undeliverable::forget_recipient(shard, queue, (id, None));
         }
     }
+    session::detach(shard, id);
     shard.emit().connection_closed(id);
     shard.ctx.timers.cancel_connection(id);
     shard.jobs.remove_connection(id, shard.ctx.now);

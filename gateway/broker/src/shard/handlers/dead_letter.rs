@@ -172,8 +172,9 @@ fn send(
     if targets.watches.is_empty() {
         shard.topics.note_unretained(&dead_letter.vhost, &dead_letter.envelope, &targets, &mut shard.log);
     }
-    // Live subscribers (`watches`) store nothing, so they do not satisfy at-least-once.
-    let has_other_target = !targets.topics.is_empty() || (accepted.is_none() && !targets.watches.is_empty());
+    // Live subscribers (`watches`) store nothing and sessions may not, so they do not satisfy at-least-once.
+    let has_subscribers = !targets.watches.is_empty() || !targets.sessions.is_empty();
+    let has_other_target = !targets.topics.is_empty() || (accepted.is_none() && has_subscribers);
     if targets.queues.is_empty() && !has_other_target {
         Metrics::add(&shard.ctx.shared.metrics.unroutable, u64::from(accepted.is_none()));
         return Ok(if had_queues { RemovalReason::DeadLetterCycle } else { RemovalReason::NoRoute });
@@ -196,6 +197,7 @@ fn store_in_remaining(
     if accepted.topics {
         targets.topics.clear();
         targets.watches.clear();
+        targets.sessions.clear();
     }
     let mut to_retry = store(shard, dead_letter, &targets);
     // A queue that dead-letters what it rejects would do so again on every retry.
@@ -204,7 +206,8 @@ fn store_in_remaining(
     };
     to_retry.retain(|queue| !shard.log.properties(*queue).is_some_and(forwards));
     accepted.queues.extend(targets.queues.iter().filter(|queue| !to_retry.contains(queue)));
-    accepted.topics |= !targets.topics.is_empty() || !targets.watches.is_empty();
+    accepted.topics |=
+        !targets.topics.is_empty() || !targets.watches.is_empty() || !targets.sessions.is_empty();
     to_retry.is_empty()
 }
 

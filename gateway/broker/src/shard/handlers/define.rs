@@ -210,16 +210,7 @@ pub(super) fn install_queue(
     let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(connection));
     let is_durable = spec.durable && !spec.exclusive;
     let marks = if is_durable { restrictions::take(&mut spec.properties) } else { Vec::new() };
-    let record = |id| Record::DefineQueue { id, vhost: vhost.clone(), spec: Box::new(spec) };
-    let (id, definition_lsn) = if is_durable {
-        let id = shard.log.logged().next_queue().ok_or(IDS_EXHAUSTED)?;
-        (id, shard.log.append_synced(record(id)))
-    } else {
-        let (id, first_seq) = shard.queues.allocate_volatile(&shard.log)?;
-        shard.log.apply_unlogged(id, record(id));
-        shard.log.skip_to(id, first_seq);
-        (id, Lsn(0))
-    };
+    let (id, definition_lsn) = log_definition(shard, vhost, spec)?;
     arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
     restrictions::store(shard, vhost, &name, &marks);
     shard.topology.add_queue(vhost, name, id);
@@ -232,6 +223,25 @@ pub(super) fn install_queue(
     policy::apply_to_queue(shard, id);
     shard.queues.touch(id, &mut shard.ctx);
     Ok(id)
+}
+
+/// Allocates a queue's id and adds it to the state. Also returns the LSN of its record, or zero.
+pub(super) fn log_definition(
+    shard: &mut Shard,
+    vhost: &Name,
+    spec: QueueSpec,
+) -> Result<(QueueId, Lsn), BrokerError> {
+    let is_durable = spec.durable && !spec.exclusive;
+    let record = |id| Record::DefineQueue { id, vhost: vhost.clone(), spec: Box::new(spec) };
+    Ok(if is_durable {
+        let id = shard.log.logged().next_queue().ok_or(IDS_EXHAUSTED)?;
+        (id, shard.log.append_synced(record(id)))
+    } else {
+        let (id, first_seq) = shard.queues.allocate_volatile(&shard.log)?;
+        shard.log.apply_unlogged(id, record(id));
+        shard.log.skip_to(id, first_seq);
+        (id, Lsn(0))
+    })
 }
 
 /// Creates a durable queue that is absent from the topology. Returns `None` if no id is left.

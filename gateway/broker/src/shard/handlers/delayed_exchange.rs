@@ -4,7 +4,7 @@
 //! any other. It leaves that queue in the same block that stores its routed copies.
 
 use framegate_frame::Frame;
-use framegate_storage::Lsn;
+use framegate_storage::{BodyRef, Lsn};
 
 use super::{Shard, bodies, define, enqueue, publish, removal};
 use crate::invariant::Invariant as _;
@@ -32,10 +32,22 @@ pub(super) fn store(
         let delay_ms = envelope.deliver_at_ms.saturating_sub(envelope.time_ms);
         envelope.expires_at_ms = envelope.expires_at_ms.saturating_add(delay_ms);
     }
-    let existing = shard.queues.delayed_exchange_queue(vhost, &shard.log);
-    let queue = existing.or_else(|| define::create_hidden_queue(shard, vhost, DELAYED_QUEUE))?;
+    let queue = find_or_create_queue(shard, vhost)?;
     let (_, lsn, body) = enqueue::enqueue(shard, queue, &mut envelope, Some(frame), body, frame_len(frame));
     Some((lsn, body))
+}
+
+/// Routes a message that is only in the store, once its body has been read.
+pub(super) fn route_stored(shard: &mut Shard, vhost: &Name, envelope: Envelope, body: BodyRef) {
+    if let Some(queue) = find_or_create_queue(shard, vhost) {
+        let mut envelope = Envelope { deliver_at_ms: shard.ctx.now.wall_ms, ..envelope };
+        enqueue::enqueue(shard, queue, &mut envelope, None, Some(Body::At(body)), body.len);
+    }
+}
+
+fn find_or_create_queue(shard: &mut Shard, vhost: &Name) -> Option<QueueId> {
+    let existing = shard.queues.delayed_exchange_queue(vhost, &shard.log);
+    existing.or_else(|| define::create_hidden_queue(shard, vhost, DELAYED_QUEUE))
 }
 
 /// Routes at most one batch of due messages, in order of their deadlines.

@@ -59,6 +59,7 @@ fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             deliver_in_order(shard, id, kind);
         }
     }
+    shard.sessions.on_dispatched(id);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_dispatch();
     let may_expire = queue.may_expire();
@@ -150,7 +151,12 @@ fn can_receive(shard: &mut Shard, waiter: Waiter) -> bool {
 fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, frame: Frame, entry: WaitEntry) {
     match entry.waiter {
         Waiter::Consumer(key) => {
-            shard.outboxes.delay_deliveries(key.0, shard.log.delivery_gate(queue, seq));
+            // A session recognizes a repeated delivery by its position, which a crash must therefore not change.
+            let gate = match shard.sessions.get(queue) {
+                Some(_) => shard.log.durable_delivery_gate(queue, seq),
+                None => shard.log.delivery_gate(queue, seq),
+            };
+            shard.outboxes.delay_deliveries(key.0, gate);
             let frame = if kind == QueueKind::Job {
                 job::frame_for_consumer(shard, queue, seq, frame)
             } else {

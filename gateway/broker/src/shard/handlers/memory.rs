@@ -11,9 +11,12 @@ use crate::types::ids::QueueId;
 /// Larger definitions leave a quarter of the budget, so that they cannot lock ordinary ones out.
 const ORDINARY_BYTES_MAX: u64 = 8 * 1024;
 
-/// Returns the estimated memory of exchanges, bindings and queue arguments.
+/// Returns the estimated memory of exchanges, bindings, queue arguments and the subscriptions of sessions.
 pub(super) fn definition_bytes(shard: &Shard) -> u64 {
-    shard.topology.memory_bytes() + shard.queues.argument_bytes() + shard.ctx.shared.arguments.bytes()
+    shard.topology.memory_bytes()
+        + shard.sessions.subscription_bytes()
+        + shard.queues.argument_bytes()
+        + shard.ctx.shared.arguments.bytes()
 }
 
 /// Checks that a client's new definition of `bytes` fits. Stored definitions load without this check.
@@ -22,6 +25,15 @@ pub(super) fn admit_definition(shard: &Shard, bytes: u64) -> Result<(), BrokerEr
     let max = if bytes > ORDINARY_BYTES_MAX { limit - limit / 4 } else { limit };
     if bytes > 0 && definition_bytes(shard) + bytes > max {
         return Err(BrokerError::Limit { what: "bytes of exchanges, bindings and queue arguments", max });
+    }
+    Ok(())
+}
+
+/// Like `admit_definition`, for subscriptions of sessions. They too leave a quarter of the budget.
+pub(super) fn admit_subscriptions(shard: &Shard, bytes: u64) -> Result<(), BrokerError> {
+    let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * 3;
+    if bytes > 0 && definition_bytes(shard) + bytes > max {
+        return Err(BrokerError::Limit { what: "bytes of session subscriptions and other definitions", max });
     }
     Ok(())
 }

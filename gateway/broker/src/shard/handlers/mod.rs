@@ -34,6 +34,7 @@ mod reply;
 mod request;
 mod restrictions;
 mod route;
+mod session;
 mod session_store;
 mod settle;
 mod startup;
@@ -71,6 +72,7 @@ use crate::shard::pacing::Pacing;
 use crate::shard::policy::PolicyWork;
 use crate::shard::queue::Queues;
 use crate::shard::route_pulls::RoutePulls;
+use crate::shard::sessions::Sessions;
 use crate::shard::topic::Topics;
 use crate::shard::work::WorkQueue;
 use crate::shared::Shared;
@@ -86,6 +88,7 @@ pub(crate) struct Shard {
     consumers: Consumers,
     route_pulls: RoutePulls,
     claims: Claims,
+    sessions: Sessions,
     bodies: BodyCache,
     deferred_reads: DeferredReads,
     blobs: BlobWriter,
@@ -150,6 +153,7 @@ impl Shard {
         self.queues.has_dirty()
             || self.topics.has_scans()
             || self.policies.has_sweeps()
+            || (self.sessions.has_runnable_replays() && !self.log.is_closing())
             || self.has_unfinished_work()
     }
 

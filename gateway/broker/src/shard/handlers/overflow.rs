@@ -2,7 +2,7 @@
 
 use framegate_frame::Frame;
 
-use super::{Shard, dead_letter, dispatch};
+use super::{Shard, dead_letter, dispatch, session};
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
 use crate::routing::Targets;
@@ -107,6 +107,7 @@ fn drop_head(shard: &mut Shard, id: QueueId) {
     let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
     let excess = queue.take_excess(state);
     if !excess.is_empty() {
+        session::count_dropped(shard, id, excess.len() as u64);
         dead_letter::handle(shard, id, &SeqSet::from_unsorted(excess), DeathReason::MaxLen);
         shard.queues.check_overflow(id, &shard.log);
         // The new head may have expired, or need an expiry timer.

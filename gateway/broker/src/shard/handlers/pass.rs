@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::{
     Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, publish, pull,
-    removal, request, session_store, settle, storage, topic,
+    removal, request, session, session_store, settle, storage, topic,
 };
 use crate::metrics::Metrics;
 use crate::shard::timers::Timer;
@@ -36,10 +36,12 @@ pub(super) fn run_timers(shard: &mut Shard) {
             }
             Timer::Unused(queue) => expiry::on_unused_timer(shard, queue),
             Timer::Expire(queue) => shard.queues.on_expiry_timer(queue, &shard.ctx),
+            Timer::Sessions => session::on_timer(shard),
             Timer::DeliveryMarks => poll_delivery_marks(shard),
             Timer::Idle => shard.log.on_idle_timer(&mut shard.ctx),
             Timer::Retention => {
                 topic::apply_retention(shard);
+                session::retained::remove_expired(shard);
                 bodies::retry_unreadable(shard);
             }
             Timer::Snapshot => shard.compactor.on_snapshot_timer(&mut shard.log, &shard.ctx),
@@ -62,6 +64,7 @@ pub(super) fn end(shard: &mut Shard) {
         policy::continue_work(shard);
         pull::end_abandoned(shard);
         continue_work(shard);
+        session::retained::continue_replays(shard);
         dispatch::run_pending(shard);
         session_store::grant_claims(shard);
         publish::flush_events(shard);

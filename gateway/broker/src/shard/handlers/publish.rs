@@ -8,8 +8,8 @@ use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
 use super::{
-    Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, restrictions, route, storage,
-    topic,
+    Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, restrictions, route, session,
+    storage, topic,
 };
 use crate::destination::Creator;
 use crate::metrics::{Metrics, add_in_pass};
@@ -126,7 +126,7 @@ pub(super) fn apply(
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
     resolve_reply_candidate(shard, &mut routed.targets);
-    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source } = routed;
+    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, .. } = routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
         let mut outcome = PublishOutcome::default();
@@ -303,6 +303,9 @@ pub(super) fn distribute(
             (outcome.gate, body) = (outcome.gate.max(lsn), stored);
             outcome.published.queues += 1;
         }
+    }
+    if !shard.sessions.is_empty() {
+        body = session::distribute(shard, &envelope, frame, body, targets, &mut outcome);
     }
     for queue in route::missed_backlogs(shard, &envelope, targets) {
         // The LSN is not needed: the topic's record is written later, so its gate covers this one.

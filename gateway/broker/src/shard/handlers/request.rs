@@ -4,7 +4,7 @@ use std::mem;
 
 use super::{
     Shard, atomic, bodies, browse, connection, consume, define, external, group, job, kv, not_found,
-    overflow, policy, publish, pull, query, reply, route, settle, statistics, storage, topic, vhost,
+    overflow, policy, publish, pull, query, reply, route, session, settle, statistics, storage, topic, vhost,
 };
 use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
@@ -26,7 +26,11 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         // After a storage failure, sessions end because their outboxes are closed.
         Command::Batch(_) if shard.log.has_failed() => {}
         Command::Batch(batch) => handle_batch(shard, batch),
-        Command::Call { reply, .. } | Command::ChangeVhost { reply, .. } if shard.log.has_failed() => {
+        Command::Call { reply, .. }
+        | Command::ChangeVhost { reply, .. }
+        | Command::DeleteSession(_, reply)
+            if shard.log.has_failed() =>
+        {
             let _ = reply.send(Err(BrokerError::StorageFailed));
         }
         Command::Call { vhost, mut task, permit, reply } => {
@@ -70,6 +74,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::WriteBlob(request) => shard.blobs.write(request),
         Command::KvRead(request) => kv::read(shard, *request),
         Command::Store(command) => super::session_store::handle(shard, *command),
+        Command::DeleteSession(request, reply) => session::delete(shard, &request.0, &request.1, reply),
         Command::Subscribe { vhost, request, reply } => topic::subscribe(shard, vhost, request, reply),
         Command::Unsubscribe(watch) => shard.topics.unsubscribe(watch, &mut shard.topology),
         Command::Page(request) => topic::read_page(shard, request),

@@ -1,6 +1,6 @@
 //! The reads and claims of sessions, and the budget of their keys.
 
-use super::{Shard, kv, reply};
+use super::{Shard, kv, reply, session};
 use crate::shard::command::{StoreCommand, StoreStep};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::frame_len;
@@ -13,6 +13,12 @@ pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: Store
     match step {
         StoreStep::Read(request) => kv::read(shard, request),
         StoreStep::Claim(request) => shard.claims.add(connection, &peer.user, request),
+        // After a storage failure, sessions end because their outboxes are closed.
+        StoreStep::Session(..) if !shard.log.is_writable() => {}
+        StoreStep::Session(id, namespace, principal, request) => {
+            let vhost = peer.vhost.clone();
+            session::handle(shard, (connection, id), (vhost, namespace), &principal, request.into_inner());
+        }
         StoreStep::Answer(id, result) => {
             // A session must not act on a value that a crash could still undo.
             let gate = shard.claims.gate();

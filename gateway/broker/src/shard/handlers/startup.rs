@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, arguments, connection, define, external, group, job, policy};
+use super::{Shard, arguments, connection, define, external, group, job, policy, session};
 use crate::record::Record;
 use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, PayloadSizes};
@@ -30,7 +30,7 @@ pub(super) fn recover(
     // `Start` is logged even after a clean stop. Otherwise, if this run's records were lost, the next run
     // would start as clean too and reuse sequence numbers.
     log.append_synced(Record::Start { clean: log.claim().clean });
-    remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms));
+    let shift_ms = remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms));
     let mut shard = Shard {
         topology: build_topology(log.logged(), &ctx.shared.vhosts),
         bodies: BodyCache::start(&log, Arc::clone(&ctx.shared), commands.clone())?,
@@ -42,6 +42,7 @@ pub(super) fn recover(
         consumers: Default::default(),
         route_pulls: Default::default(),
         claims: Claims::default(),
+        sessions: Default::default(),
         deferred_reads: Default::default(),
         outboxes: Default::default(),
         groups: Default::default(),
@@ -58,6 +59,7 @@ pub(super) fn recover(
     arguments::recover(&shard);
     policy::recover(&mut shard)?;
     recover_queues(&mut shard);
+    session::recover(&mut shard, shift_ms);
     external::register_engines(&mut shard);
     group::recover(&mut shard);
     job::start_retention(&mut shard);
@@ -68,15 +70,16 @@ pub(super) fn recover(
 
 /// Shifts stored times forward if the system clock stepped ahead during the previous run. Stored times are in
 /// broker time, which ignores such steps but restarts at system time. Without the shift, the step would count
-/// as downtime. `elapsed_ms` is the time since the last write.
-fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64) {
+/// as downtime. `elapsed_ms` is the time since the last write. Returns the shift.
+fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64) -> u64 {
     let lag_ms = log.logged().clock_lag_ms;
+    // The step may have been undone while the broker was stopped.
+    let shift_ms = lag_ms.min(elapsed_ms);
     if lag_ms > 0 {
-        // The step may have been undone while the broker was stopped.
-        let shift_ms = lag_ms.min(elapsed_ms);
         tracing::info!(shift_ms, "adjusting stored times for an earlier step of the system clock");
         log.append_synced(Record::Clock { shift_ms, lag_ms: 0 });
     }
+    shift_ms
 }
 
 fn build_topology(state: &State, vhosts: &[Name]) -> TopologyEditor {

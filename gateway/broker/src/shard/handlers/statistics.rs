@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use super::{Shard, not_found};
+use super::{Shard, not_found, session};
 use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
 use crate::shard::queue::{Queue, is_hidden};
@@ -43,6 +43,10 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
             let peer = |id| shard.outboxes.peer(id);
             let _ = reply.send(Ok(shard.consumers.describe(is_selected, peer, &shard.log, &shard.ctx)));
         }
+        MonitorRequest::Sessions { vhost, user, search, range, reply } => {
+            let _ = reply.send(Ok(session::status::list(shard, &vhost, user.as_ref(), &search, range)));
+        }
+        MonitorRequest::SessionTotals(reply) => drop(reply.send(Ok(session::status::totals(shard)))),
         MonitorRequest::StoredItems(reply) => drop(reply.send(Ok(stored_items(shard)))),
     }
 }
@@ -199,8 +203,9 @@ fn stored_items(shard: &Shard) -> BTreeMap<Name, u64> {
     let messages = state.queues().map(|queue| (&queue.vhost, queue.count));
     let events = state.topic_vhosts().map(|vhost| (vhost, state.topic_totals(vhost).events));
     let schedules = state.schedules.iter().map(|((vhost, _), _)| (vhost, 1));
+    let retained = state.kv.retained_counts().iter().map(|(vhost, count)| (vhost, *count));
     let mut items = BTreeMap::new();
-    for (vhost, count) in messages.chain(events).chain(schedules) {
+    for (vhost, count) in messages.chain(events).chain(schedules).chain(retained) {
         *items.entry(vhost.clone()).or_default() += count;
     }
     items

@@ -1,6 +1,6 @@
 //! Adds and deletes vhosts at run time.
 
-use super::{Shard, connection, define, kv, policy, publish, reply, topic};
+use super::{Shard, connection, define, kv, policy, publish, reply, session, topic};
 use crate::limits::VHOSTS_MAX;
 use crate::record::Record;
 use crate::shard::command::{ReplyTo, VhostChange};
@@ -49,6 +49,7 @@ fn remove(shard: &mut Shard, vhost: &Name) -> Result<Reply, BrokerError> {
         return Err(BrokerError::InUse { kind: Kind::Vhost, name: vhost.clone() });
     }
     shard.ctx.shared.served_vhosts.remove(vhost);
+    session::remove_vhost(shard, vhost);
     close_connections(shard, vhost);
     publish::flush_events(shard);
     // Without a topology, the deletions below route no events or dead letters.

@@ -87,6 +87,7 @@ impl DeadLetter {
         };
         !targets.topics.is_empty()
             || !targets.watches.is_empty()
+            || !targets.sessions.is_empty()
             || targets.queues.iter().any(queue_needs_frame)
     }
 }

@@ -37,6 +37,7 @@ use crate::types::error::BrokerError;
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 pub(crate) use crate::types::internal::DELAYED_QUEUE;
+use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::properties::Overflow;
@@ -57,7 +58,9 @@ const DRAIN_DEPTH_MAX: u8 = 4;
 
 /// Returns whether a queue is absent from the topology, so that clients cannot see or use it.
 pub(crate) fn is_hidden(queue: &QueueState) -> bool {
-    queue.spec.name == DELAYED_QUEUE || queue.spec.name == JOB_ARCHIVE_QUEUE
+    queue.spec.name == DELAYED_QUEUE
+        || queue.spec.name == JOB_ARCHIVE_QUEUE
+        || queue.spec.name == SESSION_QUEUE
 }
 
 /// A message that may be delivered once `gate` is durable.
@@ -169,7 +172,9 @@ impl Queues {
     pub(crate) fn remove_stale_targets(&self, targets: &mut Targets) {
         // Targets that are added from now on are current.
         let version = mem::replace(&mut targets.version, u64::MAX);
-        targets.queues.retain(|id| self.get(*id).is_some_and(|queue| queue.existed_in(version)));
+        let is_current = |id: &mut QueueId| self.get(*id).is_some_and(|queue| queue.existed_in(version));
+        targets.queues.retain(is_current);
+        targets.sessions.retain(is_current);
     }
 
     /// Returns whether a queue may deliver. Its definition must be durable, because a crash could otherwise

@@ -2,7 +2,6 @@
 //! carried over.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -84,6 +83,6 @@ impl<'de> Deserialize<'de> for Principal {
             let (vhost, exchange) = (name(&vhost)?, name(&exchange)?);
             inner.topic_grants.push(TopicGrant::with_rules(vhost, exchange, &decode(keys)));
         }
-        Ok(Self { inner: Arc::new(inner), is_internal: false, protocol: None })
+        Ok(Self::from_inner(inner))
     }
 }

@@ -145,7 +145,7 @@ impl Principal {
     /// Returns whether the permissions on topics [cover](Self::with_topic_keys) a routing key of `exchange`,
     /// or for `Read` every topic that a binding key matches.
     pub(crate) fn covers_key(&self, access: Access, exchange: &str, key: &str, vhost: &str) -> bool {
-        if !self.inner.terms.has_topic_keys || exchange != AMQ_TOPIC {
+        if !(self.inner.terms.has_topic_keys || self.has_client_id) || exchange != AMQ_TOPIC {
             return false;
         }
         let Some(topics) = self.grant(vhost).and_then(|grant| grant.pattern(access, Kind::Topic)) else {

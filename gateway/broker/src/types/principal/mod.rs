@@ -5,6 +5,7 @@ mod grant;
 mod key_rules;
 mod login;
 mod overlap;
+mod session;
 mod visibility;
 
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::name_pattern::NamePattern;
-use crate::types::topic_grant::TopicGrant;
+use crate::types::topic_grant::{self, TopicGrant};
 
 /// An authenticated user.
 ///
@@ -37,6 +38,9 @@ pub struct Principal {
     /// Whether internal queues are reachable. No login sets this.
     is_internal: bool,
     protocol: Option<&'static str>,
+    has_client_id: bool,
+    /// The topic permission on `amq.topic` with the client id substituted, if it has that variable.
+    client_keys: Option<Arc<AccessRules>>,
 }
 
 #[derive(Debug, Clone)]
@@ -73,7 +77,17 @@ impl Principal {
     #[must_use]
     pub fn with_grants(name: Name, tags: Vec<Name>, grants: Vec<VhostGrant>) -> Self {
         let inner = Inner { name, tags, grants, topic_grants: Vec::new(), terms: LoginTerms::default() };
-        Self { inner: Arc::new(inner), is_internal: false, protocol: None }
+        Self::from_inner(inner)
+    }
+
+    fn from_inner(inner: Inner) -> Self {
+        Self {
+            inner: Arc::new(inner),
+            is_internal: false,
+            protocol: None,
+            has_client_id: false,
+            client_keys: None,
+        }
     }
 
     /// Sets the user's topic permissions. The first one that names an exchange applies to it.
@@ -243,9 +257,14 @@ impl Principal {
     }
 
     fn allows_key(&self, access: Access, exchange: &str, key: Option<&str>, vhost: &str) -> bool {
-        self.topic_grant(vhost, exchange)
-            .is_none_or(|grant| grant.allows_user(self.name(), vhost, access, key))
-            && self.grant(vhost).is_none_or(|grant| grant.allows_key(access, exchange, key))
+        let is_granted = match self.client_keys.as_ref().filter(|_| exchange == crate::AMQ_TOPIC) {
+            Some(keys) => topic_grant::allows(keys, access, key),
+            None => {
+                let grant = self.topic_grant(vhost, exchange);
+                grant.is_none_or(|grant| grant.allows_user(self.name(), vhost, access, key))
+            }
+        };
+        is_granted && self.grant(vhost).is_none_or(|grant| grant.allows_key(access, exchange, key))
     }
 
     /// Like `allows`, without topic permissions.

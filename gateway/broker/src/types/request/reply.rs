@@ -12,6 +12,7 @@ use crate::types::ids::{ConsumerId, Offset, RequestId, Seq};
 use crate::types::kv::KvEntry;
 use crate::types::message::{Delivery, Envelope};
 use crate::types::name::Name;
+use crate::types::session::SessionSubscription;
 
 /// The reply to a successful request.
 #[derive(Debug, Clone)]
@@ -81,6 +82,8 @@ pub enum Reply {
     Value(Option<Bytes>),
     /// A page of a session's keys, in key order.
     Entries(Vec<KvEntry>),
+    /// A session was opened. Holds its subscriptions if it was resumed, and `None` if it is new.
+    Session(Option<Vec<SessionSubscription>>),
 }
 
 /// The result of a publish.

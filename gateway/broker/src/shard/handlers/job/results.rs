@@ -65,7 +65,12 @@ fn try_send_reply(
         time_ms: shard.ctx.now.wall_ms,
         ..Envelope::default()
     };
-    let targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
+    let mut targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
+    if targets.is_empty()
+        && worker.check_key(Access::Write, crate::AMQ_TOPIC, Some(&to.address), vhost).is_ok()
+    {
+        topology.route_reply_to_sessions(vhost, &to.address, &mut targets);
+    }
     let is_accepted =
         publish::distribute(shard, vhost, envelope, &frame, None, &targets).rejected_by.is_empty();
     if is_accepted { Ok(()) } else { Err("the reply queue is full".to_owned()) }

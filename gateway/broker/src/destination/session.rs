@@ -1,0 +1,91 @@
+//! Authorizes the requests of stored sessions, and changes of retained messages.
+
+use super::Authorized;
+use super::publish::{RoutedPublish, resolve_publish};
+use crate::AMQ_TOPIC;
+use crate::limits::SESSION_VALUE_BYTES_MAX;
+use crate::shared::Shared;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::session::{Retain, SessionRequest, Will};
+
+/// Checks a request. The shard checks the owner of a session, which only it knows.
+pub(crate) fn authorize_session(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    mut request: SessionRequest,
+) -> Result<Authorized<SessionRequest>, BrokerError> {
+    match &mut request {
+        SessionRequest::Open(spec) => {
+            check_text("session id", &spec.id)?;
+            spec.will =
+                spec.will.take().map(|will| resolve_will(shared, principal, vhost, will)).transpose()?;
+            // As with queues and topics, half of the limit is reserved for users who may do more than read.
+            if !principal.may_write(vhost) {
+                spec.sessions_max = spec.sessions_max.div_ceil(2);
+            }
+        }
+        SessionRequest::Subscribe(subscriptions) => {
+            for subscription in subscriptions {
+                check_text("pattern", &subscription.pattern)?;
+                check_text("group", &subscription.group)?;
+                if !principal.may_subscribe(&subscription.pattern, vhost) {
+                    return Err(principal.forbidden(Access::Read, Kind::Topic, &subscription.pattern, vhost));
+                }
+            }
+        }
+        // These act only on the connection's own session.
+        SessionRequest::Unsubscribe(_)
+        | SessionRequest::Consume(..)
+        | SessionRequest::CancelWill
+        | SessionRequest::SetExpiry(_) => {}
+    }
+    Ok(Authorized(request))
+}
+
+/// Makes an authorized publish change the retained message of its key.
+pub(crate) fn retain(routed: &mut RoutedPublish, retain: Retain) -> Result<(), BrokerError> {
+    if retain != Retain::Unchanged {
+        check_topic_key(routed, "retained message's key")?;
+    }
+    routed.retain = retain;
+    Ok(())
+}
+
+fn resolve_will(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    will: Will,
+) -> Result<Will, BrokerError> {
+    let routed = resolve_publish(shared, principal, vhost, will.publish)?;
+    check_topic_key(&routed, "will's key")?;
+    let (bytes, max) = (routed.publish.frame.as_bytes().len() as u64, SESSION_VALUE_BYTES_MAX as u64);
+    if bytes > max {
+        return Err(BrokerError::TooLarge { bytes, max });
+    }
+    Ok(Will { publish: routed.publish, ..will })
+}
+
+/// Checks that a publish was authorized for a key of `amq.topic`. One to a reply address was not.
+fn check_topic_key(routed: &RoutedPublish, what: &'static str) -> Result<(), BrokerError> {
+    let key = routed.publish.keys.first().map_or("", Name::as_str);
+    if routed.publish.exchange != AMQ_TOPIC {
+        return Err(BrokerError::Invalid { what, value: key.to_owned(), reason: "is not a topic" });
+    }
+    check_text(what, key)
+}
+
+/// NUL separates the parts of stored keys.
+fn check_text(what: &'static str, text: &str) -> Result<(), BrokerError> {
+    if text.contains('\0') {
+        return Err(BrokerError::Invalid {
+            what,
+            value: text.escape_debug().take(80).collect(),
+            reason: "contains NUL",
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,62 @@
+//! Lists and deletes stored sessions.
+
+use std::ops::Range;
+
+use super::Broker;
+use super::connection::store::namespace;
+use crate::limits::SESSION_PAGE_MAX;
+use crate::shard::command::{Command, MonitorRequest};
+use crate::types::error::BrokerError;
+use crate::types::kv::ScopedKey;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::session::{SessionPage, SessionTotals};
+
+impl Broker {
+    /// Returns a range of at most 1,000 of the sessions whose id contains `search`. A principal that may not
+    /// monitor the broker sees only its own.
+    ///
+    /// # Errors
+    /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal has no access to it.
+    pub async fn sessions(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        search: &str,
+        range: Range<usize>,
+    ) -> Result<SessionPage, BrokerError> {
+        self.check_vhost(principal, vhost)?;
+        let (vhost, search) = (vhost.clone(), search.to_owned());
+        let user = (!principal.may_monitor()).then(|| principal.name().clone());
+        let range = range.start..range.end.min(range.start.saturating_add(SESSION_PAGE_MAX));
+        self.ask(|reply| Command::Monitor(MonitorRequest::Sessions { vhost, user, search, range, reply }))
+            .await
+    }
+
+    /// Returns the totals of each vhost that has had sessions or retained messages. Permissions are not checked.
+    ///
+    /// # Errors
+    /// `Stopping` or `StorageFailed` if the broker has stopped.
+    pub async fn session_totals(&self) -> Result<Vec<SessionTotals>, BrokerError> {
+        self.ask(|reply| Command::Monitor(MonitorRequest::SessionTotals(reply))).await
+    }
+
+    /// Ends a session of the principal, or for an administrator any session. Its connection is closed, its
+    /// messages are discarded and its will is published.
+    ///
+    /// # Errors
+    /// `NotFound` if the principal sees no such session, and `Forbidden` if it may only monitor it. Both name
+    /// the session as a queue.
+    pub async fn delete_session(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        protocol: &str,
+        id: &str,
+    ) -> Result<(), BrokerError> {
+        self.shared().pass_fence().await?;
+        self.check_vhost(principal, vhost)?;
+        let key = ScopedKey { vhost: vhost.clone(), namespace: namespace(protocol)?, key: id.into() };
+        self.ask(|reply| Command::DeleteSession(Box::new((key, principal.clone())), reply)).await.map(drop)
+    }
+}

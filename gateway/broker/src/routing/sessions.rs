@@ -1,0 +1,70 @@
+//! Routes the keys of `amq.topic` to the queues of stored sessions.
+//!
+//! Their patterns are not bindings: clients cannot list or remove them, and they have their own limits.
+
+use smallvec::SmallVec;
+
+use super::editor::TopologyEditor;
+use super::entries::{Destination, Entry};
+use super::route::Matches;
+use super::targets::Targets;
+use super::topology::{Topology, Vhost};
+use crate::types::ids::QueueId;
+
+impl TopologyEditor {
+    /// Routes a pattern to a session's queue. `order` must exceed that of every earlier call.
+    pub(crate) fn add_session_pattern(&mut self, vhost: &str, pattern: &str, queue: QueueId, order: u64) {
+        if let Some(tables) = self.edit(vhost) {
+            tables.sessions.bind(pattern, Entry { order, destination: Destination::Queue(queue) });
+        }
+    }
+
+    pub(crate) fn remove_session_pattern(&mut self, vhost: &str, pattern: &str, order: u64) {
+        if let Some(tables) = self.edit(vhost) {
+            tables.sessions.unbind(pattern, order);
+        }
+    }
+}
+
+impl Topology {
+    /// Returns the queues of the sessions that subscribe to a key.
+    pub(crate) fn sessions(&self, vhost: &str, key: &str) -> SmallVec<[QueueId; 4]> {
+        let mut targets = Targets::default();
+        if self.vhosts.get(vhost).is_some_and(|tables| tables.route_to_sessions(key, &mut targets)) {
+            targets.dedup();
+        }
+        targets.sessions
+    }
+
+    /// Adds the sessions that wait for a reply under `key`. A pattern that starts with a wildcard does not
+    /// count, because it would also catch the replies to every client that has gone.
+    pub(crate) fn route_reply_to_sessions(&self, vhost: &str, key: &str, out: &mut Targets) {
+        let Some(tables) = self.vhosts.get(vhost) else { return };
+        let mut matches = Matches::default();
+        tables.sessions.find_by_first_word(key, &mut matches);
+        add_matches(&matches, out);
+        out.dedup();
+    }
+}
+
+impl Vhost {
+    /// Adds the sessions whose patterns match `key`, and returns whether there are any.
+    #[inline]
+    pub(super) fn route_to_sessions(&self, key: &str, out: &mut Targets) -> bool {
+        if self.sessions.is_empty() {
+            return false;
+        }
+        let mut matches = Matches::default();
+        self.sessions.find(key, &mut matches);
+        add_matches(&matches, out);
+        !matches.entries.is_empty()
+    }
+}
+
+fn add_matches(matches: &Matches<'_>, out: &mut Targets) {
+    out.comparisons += matches.comparisons;
+    out.sessions.extend(matches.entries.iter().filter_map(|entry| match entry.destination {
+        Destination::Queue(id) => Some(id),
+        Destination::Watch(_) | Destination::Exchange(_) | Destination::Topic(_) => None,
+    }));
+}

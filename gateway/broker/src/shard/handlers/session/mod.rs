@@ -1,0 +1,285 @@
+//! Opens, detaches and ends stored sessions, and queues their messages.
+//!
+//! A session is a hidden queue, and the keys that start with its id; `stored` has their format. One that ends
+//! with its connection has a volatile queue, and stores only its will.
+
+mod recovery;
+pub(super) mod retained;
+pub(super) mod status;
+mod stored;
+mod subscriptions;
+mod will;
+
+use framegate_frame::Frame;
+
+pub(super) use self::recovery::recover;
+use super::publish::PublishOutcome;
+use super::{Shard, consume, define, enqueue, reply};
+use crate::record::{Body, Record};
+use crate::routing::Targets;
+use crate::shard::command::ReplyTo;
+use crate::shard::ids::{AnswerTo, is_volatile};
+use crate::shard::queue::Queue;
+use crate::shard::queue::death_history::hide_moves;
+use crate::shard::sessions::{Session, Subscription};
+use crate::types::definition::QueueSpec;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::ids::{ConnectionId, QueueId, RequestId};
+use crate::types::internal::SESSION_QUEUE;
+use crate::types::kv::ScopedKey;
+use crate::types::message::Envelope;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::removal::RemovalReason;
+use crate::types::request::Reply;
+use crate::types::session::{SessionRequest, SessionSpec};
+
+/// The number of sessions that expire, or publish their wills, in one pass.
+const DUE_PER_PASS: usize = 256;
+
+/// Handles a request, and replies when the records that it wrote are durable.
+pub(super) fn handle(
+    shard: &mut Shard,
+    (connection, id): (ConnectionId, RequestId),
+    (vhost, namespace): (Name, Name),
+    principal: &Principal,
+    request: SessionRequest,
+) {
+    let (to, before) = (AnswerTo::Request(connection, id), shard.log.last_lsn());
+    let invalid = |reason| BrokerError::Invalid { what: "connection", value: connection.to_string(), reason };
+    let result = match (request, shard.sessions.of_connection(connection)) {
+        (SessionRequest::Open(spec), None) => {
+            let key = ScopedKey { vhost, namespace, key: spec.id.as_str().into() };
+            open(shard, connection, key, principal, *spec)
+        }
+        (SessionRequest::Open(_), Some(_)) => Err(invalid("already has a session")),
+        (_, None) => Err(invalid("has no session")),
+        (SessionRequest::Subscribe(list), Some(queue)) => subscriptions::add_all(shard, queue, list),
+        (SessionRequest::Unsubscribe(list), Some(queue)) => {
+            list.iter().for_each(|ended| subscriptions::remove(shard, queue, &ended.group, &ended.pattern));
+            Ok(Reply::Done)
+        }
+        (SessionRequest::Consume(request, shared), Some(queue)) => {
+            let source = shared.map_or(Ok(queue), |shared| subscriptions::group_queue(shard, queue, &shared));
+            let result = source.and_then(|source| consume::start(shard, connection, source, &request));
+            return consume::reply_to_start(shard, to, (connection, request.consumer), result);
+        }
+        (SessionRequest::CancelWill, Some(queue)) => {
+            will::cancel(shard, queue);
+            Ok(Reply::Done)
+        }
+        (SessionRequest::SetExpiry(expiry_ms), Some(queue)) => {
+            if let Some(session) = shard.sessions.get_mut(queue).filter(|session| session.expiry_ms > 0) {
+                session.expiry_ms = expiry_ms;
+                save(shard, queue, None);
+            }
+            Ok(Reply::Done)
+        }
+    };
+    if shard.log.last_lsn() == before {
+        return reply::ungated(shard, to, result);
+    }
+    shard.log.request_sync();
+    let gate = shard.log.last_lsn();
+    reply::send(shard, to, gate, result);
+    // Clients expect the confirmation of a subscription before its retained messages.
+    shard.outboxes.delay_deliveries(connection, gate);
+}
+
+/// Resumes or creates a session. The connection has claimed its id, so no other one holds it.
+fn open(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    key: ScopedKey,
+    principal: &Principal,
+    spec: SessionSpec,
+) -> Result<Reply, BrokerError> {
+    if let Some(queue) = shard.sessions.find(&key) {
+        run_due(shard, queue);
+    }
+    let existing = shard.sessions.find(&key);
+    if existing.and_then(|queue| shard.sessions.get(queue)).is_some_and(|s| s.user != *principal.name()) {
+        return Err(BrokerError::ClaimedByOtherUser { name: key.key.escape_debug().take(80).collect() });
+    }
+    if existing.is_none() && shard.sessions.count(&key.vhost) >= spec.sessions_max {
+        return Err(BrokerError::Limit { what: "sessions per vhost", max: spec.sessions_max });
+    }
+    let new_will = spec.will.map(|will| will::admit(shard, &key, will, principal)).transpose()?;
+
+    let resumed = existing.filter(|_| !spec.is_fresh);
+    let queue = match resumed {
+        Some(queue) => queue,
+        None => {
+            existing.into_iter().for_each(|queue| end(shard, queue, RemovalReason::QueueDeleted));
+            // A connection whose session was deleted may have written keys until it closed.
+            stored::delete_keys(shard, &key);
+            create(shard, Session::new(key, principal.name().clone(), spec.expiry_ms, 0), spec.messages_max)?
+        }
+    };
+    shard.sessions.attach(queue, connection);
+    if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
+        session.expiry_ms = spec.expiry_ms;
+        save(shard, queue, Some(spec.messages_max));
+        will::cancel(shard, queue);
+    }
+    if let Some(will) = new_will {
+        will::store(shard, queue, will);
+    }
+    shard.sessions.schedule(queue, &mut shard.ctx);
+    let resumed = resumed.and_then(|queue| shard.sessions.get(queue));
+    Ok(Reply::Session(
+        resumed.map(|session| session.subscriptions().iter().map(Subscription::describe).collect()),
+    ))
+}
+
+fn create(shard: &mut Shard, session: Session, messages_max: u64) -> Result<QueueId, BrokerError> {
+    let spec = stored::session_spec(&session, session.expiry_ms > 0, Some(messages_max));
+    let queue = create_queue(shard, &session.key.vhost, spec)?;
+    shard.sessions.insert(queue, session);
+    Ok(queue)
+}
+
+fn create_queue(shard: &mut Shard, vhost: &Name, spec: QueueSpec) -> Result<QueueId, BrokerError> {
+    let (id, lsn) = define::log_definition(shard, vhost, spec)?;
+    let queue = Queue::new(id, lsn, &shard.log).with_declaration(None, shard.topology.version(), &shard.log);
+    define::register(shard, queue);
+    Ok(id)
+}
+
+fn delete_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
+    define::unregister(shard, queue);
+    shard.log.delete_queue(queue, reason);
+}
+
+/// Logs the expiry and the offline time of a durable session, and optionally a new length limit.
+fn save(shard: &mut Shard, id: QueueId, messages_max: Option<u64>) {
+    let Some((session, state)) = shard.sessions.get(id).zip(shard.log.queue(id)) else { return };
+    let spec = stored::session_spec(session, true, messages_max.or(state.spec.properties.length_max));
+    if !is_volatile(id) && spec != state.spec {
+        shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });
+        shard.queues.check_overflow(id, &shard.log);
+    }
+}
+
+/// Starts the expiry and the will delay of a closed connection's session.
+pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
+    let Some(queue) = shard.sessions.detach(connection, shard.ctx.now.wall_ms) else { return };
+    // Otherwise the next start does this.
+    if shard.log.is_writable() {
+        run_due(shard, queue);
+        save(shard, queue, None);
+    }
+}
+
+pub(super) fn on_timer(shard: &mut Shard) {
+    if shard.log.is_writable() {
+        for queue in shard.sessions.take_due(DUE_PER_PASS, &mut shard.ctx) {
+            run_due(shard, queue);
+        }
+    }
+}
+
+/// Ends a session or publishes its will if that is due, and schedules what remains.
+fn run_due(shard: &mut Shard, queue: QueueId) {
+    let Some(session) = shard.sessions.get(queue) else { return };
+    let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= shard.ctx.now.wall_ms);
+    if is_due(session.expires_at_ms()) {
+        return end(shard, queue, RemovalReason::QueueAutoDeleted);
+    }
+    if is_due(session.will_due_ms()) {
+        will::publish(shard, queue);
+    }
+    shard.sessions.schedule(queue, &mut shard.ctx);
+}
+
+/// Deletes a session with its subscriptions, messages and keys, and publishes its will.
+fn end(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
+    while let Some(last) = shard.sessions.get(queue).and_then(|session| session.subscriptions().last()) {
+        let (group, pattern) = (last.group.clone(), last.pattern.clone());
+        subscriptions::remove(shard, queue, &group, &pattern);
+    }
+    will::publish(shard, queue);
+    if let Some(session) = shard.sessions.remove(queue) {
+        stored::delete_keys(shard, &session.key);
+        delete_queue(shard, queue, reason);
+    }
+}
+
+/// Ends a session for its owner or an administrator, and closes its connection.
+pub(super) fn delete(shard: &mut Shard, key: &ScopedKey, principal: &Principal, reply: ReplyTo) {
+    let to = shard.outboxes.register_call(reply);
+    let found = shard.sessions.find(key).and_then(|queue| Some((queue, &shard.sessions.get(queue)?.user)));
+    let name = Name::new(&key.key[..key.key.floor_char_boundary(200)]).unwrap_or_default();
+    let (kind, vhost) = (Kind::Queue, &key.vhost);
+    let error = match found {
+        _ if !shard.log.is_writable() => BrokerError::Stopping,
+        Some((queue, owner)) if principal.may_manage(owner) => {
+            shard.claims.evict(key);
+            end(shard, queue, RemovalReason::QueueDeleted);
+            return reply::send(shard, to, shard.log.last_lsn(), Ok(Reply::Done));
+        }
+        Some(_) if principal.may_monitor() => principal.forbidden(Access::Configure, kind, &name, vhost),
+        _ => super::not_found(kind, &name, vhost),
+    };
+    reply::ungated(shard, to, Err(error));
+}
+
+/// Ends the sessions of a vhost that is being deleted, without their wills.
+pub(super) fn remove_vhost(shard: &mut Shard, vhost: &Name) {
+    for queue in shard.sessions.in_vhost(vhost).map(|(_, queue)| queue).collect::<Vec<_>>() {
+        will::cancel(shard, queue);
+        end(shard, queue, RemovalReason::QueueDeleted);
+    }
+    shard.sessions.remove_vhost(vhost);
+}
+
+/// Adds a message to the queues of its subscribers. Returns the location of its body, if that is stored.
+pub(super) fn distribute(
+    shard: &mut Shard,
+    envelope: &Envelope,
+    frame: &Frame,
+    mut body: Option<Body>,
+    targets: &Targets,
+    outcome: &mut PublishOutcome,
+) -> Option<Body> {
+    let mut add = |shard: &mut Shard, queues: &[QueueId], envelope: &Envelope| {
+        for &queue in queues {
+            outcome.published.routed = true;
+            // Transient messages must not displace the confirmed ones that wait for an absent client.
+            let is_present = match shard.sessions.get(queue) {
+                Some(session) => session.connection.is_some(),
+                None => shard.consumers.active_count(queue) > 0,
+            };
+            if is_present || (envelope.persistent && shard.queues.contains(queue)) {
+                let mut envelope = envelope.clone();
+                hide_moves(&mut envelope);
+                let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
+                (outcome.gate, body) = (outcome.gate.max(lsn), stored);
+                outcome.published.queues += 1;
+            }
+        }
+    };
+    add(shard, &targets.sessions, envelope);
+    // Routing misses the subscribers of a topic that the message reaches in another way, such as a stream.
+    for &topic in &targets.topics {
+        let Some(topic) = shard.log.logged().topic(topic) else { continue };
+        if !(targets.via_amq_topic && envelope.keys.contains(&topic.spec.name)) {
+            let queues = shard.topology.current().sessions(&topic.vhost, &topic.spec.name);
+            let envelope =
+                Envelope { keys: smallvec::smallvec![topic.spec.name.clone()], ..envelope.clone() };
+            add(shard, &queues, &envelope);
+        }
+    }
+    body
+}
+
+/// Counts and logs the messages that a full queue drops, if it is that of a session or a shared subscription.
+pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
+    let Some(state) = shard.log.queue(queue).filter(|state| state.spec.name == SESSION_QUEUE) else { return };
+    shard.sessions.count_dropped(queue, &state.vhost, count);
+    if shard.ctx.should_warn("session_full") {
+        let (vhost, max) = (&state.vhost, state.spec.properties.length_max);
+        let session = shard.sessions.get(queue).map_or("(shared)", |session| &*session.key.key);
+        tracing::warn!(?vhost, ?session, max, "a session's queue is full; dropping its oldest messages");
+    }
+}

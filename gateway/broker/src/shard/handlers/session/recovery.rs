@@ -1,0 +1,70 @@
+//! Rebuilds the sessions at startup, without reading any value from the store.
+
+use super::super::Shard;
+use super::stored::{self, QueueOwner, SessionKey};
+use super::{create, retained, save, subscriptions};
+use crate::shard::sessions::Session;
+use crate::types::internal::SESSION_QUEUE;
+use crate::types::kv::ScopedKey;
+use crate::types::name::Name;
+
+/// Call this after the queues are registered. Stored times move forward by `shift_ms`.
+pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
+    let now_ms = shard.ctx.now.wall_ms;
+    let queues = shard.log.queues().filter(|state| state.spec.name == SESSION_QUEUE);
+    for (queue, owner) in queues.map(|state| (state.id, stored::parse_queue(state))).collect::<Vec<_>>() {
+        match owner {
+            Some(QueueOwner::Group(key)) => subscriptions::add_group(shard, key, queue),
+            Some(QueueOwner::Session(mut session)) => {
+                let stored_ms = session.offline_since_ms;
+                // A connection that the last run did not close has ended now.
+                session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
+                let has_changed = session.offline_since_ms != stored_ms;
+                shard.sessions.insert(queue, session);
+                if has_changed {
+                    save(shard, queue, None);
+                }
+            }
+            None => {
+                tracing::error!(%queue, "a stored session has an unknown format; it is kept but not served");
+            }
+        }
+    }
+
+    let keys = shard.log.logged().kv.iter().filter(|value| value.key.is_of_session());
+    for key in keys.map(|value| value.key.clone()).collect::<Vec<_>>() {
+        if let Some((id, meaning)) = stored::parse_session_key(&key.key) {
+            restore(shard, key.sibling(id), meaning);
+        }
+    }
+    for key in shard.sessions.groups.keys().cloned().collect::<Vec<_>>() {
+        subscriptions::remove_group_if_empty(shard, &key);
+    }
+    for queue in shard.sessions.iter().map(|(queue, _)| queue).collect::<Vec<_>>() {
+        shard.sessions.schedule(queue, &mut shard.ctx);
+    }
+    if shift_ms > 0 {
+        retained::shift_expiry(shard, shift_ms);
+    }
+}
+
+fn restore(shard: &mut Shard, owner: ScopedKey, meaning: SessionKey) {
+    let result = match (meaning, shard.sessions.find(&owner)) {
+        (SessionKey::Subscription(stored), Some(queue)) => {
+            subscriptions::add(shard, queue, &stored.group, &stored.pattern, stored.options)
+        }
+        (SessionKey::Subscription(_), None) => Ok(()),
+        (SessionKey::Will(will), queue) => {
+            // The session of this will was not stored. Its replacement ends at once, and so publishes it.
+            let expired = Session::new(owner.clone(), Name::default(), 0, shard.ctx.now.wall_ms);
+            queue.map_or_else(|| create(shard, expired, 0), Ok).map(|queue| {
+                if let Some(session) = shard.sessions.get_mut(queue) {
+                    session.will = Some(Box::new(will));
+                }
+            })
+        }
+    };
+    if let Err(error) = result {
+        tracing::error!(vhost = ?owner.vhost, session = ?owner.key, %error, "failed to restore a session");
+    }
+}

@@ -1,0 +1,81 @@
+//! Describes sessions for monitoring.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::super::Shard;
+use crate::shard::queue::Queue;
+use crate::shard::sessions::Subscription;
+use crate::types::ids::QueueId;
+use crate::types::name::Name;
+use crate::types::session::{SessionInfo, SessionPage, SessionTotals};
+use crate::types::session_store::NAMESPACE_PREFIX;
+
+const LISTED_SUBSCRIPTIONS_MAX: usize = 100;
+
+pub(crate) fn list(
+    shard: &Shard,
+    vhost: &Name,
+    user: Option<&Name>,
+    search: &str,
+    range: Range<usize>,
+) -> SessionPage {
+    let is_visible =
+        |queue| user.is_none_or(|user| shard.sessions.get(queue).is_some_and(|s| s.user == *user));
+    let matches =
+        shard.sessions.in_vhost(vhost).filter(|(key, queue)| key.key.contains(search) && is_visible(*queue));
+    let mut page = SessionPage::default();
+    for (index, (_, queue)) in matches.enumerate() {
+        page.total += 1;
+        if range.contains(&index) {
+            page.sessions.extend(describe(shard, queue));
+        }
+    }
+    page
+}
+
+fn describe(shard: &Shard, queue: QueueId) -> Option<SessionInfo> {
+    let session = shard.sessions.get(queue)?;
+    let subscriptions = session.subscriptions();
+    let offline_ms = shard.ctx.now.wall_ms.saturating_sub(session.offline_since_ms);
+    Some(SessionInfo {
+        protocol: session.key.namespace.strip_prefix(NAMESPACE_PREFIX)?.to_owned(),
+        id: session.key.key.to_string(),
+        user: session.user.clone(),
+        connection: session.connection,
+        expiry_ms: session.expiry_ms,
+        offline_ms: session.connection.is_none().then_some(offline_ms),
+        subscriptions: subscriptions
+            .iter()
+            .take(LISTED_SUBSCRIPTIONS_MAX)
+            .map(Subscription::describe)
+            .collect(),
+        subscription_count: subscriptions.len() as u64,
+        ready: shard.queues.ready_count(queue, &shard.log),
+        unacked: shard.queues.get(queue).map_or(0, Queue::leased),
+        dropped: session.dropped,
+        has_will: session.will.is_some(),
+    })
+}
+
+/// Returns the totals of each vhost that has sessions or retained messages, or has dropped any.
+pub(crate) fn totals(shard: &Shard) -> Vec<SessionTotals> {
+    let mut all = BTreeMap::<&Name, SessionTotals>::new();
+    for (queue, session) in shard.sessions.iter() {
+        let totals = all.entry(&session.key.vhost).or_default();
+        totals.sessions += 1;
+        totals.connected += u64::from(session.connection.is_some());
+        totals.subscriptions += session.subscriptions().len() as u64;
+        totals.messages += shard.log.message_count(queue);
+    }
+    for (key, group) in &shard.sessions.groups {
+        all.entry(&key.vhost).or_default().messages += shard.log.message_count(group.queue);
+    }
+    for (vhost, dropped) in shard.sessions.dropped() {
+        all.entry(vhost).or_default().dropped = *dropped;
+    }
+    for (vhost, retained) in shard.log.logged().kv.retained_counts() {
+        all.entry(vhost).or_default().retained = *retained;
+    }
+    all.into_iter().map(|(vhost, totals)| SessionTotals { vhost: vhost.clone(), ..totals }).collect()
+}

@@ -1,0 +1,180 @@
+//! Session format 1: how sessions and retained messages are stored in queues and the key-value store.
+//!
+//! Whatever a restart needs is in a queue's argument or in a key, because those are in memory, and values are
+//! not. `|` stands for NUL.
+//!
+//! | object | where | text |
+//! |---|---|---|
+//! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]` |
+//! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
+//! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
+//! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain` |
+//! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0` |
+
+use framegate_frame::{Frame, FrameKind, Limits};
+use serde_json::json;
+
+use super::super::{Shard, kv};
+use crate::invariant::Invariant as _;
+use crate::shard::sessions::{PendingWill, Session};
+use crate::state::QueueState;
+use crate::types::definition::{QueueProperties, QueueSpec};
+use crate::types::internal::SESSION_QUEUE;
+use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
+use crate::types::name::Name;
+use crate::types::session::{Retain, SessionSubscription};
+
+const FORMAT: u32 = 1;
+const ARGUMENT: &str = "framegate.session";
+const RETAIN: [(&str, Retain); 3] = [("0", Retain::Unchanged), ("1", Retain::Replace), ("2", Retain::Clear)];
+
+/// The owner of a hidden queue.
+pub(super) enum QueueOwner {
+    Session(Session),
+    Group(ScopedKey),
+}
+
+/// The meaning of a key that belongs to a session.
+pub(super) enum SessionKey {
+    Subscription(SessionSubscription),
+    Will(PendingWill),
+}
+
+/// What the key of a retained message holds.
+#[derive(Clone, Copy)]
+pub(super) struct RetainedKey<'a> {
+    pub(super) key: &'a str,
+    pub(super) persistent: bool,
+    pub(super) ttl_ms: Option<u64>,
+    /// In broker time, or zero.
+    pub(super) expires_at_ms: u64,
+}
+
+fn queue_spec(argument: &serde_json::Value, durable: bool, length_max: Option<u64>) -> QueueSpec {
+    let arguments = vec![(Name::from_static(ARGUMENT), argument.to_string().into_boxed_str().into_string())];
+    let properties = QueueProperties { length_max, arguments, ..QueueProperties::default() };
+    QueueSpec { name: Name::from_static(SESSION_QUEUE), durable, properties, ..QueueSpec::default() }
+}
+
+pub(super) fn session_spec(session: &Session, durable: bool, length_max: Option<u64>) -> QueueSpec {
+    let Session { key, user, expiry_ms, .. } = session;
+    let offline_since_ms = if session.connection.is_some() { 0 } else { session.offline_since_ms };
+    let argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, offline_since_ms]);
+    queue_spec(&argument, durable, length_max)
+}
+
+pub(super) fn group_spec(key: &ScopedKey, length_max: Option<u64>) -> QueueSpec {
+    queue_spec(&json!([FORMAT, &*key.namespace, &*key.key]), true, length_max)
+}
+
+/// Returns `None` for an unknown format.
+pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
+    let parts: Vec<serde_json::Value> =
+        serde_json::from_str(state.spec.properties.argument(ARGUMENT)?).ok()?;
+    let ([format, namespace, key], rest) = parts.split_first_chunk()?;
+    let name = |value: &serde_json::Value| Name::new(value.as_str()?).ok();
+    let key =
+        ScopedKey { vhost: state.vhost.clone(), namespace: name(namespace)?, key: key.as_str()?.into() };
+    match rest {
+        _ if *format != FORMAT => None,
+        [] => Some(QueueOwner::Group(key)),
+        [user, expiry, since] => {
+            Some(QueueOwner::Session(Session::new(key, name(user)?, expiry.as_u64()?, since.as_u64()?)))
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn group_key(session: &ScopedKey, group: &str, pattern: &str) -> ScopedKey {
+    session.sibling(format!("{group}\0{pattern}"))
+}
+
+/// Returns the pattern in a [`group_key`].
+pub(super) fn group_pattern(key: &ScopedKey) -> &str {
+    key.key.split_once('\0').map_or("", |(_, pattern)| pattern)
+}
+
+pub(super) fn subscription_key(session: &ScopedKey, group: &str, pattern: &str, options: u64) -> ScopedKey {
+    session.sibling(format!("{}\0s1\0{group}\0{pattern}\0{options}", session.key))
+}
+
+pub(super) fn will_key(session: &ScopedKey, will: &PendingWill) -> ScopedKey {
+    let PendingWill { key, delay_ms, .. } = will;
+    let (ttl, persistent) = (format_ttl(will.ttl_ms), u8::from(will.persistent));
+    let retain = RETAIN.iter().find(|(_, retain)| *retain == will.retain).map_or("0", |(text, _)| text);
+    session.sibling(format!("{}\0w1\0{key}\0{delay_ms}\0{ttl}\0{persistent}\0{retain}", session.key))
+}
+
+/// Returns the session's id and the meaning of a key, unless the protocol wrote the key itself.
+pub(super) fn parse_session_key(text: &str) -> Option<(&str, SessionKey)> {
+    match text.split('\0').collect::<Vec<_>>()[..] {
+        [id, "s1", group, pattern, options] => {
+            let (pattern, group) = (Name::new(pattern).ok()?, Name::new(group).ok()?);
+            Some((
+                id,
+                SessionKey::Subscription(SessionSubscription::new(pattern, group, options.parse().ok()?)),
+            ))
+        }
+        [id, "w1", key, delay_ms, ttl_ms, persistent, retain] => {
+            let will = PendingWill {
+                key: Name::new(key).ok()?,
+                delay_ms: delay_ms.parse().ok()?,
+                ttl_ms: ttl_ms.parse().ok(),
+                persistent: persistent == "1",
+                retain: RETAIN.iter().find(|(text, _)| *text == retain)?.1,
+                source: None,
+            };
+            Some((id, SessionKey::Will(will)))
+        }
+        _ => None,
+    }
+}
+
+impl<'a> RetainedKey<'a> {
+    pub(super) fn parse(text: &'a str) -> Option<Self> {
+        let mut parts = text.split('\0');
+        let (key, format) = (parts.next()?, parts.next()?);
+        let (persistent, ttl_ms) = (parts.next()? == "1", parts.next()?.parse().ok());
+        let expires_at_ms = parts.next()?.parse().ok()?;
+        (format == "1").then_some(Self { key, persistent, ttl_ms, expires_at_ms })
+    }
+
+    pub(super) fn to_text(self) -> String {
+        let Self { key, expires_at_ms, .. } = self;
+        format!(
+            "{key}\0{FORMAT}\0{}\0{}\0{expires_at_ms}",
+            u8::from(self.persistent),
+            format_ttl(self.ttl_ms)
+        )
+    }
+
+    pub(super) fn has_expired(self, now_ms: u64) -> bool {
+        (1..=now_ms).contains(&self.expires_at_ms)
+    }
+}
+
+fn format_ttl(ttl_ms: Option<u64>) -> String {
+    ttl_ms.map_or_else(|| "-".to_owned(), |ttl_ms| ttl_ms.to_string())
+}
+
+/// Returns the write of a key that needs no value.
+pub(super) fn marker(key: ScopedKey) -> KvWrite {
+    let frame = Frame::build(FrameKind::Event, [] as [(&str, &str); 0], b"", &Limits::GATEWAY);
+    KvWrite { key, value: frame.ok().invariant("an empty frame is valid") }
+}
+
+/// Returns the stored keys that consist of `owner`, a NUL and any text.
+pub(super) fn keys_of(shard: &Shard, owner: &ScopedKey) -> Vec<ScopedKey> {
+    let range = KeyRange::Prefix { prefix: owner.sibling(format!("{}\0", owner.key)), after: None };
+    shard.log.logged().kv.range(&range).map(|value| value.key.clone()).collect()
+}
+
+pub(super) fn delete_keys(shard: &mut Shard, owner: &ScopedKey) {
+    for key in keys_of(shard, owner) {
+        delete(shard, key);
+    }
+}
+
+pub(super) fn delete(shard: &mut Shard, key: ScopedKey) {
+    kv::write(shard, KvWrite { key, value: None }, None);
+}

@@ -1,0 +1,137 @@
+//! Adds and removes the subscriptions of sessions. A shared one has a queue until its last member leaves.
+
+use super::super::{Shard, kv, memory, not_found, session_store};
+use super::{create_queue, delete_queue, stored};
+use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
+use crate::shard::ids::is_volatile;
+use crate::shard::sessions::{Group, Subscription};
+use crate::types::error::{BrokerError, Kind};
+use crate::types::footprint;
+use crate::types::ids::QueueId;
+use crate::types::kv::ScopedKey;
+use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
+use crate::types::request::Reply;
+use crate::types::session::SessionSubscription;
+
+pub(super) fn add_all(
+    shard: &mut Shard,
+    queue: QueueId,
+    subscriptions: Vec<SessionSubscription>,
+) -> Result<Reply, BrokerError> {
+    admit(shard, queue, &subscriptions)?;
+    for SessionSubscription { pattern, group, options, wants_retained } in subscriptions {
+        let Some(session) = shard.sessions.get(queue) else { break };
+        let (owner, earlier) =
+            (session.key.clone(), session.subscription(&group, &pattern).map(|s| s.options));
+        add(shard, queue, &group, &pattern, options)?;
+        if !is_volatile(queue) && earlier != Some(options) {
+            let key = |options| stored::subscription_key(&owner, &group, &pattern, options);
+            earlier.into_iter().for_each(|earlier| stored::delete(shard, key(earlier)));
+            kv::write(shard, stored::marker(key(options)), None);
+        }
+        if wants_retained
+            && group.is_empty()
+            && shard.log.logged().kv.retained_counts().contains_key(&owner.vhost)
+        {
+            shard.sessions.add_replay(queue, pattern);
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Checks that the new ones among some subscriptions fit the limits.
+fn admit(shard: &Shard, queue: QueueId, subscriptions: &[SessionSubscription]) -> Result<(), BrokerError> {
+    let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
+    let (mut count, mut bytes, mut growth) = (session.subscriptions().len(), 0, 0);
+    for new in subscriptions.iter().filter(|new| session.subscription(&new.group, &new.pattern).is_none()) {
+        count += 1;
+        if count > SESSION_SUBSCRIPTIONS_MAX {
+            let max = SESSION_SUBSCRIPTIONS_MAX as u64;
+            return Err(BrokerError::Limit { what: "subscriptions per session", max });
+        }
+        bytes += footprint::of_subscription(&new.pattern, &new.group);
+        if !is_volatile(queue) {
+            let key = stored::subscription_key(&session.key, &new.group, &new.pattern, new.options);
+            session_store::admit_write(shard, &stored::marker(key), &mut growth)?;
+        }
+    }
+    memory::admit_subscriptions(shard, bytes)
+}
+
+/// Routes a subscription, or replaces its options. The caller stores it.
+pub(super) fn add(
+    shard: &mut Shard,
+    queue: QueueId,
+    group: &Name,
+    pattern: &Name,
+    options: u64,
+) -> Result<(), BrokerError> {
+    let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
+    let owner = session.key.clone();
+    let order = match session.subscription(group, pattern) {
+        Some(earlier) => earlier.order,
+        None if group.is_empty() => route(shard, &owner.vhost, pattern, queue),
+        None => {
+            let key = stored::group_key(&owner, group, pattern);
+            if !shard.sessions.groups.contains_key(&key) {
+                let length_max = shard.log.properties(queue).and_then(|properties| properties.length_max);
+                let shared = create_queue(shard, &key.vhost, stored::group_spec(&key, length_max))?;
+                add_group(shard, key.clone(), shared);
+            }
+            shard.sessions.groups.entry(key).and_modify(|group| group.members += 1);
+            0
+        }
+    };
+    let (group, pattern) = (group.clone(), pattern.clone());
+    shard.sessions.put_subscription(queue, Subscription { group, pattern, options, order });
+    Ok(())
+}
+
+fn route(shard: &mut Shard, vhost: &Name, pattern: &str, queue: QueueId) -> u64 {
+    let order = shard.sessions.next_order();
+    shard.topology.add_session_pattern(vhost, pattern, queue, order);
+    order
+}
+
+/// Routes a shared subscription that has no members yet.
+pub(super) fn add_group(shard: &mut Shard, key: ScopedKey, queue: QueueId) {
+    let order = route(shard, &key.vhost, stored::group_pattern(&key), queue);
+    shard.sessions.groups.insert(key, Group { queue, order, members: 0 });
+}
+
+pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &Name) {
+    let Some(owner) = shard.sessions.get(queue).map(|session| session.key.clone()) else { return };
+    let Some(removed) = shard.sessions.take_subscription(queue, group, pattern) else { return };
+    if !is_volatile(queue) {
+        stored::delete(shard, stored::subscription_key(&owner, group, pattern, removed.options));
+    }
+    if group.is_empty() {
+        return shard.topology.remove_session_pattern(&owner.vhost, pattern, removed.order);
+    }
+    let key = stored::group_key(&owner, group, pattern);
+    shard.sessions.groups.entry(key.clone()).and_modify(|group| group.members -= 1);
+    remove_group_if_empty(shard, &key);
+}
+
+pub(super) fn remove_group_if_empty(shard: &mut Shard, key: &ScopedKey) {
+    if let Some(&Group { queue, order, members: 0 }) = shard.sessions.groups.get(key) {
+        shard.sessions.groups.remove(key);
+        shard.topology.remove_session_pattern(&key.vhost, stored::group_pattern(key), order);
+        delete_queue(shard, queue, RemovalReason::QueueAutoDeleted);
+    }
+}
+
+/// Returns the queue of a shared subscription, if the session is a member.
+pub(super) fn group_queue(
+    shard: &Shard,
+    queue: QueueId,
+    SessionSubscription { group, pattern, .. }: &SessionSubscription,
+) -> Result<QueueId, BrokerError> {
+    let session = shard.sessions.get(queue);
+    let member = session.filter(|session| session.subscription(group, pattern).is_some());
+    let found = member
+        .and_then(|session| shard.sessions.groups.get(&stored::group_key(&session.key, group, pattern)));
+    let vhost = || session.map(|session| session.key.vhost.clone()).unwrap_or_default();
+    found.map(|group| group.queue).ok_or_else(|| not_found(Kind::Group, group, &vhost()))
+}

@@ -1,0 +1,105 @@
+//! Stores and publishes the wills of sessions.
+
+use super::super::{Shard, delayed_exchange, kv, publish, session_store};
+use super::retained::{self, Content};
+use super::stored;
+use crate::AMQ_TOPIC;
+use crate::metrics::add_in_pass;
+use crate::shard::sessions::PendingWill;
+use crate::types::error::BrokerError;
+use crate::types::ids::QueueId;
+use crate::types::kv::{KvWrite, ScopedKey};
+use crate::types::message::Envelope;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::session::{Retain, Will};
+
+/// Checks that a will fits the budget of sessions.
+pub(super) fn admit(
+    shard: &Shard,
+    session: &ScopedKey,
+    Will { publish, delay_ms, retain }: Will,
+    principal: &Principal,
+) -> Result<PendingWill, BrokerError> {
+    let will = PendingWill {
+        key: publish.keys.first().cloned().unwrap_or_default(),
+        delay_ms,
+        ttl_ms: publish.ttl_ms,
+        persistent: publish.persistent,
+        retain,
+        source: Some((publish.frame, principal.clone())),
+    };
+    session_store::admit_write(shard, &to_write(session, &will), &mut 0).map(|()| will)
+}
+
+fn to_write(session: &ScopedKey, will: &PendingWill) -> KvWrite {
+    KvWrite {
+        key: stored::will_key(session, will),
+        value: will.source.as_ref().map(|(frame, _)| frame.clone()),
+    }
+}
+
+pub(super) fn store(shard: &mut Shard, queue: QueueId, will: PendingWill) {
+    let Some(session) = shard.sessions.get_mut(queue) else { return };
+    let write = to_write(&session.key, &will);
+    session.will = Some(Box::new(will));
+    kv::write(shard, write, None);
+}
+
+fn take(shard: &mut Shard, queue: QueueId) -> Option<(Box<PendingWill>, ScopedKey)> {
+    let session = shard.sessions.get_mut(queue)?;
+    let will = session.will.take()?;
+    let key = stored::will_key(&session.key, &will);
+    Some((will, key))
+}
+
+pub(super) fn cancel(shard: &mut Shard, queue: QueueId) {
+    if let Some((_, key)) = take(shard, queue) {
+        stored::delete(shard, key);
+    }
+}
+
+/// Publishes a session's will, in the block that deletes it.
+pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
+    let Some((will, key)) = take(shard, queue) else { return };
+    let (vhost, index) = (&key.vhost, &shard.log.logged().kv);
+    let content = match (&will.source, index.id(&key).and_then(|id| index.get(id))) {
+        (Some((_, principal)), _) if principal.revocation(vhost).is_some() => None,
+        (Some((frame, _)), _) => Some(Content::Frame(frame, None)),
+        (None, value) => value.map(|value| Content::Stored(value.body)),
+    };
+    if let Some(content) = content {
+        send(shard, vhost, &will, content);
+    }
+    stored::delete(shard, key);
+}
+
+fn send(shard: &mut Shard, vhost: &Name, will: &PendingWill, content: Content<'_>) {
+    let now_ms = shard.ctx.now.wall_ms;
+    let envelope = Envelope {
+        exchange: Name::from_static(AMQ_TOPIC),
+        keys: smallvec::smallvec![will.key.clone()],
+        persistent: will.persistent,
+        ttl_ms: will.ttl_ms,
+        expires_at_ms: will.ttl_ms.map_or(0, |ttl_ms| now_ms.saturating_add(ttl_ms).max(1)),
+        time_ms: now_ms,
+        ..Envelope::default()
+    };
+    let mut retain = will.retain;
+    if retain == Retain::Replace
+        && let Err(error) = retained::admit(shard, vhost, &will.key, content.len(), &mut 0)
+    {
+        // Nobody is left to tell. No retained message is better than one that the will was meant to correct.
+        shard.ctx.shared.refusals.observe(&error);
+        retain = Retain::Clear;
+    }
+    retained::change(shard, vhost, retain, (&will.key, will.persistent, will.ttl_ms), content);
+    add_in_pass(&shard.ctx.shared.metrics.published, 1);
+    match content {
+        Content::Frame(frame, _) => {
+            let targets = publish::route(shard, vhost, &envelope, frame).unwrap_or_default();
+            publish::distribute(shard, vhost, envelope, frame, None, &targets);
+        }
+        Content::Stored(body) => delayed_exchange::route_stored(shard, vhost, envelope, body),
+    }
+}

@@ -1,0 +1,340 @@
+//! Stored sessions, by the id of the hidden queue that holds each one's messages.
+//!
+//! Everything here is rebuilt at startup from those queues and the key-value store. A *group* is a shared
+//! subscription, which has a hidden queue too. A *replay* queues the retained messages of a new subscription.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+
+use framegate_frame::Frame;
+
+use super::context::Context;
+use super::ids::IdMap;
+use super::timers::{Deadline, Timer};
+use crate::types::footprint;
+use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::kv::ScopedKey;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::session::{Retain, SessionSubscription};
+
+pub(crate) struct Session {
+    /// The vhost, the protocol's namespace and the id.
+    pub(crate) key: ScopedKey,
+    pub(crate) user: Name,
+    pub(crate) expiry_ms: u64,
+    pub(crate) connection: Option<ConnectionId>,
+    /// The broker time at which the last connection ended.
+    pub(crate) offline_since_ms: u64,
+    pub(crate) will: Option<Box<PendingWill>>,
+    pub(crate) dropped: u64,
+    /// Sorted by group and pattern.
+    subscriptions: Vec<Subscription>,
+    due_ms: Option<u64>,
+}
+
+pub(crate) struct Subscription {
+    pub(crate) group: Name,
+    pub(crate) pattern: Name,
+    pub(crate) options: u64,
+    /// Identifies the pattern in the routing table. A group has its own.
+    pub(crate) order: u64,
+}
+
+pub(crate) struct PendingWill {
+    pub(crate) key: Name,
+    pub(crate) delay_ms: u64,
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) persistent: bool,
+    pub(crate) retain: Retain,
+    /// The message and its publisher. After a restart, the message is only in the store.
+    pub(crate) source: Option<(Frame, Principal)>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Group {
+    pub(crate) queue: QueueId,
+    pub(crate) order: u64,
+    pub(crate) members: u64,
+}
+
+pub(crate) struct Replay {
+    pub(crate) pattern: Name,
+    /// The last stored key that was examined.
+    pub(crate) after: Option<Arc<str>>,
+}
+
+impl Subscription {
+    pub(crate) fn describe(&self) -> SessionSubscription {
+        SessionSubscription::new(self.pattern.clone(), self.group.clone(), self.options)
+    }
+}
+
+impl Session {
+    pub(crate) fn new(key: ScopedKey, user: Name, expiry_ms: u64, offline_since_ms: u64) -> Self {
+        let (connection, will, subscriptions, due_ms) = (None, None, Vec::new(), None);
+        Self { key, user, expiry_ms, connection, offline_since_ms, will, dropped: 0, subscriptions, due_ms }
+    }
+
+    pub(crate) fn subscriptions(&self) -> &[Subscription] {
+        &self.subscriptions
+    }
+
+    pub(crate) fn subscription(&self, group: &Name, pattern: &Name) -> Option<&Subscription> {
+        self.position(group, pattern).ok().map(|index| &self.subscriptions[index])
+    }
+
+    fn position(&self, group: &Name, pattern: &Name) -> Result<usize, usize> {
+        self.subscriptions.binary_search_by(|other| (&other.group, &other.pattern).cmp(&(group, pattern)))
+    }
+
+    /// Returns when the session ends, unless it has a connection.
+    pub(crate) fn expires_at_ms(&self) -> Option<u64> {
+        self.connection.is_none().then(|| self.offline_since_ms.saturating_add(self.expiry_ms))
+    }
+
+    /// Returns when the will is published, unless the session ends earlier.
+    pub(crate) fn will_due_ms(&self) -> Option<u64> {
+        let will = self.will.as_ref().filter(|_| self.connection.is_none())?;
+        Some(self.offline_since_ms.saturating_add(will.delay_ms))
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions {
+    /// Boxed, because the table has up to twice as many slots as entries.
+    by_queue: IdMap<QueueId, Box<Session>>,
+    by_key: BTreeMap<ScopedKey, QueueId>,
+    by_connection: IdMap<ConnectionId, QueueId>,
+    counts: HashMap<Name, u64>,
+    dropped: BTreeMap<Name, u64>,
+    /// By the vhost, the protocol's namespace, and the name and pattern.
+    pub(crate) groups: BTreeMap<ScopedKey, Group>,
+    deadlines: BTreeSet<(u64, QueueId)>,
+    timer: Deadline,
+    replays: IdMap<QueueId, VecDeque<Replay>>,
+    /// The sessions whose replays can continue.
+    runnable: VecDeque<QueueId>,
+    /// Those that wait for their queue's next dispatch.
+    parked: BTreeSet<QueueId>,
+    /// The last retained message that was checked for expiry.
+    pub(crate) sweep_after: Option<ScopedKey>,
+    last_order: u64,
+    subscription_bytes: u64,
+}
+
+impl Sessions {
+    #[inline]
+    pub(crate) fn get(&self, queue: QueueId) -> Option<&Session> {
+        self.by_queue.get(&queue).map(|session| &**session)
+    }
+
+    pub(crate) fn get_mut(&mut self, queue: QueueId) -> Option<&mut Session> {
+        self.by_queue.get_mut(&queue).map(|session| &mut **session)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_queue.is_empty()
+    }
+
+    pub(crate) fn find(&self, key: &ScopedKey) -> Option<QueueId> {
+        self.by_key.get(key).copied()
+    }
+
+    pub(crate) fn of_connection(&self, connection: ConnectionId) -> Option<QueueId> {
+        self.by_connection.get(&connection).copied()
+    }
+
+    pub(crate) fn count(&self, vhost: &Name) -> u64 {
+        self.counts.get(vhost).copied().unwrap_or(0)
+    }
+
+    /// Iterates over all sessions, in arbitrary order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (QueueId, &Session)> {
+        self.by_queue.iter().map(|(queue, session)| (*queue, &**session))
+    }
+
+    /// Iterates over the sessions of a vhost, by protocol and id.
+    pub(crate) fn in_vhost<'a>(&'a self, vhost: &'a Name) -> impl Iterator<Item = (&'a ScopedKey, QueueId)> {
+        let first = ScopedKey { vhost: vhost.clone(), namespace: Name::default(), key: "".into() };
+        self.by_key.range(first..).take_while(move |(key, _)| key.vhost == *vhost).map(|(key, id)| (key, *id))
+    }
+
+    pub(crate) fn insert(&mut self, queue: QueueId, mut session: Session) {
+        // Sessions and their stored keys share the names of their scope.
+        if let Some((other, _)) = self.by_key.range(session.key.sibling("")..).next()
+            && (&other.vhost, &other.namespace) == (&session.key.vhost, &session.key.namespace)
+        {
+            session.key = other.sibling(session.key.key);
+        }
+        *self.counts.entry(session.key.vhost.clone()).or_default() += 1;
+        self.by_key.insert(session.key.clone(), queue);
+        self.by_queue.insert(queue, Box::new(session));
+    }
+
+    /// Removes a session that has no subscriptions left.
+    pub(crate) fn remove(&mut self, queue: QueueId) -> Option<Box<Session>> {
+        let session = self.by_queue.remove(&queue)?;
+        self.by_key.remove(&session.key);
+        if let Some(connection) = session.connection {
+            self.by_connection.remove(&connection);
+        }
+        if let Some(due_ms) = session.due_ms {
+            self.deadlines.remove(&(due_ms, queue));
+        }
+        if let Some(count) = self.counts.get_mut(&session.key.vhost) {
+            *count -= 1;
+        }
+        self.replays.remove(&queue);
+        self.parked.remove(&queue);
+        Some(session)
+    }
+
+    pub(crate) fn remove_vhost(&mut self, vhost: &Name) {
+        self.counts.remove(vhost);
+        self.dropped.remove(vhost);
+    }
+
+    pub(crate) fn attach(&mut self, queue: QueueId, connection: ConnectionId) {
+        if let Some(session) = self.by_queue.get_mut(&queue) {
+            session.connection = Some(connection);
+            self.by_connection.insert(connection, queue);
+        }
+    }
+
+    /// Takes a session from its connection, and returns its queue.
+    pub(crate) fn detach(&mut self, connection: ConnectionId, now_ms: u64) -> Option<QueueId> {
+        let queue = self.by_connection.remove(&connection)?;
+        let session = self.get_mut(queue)?;
+        (session.connection, session.offline_since_ms) = (None, now_ms);
+        Some(queue)
+    }
+
+    /// Returns a new number for a pattern in the routing table.
+    pub(crate) fn next_order(&mut self) -> u64 {
+        self.last_order += 1;
+        self.last_order
+    }
+
+    /// Adds a subscription, or replaces the one with its group and pattern.
+    pub(crate) fn put_subscription(&mut self, queue: QueueId, subscription: Subscription) {
+        let Some(session) = self.by_queue.get_mut(&queue) else { return };
+        match session.position(&subscription.group, &subscription.pattern) {
+            Ok(index) => session.subscriptions[index] = subscription,
+            Err(index) => {
+                self.subscription_bytes +=
+                    footprint::of_subscription(&subscription.pattern, &subscription.group);
+                if session.subscriptions.is_empty() {
+                    // Most sessions have only one.
+                    session.subscriptions.reserve_exact(1);
+                }
+                session.subscriptions.insert(index, subscription);
+            }
+        }
+    }
+
+    pub(crate) fn take_subscription(
+        &mut self,
+        queue: QueueId,
+        group: &Name,
+        pattern: &Name,
+    ) -> Option<Subscription> {
+        let session = self.by_queue.get_mut(&queue)?;
+        let index = session.position(group, pattern).ok()?;
+        self.subscription_bytes -= footprint::of_subscription(pattern, group);
+        if let Some(replays) = self.replays.get_mut(&queue).filter(|_| group.is_empty()) {
+            replays.retain(|replay| replay.pattern != *pattern);
+        }
+        Some(session.subscriptions.remove(index))
+    }
+
+    /// Returns the estimated memory of all subscriptions.
+    pub(crate) fn subscription_bytes(&self) -> u64 {
+        self.subscription_bytes
+    }
+
+    /// Counts the messages that the full queue of a session or group has dropped.
+    pub(crate) fn count_dropped(&mut self, queue: QueueId, vhost: &Name, count: u64) {
+        *self.dropped.entry(vhost.clone()).or_default() += count;
+        if let Some(session) = self.get_mut(queue) {
+            session.dropped += count;
+        }
+    }
+
+    pub(crate) fn dropped(&self) -> &BTreeMap<Name, u64> {
+        &self.dropped
+    }
+
+    /// Schedules a session's will or end, after a change that may affect them.
+    pub(crate) fn schedule(&mut self, queue: QueueId, ctx: &mut Context) {
+        let Some(session) = self.by_queue.get_mut(&queue) else { return };
+        let due_ms = session.expires_at_ms().into_iter().chain(session.will_due_ms()).min();
+        if let Some(earlier) = std::mem::replace(&mut session.due_ms, due_ms.filter(|due| *due != u64::MAX)) {
+            self.deadlines.remove(&(earlier, queue));
+        }
+        self.deadlines.extend(session.due_ms.map(|due_ms| (due_ms, queue)));
+        self.arm(ctx);
+    }
+
+    /// Takes at most `max` sessions whose will or end is due. The caller must end or schedule each.
+    pub(crate) fn take_due(&mut self, max: usize, ctx: &mut Context) -> Vec<QueueId> {
+        self.timer.take_due(ctx.now.mono_ms);
+        let due = self.deadlines.iter().take_while(|(due_ms, _)| *due_ms <= ctx.now.wall_ms).take(max);
+        let queues: Vec<_> = due.map(|(_, queue)| *queue).collect();
+        for _ in &queues {
+            self.deadlines.pop_first();
+        }
+        self.arm(ctx);
+        queues
+    }
+
+    fn arm(&mut self, ctx: &mut Context) {
+        if let Some((due_ms, _)) = self.deadlines.first() {
+            // At least a millisecond ahead, so that each batch has a pass of its own.
+            let due_ms = ctx.to_monotonic(*due_ms).max(ctx.now.mono_ms + 1);
+            self.timer.arm(due_ms, Timer::Sessions, &mut ctx.timers);
+        }
+    }
+
+    /// Starts a replay after the session's other ones, or restarts that of the same pattern.
+    pub(crate) fn add_replay(&mut self, queue: QueueId, pattern: Name) {
+        let replays = self.replays.entry(queue).or_insert_with(|| {
+            self.runnable.push_back(queue);
+            VecDeque::new()
+        });
+        match replays.iter_mut().find(|replay| replay.pattern == pattern) {
+            Some(replay) => replay.after = None,
+            None => replays.push_back(Replay { pattern, after: None }),
+        }
+    }
+
+    pub(crate) fn has_runnable_replays(&self) -> bool {
+        !self.runnable.is_empty()
+    }
+
+    /// Takes the replays of the next session that can continue. Return them with `put_replays`.
+    pub(crate) fn next_replays(&mut self) -> Option<(QueueId, VecDeque<Replay>)> {
+        let queue = self.runnable.pop_front()?;
+        Some((queue, self.replays.remove(&queue).unwrap_or_default()))
+    }
+
+    /// Keeps unfinished replays. Blocked ones continue after the next dispatch of their queue.
+    pub(crate) fn put_replays(&mut self, queue: QueueId, replays: VecDeque<Replay>, is_blocked: bool) {
+        if replays.is_empty() {
+            return;
+        }
+        self.replays.insert(queue, replays);
+        if is_blocked {
+            self.parked.insert(queue);
+        } else {
+            self.runnable.push_back(queue);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn on_dispatched(&mut self, queue: QueueId) {
+        if !self.parked.is_empty() && self.parked.remove(&queue) {
+            self.runnable.push_back(queue);
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Stored sessions: a client's subscriptions, waiting messages and will, which can outlive its connection.
+
+use crate::types::ids::ConnectionId;
+use crate::types::message::Envelope;
+use crate::types::name::Name;
+use crate::types::request::{Consume, Publish};
+
+/// The exchange in the envelope of a retained message. Its second key is the pattern that found it.
+pub(crate) const RETAINED_EXCHANGE: &str = "amq.framegate.retained";
+
+/// A request about the connection's session. All but `Open` fail with `Invalid` if it has none.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum SessionRequest {
+    /// Takes a session from the connection that holds it, or resumes or creates it. The reply is
+    /// [`Reply::Session`](crate::Reply::Session), or `ClaimedByOtherUser` if another user created it.
+    Open(Box<SessionSpec>),
+    /// Adds subscriptions, or replaces their options, all or none. The reply is `Reply::Done`, once they are
+    /// durable and route messages.
+    ///
+    /// A wildcard also matches keys that the user may not read, so check each delivery with
+    /// [`Principal::may_receive`](crate::Principal::may_receive).
+    Subscribe(Vec<SessionSubscription>),
+    /// Removes subscriptions, ignoring unknown ones. The reply is `Reply::Done`.
+    Unsubscribe(Vec<SessionSubscription>),
+    /// Starts a consumer of the session's messages, or of those of one of its shared subscriptions.
+    /// [`Consume::queue`] is not used. The reply is `Reply::Done`.
+    Consume(Consume, Option<SessionSubscription>),
+    /// Discards the will. The reply is `Reply::Done`.
+    CancelWill,
+    /// Replaces [`SessionSpec::expiry_ms`], unless that is zero. The reply is `Reply::Done`.
+    SetExpiry(u64),
+}
+
+/// A session to open.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct SessionSpec {
+    /// Identifies the session within its protocol and vhost. At most 1 KiB, without NUL.
+    pub id: String,
+    /// Whether an existing session is ended instead of resumed.
+    pub is_fresh: bool,
+    /// How long the session outlives its connection, or [`NEVER`](Self::NEVER). With zero, it is not stored.
+    pub expiry_ms: u64,
+    /// The number of waiting messages above which the oldest is dropped.
+    pub messages_max: u64,
+    /// The number of sessions in the vhost at which a new one is refused.
+    pub sessions_max: u64,
+    /// The message to publish when the connection ends.
+    pub will: Option<Will>,
+}
+
+impl SessionSpec {
+    /// The expiry of a session that is kept until it is deleted.
+    pub const NEVER: u64 = u64::MAX;
+
+    /// Describes a session that ends with its connection.
+    #[must_use]
+    pub fn new(id: impl Into<String>, messages_max: u64, sessions_max: u64) -> Self {
+        Self { id: id.into(), is_fresh: false, expiry_ms: 0, messages_max, sessions_max, will: None }
+    }
+
+    /// Returns the prefix of the [stored keys](crate::StoreBatch) that are deleted with the session `id`.
+    #[must_use]
+    pub fn key_prefix(id: &str) -> String {
+        format!("{id}\0k")
+    }
+}
+
+/// A message that the broker publishes when a session's connection ends, also after a crash.
+///
+/// It is authorized when the session is opened, and dropped if the login is revoked.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Will {
+    /// A publish to `amq.topic` of at most 128 KiB. Its first key, persistence and TTL are used.
+    pub publish: Publish,
+    /// The time in which resuming the session cancels the will. The end of the session cuts it short.
+    pub delay_ms: u64,
+    /// The effect on the retained message of the key.
+    pub retain: Retain,
+}
+
+impl Will {
+    /// Creates a will.
+    #[must_use]
+    pub fn new(publish: Publish, delay_ms: u64, retain: Retain) -> Self {
+        Self { publish, delay_ms, retain }
+    }
+}
+
+/// The effect of a publish to `amq.topic` on the *retained message* of its key, which later subscriptions find.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum Retain {
+    /// The retained message stays as it is.
+    #[default]
+    Unchanged,
+    /// The message becomes the retained one, until it is replaced or its TTL ends.
+    Replace,
+    /// The retained message is removed.
+    Clear,
+}
+
+/// A session's subscription to keys of `amq.topic`. Its pattern and group identify it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionSubscription {
+    /// The pattern, without NUL.
+    pub pattern: Name,
+    /// Empty, or the name under which sessions share the subscription. Each message then goes to one of them.
+    pub group: Name,
+    /// A value of the protocol, which is stored and returned when the session is resumed.
+    pub options: u64,
+    /// Whether subscribing also queues the matching retained messages. Ignored with a group.
+    pub wants_retained: bool,
+}
+
+impl SessionSubscription {
+    /// Creates a subscription that asks for no retained messages.
+    #[must_use]
+    pub fn new(pattern: Name, group: Name, options: u64) -> Self {
+        Self { pattern, group, options, wants_retained: false }
+    }
+}
+
+impl Envelope {
+    /// Returns the pattern of the new subscription that found this message, if it is a retained one.
+    #[must_use]
+    pub fn retained_for(&self) -> Option<&Name> {
+        self.keys.get(1).filter(|_| self.exchange == RETAINED_EXCHANGE)
+    }
+}
+
+/// The status of a session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionInfo {
+    /// The protocol that opened the session.
+    pub protocol: String,
+    /// The session's id.
+    pub id: String,
+    /// The user who created it.
+    pub user: Name,
+    /// The connection that holds it.
+    pub connection: Option<ConnectionId>,
+    /// How long it outlives its connection, or [`SessionSpec::NEVER`].
+    pub expiry_ms: u64,
+    /// How long it has had no connection.
+    pub offline_ms: Option<u64>,
+    /// Its first 100 subscriptions.
+    pub subscriptions: Vec<SessionSubscription>,
+    /// The number of its subscriptions.
+    pub subscription_count: u64,
+    /// The messages that wait for delivery, without those of shared subscriptions.
+    pub ready: u64,
+    /// The messages that wait for an acknowledgement, likewise.
+    pub unacked: u64,
+    /// The messages that its full queue has dropped since the broker started.
+    pub dropped: u64,
+    /// Whether it has a will that is not published yet.
+    pub has_will: bool,
+}
+
+/// A page of sessions, by protocol and id.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct SessionPage {
+    /// The sessions of the page.
+    pub sessions: Vec<SessionInfo>,
+    /// The number of sessions on all pages.
+    pub total: u64,
+}
+
+/// The sessions and retained messages of a vhost.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct SessionTotals {
+    /// The vhost.
+    pub vhost: Name,
+    /// The number of sessions.
+    pub sessions: u64,
+    /// The number of those that have a connection.
+    pub connected: u64,
+    /// The number of their subscriptions.
+    pub subscriptions: u64,
+    /// The messages that they and their shared subscriptions hold.
+    pub messages: u64,
+    /// The messages that their full queues have dropped since the broker started.
+    pub dropped: u64,
+    /// The number of retained messages.
+    pub retained: u64,
+}
