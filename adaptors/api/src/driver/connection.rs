@@ -560,7 +560,7 @@ where
         if let Some(login) = self.out.login.take() {
             let stage =
                 if self.session.may_select_vhost() { LoginStage::Provisional } else { LoginStage::Final };
-            self.uplink.login(login, self.out.take_renewal(), stage);
+            self.uplink.login(login, self.session.client_id(), self.out.take_renewal(), stage);
         }
         let close = self.out.close.take();
         if before_login {

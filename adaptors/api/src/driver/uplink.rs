@@ -42,6 +42,7 @@ struct Authenticated<L> {
 struct LoginAttempt {
     user: String,
     vhost: Result<Name, BrokerError>,
+    client_id: Option<String>,
     principal: BoxFuture<'static, Result<Principal, LoginError>>,
 }
 
@@ -63,8 +64,8 @@ pub(super) struct Uplink<P: Port> {
     message_bytes: u32,
     /// Effects that wait for output to be written.
     backlog: VecDeque<Vec<Effect>>,
-    /// A login that waits for the queued requests to be submitted.
-    login: Option<Login>,
+    /// A login that waits for the queued requests to be submitted, and its client id.
+    login: Option<Box<(Login, Option<String>)>>,
     /// The login whose credentials are being checked.
     attempt: Option<Box<LoginAttempt>>,
     /// The latest login, if it failed.
@@ -161,9 +162,15 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Starts a login after the queued requests.
-    pub(super) fn login(&mut self, login: Login, is_renewal: bool, stage: LoginStage) {
+    pub(super) fn login(
+        &mut self,
+        login: Login,
+        client_id: Option<String>,
+        is_renewal: bool,
+        stage: LoginStage,
+    ) {
         self.stage = stage;
-        self.login = Some(login);
+        self.login = Some(Box::new((login, client_id)));
         self.is_renewal = is_renewal;
     }
 
@@ -238,13 +245,18 @@ impl<P: Port> Uplink<P> {
             return Poll::Pending;
         }
         if let Some(login) = self.login.take() {
-            self.attempt = Some(Box::new(self.begin_login(login)));
+            self.attempt = Some(Box::new(self.begin_login(*login)));
         }
         let Some(attempt) = &mut self.attempt else { return Poll::Pending };
         let Poll::Ready(result) = attempt.principal.poll_unpin(cx) else { return Poll::Pending };
         let Some(attempt) = self.attempt.take() else { return Poll::Pending };
         let result =
             result.and_then(|principal| self.registration.check_peer(&principal).map(|()| principal));
+        let vhost = self.principal().map(|(_, vhost)| vhost).filter(|_| self.is_renewal);
+        let result = match attempt.client_id.as_ref().zip(vhost.or(attempt.vhost.as_ref().ok())) {
+            Some((id, vhost)) => result.map(|principal| principal.with_client_id(id, vhost)),
+            None => result,
+        };
         Poll::Ready(match self.is_renewal {
             true => Event::Renewed {
                 result: result.and_then(|principal| self.renew(principal)),
@@ -333,7 +345,7 @@ impl<P: Port> Uplink<P> {
         self.unwritten_bytes = 0;
     }
 
-    fn begin_login(&self, login: Login) -> LoginAttempt {
+    fn begin_login(&self, (login, client_id): (Login, Option<String>)) -> LoginAttempt {
         let vhost = login.vhost.as_deref().map_or_else(|| Ok(self.vhost.clone()), Name::new);
         let user = match &login.credentials {
             Credentials::Password { user, .. } => user.chars().take(80).collect(),
@@ -341,7 +353,7 @@ impl<P: Port> Uplink<P> {
             Credentials::Certificate(name) => name.chars().take(80).collect(),
             Credentials::Anonymous => "(anonymous)".to_owned(),
         };
-        LoginAttempt { user, vhost, principal: self.port.authenticate(login.credentials) }
+        LoginAttempt { user, vhost, client_id, principal: self.port.authenticate(login.credentials) }
     }
 
     fn finish_login(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {

@@ -85,7 +85,11 @@ fn is_bundled(package: &str, plugin: &ProtocolPlugin) -> bool {
 fn replacement(bundled: &ProtocolPlugin) -> Option<&'static str> {
     // A protocol that nobody uses by default also gives up its listener names, its paths and its adaptor's
     // name, so that adding it to the bundle does not break the plugins that have them.
-    let is_optional = bundled.mounts.iter().all(|mount| matches!(mount.default, DefaultListener::Off(_)));
+    let is_optional = bundled.mounts.iter().all(|mount| match mount.default {
+        DefaultListener::Off(_) | DefaultListener::Secure(_) => true,
+        DefaultListener::Shared(host) => bundled.mounts.iter().any(|own| own.name == host),
+        DefaultListener::Port(_) => false,
+    });
     let conflicts = |outside: &ProtocolPlugin| {
         outside.name == bundled.name
             || (is_optional && outside.claims().any(|claim| bundled.claims().any(|own| own == claim)))

@@ -54,7 +54,8 @@ pub enum DefaultListener {
     Off(u16),
     /// Like `Off`, but requires TLS.
     Secure(u16),
-    /// Merged into the HTTP listener of that name.
+    /// Merged into the HTTP listener of that name. If the name is that of a TCP listener of the same protocol, the
+    /// mount is merged into `http` while any TCP listener of the protocol is on.
     Shared(&'static str),
 }
 

@@ -169,6 +169,12 @@ pub trait Session: Send {
         false
     }
 
+    /// Returns the id of a client that will open a [stored session](Outbound::session), in the form that it has
+    /// in routing keys. Called when the session requests a login; see [`Principal::with_client_id`].
+    fn client_id(&self) -> Option<String> {
+        None
+    }
+
     /// Processes the available input.
     ///
     /// Unconsumed bytes are passed again when more arrive, and also after a login, an effect or a

@@ -1,6 +1,6 @@
 //! The methods with which a session uses the key-value store and claims names.
 
-use framegate_broker::{RequestId, StoreBatch, StoreRequest};
+use framegate_broker::{RequestId, SessionRequest, StoreBatch, StoreRequest};
 
 use super::outbound::Outbound;
 
@@ -49,5 +49,14 @@ impl Outbound {
     /// but run even if it is refused, so make those that depend on it after the reply.
     pub fn claim(&mut self, id: RequestId, name: &str) {
         self.push_store(id, StoreRequest::Claim(name.to_owned()));
+    }
+
+    /// Opens or changes the connection's stored session: subscriptions, waiting messages and a will that the
+    /// broker keeps, expires and shows to operators. Opening one also [claims](Self::claim) its id.
+    ///
+    /// Implement [`Session::client_id`](crate::Session::client_id) too. A publish is routed when it is
+    /// submitted, so wait for the reply to a subscription before you publish.
+    pub fn session(&mut self, id: RequestId, request: SessionRequest) {
+        self.push_store(id, StoreRequest::Session(request));
     }
 }

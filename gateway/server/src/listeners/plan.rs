@@ -94,16 +94,19 @@ pub(crate) fn plan(
     let mut shared = Vec::new();
     for plugin in protocols {
         for mount in plugin.mounts {
-            let port = match mount.default {
-                DefaultListener::Port(port) => Some(port),
-                _ => None,
-            };
-            let address = resolve_address(config, mount.name, port);
+            let address = resolve_address(config, mount.name, default_port(mount));
             check_tls(mount.name, mount, address, config, origins)?;
             let http = HttpMount { protocol: plugin.name, mount };
             match (mount.serve, mount.default) {
                 (Serve::Stream(open), _) => streams.push((plugin.name, mount.name, open, address)),
-                (_, DefaultListener::Shared(host)) if address.is_default => shared.push((host, http)),
+                (_, DefaultListener::Shared(host)) if address.is_default => {
+                    let streams = || plugin.mounts.iter().filter(|own| matches!(own.serve, Serve::Stream(_)));
+                    if !streams().any(|own| own.name == host) {
+                        shared.push((host, http));
+                    } else if streams().any(|own| is_on(config, own)) {
+                        shared.push((HTTP, http));
+                    }
+                }
                 _ => {
                     http_listeners.entry(mount.name).or_insert((address, Vec::new())).1.push(http);
                 }
@@ -139,6 +142,17 @@ pub(crate) fn plan(
     }
     planned.shared_sort_by_key(|p| p.name);
     Ok(planned)
+}
+
+/// Returns whether a mount's own listener, or another one of its kind, has an address.
+fn is_on(config: &Config, mount: &Mount) -> bool {
+    let of_kind = config.listeners.iter().filter(|(_, section)| section.kind.as_deref() == Some(mount.name));
+    let mut names = of_kind.map(|(name, _)| (name.as_str(), None)).chain([(mount.name, default_port(mount))]);
+    names.any(|(name, port)| resolve_address(config, name, port).addr.is_some())
+}
+
+fn default_port(mount: &Mount) -> Option<u16> {
+    if let DefaultListener::Port(port) = mount.default { Some(port) } else { None }
 }
 
 /// Parses a listener's `proxy_protocol`.

@@ -92,9 +92,11 @@ where
         self.close(CloseReason::Broker(error.clone()), Close { code: 1012, reason: error.to_string() }, now);
     }
 
-    /// Closes the socket without flushing output. Requests are flushed only if the session adds last ones.
+    /// Closes the socket without flushing output. Requests are flushed only if the session adds last ones, or
+    /// had already begun to close.
     pub(super) fn abort(&mut self, reason: CloseReason) {
-        self.phase = match self.end(&reason) {
+        let is_flushing = matches!(self.phase, Phase::Closing { until: Some(_), .. });
+        self.phase = match self.end(&reason) || is_flushing {
             true => Phase::Aborting { until: Instant::now() + CLOSING_TIMEOUT },
             false => Phase::Closed,
         };
