@@ -1,0 +1,34 @@
+//! Counts the messages that a subscriber does not receive, although they match its filter.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use framegate_adaptor_api::ServerState;
+
+pub(crate) const HELP: &[(&str, &str)] = &[
+    ("skipped_too_large", "Messages above the Maximum Packet Size of a subscriber."),
+    ("skipped_unnamed", "Messages of other protocols whose key is not a valid MQTT topic."),
+    ("skipped_forbidden", "Messages that matched a wildcard of a subscriber who may not read their topic."),
+];
+
+/// The reason for skipping a message, in the order of [`HELP`].
+#[derive(Clone, Copy)]
+pub(crate) enum Skipped {
+    TooLarge,
+    Unnamed,
+    Forbidden,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters([AtomicU64; HELP.len()]);
+
+impl Counters {
+    pub(crate) fn count(&self, reason: Skipped) {
+        self.0[reason as usize].fetch_add(1, Relaxed);
+    }
+}
+
+pub(crate) fn read(state: &ServerState) -> Vec<(&'static str, u64)> {
+    let counters = state.get::<Counters>();
+    HELP.iter().zip(&counters.0).map(|((name, _), count)| (*name, count.load(Relaxed))).collect()
+}

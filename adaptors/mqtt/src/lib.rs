@@ -1,0 +1,47 @@
+//! MQTT 3.1.1 and 5.0 over TCP, TLS and WebSocket.
+//!
+//! Topics are keys of `amq.topic`, and the broker keeps sessions, wills and retained messages. This crate uses
+//! nothing but [`framegate_adaptor_api`].
+
+mod adaptor;
+mod codec;
+mod counters;
+mod session;
+mod settings;
+mod topic;
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::broker::UserHeaderPlugin;
+use framegate_adaptor_api::codec::PrivateFilterPlugin;
+use framegate_adaptor_api::{
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, ServerCounterPlugin, inventory,
+};
+
+use crate::session::MqttSession;
+use crate::settings::Settings;
+
+const NAME: &str = "mqtt";
+
+const MOUNTS: &[Mount] = &[
+    Mount::stream(NAME, DefaultListener::Off(1883), |context| Box::new(MqttSession::new(context, None))),
+    Mount::stream("mqtts", DefaultListener::Secure(8883), |context| {
+        Box::new(MqttSession::new(context, None))
+    }),
+    Mount::websocket("mqtt-ws", DefaultListener::Shared(NAME), "/mqtt", &["mqtt"], |context, request| {
+        Ok(Box::new(MqttSession::new(context, request.credentials.clone())))
+    }),
+];
+
+framegate_adaptor_api::submit_bundled! {
+    ProtocolPlugin::new(NAME, MOUNTS).with_check(|section| Settings::read(section).map(drop))
+}
+framegate_adaptor_api::submit_bundled! {
+    AdaptorPlugin::new(NAME, || Arc::new(adaptor::Mqtt)).with_headers(adaptor::read_headers)
+}
+framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(NAME, adaptor::filter_private) }
+framegate_adaptor_api::submit_bundled! { ServerCounterPlugin::new(NAME, counters::read).with_help(counters::HELP) }
+inventory::submit! {
+    UserHeaderPlugin::new(NAME, adaptor::replace_user)
+        .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))
+}

@@ -1,0 +1,204 @@
+//! Handles `CONNECT`: the login, the stored session and its QoS 2 state, and then `CONNACK`.
+
+use framegate_adaptor_api::broker::{
+    AMQ_TOPIC, KvEntry, Name, Reply, SessionRequest, SessionSpec, SessionSubscription, Will,
+};
+use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::uuid::Uuid;
+use framegate_adaptor_api::{Credentials, Login, Outbound};
+
+use super::deliveries::OutboundAliases;
+use super::inflight::Inflight;
+use super::keep_alive::KeepAlive;
+use super::publishing::{TOPIC_ALIASES_MAX, retain_of};
+use super::{MqttSession, State, request};
+use crate::codec::{Ack, Connect, Fault, LastWill, Reader, Version, Writer, property, put_text, reason};
+use crate::{adaptor, topic};
+
+/// The id and the longest stored key that follows it must fit the store's limit of 1 KiB.
+const CLIENT_ID_BYTES_MAX: usize = 1000;
+
+/// The stored keys of a session, each followed by a packet id.
+#[derive(Clone, Copy)]
+pub(super) enum Stored {
+    /// The client's QoS 2 message was published, and awaits `PUBREL`.
+    Received = b'i' as isize,
+    /// The client has the server's QoS 2 message, which awaits `PUBCOMP`.
+    Released = b'o' as isize,
+}
+
+#[derive(Default)]
+pub(super) struct Handshake {
+    /// The session to open after the login.
+    spec: Option<Box<SessionSpec>>,
+    /// The properties of `CONNACK`.
+    properties: BytesMut,
+    /// The subscriptions of a session that is resumed.
+    resumed: Option<Vec<SessionSubscription>>,
+    /// The packet ids that need another `PUBREL`.
+    released: Vec<u16>,
+}
+
+pub(super) fn expiry_ms(seconds: u32) -> u64 {
+    if seconds == u32::MAX { SessionSpec::NEVER } else { u64::from(seconds) * 1000 }
+}
+
+impl MqttSession {
+    pub(super) fn connect(&mut self, mut body: Reader<'_>, out: &mut Outbound) -> Result<(), Fault> {
+        self.state = State::Connecting(Box::default());
+        let version = Version::parse(&mut body);
+        self.writer = Writer::new(*version.as_ref().unwrap_or_else(|(version, _)| version));
+        let connect = Connect::parse(body, version.map_err(|(_, fault)| fault)?)?;
+        let number = |id| connect.properties.number(id);
+        if let Some(max) = number(property::PACKET_SIZE_MAX) {
+            self.writer.packet_bytes_max = self.writer.packet_bytes_max.min(max as usize);
+        }
+        self.writer.explains_problems = number(property::REQUEST_PROBLEM) != Some(0);
+        if let Some(method) = connect.properties.text(property::AUTHENTICATION_METHOD) {
+            let code = reason::BAD_AUTHENTICATION_METHOD;
+            return Err(Fault::invalid(code, "authentication method", method, "is not supported"));
+        }
+        if connect.properties.get(property::AUTHENTICATION_DATA).is_some() {
+            return Err(Fault::protocol("authentication data needs an authentication method"));
+        }
+        let window = number(property::RECEIVE_MAX).unwrap_or(u32::MAX).min(self.settings.inflight_max.into());
+        self.inflight = Inflight::new(window);
+        self.aliases = OutboundAliases::new(number(property::TOPIC_ALIAS_MAX).unwrap_or(0));
+
+        let properties = self.negotiate(&connect)?;
+        let (messages_max, sessions_max) = (self.settings.queued_messages_max, self.settings.sessions_max);
+        let mut spec = SessionSpec::new(&*self.client_id, messages_max.into(), sessions_max.into());
+        (spec.is_fresh, spec.expiry_ms) = (connect.clean_start, expiry_ms(self.expiry_seconds));
+        spec.will = connect.will.as_ref().map(|will| self.convert_will(will)).transpose()?;
+        out.login = Some(self.login(&connect)?);
+        self.state = State::Connecting(Box::new(Handshake {
+            spec: Some(Box::new(spec)),
+            properties,
+            ..Handshake::default()
+        }));
+        Ok(())
+    }
+
+    /// Settles the client id, the expiry and the Keep Alive, and returns the properties of `CONNACK`.
+    fn negotiate(&mut self, connect: &Connect<'_>) -> Result<BytesMut, Fault> {
+        let (is_v5, mut properties) = (self.writer.is_v5(), BytesMut::new());
+        let invalid_id =
+            |problem| Fault::invalid(reason::CLIENT_ID_INVALID, "client id", connect.client_id, problem);
+        self.client_id = match connect.client_id {
+            "" if !is_v5 && !connect.clean_start => return Err(invalid_id("needs a clean session")),
+            "" => {
+                let id = format!("auto-{}", Uuid::new_v4().simple());
+                properties.put_u8(property::ASSIGNED_CLIENT_ID);
+                put_text(&mut properties, &id);
+                id.into()
+            }
+            id if id.len() > CLIENT_ID_BYTES_MAX => return Err(invalid_id("is longer than 1000 bytes")),
+            id => id.into(),
+        };
+
+        let default_expiry = if is_v5 || connect.clean_start { 0 } else { u32::MAX };
+        let expiry = connect.properties.number(property::SESSION_EXPIRY).unwrap_or(default_expiry);
+        self.expiry_seconds = expiry.min(self.settings.session_expiry_seconds_max);
+        if self.expiry_seconds != expiry {
+            properties.put_u8(property::SESSION_EXPIRY);
+            properties.put_u32(self.expiry_seconds);
+        }
+
+        // A client of 3.1.1 cannot be told to use another Keep Alive.
+        let max = self.settings.keep_alive_seconds_max;
+        let is_lowered = is_v5 && max > 0 && !(1..=max).contains(&connect.keep_alive);
+        self.keep_alive = KeepAlive::new(if is_lowered { max } else { connect.keep_alive });
+        let limits = [
+            (property::RECEIVE_MAX, self.settings.receive_max),
+            (property::TOPIC_ALIAS_MAX, TOPIC_ALIASES_MAX),
+        ];
+        for (id, value) in limits.into_iter().chain(is_lowered.then_some((property::SERVER_KEEP_ALIVE, max)))
+        {
+            properties.put_u8(id);
+            properties.put_u16(value);
+        }
+        properties.put_u8(property::PACKET_SIZE_MAX);
+        properties.put_u32(self.packet_bytes_max as u32);
+        Ok(properties)
+    }
+
+    fn convert_will(&self, will: &LastWill<'_>) -> Result<Will, Fault> {
+        topic::check_name(will.topic)?;
+        let message = adaptor::decode_packet(&*self.adaptor, will, &self.client_id);
+        let message = message.map_err(|error| Fault::new(reason::UNSPECIFIED, error))?;
+        let publish = message.into_publish(Name::from_static(AMQ_TOPIC), topic::to_key(will.topic)?);
+        let delay_ms = u64::from(will.properties.number(property::WILL_DELAY).unwrap_or(0)) * 1000;
+        Ok(Will::new(publish, delay_ms, retain_of(will)))
+    }
+
+    /// As in RabbitMQ, the user name `VHOST:USER` selects a vhost.
+    fn login(&mut self, connect: &Connect<'_>) -> Result<Login, Fault> {
+        let user = connect.user.unwrap_or_default();
+        let (vhost, user) = user.split_once(':').unwrap_or(("", user));
+        let password = str::from_utf8(connect.password.unwrap_or_default())
+            .map_err(|_| Fault::new(reason::BAD_CREDENTIALS, "the password is not UTF-8"))?;
+        let credentials = match (user, password, self.transport_credentials.take()) {
+            (_, "", Some(credentials)) => *credentials,
+            ("", "", None) => Credentials::Anonymous,
+            ("", token, _) => Credentials::token(token),
+            _ => Credentials::password(user, password),
+        };
+        let login = Login::new(credentials);
+        Ok(if vhost.is_empty() { login } else { login.with_vhost(vhost) })
+    }
+
+    pub(super) fn open_session(&mut self, out: &mut Outbound) {
+        if let State::Connecting(handshake) = &mut self.state
+            && let Some(spec) = handshake.spec.take()
+        {
+            out.session(request::HANDSHAKE, SessionRequest::Open(spec));
+        }
+    }
+
+    /// Handles the opened session, or a page of its stored keys.
+    pub(super) fn continue_handshake(&mut self, reply: Reply, out: &mut Outbound) -> Result<(), Fault> {
+        let State::Connecting(handshake) = &mut self.state else { return Ok(()) };
+        let prefix = SessionSpec::key_prefix(&self.client_id);
+        let page: Vec<KvEntry> = match reply {
+            Reply::Session(resumed @ Some(_)) => {
+                handshake.resumed = resumed;
+                Vec::new()
+            }
+            Reply::Entries(page) if !page.is_empty() => page,
+            _ => {
+                let handshake = std::mem::take(&mut **handshake);
+                self.accept(handshake, out);
+                return Ok(());
+            }
+        };
+        for entry in &page {
+            let (kind, id) =
+                entry.key.get(prefix.len()..).and_then(|key| key.split_at_checked(1)).unwrap_or_default();
+            match (kind.as_bytes(), id.parse()) {
+                (&[kind], Ok(id)) if kind == Stored::Received as u8 => self.publishing.restore(id),
+                (&[kind], Ok(id)) if kind == Stored::Released as u8 => handshake.released.push(id),
+                _ => return Err(Fault::invalid(reason::UNSPECIFIED, "stored key", &entry.key, "is unknown")),
+            }
+        }
+        out.scan(request::HANDSHAKE, &prefix, page.last().map(|entry| &*entry.key), 1024);
+        Ok(())
+    }
+
+    fn accept(&mut self, Handshake { properties, resumed, mut released, .. }: Handshake, out: &mut Outbound) {
+        self.writer.accept(out, resumed.is_some(), &properties);
+        self.is_stored = resumed.is_some() || self.expiry_seconds > 0;
+        (self.state, out.tick) = (State::Connected, true);
+        Inflight::sort_by_age(&mut released);
+        for id in released {
+            self.inflight.restore(id);
+            self.writer.ack(out, Ack::Released, id, None);
+        }
+        if let Some(subscriptions) = resumed {
+            self.resume(subscriptions, out);
+        }
+    }
+
+    pub(super) fn stored_key(&self, kind: Stored, id: u16) -> String {
+        format!("{}{}{id}", SessionSpec::key_prefix(&self.client_id), char::from(kind as u8))
+    }
+}

@@ -1,0 +1,156 @@
+//! The server's QoS 1 and 2 messages that the client has not finished, and their packet ids.
+//!
+//! An id follows from the message's position in the session's queue, so a repeat has the same one without
+//! anything being stored. At `PUBREC`, one block removes the message and stores its id.
+
+use std::collections::BTreeMap;
+
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::broker::{
+    ConsumerId, Credit, Lease, Outcome, PoolId, Request, Seq, Settle, StoreBatch,
+};
+
+use super::connect::Stored;
+use super::subscriptions::MANUAL_ACK;
+use super::{MqttSession, request};
+use crate::codec::{Ack, Fault, reason};
+
+/// The prefetch limit that the consumers of a connection share.
+pub(super) const POOL: PoolId = PoolId(0);
+/// The ids that follow from positions. The rest are for QoS 1 messages that have none, or whose own is in use.
+const POSITION_IDS: u16 = 60_000;
+pub(crate) const INFLIGHT_MAX: u16 = 4096;
+
+#[derive(Clone, Copy)]
+enum Step {
+    /// The message is leased, and awaits this packet.
+    Sent(Ack, ConsumerId, Seq),
+    /// The message is removed, and awaits `PUBCOMP`.
+    Released,
+}
+
+#[derive(Default)]
+pub(super) struct Inflight {
+    steps: BTreeMap<u16, Step>,
+    /// The number of messages that the client accepts at once.
+    window: u32,
+    /// The released messages. They count against the window, although the broker no longer knows them.
+    released: u32,
+    /// The prefetch limit that the broker has.
+    credit: Option<u32>,
+    last_spare_id: u16,
+}
+
+impl Inflight {
+    pub(super) fn new(window: u32) -> Self {
+        Self { window, ..Self::default() }
+    }
+
+    /// Orders released ids as their messages were, also where the ids have wrapped around.
+    pub(super) fn sort_by_age(ids: &mut [u16]) {
+        ids.sort_unstable();
+        if let Some(gap) = ids.windows(2).position(|pair| pair[1] - pair[0] > POSITION_IDS / 2) {
+            ids.rotate_left(gap + 1);
+        }
+    }
+
+    pub(super) fn restore(&mut self, id: u16) {
+        self.steps.insert(id, Step::Released);
+        self.released += 1;
+    }
+
+    pub(super) fn update_credit(&mut self, out: &mut Outbound) {
+        let credit = Some(self.window.saturating_sub(self.released));
+        if std::mem::replace(&mut self.credit, credit) != credit {
+            out.request(request::IGNORED, Request::Credit(Credit::Pool(POOL, credit)));
+        }
+    }
+
+    /// Assigns an id to a message. Returns `None` if it must wait, because its id is in use.
+    pub(super) fn start(&mut self, qos: u8, consumer: ConsumerId, seq: Seq) -> Option<u16> {
+        let own = (seq.0.wrapping_sub(1) % u64::from(POSITION_IDS)) as u16 + 1;
+        let id = if consumer == MANUAL_ACK && !self.steps.contains_key(&own) {
+            own
+        } else if qos == 1 {
+            let next = self.last_spare_id.wrapping_add(1).max(POSITION_IDS + 1);
+            let mut spare = (next..=u16::MAX).chain(POSITION_IDS + 1..next);
+            self.last_spare_id = spare.find(|id| !self.steps.contains_key(id))?;
+            self.last_spare_id
+        } else {
+            return None;
+        };
+        self.steps
+            .insert(id, Step::Sent(if qos == 1 { Ack::Acknowledged } else { Ack::Received }, consumer, seq));
+        Some(id)
+    }
+}
+
+/// Settles a delivery, together with the previous one if that is possible.
+pub(super) fn settle_delivery(consumer: ConsumerId, seq: Seq, outcome: Outcome, out: &mut Outbound) {
+    match out.requests.last_mut() {
+        Some((_, Request::Settle(Settle { lease: Lease::Positions(earlier, seqs), outcome: same, .. })))
+            if (*earlier, *same) == (consumer, outcome) =>
+        {
+            seqs.push(seq);
+        }
+        _ => out.request(
+            request::IGNORED,
+            Request::Settle(Settle::new(Lease::Positions(consumer, vec![seq]), outcome)),
+        ),
+    }
+}
+
+impl MqttSession {
+    /// Handles `PUBACK`, `PUBREC` and `PUBCOMP`.
+    pub(super) fn settle(&mut self, kind: Ack, id: u16, code: u8, out: &mut Outbound) -> Result<(), Fault> {
+        match (kind, self.inflight.steps.get(&id).copied()) {
+            (Ack::Received, Some(Step::Sent(Ack::Received, consumer, seq))) if code < reason::UNSPECIFIED => {
+                self.inflight.restore(id);
+                self.inflight.update_credit(out);
+                if self.is_stored {
+                    let mut batch = StoreBatch::default();
+                    batch.put(&self.stored_key(Stored::Released, id), b"");
+                    batch.push(Request::Settle(Settle::new(
+                        Lease::Positions(consumer, vec![seq]),
+                        Outcome::Ack,
+                    )));
+                    out.commit(self.acks.push(Some((Ack::Released, id))), batch);
+                } else {
+                    settle_delivery(consumer, seq, Outcome::Ack, out);
+                    self.writer.ack(out, Ack::Released, id, None);
+                }
+            }
+            // A message that the client refuses is not sent again either.
+            (_, Some(Step::Sent(expected, consumer, seq))) if expected == kind => {
+                self.inflight.steps.remove(&id);
+                settle_delivery(consumer, seq, Outcome::Ack, out);
+            }
+            (Ack::Completed, Some(Step::Released)) => {
+                self.inflight.steps.remove(&id);
+                self.inflight.released -= 1;
+                if self.is_stored {
+                    let mut batch = StoreBatch::default();
+                    batch.delete(&self.stored_key(Stored::Released, id));
+                    out.commit(self.acks.push(None), batch);
+                }
+                self.inflight.update_credit(out);
+            }
+            // The first `PUBREL` may still wait for its block.
+            (Ack::Received, Some(Step::Released)) => {
+                self.acks.push_finished((Ack::Released, id), Ok(()));
+                return self.acknowledge(request::IGNORED, None, out);
+            }
+            (Ack::Received, None) if code < reason::UNSPECIFIED => {
+                self.writer.ack(out, Ack::Released, id, Some(&Fault::new(reason::PACKET_ID_NOT_FOUND, "")));
+            }
+            // A client may acknowledge a message of its previous connection, which is then sent again.
+            (_, None) => {}
+            (_, Some(_)) => {
+                return Err(Fault::protocol(format_args!(
+                    "packet identifier {id} awaits another acknowledgement"
+                )));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,172 @@
+//! Handles the client's `PUBLISH` and `PUBREL`.
+//!
+//! A stored session writes the id of a QoS 2 message in the block that stores the message, so a repeat is
+//! recognized after any crash.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::broker::{
+    AMQ_TOPIC, Answer, BrokerError, Name, Publish, Request, RequestId, Retain, StoreBatch,
+};
+
+use super::acks::Waiting;
+use super::connect::Stored;
+use super::{MqttSession, request};
+use crate::codec::{Ack, Fault, PublishPacket, property, reason};
+use crate::{adaptor, topic};
+
+pub(super) const TOPIC_ALIASES_MAX: u16 = 64;
+
+#[derive(Default)]
+pub(super) struct Publishing {
+    /// The exchange and the last key, which the next publish often shares.
+    exchange: Name,
+    key: Name,
+    aliases: BTreeMap<u16, Name>,
+    /// The ids of the QoS 2 messages that await `PUBREL`.
+    received: BTreeSet<u16>,
+}
+
+impl Publishing {
+    pub(super) fn restore(&mut self, id: u16) {
+        self.received.insert(id);
+    }
+
+    /// Returns the key of a packet. The outer error closes the connection, and the inner refuses the message.
+    fn resolve(&mut self, packet: &PublishPacket<'_>) -> Result<Result<Name, Fault>, Fault> {
+        let alias = packet.properties.number(property::TOPIC_ALIAS).map(|alias| alias as u16);
+        if let Some(alias) = alias.filter(|alias| *alias > TOPIC_ALIASES_MAX) {
+            let message = format_args!("topic alias {alias} is above the maximum of {TOPIC_ALIASES_MAX}");
+            return Err(Fault::new(reason::TOPIC_ALIAS_INVALID, message));
+        }
+        if let Some(alias) = alias.filter(|_| packet.topic.is_empty()) {
+            let unknown = || Fault::protocol(format_args!("topic alias {alias} is not set"));
+            return self.aliases.get(&alias).cloned().map(Ok).ok_or_else(unknown);
+        }
+        if self.key.is_empty() || !self.key.bytes().eq(packet.topic.bytes().map(topic::swap)) {
+            topic::check_name(packet.topic)?;
+            self.key = match topic::to_key(packet.topic) {
+                Ok(key) => key,
+                Err(fault) => return if alias.is_some() { Err(fault) } else { Ok(Err(fault)) },
+            };
+        }
+        if let Some(alias) = alias {
+            self.aliases.insert(alias, self.key.clone());
+        }
+        Ok(Ok(self.key.clone()))
+    }
+}
+
+pub(super) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
+    match (packet.retain, packet.payload) {
+        (false, _) => Retain::Unchanged,
+        (true, []) => Retain::Clear,
+        (true, _) => Retain::Replace,
+    }
+}
+
+impl MqttSession {
+    pub(super) fn publish(&mut self, packet: &PublishPacket<'_>, out: &mut Outbound) -> Result<(), Fault> {
+        let key = self.publishing.resolve(packet)?;
+        let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);
+        if packet.qos == 2 && self.publishing.received.contains(&packet.id) {
+            self.acks.push_finished(ack, Ok(()));
+            return self.acknowledge(request::IGNORED, None, out);
+        }
+        let publish = match key.and_then(|key| self.convert(key, packet)) {
+            Ok(publish) => publish,
+            Err(fault) if packet.qos == 0 => return Err(fault),
+            Err(fault) => {
+                self.acks.push_finished(ack, Err(fault));
+                return self.acknowledge(request::IGNORED, None, out);
+            }
+        };
+        if packet.qos == 2 {
+            // Only 5.0 tells a client its limit. QoS 1 needs none, because reading pauses instead.
+            let max = self.settings.receive_max;
+            if self.writer.is_v5() && self.publishing.received.len() >= max.into() {
+                let message = format_args!("more than {max} QoS 2 messages await PUBREL");
+                return Err(Fault::new(reason::RECEIVE_MAX_EXCEEDED, message));
+            }
+            self.publishing.received.insert(packet.id);
+        }
+
+        let stores_id = packet.qos == 2 && self.is_stored;
+        if packet.retain || stores_id {
+            let mut batch = StoreBatch::default();
+            if stores_id {
+                batch.put(&self.stored_key(Stored::Received, packet.id), b"");
+            }
+            batch.push_retained(publish, retain_of(packet));
+            out.commit(self.acks.push((packet.qos > 0).then_some(ack)), batch);
+        } else if packet.qos == 0 {
+            out.request(request::QOS_0, Request::Publish(publish));
+        } else {
+            out.request(
+                self.acks.push(Some(ack)),
+                Request::Publish(Publish { answer: Answer::Watermark, ..publish }),
+            );
+        }
+        Ok(())
+    }
+
+    fn convert(&mut self, key: Name, packet: &PublishPacket<'_>) -> Result<Publish, Fault> {
+        // A later subscription can find a retained message.
+        let publisher =
+            if packet.retain || self.subscriptions.has_no_local() { &*self.client_id } else { "" };
+        let message = adaptor::decode_packet(&*self.adaptor, packet, publisher);
+        let message = message.map_err(|error| Fault::new(reason::UNSPECIFIED, error))?;
+        if self.publishing.exchange.is_empty() {
+            self.publishing.exchange = Name::from_static(AMQ_TOPIC);
+        }
+        Ok(message.into_publish(self.publishing.exchange.clone(), key))
+    }
+
+    /// Handles `PUBREL`. The client may reuse the id after `PUBCOMP`, so its removal must be durable by then.
+    pub(super) fn release(&mut self, id: u16, out: &mut Outbound) {
+        if !self.publishing.received.remove(&id) {
+            let fault = Fault::new(reason::PACKET_ID_NOT_FOUND, "");
+            self.writer.ack(out, Ack::Completed, id, Some(&fault));
+        } else if self.is_stored {
+            let mut batch = StoreBatch::default();
+            batch.delete(&self.stored_key(Stored::Received, id));
+            out.commit(self.acks.push(Some((Ack::Completed, id))), batch);
+        } else {
+            self.writer.ack(out, Ack::Completed, id, None);
+        }
+    }
+
+    /// Sends the acknowledgements of all requests up to `upto`, of which the last may have failed.
+    pub(super) fn acknowledge(
+        &mut self,
+        upto: RequestId,
+        mut error: Option<BrokerError>,
+        out: &mut Outbound,
+    ) -> Result<(), Fault> {
+        while let Some((request, Waiting { packet, result })) = self.acks.pop(upto) {
+            let fault = match error.take_if(|_| request == upto) {
+                // The client that asked for this reply has gone.
+                Some(BrokerError::NotFound { .. }) => Some(Fault::new(reason::NO_SUBSCRIBERS, "")),
+                Some(error) => Some(Fault::from(error)),
+                None => result.and_then(Result::err).map(|fault| *fault),
+            };
+            if let Some(fault) = fault.as_ref().filter(|fault| fault.code >= reason::UNSPECIFIED) {
+                // Any other refusal has no packet, and an acknowledgement would claim that the message is safe.
+                let is_publish = matches!(packet, Some((Ack::Acknowledged | Ack::Received, _)));
+                let ends_connection = matches!(fault.code, reason::PACKET_TOO_LARGE | reason::SHUTTING_DOWN);
+                if !self.writer.is_v5() || !is_publish || ends_connection {
+                    return Err(fault.clone());
+                }
+                out.log_error(&fault.message);
+                if let Some((Ack::Received, id)) = packet {
+                    self.publishing.received.remove(&id);
+                }
+            }
+            if let Some((kind, id)) = packet {
+                self.writer.ack(out, kind, id, fault.as_ref());
+            }
+        }
+        Ok(())
+    }
+}

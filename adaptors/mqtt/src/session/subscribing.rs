@@ -1,0 +1,234 @@
+//! Handles `SUBSCRIBE` and `UNSUBSCRIBE`, and starts the consumers that the subscriptions need.
+
+use std::collections::BTreeMap;
+
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::broker::{
+    BrokerError, Consume, ConsumerId, Name, Reply, Request, RequestId, SessionRequest, SessionSubscription,
+};
+
+use super::inflight::POOL;
+use super::subscriptions::{AUTO_ACK, MANUAL_ACK, Options, to_stored};
+use super::{MqttSession, State, request};
+use crate::codec::{Fault, reason};
+use crate::topic::{self, Filter};
+
+/// Every delivery is compared with each of these.
+const WILDCARDS_MAX: usize = 1024;
+/// Another member receives what one has not acknowledged, so a shared subscription cannot promise QoS 2.
+const SHARED_QOS_MAX: u8 = 1;
+
+/// A `SUBSCRIBE` or an `UNSUBSCRIBE` that waits for the broker.
+#[derive(Default)]
+pub(super) struct Change {
+    packet_id: u16,
+    is_subscribe: bool,
+    /// The reason code of each filter.
+    codes: Vec<u8>,
+    /// The first refusal.
+    problem: Option<String>,
+    /// The accepted filters, each with its consumer if it is shared.
+    filters: BTreeMap<Filter, (Options, Option<ConsumerId>)>,
+    replies_due: usize,
+    /// Whether the broker has answered the change itself, and accepted it.
+    is_accepted: Option<bool>,
+}
+
+impl Change {
+    fn refuse(&mut self, fault: Fault) {
+        self.codes.push(fault.code);
+        self.problem.get_or_insert(fault.message);
+    }
+}
+
+impl MqttSession {
+    pub(super) fn subscribe(
+        &mut self,
+        packet_id: u16,
+        subscription_id: Option<u32>,
+        filters: Vec<(&str, u8)>,
+        out: &mut Outbound,
+    ) -> Result<(), Fault> {
+        let mut change = Change { packet_id, is_subscribe: true, ..Change::default() };
+        let (mut requests, mut consumers) = (Vec::new(), Vec::new());
+        let mut wildcards = self.subscriptions.wildcard_count();
+        for (text, byte) in filters {
+            let filter = match Filter::parse(text).and_then(|filter| self.authorize(filter, text)) {
+                Ok(filter) => filter,
+                Err(fault) => {
+                    change.refuse(fault);
+                    continue;
+                }
+            };
+            let (is_shared, earlier) = (!filter.group.is_empty(), change.filters.get(&filter).copied());
+            let qos = if is_shared { SHARED_QOS_MAX.min(byte & 3) } else { byte & 3 };
+            let options = Options::new((byte & !3) | qos, subscription_id);
+            if is_shared && options.no_local() {
+                return Err(Fault::invalid(
+                    reason::PROTOCOL_ERROR,
+                    "shared subscription",
+                    text,
+                    "has No Local",
+                ));
+            }
+            let is_new = earlier.is_none() && !self.subscriptions.contains(&filter);
+            if is_new && (is_shared || topic::has_wildcard(&filter.pattern)) {
+                if wildcards >= WILDCARDS_MAX {
+                    let problem = "exceeds the limit of 1024 shared and wildcard subscriptions";
+                    change.refuse(Fault::invalid(reason::QUOTA_EXCEEDED, "topic filter", text, problem));
+                    continue;
+                }
+                wildcards += 1;
+            }
+
+            let mut stored = to_stored(&filter, options);
+            stored.wants_retained = matches!((byte >> 4, is_new), (0, _) | (1, true));
+            let consumer = if is_shared && is_new {
+                let consumer = self.subscriptions.next_consumer();
+                consumers.push((consumer, stored.clone()));
+                Some(consumer)
+            } else if is_shared {
+                earlier.and_then(|(_, consumer)| consumer).or(self.subscriptions.shared_consumer(&filter))
+            } else {
+                self.consume_own(qos > 0, out);
+                None
+            };
+            requests.push(stored);
+            change.filters.insert(filter, (options, consumer));
+            change.codes.push(qos);
+        }
+
+        change.replies_due = 1 + consumers.len();
+        out.session(request::CHANGE, SessionRequest::Subscribe(requests));
+        for (consumer, shared) in consumers {
+            self.consume(request::CHANGE, consumer, Some(shared), out);
+        }
+        self.state = State::Changing(Box::new(change));
+        Ok(())
+    }
+
+    /// The broker checks this too, but it would refuse all filters of the packet.
+    fn authorize(&self, filter: Filter, text: &str) -> Result<Filter, Fault> {
+        match &self.restricted {
+            Some(user) if !user.may_subscribe(&filter.pattern, &self.vhost) => {
+                let problem = format!("is refused for user '{}': no read permission", user.name());
+                Err(Fault::invalid(reason::NOT_AUTHORIZED, "topic filter", text, &problem))
+            }
+            _ => Ok(filter),
+        }
+    }
+
+    pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<&str>, out: &mut Outbound) {
+        let mut change = Change { packet_id, replies_due: 1, ..Change::default() };
+        for text in filters {
+            match Filter::parse(text) {
+                Ok(filter)
+                    if self.subscriptions.contains(&filter) && !change.filters.contains_key(&filter) =>
+                {
+                    if let Some(consumer) = self.subscriptions.shared_consumer(&filter) {
+                        out.request(request::IGNORED, Request::Cancel(consumer));
+                    }
+                    change.filters.insert(filter, (Options(0), None));
+                    change.codes.push(reason::SUCCESS);
+                }
+                Ok(_) => change.codes.push(reason::NO_SUBSCRIPTION),
+                Err(fault) => change.refuse(fault),
+            }
+        }
+        let ended = change.filters.keys().map(|filter| to_stored(filter, Options(0))).collect();
+        out.session(request::CHANGE, SessionRequest::Unsubscribe(ended));
+        self.state = State::Changing(Box::new(change));
+    }
+
+    /// Handles the reply to the change, or to the start of one of its consumers.
+    pub(super) fn continue_change(
+        &mut self,
+        result: Result<Reply, BrokerError>,
+        out: &mut Outbound,
+    ) -> Result<(), Fault> {
+        let State::Changing(change) = &mut self.state else { return Ok(()) };
+        match (change.is_accepted, result) {
+            (None, Ok(_)) => {
+                change.is_accepted = Some(true);
+                for (filter, (options, consumer)) in std::mem::take(&mut change.filters) {
+                    match change.is_subscribe {
+                        true => self.subscriptions.insert(filter, options, consumer),
+                        false => self.subscriptions.remove(&filter),
+                    }
+                }
+            }
+            (None, Err(error @ (BrokerError::Limit { .. } | BrokerError::Forbidden { .. }))) => {
+                let fault = Fault::from(error);
+                change
+                    .codes
+                    .iter_mut()
+                    .filter(|code| **code < reason::UNSPECIFIED)
+                    .for_each(|code| *code = fault.code);
+                (change.is_accepted, change.problem) = (Some(false), Some(fault.message));
+            }
+            (None | Some(true), Err(error)) => return Err(error.into()),
+            (Some(_), _) => {}
+        }
+        change.replies_due -= 1;
+        if change.replies_due == 0 {
+            let problem = change.problem.as_deref().inspect(|problem| out.log_error(problem));
+            match change.is_subscribe {
+                true => {
+                    self.writer.subscribed(out, change.packet_id, &change.codes, problem.unwrap_or_default());
+                }
+                false => self.writer.unsubscribed(out, change.packet_id, &change.codes),
+            }
+            self.state = State::Connected;
+        }
+        Ok(())
+    }
+
+    /// Restores the subscriptions of a stored session, and starts to receive what has waited for it.
+    pub(super) fn resume(&mut self, subscriptions: Vec<SessionSubscription>, out: &mut Outbound) {
+        let own = || subscriptions.iter().filter(|stored| stored.group.is_empty());
+        // Without subscriptions, there may still be messages to repeat.
+        self.consume_own(
+            own().next().is_none() || own().any(|stored| Options(stored.options).qos() > 0),
+            out,
+        );
+        for stored in subscriptions {
+            let filter = Filter { group: stored.group.clone(), pattern: stored.pattern.clone() };
+            let consumer = (!filter.group.is_empty()).then(|| self.subscriptions.next_consumer());
+            self.subscriptions.insert(filter, Options(stored.options), consumer);
+            if let Some(consumer) = consumer {
+                self.consume(request::ESSENTIAL, consumer, Some(stored), out);
+            }
+        }
+    }
+
+    /// Starts the consumer of the session's queue, or replaces one that cannot acknowledge.
+    fn consume_own(&mut self, needs_acks: bool, out: &mut Outbound) {
+        let (current, wanted) = (self.subscriptions.consumer, if needs_acks { MANUAL_ACK } else { AUTO_ACK });
+        if current != Some(wanted) && current != Some(MANUAL_ACK) {
+            if let Some(current) = current {
+                out.request(request::IGNORED, Request::Cancel(current));
+            }
+            self.subscriptions.consumer = Some(wanted);
+            self.consume(request::ESSENTIAL, wanted, None, out);
+        }
+    }
+
+    fn consume(
+        &mut self,
+        id: RequestId,
+        consumer: ConsumerId,
+        shared: Option<SessionSubscription>,
+        out: &mut Outbound,
+    ) {
+        let auto_ack = consumer == AUTO_ACK;
+        if !auto_ack {
+            self.inflight.update_credit(out);
+        }
+        let consume = Consume {
+            auto_ack,
+            pool: (!auto_ack).then_some(POOL),
+            ..Consume::new(consumer, Name::default())
+        };
+        out.session(id, SessionRequest::Consume(consume, shared));
+    }
+}
