@@ -35,6 +35,11 @@ fn sessions_corpus_replays() {
 }
 
 #[test]
+fn mqtt_corpus_replays() {
+    replay("mqtt", targets::gateway::run);
+}
+
+#[test]
 fn http_corpus_replays() {
     replay("http", targets::gateway::run);
 }

@@ -10,7 +10,7 @@ use framegate_adaptor_api::{Adaptors, Egress, WireMessage, readable};
 use framegate_broker::{Envelope, Name, Origin};
 use framegate_frame::{Frame, Limits};
 
-use super::{SEPARATOR, split_once};
+use super::input::{SEPARATOR, split_once};
 
 static ADAPTORS: LazyLock<Adaptors> = LazyLock::new(|| Adaptors::collect().expect("registry is valid"));
 

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, yield_now};
 use tower::ServiceExt;
 
-use super::{SEPARATOR, split, split_once};
+use super::input::{SEPARATOR, split, split_once};
 
 const PARTS_MAX: usize = 32;
 const BUFFER_BYTES: usize = 1 << 20;
@@ -222,6 +222,14 @@ fn add_framing(mount: &str, payload: &[u8]) -> Vec<u8> {
             let (header, body) = split_once(payload, b"\n");
             let total = length(13 + header.len() + body.len());
             [&b"EventMesh0000"[..], &total, &length(header.len()), header, body].concat()
+        }
+        ("mqtt" | "mqtts" | "mqtt-ws", [first, body @ ..]) => {
+            let (mut header, mut remaining) = (vec![*first], body.len());
+            while remaining >= 0x80 {
+                header.push(remaining as u8 | 0x80);
+                remaining >>= 7;
+            }
+            [&header[..], &[remaining as u8], body].concat()
         }
         _ => payload.to_vec(),
     }

@@ -8,7 +8,7 @@ use framegate_broker::{fingerprint, inspect};
 use framegate_storage::{Block, BlockFlags, Pos, ShardId, ShardStore};
 use framegate_storage_memory::MemoryStore;
 
-use super::{SEPARATOR, split, split_once};
+use super::input::{SEPARATOR, split, split_once};
 
 /// Stores the input and rebuilds the broker state from it.
 pub fn run(input: &[u8]) -> bool {
