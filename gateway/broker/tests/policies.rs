@@ -475,7 +475,7 @@ fn errors_name_the_invalid_field_and_value() {
         (on("", json!({ "max-length": -1 })), "invalid max-length -1"),
         (on("", json!({ "message-ttl": 1.5 })), "invalid message-ttl 1.5"),
         (on("", json!({ "expires": 0 })), "invalid expires 0"),
-        (on("", json!({ "delivery-limit": 65535 })), "invalid delivery-limit 65535"),
+        (on("", json!({ "delivery-limit": 1_u64 << 32 })), "invalid delivery-limit 4294967296"),
         (on("", json!({ "overflow": "drop" })), "invalid overflow \"drop\""),
         (on("", json!({ "max-age": 7 })), "invalid max-age 7"),
         (on("", json!({ "max-age": "9999999999999Y" })), "invalid max-age \"9999999999999Y\""),

@@ -99,9 +99,6 @@ impl PolicyKey {
         let limit = self.limit(value);
         let (is_in_range, expected) = match self {
             Self::ConsumerTimeout | Self::Expires => (limit != Some(0), "a positive integer of milliseconds"),
-            Self::DeliveryLimit => {
-                (limit < Some(u16::MAX.into()), "an integer from 0 to 65534, or -1 for no limit")
-            }
             Self::MaxAge => (
                 !matches!(limit, Some(0 | u64::MAX)),
                 "a positive integer with the unit Y, M, D, h, m or s, such as \"7D\"",

@@ -25,6 +25,10 @@ pub const DEFINITION_BYTES_MAX: usize = 16 * 1024;
 const QUOTED_CHARS_MAX: usize = 80;
 /// The member that marks a stored policy as [strict](Policy::strict). Release 0.1.1 ignores it.
 const STRICT: &str = "strict";
+const DELIVERY_LIMIT: &str = "delivery-limit";
+/// Release 0.1.1 refuses to load a delivery limit above 65,534. A stored policy has such a limit in this member,
+/// and -1, which has the same effect, in its definition.
+const LARGE_DELIVERY_LIMIT: &str = "large-delivery-limit";
 
 /// The two sets of policies in a vhost. One policy of each kind can apply to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -187,7 +191,13 @@ impl Policy {
 
     /// Parses the result of [`to_stored`](Self::to_stored).
     pub(crate) fn from_stored(kind: PolicyKind, name: &str, stored: &Value) -> Result<Self, PolicyError> {
-        let policy = Self::from_json(kind, name, stored)?;
+        let mut stored = stored.clone();
+        if let Some(limit) = stored.get(LARGE_DELIVERY_LIMIT).cloned()
+            && let Some(definition) = stored.get_mut("definition").and_then(Value::as_object_mut)
+        {
+            definition.insert(DELIVERY_LIMIT.to_owned(), limit);
+        }
+        let policy = Self::from_json(kind, name, &stored)?;
         Ok(if stored[STRICT] == true { policy.strict() } else { policy })
     }
 
@@ -196,7 +206,16 @@ impl Policy {
         if self.is_strict {
             stored[STRICT] = true.into();
         }
+        if let Some(limit) = self.unreachable_delivery_limit() {
+            stored[LARGE_DELIVERY_LIMIT] = limit.into();
+            stored["definition"][DELIVERY_LIMIT] = (-1).into();
+        }
         stored
+    }
+
+    /// Returns the delivery limit if no message can exceed it, because its count of attempts has 16 bits.
+    fn unreachable_delivery_limit(&self) -> Option<u64> {
+        self.definition().get(DELIVERY_LIMIT)?.as_u64().filter(|limit| *limit >= u16::MAX.into())
     }
 
     /// Returns an object with `name`, `pattern`, `apply-to`, `priority` and `definition`.
@@ -255,7 +274,9 @@ impl Policy {
             ObjectClass::ALL.into_iter().any(|class| self.covers(class) && key.affects(class, apply_to))
         };
         let names = self.definition().keys().map(String::as_str);
-        names.filter(|name| !PolicyKey::parse(name).is_some_and(has_effect)).collect()
+        let is_unreachable =
+            |name: &str| name == DELIVERY_LIMIT && self.unreachable_delivery_limit().is_some();
+        names.filter(|name| is_unreachable(name) || !PolicyKey::parse(name).is_some_and(has_effect)).collect()
     }
 
     /// Returns whether the policy can apply to objects of this class.
@@ -318,4 +339,19 @@ fn parse_definition(kind: PolicyKind, value: &Value) -> Result<Map<String, Value
 pub(crate) fn invalid(field: &str, value: &Value, expected: &str) -> PolicyError {
     let value: String = value.to_string().chars().take(QUOTED_CHARS_MAX).collect();
     PolicyError::Invalid(format!("invalid {field} {value}: expected {expected}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_delivery_limit_is_stored_so_that_release_0_1_1_can_load_it() {
+        let entry = json!({"pattern": "", "definition": {"delivery-limit": 100_000}});
+        let stored = Policy::from_json(PolicyKind::Regular, "p", &entry).unwrap().to_stored();
+        assert_eq!(stored["definition"], json!({"delivery-limit": -1}));
+        let loaded = Policy::from_stored(PolicyKind::Regular, "p", &stored).unwrap();
+        assert_eq!(loaded.to_json()["definition"], entry["definition"]);
+        assert_eq!(loaded.ignored_keys(), ["delivery-limit"]);
+    }
 }
