@@ -72,6 +72,7 @@ pub use types::arguments::{
     ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,
 };
 pub use types::blocking::BlockedReason;
+pub use types::churn::Churn;
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
     Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,

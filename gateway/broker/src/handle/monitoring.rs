@@ -8,6 +8,7 @@ use super::Broker;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest};
 use crate::sort::SharedSort as _;
+use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -19,6 +20,12 @@ impl Broker {
     #[must_use]
     pub fn limit_refusals(&self) -> &LimitRefusals {
         &self.shared().refusals
+    }
+
+    /// Returns how many connections, channels and queues have been opened and closed since startup.
+    #[must_use]
+    pub fn churn(&self) -> Churn {
+        self.shared().churn.read()
     }
 
     /// Returns the statistics of the queues, topics and groups that the principal may see, in one vhost or in

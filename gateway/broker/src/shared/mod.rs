@@ -28,6 +28,7 @@ use crate::metrics::Metrics;
 use crate::presence;
 use crate::routing::{Topology, TopologyEditor};
 use crate::types::blocking::Gate;
+use crate::types::churn::ChurnCounter;
 use crate::types::error::BrokerError;
 use crate::types::external::ExternalTopics;
 use crate::types::fence::{ClaimEnd, Fence};
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
     pub(crate) refusals: LimitRefusals,
+    pub(crate) churn: ChurnCounter,
     /// Set once the broker rejects new publishes.
     pub(crate) stopping: AtomicBool,
     pub(crate) admission: Admission,
@@ -131,6 +133,7 @@ impl Shared {
             meter: Arc::default(),
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
+            churn: ChurnCounter::default(),
             stopping: AtomicBool::new(false),
             unread: Arc::default(),
             definition_bytes: AtomicU64::new(0),

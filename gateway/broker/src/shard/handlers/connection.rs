@@ -22,6 +22,7 @@ pub(super) fn open(shard: &mut Shard, NewConnection { id, peer, outbox, window }
     }
     shard.outboxes.add_connection(id, peer, (!shard.log.has_failed()).then_some(outbox));
     shard.consumers.add_connection(id, window);
+    shard.ctx.shared.churn.count(|churn| &mut churn.connections_opened);
     shard.emit().connection_opened(id);
 }
 
@@ -45,9 +46,13 @@ pub(super) fn resume(shard: &mut Shard, id: ConnectionId) {
 pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEvent) {
     match event {
         ConnectionEvent::ChannelOpened(channel) => {
+            if shard.outboxes.peer(id).is_some() {
+                shard.ctx.shared.churn.open_channel(id);
+            }
             shard.emit().channel(EventKind::ChannelOpen, id, channel.into());
         }
         ConnectionEvent::ChannelClosed(channel) => {
+            shard.ctx.shared.churn.close_channel(id);
             shard.emit().channel(EventKind::ChannelClose, id, channel.into());
         }
         ConnectionEvent::ChannelFlow { channel, active } => {
@@ -99,6 +104,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
         }
     }
     session::detach(shard, id);
+    shard.ctx.shared.churn.close_connection(id);
     shard.emit().connection_closed(id);
     shard.ctx.timers.cancel_connection(id);
     shard.jobs.remove_connection(id, shard.ctx.now);

@@ -132,6 +132,7 @@ fn declare_queue(
     vhost: &Name,
     mut spec: QueueSpec,
 ) -> Result<QueueId, BrokerError> {
+    shard.ctx.shared.churn.count(|churn| &mut churn.queues_declared);
     if spec.name.is_empty() {
         spec.name = shard.ctx.ids.queue_name(spec.prefix)?;
     } else if let Some(id) = shard.topology.current().queue(vhost, &spec.name) {
@@ -196,7 +197,10 @@ pub(super) fn create_queue(
     if shard.topology.counts(vhost).queues >= max && !job::reclaim_obliterated_queue(shard, vhost) {
         return Err(BrokerError::Limit { what: "queues per vhost", max: max as u64 });
     }
-    install_queue(shard, connection, vhost, spec).inspect(|id| shard.emit().queue_created(*id))
+    install_queue(shard, connection, vhost, spec).inspect(|id| {
+        shard.ctx.shared.churn.count(|churn| &mut churn.queues_created);
+        shard.emit().queue_created(*id);
+    })
 }
 
 /// Creates a queue regardless of the vhost's limit, and emits no event.
@@ -265,6 +269,7 @@ pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRea
     policy::remove_object(shard, &vhost, ObjectKind::Queue, &name);
     let removed = shard.topology.remove_queue(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);
+    shard.ctx.shared.churn.count(|churn| &mut churn.queues_deleted);
     shard.emit().queue_deleted(&vhost, &name, messages);
     exchange::remove_unused(shard, &vhost, removed);
 }
