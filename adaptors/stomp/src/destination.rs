@@ -9,7 +9,7 @@ pub(crate) const TEMP_QUEUE: &str = "/temp-queue/";
 pub(crate) const REPLY_QUEUE: &str = "/reply-queue/";
 
 pub(crate) enum Destination {
-    /// `/queue/NAME`, which is created if it is missing.
+    /// `/queue/NAME` or just `NAME`, which is created if it is missing.
     Queue(Name),
     /// `/amq/queue/NAME`, which must exist.
     ExistingQueue(Name),
@@ -39,6 +39,8 @@ impl Destination {
             Ok(Self::Exchange { exchange: name(exchange)?, key })
         } else if text.starts_with(TEMP_QUEUE) {
             Err(invalid("destination", text, "a temporary queue is only valid in reply-to"))
+        } else if !text.contains('/') {
+            name(text).map(Self::Queue)
         } else {
             Err(invalid(
                 "destination",

@@ -1,7 +1,7 @@
 //! STOMP 1.2 over TCP and WebSocket, with RabbitMQ's destination names. It also accepts STOMP 1.0 and 1.1.
 //!
-//! This crate is the worked example of a `Session`, and uses nothing but [`framegate_adaptor_api`]. STOMP calls
-//! its packets frames; in this code, a `Frame` is always the broker's internal frame.
+//! This crate is the worked example of a `Session`, and uses no framegate crate but [`framegate_adaptor_api`].
+//! STOMP calls its packets frames; in this code, a `Frame` is always the broker's internal frame.
 
 mod adaptor;
 mod codec;

@@ -1,11 +1,12 @@
 //! The management service on one shard.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use framegate_adaptor_api::{Adaptors, HttpContext, ServerState, task};
-use framegate_broker::{Broker, Principal};
+use framegate_broker::{Broker, Principal, QueueType};
 use futures_util::future::BoxFuture;
 
+use crate::identity::Identity;
 use crate::sampler::Sampler;
 use crate::{Caller, Error, Node, ShardCall, ShardService, Shards, Transport};
 
@@ -39,6 +40,12 @@ impl Management {
     #[must_use]
     pub fn start(context: &HttpContext, index: u16, shards: Shards) -> Self {
         context.state().get::<OnceLock<Placement>>().get_or_init(|| Placement { index, shards });
+        let identity = Identity::of(context.state()).as_ref().map(Arc::downgrade);
+        let default_type = move |vhost: &str| {
+            let directory = identity.as_ref()?.upgrade()?.directory();
+            QueueType::parse(directory.vhost(vhost)?.default_queue_type.as_deref()?)
+        };
+        context.state().describe_queues(context.broker.clone(), Box::new(default_type));
         let service = Self::new(context);
         let sampler = Sampler::new(&service).run();
         let mut stopping = context.stopping.clone();

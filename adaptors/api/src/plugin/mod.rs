@@ -14,5 +14,6 @@ pub(crate) mod registry;
 pub(crate) mod retention;
 pub(crate) mod section;
 pub(crate) mod state;
+mod vhost_queues;
 pub(crate) mod views;
 pub(crate) mod wire_ref;

@@ -6,7 +6,7 @@ use framegate_adaptor_api::broker::{Outcome, Request};
 use framegate_adaptor_api::bytes::BytesMut;
 use framegate_adaptor_api::{Credentials, Login, Outbound, WireRef};
 
-use super::arguments::has_queue_arguments;
+use super::arguments::Declarations;
 use super::receipts::Status;
 use super::subscriptions::Source;
 use super::transactions::Action;
@@ -29,17 +29,9 @@ impl StompSession {
                     self.subscriptions.open_temp_queue(self.receipts.next_id(), name, out)?;
                     self.receipts.push(Status::Pending, None);
                 }
-                if has_queue_arguments(&head.headers)
-                    && let Destination::Queue(name) =
-                        Destination::parse(head.headers.require("destination")?)?
-                {
-                    self.declaration.start(
-                        self.receipts.next_id(),
-                        name,
-                        &head.headers,
-                        self.context.state(),
-                        out,
-                    );
+                let declarations =
+                    Declarations { state: self.context.state(), vhost: &self.topic_access.vhost };
+                if self.declaration.start(self.receipts.next_id(), &head.headers, declarations, out)? {
                     self.receipts.push(Status::Pending, None);
                 }
             }
@@ -68,20 +60,25 @@ impl StompSession {
                     out,
                 )
             }
-            Command::Subscribe => self
-                .subscriptions
-                .subscribe(id, headers, self.version, &self.topic_access, self.context.state(), out)
-                .map(|()| Status::Pending),
+            Command::Subscribe => self.subscriptions.subscribe(
+                id,
+                headers,
+                self.version,
+                &self.topic_access,
+                self.context.state(),
+                out,
+            ),
             Command::Unsubscribe => {
-                self.subscriptions.unsubscribe(id, headers, self.version, out)?;
-                Ok(if self.subscriptions.changing().is_some() { Status::Pending } else { Status::Done })
+                let status = self.subscriptions.unsubscribe(id, headers, self.version, out)?;
+                self.deliveries.prune(&self.subscriptions);
+                Ok(status)
             }
             Command::Begin => self.transactions.begin(headers.require("transaction")?).map(|()| Status::Done),
             Command::Abort => self.transactions.end(headers.require("transaction")?).map(|_| Status::Done),
             Command::Commit => {
                 let actions = self.transactions.end(headers.require("transaction")?)?;
                 let requests: Vec<_> =
-                    actions.into_iter().filter_map(|action| self.resolve(action)).collect();
+                    actions.into_iter().flat_map(|action| self.resolve(action, out)).flatten().collect();
                 Ok(self.submit((!requests.is_empty()).then_some(Request::Atomic(requests)), out))
             }
             Command::Disconnect => Ok(Status::Disconnect),
@@ -109,7 +106,14 @@ impl StompSession {
     }
 
     fn publish(&self, headers: &Headers, body: &[u8]) -> Result<Action, String> {
-        let destination = self.topic_access.for_send(Destination::parse(headers.require("destination")?)?);
+        let destination = match Destination::parse(headers.require("destination")?)? {
+            Destination::ExistingQueue(name)
+                if self.context.state().is_declared_stream(&self.topic_access.vhost, &name) =>
+            {
+                Destination::Queue(name)
+            }
+            other => self.topic_access.for_send(other),
+        };
         if let Some(id) = headers.get("message-id") {
             return Err(invalid("message-id", id, "the server sets this header; use amqp-message-id"));
         }
@@ -135,17 +139,21 @@ impl StompSession {
         if let Some(transaction) = headers.get("transaction") {
             return self.transactions.add(transaction, action, out).map(|()| Status::Done);
         }
-        let request = self.resolve(action);
+        let request = match self.resolve(action, out) {
+            [Some(first), Some(second)] => Some(Request::Atomic(vec![first, second])),
+            [first, second] => first.or(second),
+        };
         Ok(self.submit(request, out))
     }
 
-    fn resolve(&mut self, action: Action) -> Option<Request> {
-        Some(match action {
-            Action::Publish(publish) => Request::Publish(*publish),
+    fn resolve(&mut self, action: Action, out: &mut Outbound) -> [Option<Request>; 2] {
+        match action {
+            Action::Publish(publish) => [Some(Request::Publish(*publish)), None],
             Action::Settle { tag, outcome } => {
-                Request::Settle(self.deliveries.settle(tag, outcome)?.with_reply())
+                let settles = self.deliveries.settle(tag, outcome, out);
+                settles.map(|settle| Some(Request::Settle(settle?.with_reply())))
             }
-        })
+        }
     }
 
     /// Submits the request of the next command, if it has one. The broker's reply completes the command.

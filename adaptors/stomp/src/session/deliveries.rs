@@ -1,14 +1,15 @@
 //! Writes `MESSAGE` packets and tracks the messages that await an acknowledgement.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::{
-    ConsumerId, Delivery, FeedEvent, Lease, Outcome, Position, Request, Settle,
+    ConsumerId, Delivery, FeedEvent, Lease, Outcome, Position, Request, Seq, Settle,
 };
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Outbound, SessionContext, Unacked};
 
-use super::subscriptions::{AckMode, Subscription, Subscriptions};
+use super::streams::OFFSET;
+use super::subscriptions::{AckMode, Source, Subscription, Subscriptions};
 use crate::codec::{Headers, Version, invalid, put_header};
 use crate::destination;
 
@@ -19,8 +20,18 @@ pub(super) struct Deliveries {
     /// The start of every message id. The delivery tag follows it.
     id_prefix: String,
     unacked: Unacked,
-    /// The consumers in `client` mode. Their messages can be acknowledged after they have unsubscribed.
-    cumulative: BTreeSet<ConsumerId>,
+    /// The consumers in `client` mode, each with its sibling. Their messages can be acknowledged after they have
+    /// unsubscribed.
+    cumulative: BTreeMap<ConsumerId, Option<ConsumerId>>,
+    /// How many more messages each consumer of a stream may receive.
+    stream_credit: BTreeMap<ConsumerId, usize>,
+}
+
+/// What a `MESSAGE` says about its delivery.
+struct Delivered {
+    tag: u64,
+    redelivered: bool,
+    stream_offset: Option<u64>,
 }
 
 impl Deliveries {
@@ -31,7 +42,8 @@ impl Deliveries {
             version: Version::V1_2,
             id_prefix: String::new(),
             unacked: Unacked::new(),
-            cumulative: BTreeSet::new(),
+            cumulative: BTreeMap::new(),
+            stream_credit: BTreeMap::new(),
         }
     }
 
@@ -53,10 +65,11 @@ impl Deliveries {
             _ => self.unacked.skip(),
         };
         if subscription.ack == AckMode::Client {
-            self.cumulative.insert(delivery.consumer);
+            self.cumulative.insert(delivery.consumer, subscription.sibling);
         }
         let message = Egress::from_delivery(delivery, &self.context.headers);
-        let error = self.put_message(message, subscription, tag, delivery.redelivered, out).err()?;
+        let delivered = Delivered { tag, redelivered: delivery.redelivered, stream_offset: None };
+        let error = self.put_message(message, subscription, &delivered, out).err()?;
         out.log_error(error);
         let (consumer, seq) = self.unacked.take(tag).ok()?;
         Some(Request::Settle(
@@ -64,22 +77,39 @@ impl Deliveries {
         ))
     }
 
+    /// Writes an event of a topic or a stream. Returns whether the subscription may receive another.
     pub(super) fn deliver_event(
         &mut self,
+        consumer: ConsumerId,
         event: &FeedEvent,
         subscription: &Subscription,
         out: &mut Outbound,
-    ) -> Result<(), AdaptError> {
-        let tag = self.unacked.skip();
-        self.put_message(Egress::from_event(event, &self.context.headers), subscription, tag, false, out)
+    ) -> Result<bool, AdaptError> {
+        let message = Egress::from_event(event, &self.context.headers);
+        if !subscription.stream.matches(&message) {
+            return Ok(true);
+        }
+        let is_stream = matches!(subscription.source, Source::Stream { .. });
+        let stream_offset = event.kept.filter(|_| is_stream).map(|(_, offset)| offset.0);
+        let (tag, has_credit) = if subscription.ack == AckMode::Auto {
+            (self.unacked.skip(), true)
+        } else {
+            if subscription.ack == AckMode::Client {
+                self.cumulative.insert(consumer, None);
+            }
+            let credit = self.stream_credit.entry(consumer).or_insert(subscription.prefetch as usize);
+            *credit = credit.saturating_sub(1);
+            (self.unacked.push(consumer, Seq(stream_offset.unwrap_or(0))), *credit > 0)
+        };
+        self.put_message(message, subscription, &Delivered { tag, redelivered: false, stream_offset }, out)?;
+        Ok(has_credit)
     }
 
     fn put_message(
         &self,
         message: Egress<'_>,
         subscription: &Subscription,
-        tag: u64,
-        redelivered: bool,
+        &Delivered { tag, redelivered, stream_offset }: &Delivered,
         out: &mut Outbound,
     ) -> Result<(), AdaptError> {
         let frame = self.context.adaptors.converter().convert(message.frame, subscription.accept);
@@ -93,6 +123,10 @@ impl Deliveries {
             put_header(buffer, version, "ack", &id);
         }
         put_header(buffer, version, "redelivered", if redelivered { "true" } else { "false" });
+        if let Some(offset) = stream_offset {
+            // Of repeated headers the first counts, so a publisher cannot replace this one.
+            put_header(buffer, version, OFFSET, &offset.to_string());
+        }
         let body = self.adaptor.encode(Egress { frame: &frame, ..message }, &mut version, buffer);
         let body = body.inspect_err(|_| buffer.truncate(start))?;
         put_header(buffer, version, "content-length", &body.len().to_string());
@@ -112,15 +146,33 @@ impl Deliveries {
             .ok_or_else(|| invalid(name, id, "no message has this id on this connection"))
     }
 
-    /// Returns the settlement of a message, or `None` if it needs none any more.
-    pub(super) fn settle(&mut self, tag: u64, outcome: Outcome) -> Option<Settle> {
+    /// Returns the settlements that an `ACK` or `NACK` needs: that of its consumer, and that of the sibling.
+    pub(super) fn settle(&mut self, tag: u64, outcome: Outcome, out: &mut Outbound) -> [Option<Settle>; 2] {
+        let Ok((consumer, _)) = self.unacked.get(tag) else { return [None, None] };
+        let sibling = self.cumulative.get(&consumer).copied().flatten();
+        let sibling_tag = sibling.and_then(|sibling| {
+            let earlier = self.unacked.holders().take_while(|(earlier, _)| *earlier < tag);
+            earlier.filter(|(_, holder)| *holder == sibling).last().map(|(tag, _)| tag)
+        });
+        [Some(tag), sibling_tag].map(|tag| self.take(tag?, outcome, out))
+    }
+
+    fn take(&mut self, tag: u64, outcome: Outcome, out: &mut Outbound) -> Option<Settle> {
         let (consumer, seq) = self.unacked.get(tag).ok()?;
-        let seqs = if self.cumulative.contains(&consumer) {
+        let seqs = if self.cumulative.contains_key(&consumer) {
             self.unacked.take_consumer_upto(tag).ok()?.1
         } else {
             self.unacked.take(tag).ok().map(|_| vec![seq])?
         };
-        Some(Settle::new(Lease::Positions(consumer, seqs), outcome))
+        let Some(credit) = self.stream_credit.get_mut(&consumer) else {
+            return Some(Settle::new(Lease::Positions(consumer, seqs), outcome));
+        };
+        // A stream keeps its messages, whatever the outcome.
+        if *credit == 0 {
+            out.resume_feed.push(consumer);
+        }
+        *credit += seqs.len();
+        None
     }
 
     /// Forgets the messages of a consumer whose queue is gone.
@@ -130,8 +182,15 @@ impl Deliveries {
 
     /// Forgets the consumers that have ended and hold no messages.
     pub(super) fn prune(&mut self, subscriptions: &Subscriptions) {
+        self.stream_credit.retain(|consumer, _| {
+            let is_active = subscriptions.get(*consumer).is_some();
+            if !is_active {
+                self.unacked.forget(*consumer);
+            }
+            is_active
+        });
         let holders: BTreeSet<_> = self.unacked.holders().map(|(_, consumer)| consumer).collect();
         self.cumulative
-            .retain(|consumer| holders.contains(consumer) || subscriptions.get(*consumer).is_some());
+            .retain(|consumer, _| holders.contains(consumer) || subscriptions.get(*consumer).is_some());
     }
 }

@@ -1,9 +1,12 @@
 //! The state machine of one connection.
 
 mod arguments;
+mod bound_queue;
 mod commands;
 mod deliveries;
+mod queue_names;
 mod receipts;
+mod streams;
 mod subscriptions;
 mod topic_access;
 mod transactions;
@@ -19,7 +22,7 @@ use framegate_adaptor_api::{
     Subscribed, Welcome,
 };
 
-use self::arguments::SendDeclaration;
+use self::arguments::{Declarations, SendDeclaration};
 use self::deliveries::Deliveries;
 use self::receipts::{Receipts, Status};
 use self::subscriptions::Subscriptions;
@@ -137,14 +140,19 @@ impl StompSession {
                 }
                 self.receipts.complete(id, status);
             }
-            Ok(reply) if self.subscriptions.changing() == Some(id) => {
+            _ if self.subscriptions.changing() == Some(id) => {
                 if let Some(consumer) = self.subscriptions.losing_queue() {
                     self.deliveries.forget(consumer);
                 }
-                if self.subscriptions.advance(reply, out) {
-                    self.deliveries.prune(&self.subscriptions);
-                    self.receipts.complete(id, Status::Done);
+                let declarations =
+                    Declarations { state: self.context.state(), vhost: &self.topic_access.vhost };
+                let status = self.subscriptions.advance(result, declarations, out);
+                match status {
+                    Status::Failed(_) => self.state = State::Closing,
+                    Status::Done => self.deliveries.prune(&self.subscriptions),
+                    _ => {}
                 }
+                self.receipts.complete(id, status);
             }
             Ok(_) => self.receipts.complete(id, Status::Done),
             Err(error) => {
@@ -303,8 +311,9 @@ impl Session for StompSession {
         let Some(subscription) = subscription else { return Ok(true) };
         // STOMP has no notice that leaves the connection open.
         let reason = match item {
-            FeedItem::Event(event) => match self.deliveries.deliver_event(event, subscription, out) {
-                Ok(()) => return Ok(true),
+            FeedItem::Event(event) => match self.deliveries.deliver_event(consumer, event, subscription, out)
+            {
+                Ok(has_credit) => return Ok(has_credit),
                 Err(error) => error.to_string(),
             },
             FeedItem::Lost { .. } => "they were removed before it read them".to_owned(),

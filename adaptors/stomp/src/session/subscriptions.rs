@@ -2,17 +2,18 @@
 //!
 //! One change is in progress at a time, and the session reads no further command until it has finished.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use framegate_adaptor_api::broker::feed::From as Start;
 use framegate_adaptor_api::broker::{
-    AMQ_TOPIC, BindTarget, BindingSpec, Consume, ConsumerId, Define, Effect, Name, QueueSpec, Reply, Request,
-    RequestId, Subscribe,
+    AMQ_TOPIC, BrokerError, Consume, ConsumerId, Define, Effect, Name, Reply, Request, RequestId, Subscribe,
 };
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{ConsumeOrDeclare, Outbound, ServerState};
 
-use super::arguments::{has_queue_arguments, with_arguments};
+use super::arguments::{Declarations, durable, has_queue_arguments, queue_spec};
+use super::bound_queue::BoundQueue;
+use super::receipts::Status;
+use super::streams::StreamOptions;
 use super::topic_access::TopicAccess;
 use crate::REPLY_PREFIX;
 use crate::codec::{Headers, Version, invalid};
@@ -21,8 +22,6 @@ use crate::destination::Destination;
 const SUBSCRIPTIONS_MAX: usize = 1024;
 const ID_BYTES_MAX: usize = 512;
 const PREFETCH_MAX: u32 = 65_535;
-/// RabbitMQ's prefix, which existing permission patterns expect.
-pub(super) const QUEUE_PREFIX: &str = "stomp-subscription-";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AckMode {
@@ -32,12 +31,15 @@ pub(super) enum AckMode {
     ClientIndividual,
 }
 
+#[derive(Clone)]
 pub(super) enum Source {
     /// A topic feed, which needs no queue.
     Feed,
+    /// A feed of a stream, which acknowledgements pace. `bound` names one that was bound for the subscription.
+    Stream { bound: Option<Name> },
     /// A queue that exists independently of the subscription.
     Queue,
-    /// A queue that was declared and bound for the subscription.
+    /// A queue that was bound for the subscription.
     BoundQueue { name: Name, is_private: bool, auto_delete: bool },
     /// A private reply queue.
     TempQueue(Name),
@@ -47,16 +49,34 @@ pub(super) struct Subscription {
     pub(super) id: String,
     pub(super) ack: AckMode,
     pub(super) accept: Accept,
+    pub(super) prefetch: u32,
+    priority: i32,
     pub(super) source: Source,
+    pub(super) stream: StreamOptions,
+    /// The other consumer of a durable subscription that has a queue under each of its two names.
+    pub(super) sibling: Option<ConsumerId>,
 }
 
 /// The broker reply that a change is waiting for.
 enum Step {
-    Declare { exchange: Name, key: Name, consume: Consume },
-    Bind(Consume),
+    /// The lookup of a durable subscription's earlier queue.
+    FindEarlier(ConsumerId, Box<BoundQueue>),
+    /// The lookup of the current queue, after the earlier one was found.
+    FindCurrent(ConsumerId, Box<BoundQueue>, Source),
+    Declare(ConsumerId, Box<BoundQueue>),
+    /// A request for a queue. If there is none, the subscription reads the stream of that name.
+    FindQueue(ConsumerId, Name, Option<Box<Define>>),
     OpenTempQueue(ConsumerId),
-    Cancel { consumer: ConsumerId, delete: Option<Name> },
-    Last,
+    Cancel {
+        consumer: ConsumerId,
+        loses_queue: bool,
+    },
+    Other,
+}
+
+enum Action {
+    Request(Box<Request>, Step),
+    Feed(ConsumerId, Subscribe),
 }
 
 #[derive(Default)]
@@ -64,6 +84,8 @@ pub(super) struct Subscriptions {
     active: BTreeMap<ConsumerId, Subscription>,
     last_consumer: u32,
     change: Option<(RequestId, Step)>,
+    /// What the change in progress does next.
+    actions: VecDeque<Action>,
     declarations: ConsumeOrDeclare,
 }
 
@@ -93,14 +115,11 @@ impl Subscriptions {
         access: &TopicAccess,
         state: &ServerState,
         out: &mut Outbound,
-    ) -> Result<(), String> {
+    ) -> Result<Status, String> {
         let (id, text) = (subscription_id(headers, version)?, headers.require("destination")?);
-        // Ignoring these would deliver other messages than the client asks for.
-        let is_unsupported = |name: &str| {
-            matches!(name, "selector" | "x-stream-offset" | "x-stream-filter" | "x-stream-match-unfiltered")
-        };
-        if let Some((name, _)) = headers.iter().find(|(name, _)| is_unsupported(name)) {
-            return Err(invalid("header", name, "selectors and streams are not supported"));
+        // Ignoring it would deliver other messages than the client asks for.
+        if headers.get("selector").is_some() {
+            return Err(invalid("header", "selector", "selectors are not supported"));
         }
         let ack = match headers.get("ack") {
             None | Some("auto") => AckMode::Auto,
@@ -113,52 +132,58 @@ impl Subscriptions {
             None => Accept::Default,
         };
         let prefetch = headers.number("prefetch-count", 0..=PREFETCH_MAX)?.filter(|count| *count > 0);
-        let consumer = self.allocate(id)?;
-        let consume = |queue| Consume {
-            auto_ack: ack == AckMode::Auto,
-            prefetch: Some(prefetch.unwrap_or(PREFETCH_MAX)),
-            ..Consume::new(consumer, queue)
+        let subscription = Subscription {
+            id: id.to_owned(),
+            ack,
+            accept,
+            prefetch: prefetch.unwrap_or(PREFETCH_MAX),
+            priority: headers.number("x-priority", i32::MIN..=i32::MAX)?.unwrap_or(0),
+            source: Source::Queue,
+            stream: StreamOptions::parse(headers)?,
+            sibling: None,
         };
-        let mut bind = |exchange, key, spec: QueueSpec| {
-            let source = Source::BoundQueue {
-                name: spec.name.clone(),
-                is_private: spec.name.is_empty(),
-                auto_delete: spec.auto_delete,
-            };
-            out.request(request, Request::Define(Define::Queue(spec)));
-            (source, Step::Declare { exchange, key, consume: consume(Name::default()) })
-        };
-        let bound_spec = || with_arguments(bound_queue_spec(headers, id, text)?, headers, state);
-        let (source, step) = match Destination::parse(text)? {
+        let needs_stream = subscription.stream.needs_stream.clone();
+        let refuse_stream_headers = || needs_stream.clone().map_or(Ok(()), Err);
+        let (consumer, declarations) = (self.allocate(id)?, Declarations { state, vhost: &access.vhost });
+        self.active.insert(consumer, subscription);
+        let (exchange, key, is_topic) = match Destination::parse(text)? {
             Destination::Queue(queue) => {
-                let spec = QueueSpec { name: queue.clone(), ..queue_spec(headers, true)? };
-                let spec = with_arguments(spec, headers, state)?;
-                self.declarations.start(request, consume(queue), spec, out);
-                (Source::Queue, Step::Last)
+                let define =
+                    declarations.declare(queue_spec(queue.clone(), durable(headers)?, headers)?, headers)?;
+                match (define.declared_topic(), define) {
+                    (None, Define::Queue(spec)) => {
+                        refuse_stream_headers()?;
+                        let consume = self.consumer_of(consumer, queue);
+                        self.declarations.start(request, consume, spec, out);
+                        self.change = Some((request, Step::Other));
+                        return Ok(Status::Pending);
+                    }
+                    (_, stream) => self.find_queue(consumer, queue, Some(Box::new(stream))),
+                }
+                return Ok(self.proceed(request, out));
             }
             Destination::ExistingQueue(queue) => {
-                out.request(request, Request::Consume(consume(queue)));
-                (Source::Queue, Step::Last)
+                self.find_queue(consumer, queue, None);
+                return Ok(self.proceed(request, out));
             }
-            Destination::Topic(pattern) => match bound_spec()? {
-                spec if ack == AckMode::Auto
-                    && spec.name.is_empty()
-                    && !has_queue_arguments(headers)
-                    && !access.needs_binding(&pattern) =>
-                {
-                    out.subscribe.push((consumer, Subscribe::new([pattern], Start::Latest)));
-                    (Source::Feed, Step::Last)
-                }
-                spec => bind(Name::from_static(AMQ_TOPIC), pattern, spec),
-            },
-            Destination::Exchange { exchange, key } => bind(exchange, key, bound_spec()?),
+            Destination::Topic(pattern) => (Name::from_static(AMQ_TOPIC), pattern, true),
+            Destination::Exchange { exchange, key } => (exchange, key, false),
             Destination::ReplyQueue(_) => {
                 return Err(invalid("destination", text, "it is only valid in SEND"));
             }
         };
-        self.active.insert(consumer, Subscription { id: id.to_owned(), ack, accept, source });
-        self.change = Some((request, step));
-        Ok(())
+        let queue = Box::new(BoundQueue::new(exchange, key.clone(), id, headers, declarations)?);
+        if queue.declarations.last().and_then(Define::declared_topic).is_none() {
+            refuse_stream_headers()?;
+        }
+        let is_plain =
+            is_topic && ack == AckMode::Auto && queue.name.is_empty() && !has_queue_arguments(headers);
+        match queue.earlier_name.clone() {
+            None if is_plain && !access.needs_binding(&key) => self.read_feed(consumer, key, Source::Feed),
+            None => self.declare(consumer, queue),
+            Some(name) => self.define(Define::QueuePassive(name), Step::FindEarlier(consumer, queue)),
+        }
+        Ok(self.proceed(request, out))
     }
 
     /// Creates the queue behind a `/temp-queue/` name, which is also the id of its subscription.
@@ -170,45 +195,63 @@ impl Subscriptions {
     ) -> Result<(), String> {
         let consumer = self.allocate(id)?;
         out.request(request, Request::Mailbox { consumer, prefix: REPLY_PREFIX });
-        let (id, source) = (id.to_owned(), Source::TempQueue(Name::default()));
-        self.active
-            .insert(consumer, Subscription { id, ack: AckMode::Auto, accept: Accept::Default, source });
+        let subscription = Subscription {
+            id: id.to_owned(),
+            ack: AckMode::Auto,
+            accept: Accept::Default,
+            prefetch: PREFETCH_MAX,
+            priority: 0,
+            source: Source::TempQueue(Name::default()),
+            stream: StreamOptions::default(),
+            sibling: None,
+        };
+        self.active.insert(consumer, subscription);
         self.change = Some((request, Step::OpenTempQueue(consumer)));
         Ok(())
     }
 
-    /// Ends a subscription. It keeps receiving messages until the broker has replied.
+    /// Ends a subscription. It keeps receiving a queue's messages until the broker has replied.
     pub(super) fn unsubscribe(
         &mut self,
         request: RequestId,
         headers: &Headers,
         version: Version,
         out: &mut Outbound,
-    ) -> Result<(), String> {
-        let id = subscription_id(headers, version)?;
-        let (consumer, subscription) =
-            self.find(id).ok_or_else(|| invalid("id", id, "unknown subscription"))?;
-        let delete = match &subscription.source {
-            Source::Feed => {
+    ) -> Result<Status, String> {
+        let (id, deletes) = (subscription_id(headers, version)?, durable(headers)? == Some(true));
+        let consumers = self.iter().filter(|(_, subscription)| subscription.id == id);
+        let consumers: Vec<_> = consumers.map(|(consumer, found)| (consumer, found.source.clone())).collect();
+        if consumers.is_empty() {
+            return Err(invalid("id", id, "unknown subscription"));
+        }
+        for (consumer, source) in consumers {
+            let (deletion, is_private) = match source.clone() {
+                Source::Stream { bound } => (bound.map(Define::DeleteTopic), false),
+                Source::BoundQueue { name, auto_delete: false, .. } => {
+                    (Some(Define::DeleteQueue { name, if_unused: false, if_empty: false }), false)
+                }
+                Source::BoundQueue { is_private, .. } => (None, is_private),
+                _ => (None, false),
+            };
+            let deletion = deletion.filter(|_| deletes);
+            if matches!(source, Source::Feed | Source::Stream { .. }) {
                 out.unsubscribe.push(consumer);
                 self.active.remove(&consumer);
-                return Ok(());
+            } else {
+                let loses_queue = is_private || deletion.is_some();
+                self.request(Request::Cancel(consumer), Step::Cancel { consumer, loses_queue });
             }
-            Source::BoundQueue { name, auto_delete: false, .. } if durable(headers)? == Some(true) => {
-                Some(name.clone())
+            if let Some(deletion) = deletion {
+                self.define(deletion, Step::Other);
             }
-            _ => None,
-        };
-        out.request(request, Request::Cancel(consumer));
-        self.change = Some((request, Step::Cancel { consumer, delete }));
-        Ok(())
+        }
+        Ok(self.proceed(request, out))
     }
 
     /// Returns the consumer that is being cancelled if its queue, and so its leases, end with it.
     pub(super) fn losing_queue(&self) -> Option<ConsumerId> {
-        let Some((_, Step::Cancel { consumer, delete })) = &self.change else { return None };
-        let is_private = matches!(self.get(*consumer)?.source, Source::BoundQueue { is_private: true, .. });
-        (is_private || delete.is_some()).then_some(*consumer)
+        let Some((_, Step::Cancel { consumer, loses_queue: true })) = &self.change else { return None };
+        Some(*consumer)
     }
 
     /// Removes the replies to the declarations of `/queue/` destinations.
@@ -216,38 +259,154 @@ impl Subscriptions {
         self.declarations.filter(effect)
     }
 
-    /// Continues the change in progress after a successful reply. Returns whether it has finished.
-    pub(super) fn advance(&mut self, reply: Reply, out: &mut Outbound) -> bool {
-        let Some((request, step)) = self.change.take() else { return true };
-        let (next, step) = match (step, reply) {
-            (Step::Declare { exchange, key, consume }, Reply::Queue(queue)) => {
-                self.set_queue_name(consume.consumer, &queue.name);
-                let target = BindTarget::Queue(queue.name.clone());
-                let binding = BindingSpec { exchange, target, key, arguments: Vec::new() };
-                (Request::Define(Define::Bind(binding)), Step::Bind(Consume { queue: queue.name, ..consume }))
+    /// Continues the change in progress after a reply, and returns its state.
+    pub(super) fn advance(
+        &mut self,
+        result: Result<Reply, BrokerError>,
+        declarations: Declarations<'_>,
+        out: &mut Outbound,
+    ) -> Status {
+        let Some((request, step)) = self.change.take() else { return Status::Done };
+        match (step, result) {
+            (Step::FindEarlier(consumer, queue), Ok(Reply::Queue(found))) => {
+                let earlier = Source::BoundQueue {
+                    name: found.name,
+                    is_private: false,
+                    auto_delete: found.auto_delete,
+                };
+                self.define(
+                    Define::QueuePassive(queue.name.clone()),
+                    Step::FindCurrent(consumer, queue, earlier),
+                );
             }
-            (Step::Bind(consume), _) => (Request::Consume(consume), Step::Last),
-            (Step::OpenTempQueue(consumer), Reply::Queue(queue)) => {
-                self.set_queue_name(consumer, &queue.name);
-                return true;
+            (Step::FindEarlier(consumer, queue), _) => self.declare(consumer, queue),
+            (Step::FindCurrent(consumer, queue, earlier), Ok(Reply::Queue(found))) => {
+                let current = Source::BoundQueue {
+                    name: found.name,
+                    is_private: false,
+                    auto_delete: found.auto_delete,
+                };
+                self.bind(consumer, &queue, current);
+                self.drain(consumer, &queue, earlier);
             }
-            (Step::Cancel { consumer, delete }, _) => {
-                self.active.remove(&consumer);
-                let Some(name) = delete else { return true };
-                (Request::Define(Define::DeleteQueue { name, if_unused: false, if_empty: false }), Step::Last)
+            (Step::FindCurrent(consumer, queue, earlier), _) => self.bind(consumer, &queue, earlier),
+            (Step::Declare(consumer, queue), Ok(Reply::Queue(found))) => {
+                let (is_private, auto_delete) = (queue.name.is_empty(), found.auto_delete);
+                self.bind(consumer, &queue, Source::BoundQueue { name: found.name, is_private, auto_delete });
             }
-            _ => return true,
-        };
-        out.request(request, next);
-        self.change = Some((request, step));
-        false
+            (Step::Declare(consumer, queue), Ok(_)) => {
+                self.define(Define::Bind(queue.binding(&queue.name)), Step::Other);
+                self.read_feed(consumer, queue.name.clone(), Source::Stream { bound: Some(queue.name) });
+            }
+            (Step::Declare(consumer, queue), Err(BrokerError::Inequivalent { .. }))
+                if !queue.declarations.is_empty() =>
+            {
+                self.declare(consumer, queue);
+            }
+            (Step::FindQueue(consumer, name, stream), Err(BrokerError::NotFound { .. }))
+                if stream.is_some() || declarations.is_stream(&name) =>
+            {
+                if let Some(stream) = stream.filter(|_| !declarations.is_stream(&name)) {
+                    self.define(*stream, Step::Other);
+                }
+                self.read_feed(consumer, name, Source::Stream { bound: None });
+            }
+            (Step::FindQueue(consumer, ..), Ok(_)) => {
+                if let Some(error) = self.get(consumer).and_then(|found| found.stream.needs_stream.clone()) {
+                    return Status::Failed(error);
+                }
+            }
+            (Step::OpenTempQueue(consumer), Ok(Reply::Queue(queue))) => {
+                self.set_source(consumer, Source::TempQueue(queue.name));
+            }
+            (Step::Cancel { consumer, .. }, Ok(_)) => drop(self.active.remove(&consumer)),
+            (_, Ok(_)) => {}
+            (_, Err(error)) => return Status::Failed(error.to_string()),
+        }
+        self.proceed(request, out)
     }
 
-    fn set_queue_name(&mut self, consumer: ConsumerId, queue: &Name) {
-        if let Some(Source::BoundQueue { name, .. } | Source::TempQueue(name)) =
-            self.active.get_mut(&consumer).map(|subscription| &mut subscription.source)
-        {
-            name.clone_from(queue);
+    /// Starts the next action of a change, if there is one.
+    fn proceed(&mut self, id: RequestId, out: &mut Outbound) -> Status {
+        let step = match self.actions.pop_front() {
+            None => return Status::Done,
+            Some(Action::Request(request, step)) => {
+                out.request(id, *request);
+                step
+            }
+            Some(Action::Feed(consumer, subscribe)) => {
+                out.subscribe.push((consumer, subscribe));
+                Step::Other
+            }
+        };
+        self.change = Some((id, step));
+        Status::Pending
+    }
+
+    fn request(&mut self, request: Request, step: Step) {
+        self.actions.push_back(Action::Request(Box::new(request), step));
+    }
+
+    fn define(&mut self, define: Define, step: Step) {
+        self.request(Request::Define(define), step);
+    }
+
+    fn consumer_of(&self, consumer: ConsumerId, queue: Name) -> Consume {
+        let consume = Consume::new(consumer, queue);
+        let Some(Subscription { ack, prefetch, priority, .. }) = self.get(consumer) else { return consume };
+        Consume { auto_ack: *ack == AckMode::Auto, prefetch: Some(*prefetch), priority: *priority, ..consume }
+    }
+
+    /// Consumes a queue. With stream headers it only looks for one, which would be an error.
+    fn find_queue(&mut self, consumer: ConsumerId, queue: Name, stream: Option<Box<Define>>) {
+        let request = if self.get(consumer).is_some_and(|found| found.stream.needs_stream.is_some()) {
+            Request::Define(Define::QueuePassive(queue.clone()))
+        } else {
+            Request::Consume(self.consumer_of(consumer, queue.clone()))
+        };
+        self.request(request, Step::FindQueue(consumer, queue, stream));
+    }
+
+    fn declare(&mut self, consumer: ConsumerId, mut queue: Box<BoundQueue>) {
+        if let Some(define) = queue.declarations.pop() {
+            self.define(define, Step::Declare(consumer, queue));
+        }
+    }
+
+    fn bind(&mut self, consumer: ConsumerId, queue: &BoundQueue, source: Source) {
+        let Source::BoundQueue { name, .. } = &source else { return };
+        self.define(Define::Bind(queue.binding(name)), Step::Other);
+        self.request(Request::Consume(self.consumer_of(consumer, name.clone())), Step::Other);
+        self.set_source(consumer, source);
+    }
+
+    /// Gives a subscription a second consumer for the backlog of a queue, which then receives no new messages.
+    fn drain(&mut self, consumer: ConsumerId, queue: &BoundQueue, source: Source) {
+        let (Source::BoundQueue { name, .. }, Some(first)) = (source.clone(), self.active.get_mut(&consumer))
+        else {
+            return;
+        };
+        // `allocate` has left room for it.
+        self.last_consumer += 1;
+        let sibling = ConsumerId(self.last_consumer);
+        first.sibling = Some(sibling);
+        let (id, stream) = (first.id.clone(), StreamOptions::default());
+        let second = Subscription { id, source, stream, sibling: Some(consumer), ..*first };
+        self.active.insert(sibling, second);
+        self.define(Define::Unbind(queue.binding(&name)), Step::Other);
+        self.request(Request::Consume(self.consumer_of(sibling, name)), Step::Other);
+    }
+
+    fn read_feed(&mut self, consumer: ConsumerId, pattern: Name, source: Source) {
+        let Some(subscription) = self.active.get_mut(&consumer) else { return };
+        subscription.source = source;
+        let subscribe = Subscribe::new([pattern], subscription.stream.take_start());
+        self.actions.push_back(Action::Feed(consumer, subscribe));
+    }
+
+    fn set_source(&mut self, consumer: ConsumerId, source: Source) {
+        if let Some(subscription) = self.active.get_mut(&consumer) {
+            subscription.source = source;
         }
     }
 
@@ -258,7 +417,7 @@ impl Subscriptions {
         if self.find(id).is_some() {
             return Err(invalid("id", id, "another subscription has this id"));
         }
-        if self.active.len() == SUBSCRIPTIONS_MAX || self.last_consumer == u32::MAX {
+        if self.active.len() >= SUBSCRIPTIONS_MAX || self.last_consumer >= u32::MAX - 1 {
             return Err(format!("too many subscriptions: maximum is {SUBSCRIPTIONS_MAX}"));
         }
         self.last_consumer += 1;
@@ -273,29 +432,4 @@ fn subscription_id(headers: &Headers, version: Version) -> Result<&str, String> 
     } else {
         "id"
     })
-}
-
-fn durable(headers: &Headers) -> Result<Option<bool>, String> {
-    Ok(headers.flag("durable")?.or(headers.flag("persistent")?))
-}
-
-fn queue_spec(headers: &Headers, is_durable_by_default: bool) -> Result<QueueSpec, String> {
-    let durable = durable(headers)?.unwrap_or(is_durable_by_default);
-    Ok(QueueSpec {
-        durable,
-        auto_delete: headers.flag("auto-delete")?.unwrap_or(!durable && !is_durable_by_default),
-        exclusive: headers.flag("exclusive")?.unwrap_or(false),
-        ..QueueSpec::default()
-    })
-}
-
-/// Describes the queue of a `/topic/` or `/exchange/` subscription. An unnamed one is private.
-fn bound_queue_spec(headers: &Headers, id: &str, destination: &str) -> Result<QueueSpec, String> {
-    let spec = queue_spec(headers, false)?;
-    let name = match headers.get("x-queue-name") {
-        Some(name) => name.to_owned(),
-        None if spec.durable || !spec.auto_delete => format!("{QUEUE_PREFIX}{id}{destination}"),
-        None => return Ok(QueueSpec { prefix: QUEUE_PREFIX, exclusive: true, ..spec }),
-    };
-    Ok(QueueSpec { name: Name::declared(&name).map_err(|error| error.to_string())?, ..spec })
 }

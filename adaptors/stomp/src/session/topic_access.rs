@@ -4,7 +4,7 @@
 
 use framegate_adaptor_api::broker::{AMQ_TOPIC, Access, Kind, Name, Principal};
 
-use super::subscriptions::QUEUE_PREFIX;
+use super::queue_names::QUEUE_PREFIX;
 use crate::destination::Destination;
 
 #[derive(Default)]
