@@ -6,7 +6,7 @@ use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, http};
 use serde_json::{Value, json};
 
-use crate::gateways::{start, wait_for_owner};
+use crate::gateways::{options, start, wait_for_owner};
 use crate::nats::Nats;
 
 fn call(node: &Gateway, method: &str, path: &str, body: Value) -> Value {
@@ -45,4 +45,23 @@ fn standby_serves_rabbitmqs_api_for_all_shards() {
     assert_eq!(get("channels?columns=node,number"), json!([{"node": "g1", "number": 1}]));
     call(standby, "DELETE", "connections/username/guest", Value::Null);
     assert!(client.method().summary().starts_with("connection 320"));
+}
+
+#[test]
+fn each_node_imports_its_definitions_into_the_shards_of_any_owner() {
+    let (nats, directory) = (Nats::single(), tempfile::tempdir().expect("a directory"));
+    let file = directory.path().join("definitions.json");
+    let config = format!(
+        "{TWO_SHARDS}[listeners.amqp-http]\naddr = '127.0.0.1:0'\n[definitions]\npath = {file:?}\nskip_if_unchanged = true\n"
+    );
+    let start_node = |node: &str, queue: &str| {
+        let queues = ["/", "billing"].map(|vhost| json!({"vhost": vhost, "name": queue}));
+        std::fs::write(&file, json!({"queues": queues}).to_string()).expect("a file");
+        Gateway::start_with(options(&nats, node, &config))
+    };
+    let names = |node: &Gateway| call(node, "GET", "queues/billing?columns=name", Value::Null);
+    let owner = start_node("g0", "a");
+    call(&owner, "DELETE", "queues/billing/a", Value::Null);
+    assert_eq!(names(&start_node("g1", "a")), json!([]));
+    assert_eq!(names(&start_node("g2", "b")), json!([{"name": "b"}]));
 }

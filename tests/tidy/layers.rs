@@ -39,7 +39,7 @@ const PLUGIN_API: Layers<'_> = &[
 const SERVER: Layers<'_> = &[
     "exit", "files", "config", "log", "engines", "client",
     "auth cluster http link listeners management metrics node rolling shutdown storage",
-    "startup", "reload", "gateway",
+    "definitions", "startup", "reload", "gateway",
     "backup cli import migrate offline serve",
     "entry",
 ];

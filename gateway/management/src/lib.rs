@@ -31,7 +31,7 @@ mod vhost;
 pub use caller::{Caller, Role};
 pub use error::Error;
 pub use model::*;
-pub use plugin::{AdminRoutes, VhostSelector};
+pub use plugin::{AdminRoutes, DefinitionsImporter, VhostSelector};
 pub use service::Management;
 pub use shards::{ShardCall, ShardService, Shards, Transport};
 pub use topic_lists::{TopicCount, TopicList, TopicOrder, TopicQuery};

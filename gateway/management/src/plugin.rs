@@ -4,12 +4,16 @@ use axum::Router;
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::host::registered;
 use framegate_adaptor_api::openapi::Document;
+use futures_util::future::BoxFuture;
+use serde_json::Value;
+
+use crate::{Caller, Error};
 
 /// Registers routes of the admin API.
 ///
 /// Before a handler runs, the admin API checks the request's origin, authenticates it, and requires
 /// [`Role::Monitor`](crate::Role::Monitor) for `GET` and the tag `administrator` for other methods. The
-/// handler receives the [`Caller`](crate::Caller) as an `axum::Extension`.
+/// handler receives the [`Caller`] as an `axum::Extension`.
 ///
 /// A request runs on the shard of its `vhost` parameter, or on shard `n` if its path starts with
 /// `/admin/v1/shards/{n}/`.
@@ -63,5 +67,33 @@ impl VhostSelector {
     pub fn select(mount: &str, path: &str) -> Option<String> {
         let selector = registered::<Self>().find(|selector| selector.mount == mount)?;
         (selector.select)(path)
+    }
+}
+
+type ImportFiles = fn(Caller, Vec<(String, Value)>) -> BoxFuture<'static, Result<(), Error>>;
+
+/// Registers the reader of the definitions files that the server imports at startup.
+pub struct DefinitionsImporter {
+    import: ImportFiles,
+}
+
+inventory::collect!(DefinitionsImporter);
+
+impl DefinitionsImporter {
+    /// Creates the descriptor. `import` takes the name and the content of each file. If any of them is invalid,
+    /// it must fail with status 400 and change nothing.
+    #[must_use]
+    pub const fn new(import: ImportFiles) -> Self {
+        Self { import }
+    }
+
+    /// Imports the files with the registered reader.
+    ///
+    /// # Errors
+    /// The reader's error, or 501 if the build has none.
+    pub async fn import(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
+        let missing = || Error::new(501, "not_supported", "this build cannot import definitions");
+        let import = registered::<Self>().next().ok_or_else(missing)?.import;
+        import(caller, files).await
     }
 }

@@ -62,6 +62,9 @@ pub(crate) struct ServeArgs {
     /// Directory of the journal.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// Definitions file in RabbitMQ's format, or a directory of them, to import before serving clients.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) definitions: Option<PathBuf>,
     /// Address of a listener, or `off`; port 0 picks a free port. May be repeated.
     #[arg(long, value_name = "NAME=ADDR", value_parser = listen)]
     pub(crate) listen: Vec<(String, String)>,
@@ -84,6 +87,7 @@ impl ServeArgs {
     pub(crate) fn flags(&self) -> Flags {
         Flags {
             data_dir: self.data_dir.clone(),
+            definitions: self.definitions.clone(),
             listen: self.listen.clone(),
             allow_anonymous: self.allow_anonymous,
             log: self.log.map(|level| level.as_str().to_owned()),

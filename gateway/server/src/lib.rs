@@ -17,6 +17,7 @@ mod cli;
 mod client;
 mod cluster;
 mod config;
+mod definitions;
 mod engines;
 mod entry;
 mod exit;

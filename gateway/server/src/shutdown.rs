@@ -170,7 +170,7 @@ async fn stop_jobs(node: Arc<Node>, deadline: Instant) {
 }
 
 /// Waits for a task to fail, or returns `None` once all have ended. Cancel-safe.
-async fn next_error(tasks: &mut ShardTasks) -> Option<FatalError> {
+pub(crate) async fn next_error(tasks: &mut ShardTasks) -> Option<FatalError> {
     loop {
         match tasks.join_next().await? {
             Ok(Ok(())) => {}

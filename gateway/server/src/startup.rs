@@ -10,8 +10,9 @@ use tokio::sync::watch;
 
 use crate::auth::{AuthSettings, Logins};
 use crate::config::{AuthSection, Backend, Config, ConfigError, Origins};
+use crate::definitions::Definitions;
 use crate::engines::{self, PreparedEngine};
-use crate::exit::FatalError;
+use crate::exit::{Exit, FatalError};
 use crate::files::OpenFileLimit;
 use crate::http::Policy;
 use crate::link::{LinkCredentials, Links};
@@ -20,7 +21,7 @@ use crate::listeners::{
     effective, plan,
 };
 use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity};
-use crate::shutdown::{ShardTasks, Shutdown, blocking};
+use crate::shutdown::{ShardTasks, Shutdown, blocking, next_error, signalled};
 use crate::storage::Surplus;
 use crate::{cluster, listeners, storage};
 
@@ -46,6 +47,7 @@ pub(crate) struct Setup {
     policy: Policy,
     credentials: Option<LinkCredentials>,
     store: Option<Arc<dyn ShardStore>>,
+    definitions: Option<Definitions>,
 }
 
 impl Setup {
@@ -70,6 +72,7 @@ impl Setup {
                 .map_err(FatalError::usage)?,
             engines: engines::prepare(&config, &adaptors, origins).map_err(FatalError::usage)?,
             warnings: [origins.warnings(&config), Policy::warnings(&config)].concat(),
+            definitions: Definitions::read(&config)?,
             config,
             planned,
             tls,
@@ -159,7 +162,9 @@ async fn start_node(
     cancelled: watch::Receiver<bool>,
     exclusive: &mut ExclusiveShards,
 ) -> Result<Shutdown, FatalError> {
-    let Setup { config, planned, tls, adaptors, engines, users, policy, credentials, store, .. } = setup;
+    let Setup {
+        config, planned, tls, adaptors, engines, users, policy, credentials, store, definitions, ..
+    } = setup;
     // A shared store is opened after binding, because a claim contains the cluster listener's address.
     let is_shared = config.storage.backend == Backend::JetStream;
     if !is_shared {
@@ -224,7 +229,7 @@ async fn start_node(
     tracing::info!(connections_max, subscribers_max, "connection limits");
     let tasks = &mut shutdown.tasks;
     let started = if is_shared {
-        cluster::start(&node, tasks, cancelled).await
+        cluster::start(&node, tasks, cancelled.clone()).await
     } else {
         exclusive.start(&node, tasks).await
     };
@@ -232,8 +237,38 @@ async fn start_node(
         shutdown.stop_now().await;
         return Err(error);
     }
-    for (listener, sockets) in node.listeners.iter().zip(sockets) {
+    // The import may need the other nodes, but no client may see the server without its users and queues.
+    let (links, clients): (Vec<_>, Vec<_>) = node
+        .listeners
+        .iter()
+        .zip(sockets)
+        .partition(|(listener, _)| matches!(listener.plan.kind, ListenerKind::Cluster));
+    for (listener, sockets) in links {
+        listeners::start(&node, listener, sockets, &shutdown.limiter);
+    }
+    if let Some(definitions) = definitions
+        && let Err(error) = import_definitions(definitions, &node, &mut shutdown.tasks, cancelled).await
+    {
+        shutdown.stop_now().await;
+        return Err(error);
+    }
+    for (listener, sockets) in clients {
         listeners::start(&node, listener, sockets, &shutdown.limiter);
     }
     Ok(shutdown)
+}
+
+async fn import_definitions(
+    definitions: Definitions,
+    node: &Arc<Node>,
+    tasks: &mut ShardTasks,
+    mut cancelled: watch::Receiver<bool>,
+) -> Result<(), FatalError> {
+    tokio::select! {
+        result = Box::pin(definitions.import(node)) => result,
+        Some(error) = next_error(tasks) => Err(error),
+        () = signalled(&mut cancelled) => {
+            Err(FatalError { exit: Exit::Success, message: "stopped before the definitions were imported".to_owned() })
+        }
+    }
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::error::{ApiError, ApiResult, no_content};
 use super::request::Call;
+use super::tables::present;
 use crate::headers::ADAPTOR;
 use crate::session::{ChannelStatus, SessionStatus};
 
@@ -109,6 +110,7 @@ impl Client {
             "consumer_count": channel.consumers.len(),
             "prefetch_count": channel.prefetch,
             "messages_unacknowledged": channel.unacked,
+            "messages_unconfirmed": channel.unconfirmed,
             "confirm": channel.confirm,
             "transactional": channel.transactional,
             "connection_details": {"name": self.name, "peer_host": peer_host, "peer_port": peer_port},
@@ -190,27 +192,33 @@ pub(super) async fn consumer_rows(call: &Call, vhost: Option<&Name>) -> ApiResul
         for (channel, consumer) in
             channels.flat_map(|channel| channel.consumers.iter().map(move |c| (channel, c)))
         {
-            channel_of.insert((&connection.vhost, connection.id, consumer.id), channel.number);
+            channel_of.insert(
+                (&connection.vhost, connection.id, consumer.id),
+                (channel.number, consumer.timeout_ms),
+            );
             if let Some((stream, prefetch)) = &consumer.stream {
                 let mut entry = Consumer::default();
                 (entry.vhost, entry.queue) = (connection.vhost.clone(), Some(stream.clone()));
                 (entry.tag, entry.prefetch, entry.active) =
                     (Some(consumer.tag.clone()), Some(*prefetch), true);
-                rows.push(consumer_row(&entry, client.channel_details(channel.number)));
+                rows.push(consumer_row(&entry, client.channel_details(channel.number), consumer.timeout_ms));
             }
         }
     }
     for consumer in consumers.iter().filter(|consumer| consumer.push) {
-        let number = channel_of.get(&(&consumer.vhost, consumer.connection, consumer.id)).copied();
+        let (number, timeout_ms) =
+            channel_of.get(&(&consumer.vhost, consumer.connection, consumer.id)).copied().unwrap_or_default();
         let client = by_id.get(&(&consumer.vhost, consumer.connection));
-        let channel = client.map_or_else(|| json!({}), |client| client.channel_details(number.unwrap_or(0)));
-        rows.push(consumer_row(consumer, channel));
+        let channel = client.map_or_else(|| json!({}), |client| client.channel_details(number));
+        rows.push(consumer_row(consumer, channel, timeout_ms));
     }
     Ok(rows)
 }
 
-fn consumer_row(consumer: &Consumer, channel_details: Value) -> Value {
+fn consumer_row(consumer: &Consumer, channel_details: Value, timeout_ms: u64) -> Value {
     json!({
+        "arguments": present([("x-priority", (consumer.priority != 0).then(|| consumer.priority.into()))]),
+        "consumer_timeout": timeout_ms,
         "consumer_tag": consumer.tag.clone().unwrap_or_else(|| consumer.id.to_string()),
         "queue": {"name": consumer.queue.as_ref().or(consumer.topic.as_ref()), "vhost": consumer.vhost},
         "channel_details": channel_details,

@@ -102,7 +102,10 @@ pub(super) async fn list_operator(call: Call) -> ApiResult {
 }
 
 pub(super) async fn parameters(call: Call) -> ApiResult {
-    call.list(VhostPolicies::gather(&call).await?.iter().flat_map(VhostPolicies::parameters))
+    let is_selected = |row: &Value| call.parameter("component").is_none_or(|name| row["component"] == name);
+    call.list(
+        VhostPolicies::gather(&call).await?.iter().flat_map(VhostPolicies::parameters).filter(is_selected),
+    )
 }
 
 /// Returns the kind and the name of the policy in the path.

@@ -199,6 +199,15 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
         "operator_policy": queue.operator_policy,
         "effective_policy_definition": queue.effective_policy,
     });
+    if kind == QueueType::Quorum {
+        let limits = [
+            queue.delivery_limit.map(u64::from),
+            row["effective_policy_definition"]["delivery-limit"].as_u64(),
+        ];
+        row["delivery_limit"] =
+            limits.into_iter().flatten().min().map_or_else(|| "unlimited".into(), Value::from);
+        write_members(&mut row, &queue.node);
+    }
     row["message_stats"] = message_stats(queue.counts, queue.rates);
     Depth::of_queue(queue).write(&mut row, sample_time(call));
     if queue.idle_ms >= IDLE_MS_MIN {
@@ -235,9 +244,15 @@ fn stream_row(call: &Call, topic: &Topic) -> Value {
         "operator_policy": topic.operator_policy,
         "effective_policy_definition": topic.effective_policy,
     });
+    write_members(&mut row, &topic.node);
     row["message_stats"] = message_stats(topic.counts, topic.rates);
     Depth::of_stream(topic).write(&mut row, sample_time(call));
     row
+}
+
+/// Describes the replicas of a quorum queue or a stream. Its shard's owner is the only one that serves it.
+fn write_members(row: &mut Value, node: &str) {
+    (row["leader"], row["members"], row["online"]) = (json!(node), json!([node]), json!([node]));
 }
 
 /// Returns the current time if the client asks for the history of depths.

@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::error::{ApiError, ApiResult, json_response};
 use super::fields::parse_object;
 use super::listing::{self, Columns};
+use super::multipart;
 use super::routes::Parameters;
 use crate::codec::MethodId;
 use crate::failure::as_queue;
@@ -145,6 +146,13 @@ impl Call {
 
     pub(super) fn json(&self) -> ApiResult<Value> {
         Ok(parse_object(self.body.as_ref().map_or(&[][..], |body| body.bytes()))?)
+    }
+
+    /// Like `json`, but also accepts a form with the field `file`.
+    pub(super) fn uploaded_json(&self) -> ApiResult<Value> {
+        let body = self.body.as_ref().map_or(&[][..], |body| body.bytes());
+        let content_type = self.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        Ok(parse_object(multipart::field(content_type.unwrap_or_default(), body, "file")?.unwrap_or(body))?)
     }
 
     /// Returns the name of the node that serves this request.

@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 
 use super::error::{ApiError, ApiResult};
 use super::request::Call;
-use super::{bindings, connections, definitions, exchanges, limits, messages};
+use super::{bindings, connections, definitions, exchanges, features, limits, messages};
 use super::{policies, queues, server, users, vhosts};
 
 pub(super) struct Route {
@@ -34,6 +34,7 @@ macro_rules! routes {
 
 const ROUTES: &[Route] = routes! {
     GET "overview" Viewer server::overview;
+    GET "version" Viewer server::version;
     GET "whoami" Viewer users::whoami;
     GET "cluster-name" Viewer server::cluster_name;
     PUT "cluster-name" Administrator server::set_cluster_name;
@@ -44,8 +45,19 @@ const ROUTES: &[Route] = routes! {
     GET "health/checks/virtual-hosts" Viewer server::check_vhosts;
     GET "health/checks/port-listener/{port}" Viewer server::check_port;
     GET "health/checks/protocol-listener/{protocol}" Viewer server::check_protocol;
+    GET "health/checks/is-in-service" Viewer server::check_service;
+    GET "health/checks/ready-to-serve-clients" Viewer server::check_service;
+    GET "health/checks/node-is-quorum-critical" Viewer server::check_quorum;
     GET "healthchecks/node" Viewer server::check_local_alarms;
     GET "aliveness-test/{vhost}" Viewer server::check_aliveness;
+
+    GET "feature-flags" Viewer features::flags;
+    PUT "feature-flags/{flag}/enable" Administrator features::enable_flag;
+    GET "deprecated-features" Viewer features::deprecated;
+    GET "deprecated-features/used" Viewer features::deprecated;
+    GET "global-parameters" Viewer features::global_parameters;
+    GET "global-parameters/{parameter}" Viewer features::global_parameters;
+    PUT "global-parameters/{parameter}" Administrator features::put_global_parameter;
 
     GET "vhosts" Viewer vhosts::list;
     GET "vhosts/{vhost}" Viewer vhosts::get;
@@ -57,6 +69,8 @@ const ROUTES: &[Route] = routes! {
     GET "vhosts/{vhost}/channels" Viewer connections::channels;
 
     GET "users" Administrator users::list;
+    GET "users/without-permissions" Administrator users::without_permissions;
+    POST "users/bulk-delete" Administrator users::delete_many;
     GET "users/{user}" Administrator users::get;
     PUT "users/{user}" Administrator users::put;
     DELETE "users/{user}" Administrator users::delete;
@@ -82,6 +96,7 @@ const ROUTES: &[Route] = routes! {
     GET "exchanges/{vhost}/{exchange}/bindings/destination" Viewer bindings::list;
 
     GET "queues" Viewer queues::list;
+    GET "queues/detailed" Viewer queues::list;
     GET "queues/{vhost}" Viewer queues::list;
     GET "queues/{vhost}/{queue}" Viewer queues::get;
     PUT "queues/{vhost}/{queue}" Operator queues::put;
@@ -112,6 +127,8 @@ const ROUTES: &[Route] = routes! {
     PUT "operator-policies/{vhost}/{operator_policy}" Administrator policies::put;
     DELETE "operator-policies/{vhost}/{operator_policy}" Administrator policies::delete;
     GET "parameters" Viewer policies::parameters;
+    GET "parameters/{component}" Viewer policies::parameters;
+    GET "parameters/{component}/{vhost}" Viewer policies::parameters;
 
     GET "vhost-limits" Viewer limits::of_vhosts;
     GET "vhost-limits/{vhost}" Viewer limits::of_vhosts;

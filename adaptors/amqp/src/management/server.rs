@@ -1,10 +1,11 @@
 //! The overview, the cluster name, nodes and health checks.
 
 use axum::http::StatusCode;
-use framegate_broker::{Query, Request};
+use framegate_broker::{Query, QueueType, Request};
 use framegate_management::identity::{Change, Directory};
-use framegate_management::{Alarm, Node, Role};
-use serde_json::{Value, json};
+use framegate_management::{Alarm, Error, Management, Node, Role, ShardCall, ShardService};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::LISTENER;
 use super::connections::{Client, split};
@@ -16,6 +17,9 @@ use super::tables::present;
 use crate::session::VERSION;
 
 pub(super) const PRODUCT: &str = "framegate";
+const NO_ERLANG: &str = "none";
+const NO_LISTENER: &str = "No active listener";
+const RATES_MODE: &str = "basic";
 const EXCHANGE_TYPES: [&str; 6] =
     ["direct", "fanout", "headers", "topic", "x-consistent-hash", "x-delayed-message"];
 
@@ -38,7 +42,16 @@ pub(super) async fn overview(call: Call) -> ApiResult {
         "management_version": VERSION,
         "product_name": PRODUCT,
         "product_version": env!("CARGO_PKG_VERSION"),
-        "erlang_version": "none",
+        "erlang_version": NO_ERLANG,
+        "erlang_full_version": NO_ERLANG,
+        "rates_mode": RATES_MODE,
+        "disable_stats": false,
+        // Statistics are read on demand, so no events wait for a database.
+        "statistics_db_event_queue": 0,
+        "churn_rates": churn(caller.management()).await,
+        "default_queue_type": QueueType::default().as_str(),
+        "cluster_tags": {},
+        "node_tags": {},
         "cluster_name": name_of_cluster(&*call.directory()?),
         "node": call.node(),
         "object_totals": {
@@ -54,6 +67,52 @@ pub(super) async fn overview(call: Call) -> ApiResult {
     });
     depth.write(&mut overview["queue_totals"], None);
     call.object(overview)
+}
+
+/// Sums up the counters of the shards that answer. One of release 0.1.1 does not.
+async fn churn(management: &Management) -> Map<String, Value> {
+    const NAMES: [&str; 7] = [
+        "connection_created",
+        "connection_closed",
+        "channel_created",
+        "channel_closed",
+        "queue_declared",
+        "queue_created",
+        "queue_deleted",
+    ];
+    let mut totals = [0; NAMES.len()];
+    for shard in 0..management.shards().count() {
+        let counts = management.shards().call(shard, ReadChurn {}).await.unwrap_or_default();
+        totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+    }
+    NAMES.into_iter().zip(totals).map(|(name, total): (_, u64)| (name.to_owned(), total.into())).collect()
+}
+
+#[derive(Serialize, Deserialize)]
+struct ReadChurn {}
+
+inventory::submit! { ShardService::of::<ReadChurn>() }
+
+impl ShardCall for ReadChurn {
+    const NAME: &'static str = "amqp.churn";
+    type Output = Vec<u64>;
+
+    async fn run(self, shard: Management) -> Result<Vec<u64>, Error> {
+        let churn = shard.broker().churn();
+        Ok(vec![
+            churn.connections_opened,
+            churn.connections_closed,
+            churn.channels_opened,
+            churn.channels_closed,
+            churn.queues_declared,
+            churn.queues_created,
+            churn.queues_deleted,
+        ])
+    }
+}
+
+pub(super) async fn version(_: Call) -> ApiResult {
+    Ok(json_response(StatusCode::OK, &json!(VERSION)))
 }
 
 /// Lists the listeners of this node, under RabbitMQ's protocol names where it has one.
@@ -98,6 +157,14 @@ fn node_row(node: &Node) -> Value {
         ("name", Some(json!(node.name))),
         ("type", Some(json!("disc"))),
         ("running", Some(json!(true))),
+        // There is no maintenance mode.
+        ("being_drained", Some(json!(false))),
+        ("rates_mode", Some(json!(RATES_MODE))),
+        ("rabbitmq_version", Some(json!(VERSION))),
+        ("erlang_version", Some(json!(NO_ERLANG))),
+        ("erlang_full_version", Some(json!(NO_ERLANG))),
+        ("enabled_plugins", Some(json!([]))),
+        ("applications", Some(json!([]))),
         ("uptime", Some(json!(node.uptime_ms))),
         ("partitions", Some(json!([]))),
         ("mem_used", node.memory_bytes.map(Value::from)),
@@ -114,22 +181,45 @@ fn node_row(node: &Node) -> Value {
 
 /// Responds to a health check, which fails with 503 if there is a reason.
 fn health(failure: Option<String>) -> ApiResult {
-    Ok(match failure {
-        None => json_response(StatusCode::OK, &json!({"status": "ok"})),
-        Some(reason) => {
-            json_response(StatusCode::SERVICE_UNAVAILABLE, &json!({"status": "failed", "reason": reason}))
-        }
-    })
+    health_with(failure, json!({}))
+}
+
+/// Like `health`, with further members.
+fn health_with(failure: Option<String>, mut body: Value) -> ApiResult {
+    let status = if failure.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    body["status"] = if failure.is_some() { "failed" } else { "ok" }.into();
+    if let Some(reason) = failure {
+        body["reason"] = reason.into();
+    }
+    Ok(json_response(status, &body))
 }
 
 async fn check(call: &Call, is_relevant: impl Fn(&Alarm) -> bool) -> ApiResult {
-    let alarms = match call.caller.alarms().await {
+    let mut alarms = match call.caller.alarms().await {
         Ok(alarms) => alarms,
-        Err(error) => return health(Some(error.to_string())),
+        Err(error) => return health_with(Some(error.to_string()), json!({"alarms": []})),
     };
-    let describe = |alarm: Alarm| format!("shard {}: {}", alarm.shard, alarm.description);
-    let reasons: Vec<_> = alarms.into_iter().filter(is_relevant).map(describe).collect();
-    health((!reasons.is_empty()).then(|| reasons.join("; ")))
+    alarms.retain(is_relevant);
+    if alarms.is_empty() {
+        return health(None);
+    }
+    let reasons: Vec<_> =
+        alarms.iter().map(|alarm| format!("shard {}: {}", alarm.shard, alarm.description)).collect();
+    let rows = alarms.iter().map(|alarm| {
+        let resource = if alarm.kind.starts_with("disk_") { "disk" } else { &alarm.kind };
+        json!({"node": alarm.node, "resource": resource})
+    });
+    health_with(Some(reasons.join("; ")), json!({"alarms": rows.collect::<Value>()}))
+}
+
+pub(super) async fn check_service(call: Call) -> ApiResult {
+    let is_stopping = *call.context.stopping.borrow();
+    health(is_stopping.then(|| "the server is shutting down".to_owned()))
+}
+
+/// The replicas of a cluster are in NATS, so no gateway is part of a quorum.
+pub(super) async fn check_quorum(_: Call) -> ApiResult {
+    health(None)
 }
 
 pub(super) async fn check_alarms(call: Call) -> ApiResult {
@@ -147,22 +237,28 @@ pub(super) async fn check_vhosts(call: Call) -> ApiResult {
 pub(super) async fn check_port(call: Call) -> ApiResult {
     let text = call.required("port")?;
     let port: u16 = text.parse().map_err(|_| format!("invalid port '{text:.40}': expected 0 to 65535"))?;
-    check_listener(&call, |listener| listener["port"] == port)
+    let ports: Vec<_> = listeners(&call).iter().map(|listener| listener["port"].clone()).collect();
+    if ports.contains(&json!(port)) {
+        return health_with(None, json!({"port": port}));
+    }
+    health_with(Some(NO_LISTENER.to_owned()), json!({"missing": port, "ports": ports}))
 }
 
+/// Checks each of the protocols, which are separated by commas.
 pub(super) async fn check_protocol(call: Call) -> ApiResult {
-    let name = call.required("protocol")?.to_ascii_lowercase();
-    let protocol = match name.as_str() {
+    let names = call.required("protocol")?.to_ascii_lowercase();
+    let active: Vec<_> = listeners(&call).iter().map(|listener| listener["protocol"].clone()).collect();
+    let wanted = names.split(',').map(|name| match name {
         "amqp091" | "amqp0-9-1" | "amqp0.9.1" => "amqp",
         "amqps" | "amqp091s" => "amqp/ssl",
         "management" => "http",
         other => other,
-    };
-    check_listener(&call, |listener| listener["protocol"] == protocol)
-}
-
-fn check_listener(call: &Call, is_match: impl Fn(&Value) -> bool) -> ApiResult {
-    health((!listeners(call).iter().any(is_match)).then(|| "No active listener".to_owned()))
+    });
+    let missing: Vec<_> = wanted.filter(|name| active.iter().all(|protocol| protocol != name)).collect();
+    if missing.is_empty() {
+        return health_with(None, json!({"protocols": active}));
+    }
+    health_with(Some(NO_LISTENER.to_owned()), json!({"missing": missing, "protocols": active}))
 }
 
 /// Checks that the vhost's shard answers a request and accepts publishes.

@@ -1,5 +1,7 @@
 //! Users, permissions and topic permissions.
 
+use std::collections::HashSet;
+
 use framegate_management::identity::{
     Change, Directory, Password, PasswordHash, Permission, TopicPermission, User,
 };
@@ -38,6 +40,25 @@ pub(super) async fn put(call: Call) -> ApiResult {
 pub(super) async fn delete(call: Call) -> ApiResult {
     let name = call.required("user")?;
     call.change(vec![Change::DeleteUser { name: name.to_owned() }]).await?;
+    no_content()
+}
+
+pub(super) async fn without_permissions(call: Call) -> ApiResult {
+    call.list(call.directory()?.users().filter(|user| user.permissions.is_empty()).map(user_row))
+}
+
+/// Deletes all the users or none. Names that do not exist are skipped.
+pub(super) async fn delete_many(call: Call) -> ApiResult {
+    let (body, directory) = (call.json()?, call.directory()?);
+    let names = body["users"]
+        .as_array()
+        .and_then(|names| names.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+    let names: HashSet<_> = names
+        .ok_or_else(|| ApiError::bad_request("invalid users: expected an array of strings"))?
+        .into_iter()
+        .collect();
+    let users = directory.users().filter(|user| names.contains(user.name.as_str()));
+    call.change(users.map(|user| Change::DeleteUser { name: user.name.clone() }).collect()).await?;
     no_content()
 }
 

@@ -31,6 +31,11 @@ impl AckTimeouts {
         self.overrides.entry(consumer).or_insert(timeout);
     }
 
+    /// Returns a consumer's own timeout.
+    pub(super) fn get(&self, consumer: ConsumerId) -> Option<Duration> {
+        self.overrides.get(&consumer).copied()
+    }
+
     /// The check interval that the consumers' own timeouts need.
     pub(super) fn interval(&self) -> Duration {
         self.overrides.values().copied().map(check_interval).min().unwrap_or(ACK_CHECK_MAX)

@@ -69,7 +69,7 @@ pub(super) struct Channel {
     pub(super) content: Option<Content>,
     pub(super) pending: VecDeque<Pending>,
     pub(super) unacked: Unacked,
-    ack_timeouts: AckTimeouts,
+    pub(super) ack_timeouts: AckTimeouts,
     pub(super) consumers: Vec<ConsumerId>,
     /// The prefetch limit of new consumers. Zero means unlimited.
     pub(super) prefetch: u16,

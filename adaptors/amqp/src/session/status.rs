@@ -1,11 +1,13 @@
 //! Describes a session to the connection registry: its client properties, channels and consumers.
 
+use std::collections::HashMap;
+
 use framegate_adaptor_api::connections::ConnectionDetails;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::channel::{Channel, Mode, Phase};
-use super::connection::ConnectionState;
+use super::connection::split_id;
 use super::{AmqpSession, State};
 use crate::codec::{Table, Value};
 use crate::json;
@@ -28,6 +30,8 @@ pub(crate) struct ChannelStatus {
     pub(crate) number: u16,
     pub(crate) prefetch: u16,
     pub(crate) unacked: usize,
+    #[serde(default)]
+    pub(crate) unconfirmed: usize,
     pub(crate) confirm: bool,
     pub(crate) transactional: bool,
     pub(crate) consumers: Vec<ConsumerStatus>,
@@ -38,6 +42,9 @@ pub(crate) struct ChannelStatus {
 pub(crate) struct ConsumerStatus {
     pub(crate) id: u32,
     pub(crate) tag: String,
+    /// The acknowledgement timeout, or 0 for none.
+    #[serde(default)]
+    pub(crate) timeout_ms: u64,
     /// The name and the prefetch limit, if it consumes a stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stream: Option<(String, u32)>,
@@ -58,29 +65,41 @@ pub(super) fn describe(session: &AmqpSession, details: &mut ConnectionDetails) {
         State::Open if session.blocked => "blocking",
         ref state => state.name(),
     };
+    let mut unconfirmed = HashMap::<u16, usize>::new();
+    for id in &connection.unconfirmed {
+        *unconfirmed.entry(split_id(*id).0).or_default() += 1;
+    }
     let channels = session.dispatcher.channels().filter(|channel| channel.phase == Phase::Open);
     let status = SessionStatus {
         state: state.to_owned(),
         heartbeat_s: session.heartbeat_s,
         frame_max: connection.frame_max,
         channel_max: connection.channel_max,
-        channels: channels.map(|channel| describe_channel(channel, connection)).collect(),
+        channels: channels.map(|channel| describe_channel(channel, session, &unconfirmed)).collect(),
     };
     if let Ok(Json::Object(status)) = serde_json::to_value(status) {
         details.protocol = status;
     }
 }
 
-fn describe_channel(channel: &Channel, connection: &ConnectionState) -> ChannelStatus {
+fn describe_channel(
+    channel: &Channel,
+    session: &AmqpSession,
+    unconfirmed: &HashMap<u16, usize>,
+) -> ChannelStatus {
+    let connection = &session.dispatcher.connection;
     let consumers = channel.consumers.iter().filter_map(|id| {
         let consumer = connection.consumers.get(id)?;
         let stream = consumer.stream.as_ref().map(|stream| (stream.name.to_string(), stream.prefetch));
-        Some(ConsumerStatus { id: id.0, tag: consumer.tag.to_string(), stream })
+        let timeout = channel.ack_timeouts.get(*id).unwrap_or(session.settings.ack_timeout);
+        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        Some(ConsumerStatus { id: id.0, tag: consumer.tag.to_string(), timeout_ms, stream })
     });
     ChannelStatus {
         number: channel.number,
         prefetch: channel.prefetch,
         unacked: channel.unacked.len(),
+        unconfirmed: unconfirmed.get(&channel.number).copied().unwrap_or(0),
         confirm: matches!(channel.mode, Mode::Confirm { .. }),
         transactional: matches!(channel.mode, Mode::Tx(_)),
         consumers: consumers.collect(),

@@ -103,6 +103,7 @@ fn the_example_shows_defaults_and_every_key() {
         &mut nats.certificate_file,
         &mut nats.key_file,
         &mut cluster.secret_file,
+        &mut config.definitions.path,
     ] {
         assert!(file.take().is_some());
     }

@@ -31,6 +31,8 @@ const JETSTREAM_SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
 pub(crate) struct Flags {
     /// `--data-dir`
     pub(crate) data_dir: Option<PathBuf>,
+    /// `--definitions`
+    pub(crate) definitions: Option<PathBuf>,
     /// `--listen NAME=ADDR`
     pub(crate) listen: Vec<(String, String)>,
     /// `--allow-anonymous`
@@ -261,6 +263,9 @@ fn apply_flags(table: &mut Table, origins: &mut Origins, flags: &Flags) {
     };
     if let Some(dir) = &flags.data_dir {
         flag(&["data_dir"], Value::String(dir.display().to_string()), "--data-dir");
+    }
+    if let Some(path) = &flags.definitions {
+        flag(&["definitions", "path"], Value::String(path.display().to_string()), "--definitions");
     }
     for (name, addr) in &flags.listen {
         flag(&["listeners", name, "addr"], Value::String(addr.clone()), "--listen");

@@ -37,6 +37,8 @@ pub(crate) struct Config {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) engines: BTreeMap<String, EngineSection>,
     pub(crate) conversion: ConversionSection,
+    pub(crate) definitions: DefinitionsSection,
+    pub(crate) metrics: MetricsSection,
     pub(crate) limits: LimitsSection,
     pub(crate) http: HttpSection,
     pub(crate) log: LogSection,
@@ -60,6 +62,8 @@ impl Default for Config {
             cluster: ClusterSection::default(),
             engines: BTreeMap::new(),
             conversion: ConversionSection::default(),
+            definitions: DefinitionsSection::default(),
+            metrics: MetricsSection::default(),
             limits: LimitsSection::default(),
             http: HttpSection::default(),
             log: LogSection::default(),
@@ -144,6 +148,24 @@ impl Config {
 pub(crate) struct ConversionSection {
     /// Delivers MessagePack and untyped payloads to other protocols as JSON where possible.
     pub(crate) prefer_json: bool,
+}
+
+/// `[definitions]`: the users, vhosts and topology that are imported at startup.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct DefinitionsSection {
+    /// A file in RabbitMQ's format, or a directory of such files.
+    pub(crate) path: Option<PathBuf>,
+    /// Skips the import if the last one had the same files.
+    pub(crate) skip_if_unchanged: bool,
+}
+
+/// `[metrics]`: what `/metrics` reports.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct MetricsSection {
+    /// Adds the names and paths of RabbitMQ's Prometheus plugin.
+    pub(crate) rabbitmq_names: bool,
 }
 
 /// `[storage]`: which backend, and how it syncs.

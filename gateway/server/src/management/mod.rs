@@ -11,6 +11,7 @@ use framegate_management::{Error, Management, Shards, Transport};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
+pub(crate) use self::status::read as node_status;
 use crate::link::{Purpose, call};
 use crate::node::{LocalShard, Node, Upstream, connect};
 use crate::shutdown::until_signalled;

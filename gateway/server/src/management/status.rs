@@ -5,7 +5,7 @@ use framegate_storage::ShardId;
 
 use crate::node::Node;
 
-pub(super) fn read(node: &Node) -> NodeStatus {
+pub(crate) fn read(node: &Node) -> NodeStatus {
     let mut status = NodeStatus::new(&node.name);
     status.uptime_ms = u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX);
     status.listeners = node.addresses.iter().map(|(name, addr)| Listener::new(name, addr)).collect();

@@ -7,17 +7,18 @@ mod engines;
 mod node;
 mod objects;
 mod process;
+mod rabbitmq;
 mod sampler;
 mod samples;
 
 use std::fmt;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::{Authenticator, Credentials, credentials_of, problem, task};
 use framegate_broker::Principal;
@@ -27,6 +28,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
 use self::objects::Selection;
+use self::rabbitmq::{Endpoint, RabbitScrape};
 use self::sampler::{Sampler, ShardStatistics};
 use self::samples::Samples;
 use crate::node::Node;
@@ -49,13 +51,19 @@ struct Exporter {
 
 /// Returns the route `/metrics`, which reports this node and the shards that it owns.
 pub(crate) fn routes(node: &Arc<Node>, authenticator: Arc<dyn Authenticator>) -> Router {
+    let mut router = Router::new().route("/metrics", get(scrape).layer(Extension(Endpoint::Aggregated)));
+    if node.config.metrics.rabbitmq_names {
+        router = router
+            .route("/metrics/per-object", get(scrape).layer(Extension(Endpoint::PerObject)))
+            .route("/metrics/detailed", get(scrape).layer(Extension(Endpoint::Detailed)));
+    }
     let (node, encoders) = (Arc::clone(node), Arc::new(Semaphore::new(ENCODERS_MAX)));
-    let exporter = Exporter { node, authenticator, sampler: Sampler::default(), encoders };
-    Router::new().route("/metrics", get(scrape)).with_state(Arc::new(exporter))
+    router.with_state(Arc::new(Exporter { node, authenticator, sampler: Sampler::default(), encoders }))
 }
 
 async fn scrape(
     State(exporter): State<Arc<Exporter>>,
+    Extension(endpoint): Extension<Endpoint>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Response {
@@ -74,7 +82,7 @@ async fn scrape(
     // Encoding thousands of queues takes milliseconds, which would delay this thread's connections.
     let encoded = task::run_blocking(move || {
         let _permit = permit;
-        scrape.into_text()
+        scrape.into_text(endpoint)
     });
     match encoded.await {
         Ok(Ok(text)) => ([(header::CONTENT_TYPE, CONTENT_TYPE), (header::CACHE_CONTROL, "no-store")], text)
@@ -107,6 +115,7 @@ impl Exporter {
 }
 
 /// What one scrape reports.
+#[derive(Clone)]
 struct Scrape {
     node: Arc<Node>,
     principal: Option<Principal>,
@@ -115,9 +124,15 @@ struct Scrape {
 }
 
 impl Scrape {
-    fn into_text(self) -> Result<String, fmt::Error> {
-        let mut registry = Registry::with_prefix("framegate");
-        registry.register_collector(Box::new(self));
+    fn into_text(self, endpoint: Endpoint) -> Result<String, fmt::Error> {
+        let mut registry = Registry::default();
+        if self.node.config.metrics.rabbitmq_names {
+            let scrape = RabbitScrape(self.clone(), endpoint);
+            registry.sub_registry_with_prefix("rabbitmq").register_collector(Box::new(scrape));
+        }
+        if endpoint == Endpoint::Aggregated {
+            registry.sub_registry_with_prefix("framegate").register_collector(Box::new(self));
+        }
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
         Ok(text)

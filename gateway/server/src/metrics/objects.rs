@@ -14,7 +14,7 @@ use super::sampler::ShardStatistics;
 use super::samples::{Labels, Samples, escape_label};
 
 #[derive(Clone, Copy)]
-enum Type {
+pub(super) enum Type {
     Gauge,
     Counter,
     /// A gauge that is read in milliseconds and exported in seconds.
@@ -22,7 +22,7 @@ enum Type {
 }
 
 /// The name, type and help text of a metric, and the function that reads it from an object.
-type Family<T> = (&'static str, Type, &'static str, fn(&T) -> u64);
+pub(super) type Family<T> = (&'static str, Type, &'static str, fn(&T) -> u64);
 
 const QUEUE_FAMILIES: &[Family<QueueStats>] = &[
     ("queue_messages_ready", Type::Gauge, "Messages that wait for a consumer", |q| q.ready),
@@ -172,6 +172,15 @@ impl<'a> Selection<'a> {
         self.queues.encode(QUEUE_FAMILIES, encoder)?;
         self.topics.encode(TOPIC_FAMILIES, encoder)?;
         self.groups.encode(GROUP_FAMILIES, encoder)
+    }
+
+    /// Encodes the queues alone, under other names.
+    pub(super) fn encode_queues(
+        &self,
+        families: &[Family<QueueStats>],
+        encoder: &mut DescriptorEncoder<'_>,
+    ) -> fmt::Result {
+        self.queues.encode(families, encoder)
     }
 }
 

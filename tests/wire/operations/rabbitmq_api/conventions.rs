@@ -84,9 +84,10 @@ fn health_checks_and_nodes_describe_the_server() {
     let server = Server::start();
     let address = server.0.address("amqp");
     let port = format!("health/checks/port-listener/{}", address.rsplit(':').next().expect("a port"));
-    for path in ["health/checks/alarms", "healthchecks/node", "aliveness-test/billing", &port] {
+    for path in ["health/checks/alarms", "healthchecks/node", "aliveness-test/billing"] {
         assert_eq!(server.get(path), json!({"status": "ok"}), "{path}");
     }
+    assert_eq!(server.get(&port)["status"], "ok");
     assert_eq!(server.expect(503, "GET health/checks/port-listener/1", Value::Null)["status"], "failed");
     let name = server.get("overview")["node"].clone();
     assert_eq!(column(&server.get("nodes"), "name"), std::slice::from_ref(&name));

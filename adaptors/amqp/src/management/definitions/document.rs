@@ -8,6 +8,7 @@ use framegate_management::identity::{Change, Directory, GUEST, Source};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::files::origin;
 use crate::management::fields::Fields;
 use crate::management::limits::{MAX_CONNECTIONS, MAX_QUEUES, set_user_limit};
 use crate::management::policies::{OPERATOR_POLICY, VHOST_LIMITS};
@@ -157,8 +158,10 @@ impl<'a> Document<'a> {
         for (index, entry) in entries.iter().enumerate() {
             let result =
                 if entry.is_object() { read(self, Fields(entry)) } else { Err("expected an object".into()) };
-            result
-                .unwrap_or_else(|error| self.findings.errors.push(format_args!("{name}[{index}]: {error}")));
+            result.unwrap_or_else(|error| match origin(entry) {
+                Some(origin) => self.findings.errors.push(format_args!("{origin}: {error}")),
+                None => self.findings.errors.push(format_args!("{name}[{index}]: {error}")),
+            });
             self.count(name);
         }
     }

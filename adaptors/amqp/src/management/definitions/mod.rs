@@ -6,6 +6,7 @@
 mod admin;
 mod document;
 mod export;
+mod files;
 mod import;
 mod topology;
 
@@ -24,7 +25,7 @@ pub(super) async fn get(call: Call) -> ApiResult {
 }
 
 pub(super) async fn post(call: Call) -> ApiResult {
-    import::import(&call.caller, call.scope()?.as_ref(), &call.json()?, false).await?;
+    import::import(&call.caller, call.scope()?.as_ref(), &call.uploaded_json()?, false).await?;
     no_content()
 }
 

@@ -14,6 +14,7 @@ use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::document::{Findings, VhostEntries};
+use super::files::origin;
 use super::{Objects, RESERVED_PREFIX, unrestricted};
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
@@ -195,7 +196,8 @@ impl<'a> Planner<'a> {
                 .drain(..)
                 .for_each(|note| self.findings.warnings.push(format_args!("{}: {note}", subject())));
             if let Err(error) = result {
-                self.findings.errors.push(format_args!("{}: {error}", subject()));
+                let origin = origin(entry).map(|origin| format!("{origin}: ")).unwrap_or_default();
+                self.findings.errors.push(format_args!("{origin}{}: {error}", subject()));
             }
         }
     }

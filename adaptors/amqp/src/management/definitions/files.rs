@@ -1,0 +1,61 @@
+//! Imports the files that the server reads at startup, as one document.
+
+use framegate_management::{Caller, DefinitionsImporter, Error};
+use serde_json::{Map, Value};
+
+use super::import::import;
+
+/// The member with which an entry of the merged document names its file and position.
+const ORIGIN: &str = "framegate_origin";
+const SECTIONS: [&str; 10] = [
+    "vhosts",
+    "users",
+    "permissions",
+    "topic_permissions",
+    "global_parameters",
+    "parameters",
+    "policies",
+    "exchanges",
+    "queues",
+    "bindings",
+];
+
+framegate_adaptor_api::submit_bundled! {
+    DefinitionsImporter::new(|caller, files| Box::pin(import_files(caller, files)))
+}
+
+async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
+    import(&caller, None, &merge(files).map_err(Error::invalid)?, false).await.map(drop)
+}
+
+/// Concatenates the sections, so that files can refer to each other and none is applied if one is invalid.
+fn merge(files: Vec<(String, Value)>) -> Result<Value, String> {
+    let mut merged = Map::new();
+    for (file, content) in files {
+        let Value::Object(sections) = content else { return Err(format!("{file}: expected a JSON object")) };
+        for (section, entries) in sections {
+            let is_known = SECTIONS.contains(&section.as_str());
+            let mut entries = match entries {
+                Value::Array(entries) => entries,
+                other if is_known && !other.is_null() => {
+                    return Err(format!("{file}: invalid {section}: expected an array"));
+                }
+                _ => continue,
+            };
+            for (index, entry) in entries.iter_mut().enumerate().filter(|_| is_known) {
+                let origin = format!("{file}: {section}[{index}]");
+                let members = entry.as_object_mut().ok_or_else(|| format!("{origin}: expected an object"))?;
+                members.insert(ORIGIN.to_owned(), origin.into());
+            }
+            if let Value::Array(all) = merged.entry(section).or_insert_with(|| Value::Array(Vec::new())) {
+                all.append(&mut entries);
+            }
+        }
+    }
+    Ok(merged.into())
+}
+
+/// Returns the file and the position of an entry that was read at startup.
+pub(super) fn origin(entry: &Value) -> Option<&str> {
+    entry.get(ORIGIN)?.as_str()
+}
