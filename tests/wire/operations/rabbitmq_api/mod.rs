@@ -1,9 +1,13 @@
 //! Tests of RabbitMQ's management API.
 
+mod clients;
 mod connections;
 mod conventions;
 mod definitions;
 mod identities;
+mod metrics;
+mod startup;
+mod stomp;
 mod topology;
 
 use base64::Engine as _;
