@@ -125,7 +125,7 @@ fn find_targets(
         return Err(BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() });
     }
     let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
-        shared.headers.read(&publish.frame, visit);
+        shared.headers.read_for_routing(&publish.frame, visit);
     };
     let property = |property| crate::types::headers::property(&publish.frame, property);
     let delayed = publish.delay_ms > 0;

@@ -75,7 +75,7 @@ impl<'a> Graph<'a> {
             keys: std::slice::from_ref(topic),
             headers: &|visit| {
                 if let Some((frame, table)) = message {
-                    table.read(frame, visit);
+                    table.read_for_routing(frame, visit);
                 }
             },
             property: &|property| headers::property(message?.0, property),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::entries::{Entries, Entry};
+use super::literal;
 use super::route::Matches;
 use super::seen::VisitedSet;
 use super::value::{AnyValue, Value};
@@ -34,11 +35,14 @@ enum Mode {
 struct Criteria {
     mode: Mode,
     required: Vec<(Name, Value<'static>)>,
+    is_literal: bool,
 }
 
 impl Criteria {
     /// Parses binding arguments. If a name is repeated, the first occurrence wins.
     fn parse(arguments: &Arguments) -> Result<Self, BrokerError> {
+        let members = literal::criteria(arguments)?;
+        let (is_literal, arguments) = (members.is_some(), members.as_ref().unwrap_or(arguments));
         let (mode, with_x) = match arguments.iter().find(|(name, _)| name == X_MATCH).map(|(_, value)| value)
         {
             None => (Mode::All, false),
@@ -57,16 +61,25 @@ impl Criteria {
         };
         let mut required: Vec<(Name, Value<'static>)> = Vec::new();
         for (name, value) in arguments {
-            let is_criterion = name != X_MATCH && (with_x || !name.starts_with("x-"));
+            let is_criterion = name != X_MATCH && (with_x || is_literal || !name.starts_with("x-"));
             if is_criterion && !required.iter().any(|(key, _)| key == name) {
-                required.push((name.clone(), Value(value.clone())));
+                required.push((
+                    name.clone(),
+                    Value(if is_literal { exact(value.clone()) } else { value.clone() }),
+                ));
             }
         }
-        Ok(Self { mode, required })
+        let mode = if is_literal && required.is_empty() { Mode::All } else { mode };
+        Ok(Self { mode, required, is_literal })
     }
 }
 
-/// Validates the `x-match` argument of a binding.
+/// Replaces null, which an index takes for any value, with bytes that no array or object is encoded as.
+fn exact(value: HeaderValue<'_>) -> HeaderValue<'_> {
+    if matches!(value, HeaderValue::Null) { HeaderValue::Bytes(b"null".as_slice().into()) } else { value }
+}
+
+/// Validates the `x-match` and `x-literal-match` arguments of a binding.
 pub(super) fn check(arguments: &Arguments) -> Result<(), BrokerError> {
     Criteria::parse(arguments).map(drop)
 }
@@ -94,18 +107,55 @@ struct Index {
     present: Entries<IndexedBinding>,
 }
 
-/// Bindings by header name.
+/// The bindings of a headers exchange.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Headers {
-    names: SharedMap<Name, Arc<Index>>,
-    /// `all` bindings without criteria, which match every message.
-    always: Entries,
+    ordinary: Bindings,
+    /// The bindings with [literal] matching, which see the headers in another form.
+    literal: Option<Box<Bindings>>,
 }
 
 impl Headers {
     pub(super) fn bind(&mut self, arguments: &Arguments, entry: Entry) {
         // `check_bind` has validated the arguments. Invalid ones would match nothing.
-        let Ok(Criteria { mode, required }) = Criteria::parse(arguments) else { return };
+        if let Ok(criteria) = Criteria::parse(arguments) {
+            self.table(&criteria).bind(criteria, entry);
+        }
+    }
+
+    pub(super) fn unbind(&mut self, arguments: &Arguments, order: u64) {
+        if let Ok(criteria) = Criteria::parse(arguments) {
+            self.table(&criteria).unbind(criteria, order);
+        }
+    }
+
+    /// Adds the matching entries in arbitrary order. An `any` binding is added once per matching header.
+    pub(super) fn find<'t>(&'t self, headers: &HeaderSource<'_>, matches: &mut Matches<'t>) {
+        self.ordinary.find(headers, matches);
+        let Some(bindings) = &self.literal else { return };
+        let comparable = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
+            headers(&mut |name, value| {
+                literal::visit_header(name, value, &mut |name, value| visit(name, exact(value)));
+            });
+        };
+        bindings.find(&comparable, matches);
+    }
+
+    fn table(&mut self, criteria: &Criteria) -> &mut Bindings {
+        if criteria.is_literal { self.literal.get_or_insert_default() } else { &mut self.ordinary }
+    }
+}
+
+/// Bindings by header name.
+#[derive(Debug, Clone, Default)]
+struct Bindings {
+    names: SharedMap<Name, Arc<Index>>,
+    /// `all` bindings without criteria, which match every message.
+    always: Entries,
+}
+
+impl Bindings {
+    fn bind(&mut self, Criteria { mode, required, .. }: Criteria, entry: Entry) {
         match mode {
             Mode::All if required.is_empty() => self.always.push(entry),
             Mode::All => {
@@ -122,8 +172,7 @@ impl Headers {
         }
     }
 
-    pub(super) fn unbind(&mut self, arguments: &Arguments, order: u64) {
-        let Ok(Criteria { mode, required }) = Criteria::parse(arguments) else { return };
+    fn unbind(&mut self, Criteria { mode, required, .. }: Criteria, order: u64) {
         match mode {
             Mode::All if required.is_empty() => self.always.remove(order),
             // An `all` binding is indexed under only one criterion, but which one is not recorded.
@@ -131,8 +180,7 @@ impl Headers {
         }
     }
 
-    /// Adds the matching entries in arbitrary order. An `any` binding is added once per matching header.
-    pub(super) fn find<'t>(&'t self, headers: &HeaderSource<'_>, matches: &mut Matches<'t>) {
+    fn find<'t>(&'t self, headers: &HeaderSource<'_>, matches: &mut Matches<'t>) {
         matches.entries.extend(self.always.iter());
         if self.names.is_empty() {
             return;

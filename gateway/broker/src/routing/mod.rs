@@ -15,6 +15,7 @@ mod consistent_hash_tests;
 #[cfg(test)]
 mod growth_tests;
 mod headers;
+mod literal;
 #[cfg(feature = "measure")]
 pub mod measure;
 #[cfg(test)]

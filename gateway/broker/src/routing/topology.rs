@@ -12,6 +12,7 @@ use super::direct::Direct;
 use super::entries::Entry;
 use super::fanout::Fanout;
 use super::headers::Headers;
+use super::literal;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
 use crate::shared_map::SharedMap;
@@ -173,6 +174,10 @@ impl Table {
             Self::DefaultExchange => {}
             Self::Direct(direct) => direct.bind(binding.key.clone(), entry),
             Self::Fanout(fanout) => fanout.bind(entry),
+            Self::Topic(trie) if literal::adds_empty_key(binding) => {
+                trie.bind("", entry.clone());
+                trie.bind(&binding.key, entry);
+            }
             Self::Topic(trie) | Self::AmqTopic(trie) => trie.bind(&binding.key, entry),
             Self::Headers(headers) => headers.bind(&binding.arguments, entry),
             Self::ConsistentHash(consistent_hash) => consistent_hash.bind(binding, entry),
@@ -184,6 +189,10 @@ impl Table {
             Self::DefaultExchange => {}
             Self::Direct(direct) => direct.unbind(&binding.key, order),
             Self::Fanout(fanout) => fanout.unbind(order),
+            Self::Topic(trie) if literal::adds_empty_key(binding) => {
+                trie.unbind("", order);
+                trie.unbind(&binding.key, order);
+            }
             Self::Topic(trie) | Self::AmqTopic(trie) => trie.unbind(&binding.key, order),
             Self::Headers(headers) => headers.unbind(&binding.arguments, order),
             Self::ConsistentHash(consistent_hash) => consistent_hash.unbind(&binding.key, order),

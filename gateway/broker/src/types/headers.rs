@@ -9,6 +9,12 @@ use crate::types::definition::{HashProperty, HeaderValue};
 /// An adaptor's function that calls a visitor for each header of a frame.
 pub type HeadersFn = fn(&Frame, &mut dyn FnMut(&str, HeaderValue<'_>));
 
+/// Tells routing that a header is a JSON array or object, and not a string with that text.
+///
+/// A [`HeadersFn`] reports such a header twice: first with this prefix before its name, then as usual.
+/// [`HeaderTable::read`] omits the first.
+pub const JSON_HEADER_PREFIX: &str = "\0json:";
+
 /// Header readers by adaptor name. A frame's private attribute identifies its adaptor.
 #[derive(Debug, Clone, Default)]
 pub struct HeaderTable {
@@ -25,6 +31,15 @@ impl HeaderTable {
     /// Calls `visit` for each header of `frame`. If the frame has no registered adaptor, its extension
     /// attributes are reported as string headers.
     pub fn read(&self, frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+        self.read_for_routing(frame, &mut |name, value| {
+            if !name.starts_with(JSON_HEADER_PREFIX) {
+                visit(name, value);
+            }
+        });
+    }
+
+    /// Like [`Self::read`], but includes the names with [`JSON_HEADER_PREFIX`].
+    pub(crate) fn read_for_routing(&self, frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         if let Some(read) = frame.private().and_then(|(adaptor, _)| self.by_adaptor.get(adaptor)) {
             return read(frame, visit);
         }

@@ -1,10 +1,14 @@
 //! Queue properties: ordering, TTLs, length limits and dead-lettering.
 
-use crate::types::arguments::is_reserved;
 use crate::types::arguments::names::*;
+use crate::types::arguments::{RETAINS_EXHAUSTED, is_reserved};
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
+
+/// The default delivery limit of a queue that retains exhausted messages. It is not stored as a limit, because
+/// release 0.1.1 would discard them.
+pub(crate) const RETAINING_DELIVERY_LIMIT: u32 = 4;
 
 /// How a queue orders messages by priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -114,6 +118,28 @@ impl QueueProperties {
         self.has_argument(QUEUE_TYPE, "quorum")
     }
 
+    /// Makes a new queue retain the messages that exceed its delivery limit, which then defaults to 4.
+    ///
+    /// Such a message is withheld from consumers until a dead-letter target accepts it, and its
+    /// [`Death::count`](crate::Death::count) counts its deliveries. A dead-letter queue, reached through the default
+    /// exchange, must exist at the declaration, and does not receive rejected messages.
+    pub fn retain_exhausted(&mut self) {
+        self.set_argument(RETAINS_EXHAUSTED, String::new());
+    }
+
+    /// Returns the delivery limit, or the default of a queue that [retains exhausted messages](Self::retain_exhausted).
+    #[must_use]
+    pub fn delivery_limit_or_default(&self) -> Option<u32> {
+        self.delivery_limit.or(self.argument(RETAINS_EXHAUSTED).map(|_| RETAINING_DELIVERY_LIMIT))
+    }
+
+    /// Returns the dead-letter queue that must exist when a queue is created with these properties.
+    pub(crate) fn required_dead_letter_queue(&self) -> Option<&Name> {
+        self.argument(RETAINS_EXHAUSTED)?;
+        self.dead_letter_exchange.as_ref().filter(|exchange| exchange.is_empty())?;
+        self.dead_letter_key.as_ref()
+    }
+
     /// Returns the properties of a queue that stores every message, and delivers it once it is durable.
     pub(crate) fn always_durable() -> Self {
         let arguments = vec![(Name::from_static(QUEUE_TYPE), "quorum".to_owned())];
@@ -212,7 +238,7 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
     compare(MAX_BYTES, current.bytes_max, requested.bytes_max)?;
     compare(OVERFLOW, Some(current.overflow.as_str()), Some(requested.overflow.as_str()))?;
     compare(SINGLE_ACTIVE, Some(current.single_active), Some(requested.single_active))?;
-    if current.delivery_limit != requested.delivery_limit {
+    if current.delivery_limit_or_default() != requested.delivery_limit_or_default() {
         let (current, requested) = (current.sent_arguments(), requested.sent_arguments());
         compare(DELIVERY_LIMIT, current.get(DELIVERY_LIMIT), requested.get(DELIVERY_LIMIT))?;
     }

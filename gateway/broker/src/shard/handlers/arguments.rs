@@ -4,12 +4,12 @@
 
 use framegate_frame::{Frame, Limits};
 
-use super::{Shard, kv};
+use super::{Shard, kv, restrictions};
 use crate::invariant::Invariant as _;
 use crate::shared::{ArgumentRecord, ObjectKind};
 use crate::state::{QueueState, StoredValue};
-use crate::types::arguments::DECLARED;
 use crate::types::arguments::names::{DELIVER, DELIVERY_LIMIT};
+use crate::types::arguments::{DECLARED, RETAINS_EXHAUSTED};
 use crate::types::definition::QueueSpec;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -81,7 +81,9 @@ pub(super) fn remove(shard: &mut Shard, vhost: &Name, kind: ObjectKind, name: &N
 /// Warns once if an accepted redeclaration asks for something that the queue's first protocol has ignored.
 pub(super) fn report_ineffective(shard: &Shard, state: &QueueState, requested: &QueueSpec) {
     let (current, requested) = (&state.spec.properties, &requested.properties);
-    let argument = if requested.delivery_limit.is_some() && current.delivery_limit.is_none() {
+    let is_unlimited =
+        || current.delivery_limit.is_none() && !restrictions::applies(shard, state.id, RETAINS_EXHAUSTED);
+    let argument = if requested.delivery_limit.is_some() && is_unlimited() {
         DELIVERY_LIMIT
     } else if requested.deliver_durable && !current.deliver_durable {
         DELIVER
@@ -99,6 +101,9 @@ pub(super) fn declared_spec(shard: &Shard, state: &QueueState) -> QueueSpec {
     let mut spec = state.spec.clone();
     if let Some(json) = shard.ctx.shared.arguments.get(&state.vhost, ObjectKind::Queue, &spec.name) {
         spec.properties.set_argument(DECLARED, json);
+    }
+    if restrictions::applies(shard, state.id, RETAINS_EXHAUSTED) {
+        spec.properties.retain_exhausted();
     }
     spec
 }

@@ -10,13 +10,13 @@ use crate::record::SeqSet;
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
 use crate::shard::queue::{AcceptedTargets, DeadLetter};
-use crate::state::is_group;
-use crate::types::arguments::DEAD_LETTERS_TO_QUEUE;
+use crate::state::{QueueState, is_group};
+use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, RETAINS_EXHAUSTED};
 use crate::types::definition::HeaderValue;
 use crate::types::headers;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::DeathReason;
-use crate::types::properties::{Overflow, QueueProperties};
+use crate::types::properties::{Overflow, QueueProperties, RETAINING_DELIVERY_LIMIT};
 use crate::types::removal::RemovalReason;
 
 /// The error for a dead letter that cannot be routed or stored until its frame is read into memory.
@@ -31,17 +31,31 @@ pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: Deat
         return group::dead_letter(shard, id, seqs, reason);
     }
     let Some(properties) = shard.log.properties(id) else { return };
+    let retains = || restrictions::applies(shard, id, RETAINS_EXHAUSTED);
+    let is_retained = reason == DeathReason::DeliveryLimit && retains();
     if properties.dead_letter_exchange.is_none() {
+        return if is_retained { retain(shard, id, seqs) } else { discard(shard, id, seqs, reason) };
+    }
+    // The declared target of such a queue is only for exhausted messages, but a policy's is for rejected ones too.
+    let declares_target = |state: &QueueState| state.spec.properties.dead_letter_exchange.is_some();
+    if reason == DeathReason::Rejected && shard.log.queue(id).is_some_and(declares_target) && retains() {
         return discard(shard, id, seqs, reason);
     }
     let is_undeliverable = reason == DeathReason::Undeliverable;
-    let at_least_once = properties.dead_letters_at_least_once() && !is_undeliverable;
+    let at_least_once = is_retained || (properties.dead_letters_at_least_once() && !is_undeliverable);
     let now_ms = shard.ctx.now.wall_ms;
     let mut finished = Vec::new();
     for seq in seqs.iter() {
-        let Some(dead_letter) = DeadLetter::stored(id, seq, reason, &shard.log, &shard.bodies, now_ms) else {
+        let Some(mut dead_letter) = DeadLetter::stored(id, seq, reason, &shard.log, &shard.bodies, now_ms)
+        else {
             continue;
         };
+        if is_retained
+            && let Some(slot) = shard.log.queue(id).and_then(|state| state.slots.get(seq.0))
+            && let Some(death) = dead_letter.envelope.deaths.first_mut()
+        {
+            death.count += u64::from(slot.attempts).saturating_sub(1);
+        }
         let mut accepted =
             shard.queues.get(id).filter(|_| at_least_once).map(|queue| queue.accepted_targets(seq));
         match (send(shard, dead_letter, accepted.as_mut()), accepted) {
@@ -70,7 +84,26 @@ pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: Deat
     }
 }
 
-/// Removes messages from a queue that has no dead-letter exchange. Undeliverable ones are requeued instead.
+/// Returns the default delivery limit of a queue that retains exhausted messages, if one of `seqs` exceeds it.
+pub(super) fn default_limit(shard: &Shard, state: &QueueState, seqs: &SeqSet) -> Option<u32> {
+    let exceeds = |seq: Seq| {
+        state.slots.get(seq.0).is_some_and(|slot| u32::from(slot.attempts) > RETAINING_DELIVERY_LIMIT)
+    };
+    // The mark is slower to look up, so it is checked last.
+    (seqs.iter().any(exceeds) && restrictions::applies(shard, state.id, RETAINS_EXHAUSTED))
+        .then_some(RETAINING_DELIVERY_LIMIT)
+}
+
+/// Withholds exhausted messages until a policy gives their queue a dead-letter exchange.
+fn retain(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
+    for seq in seqs.iter() {
+        let accepted = queue.accepted_targets(seq);
+        queue.defer_dead_letter(state, seq, DeathReason::DeliveryLimit, accepted, &mut shard.ctx);
+    }
+}
+
+/// Removes messages that have no dead-letter target. Undeliverable ones are requeued instead.
 fn discard(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: DeathReason) {
     let reason = match reason {
         DeathReason::Rejected => RemovalReason::Rejected,
@@ -127,7 +160,7 @@ fn route(shard: &Shard, dead_letter: &DeadLetter) -> Result<Option<Targets>, Nee
     };
     let visit_headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
         let Some(frame) = frame() else { return };
-        shard.ctx.shared.headers.read(frame, &mut |name, value| {
+        shard.ctx.shared.headers.read_for_routing(frame, &mut |name, value| {
             if !is_death_header(name) {
                 visit(name, value);
             }

@@ -144,6 +144,15 @@ fn declare_queue(
     }
     Name::declared(&spec.name)?;
     spec.properties.check()?;
+    if let Some(target) = spec.properties.required_dead_letter_queue()
+        && shard.topology.current().queue(vhost, target).is_none()
+    {
+        return Err(BrokerError::Invalid {
+            what: "dead-letter queue",
+            value: target.to_string(),
+            reason: "does not exist",
+        });
+    }
     memory::admit_definition(shard, footprint::of_queue(&spec.properties))?;
     create_queue(shard, connection, vhost, spec)
 }

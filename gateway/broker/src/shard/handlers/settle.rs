@@ -148,7 +148,8 @@ fn count_failure<'a>(shard: &mut Shard, queue: QueueId, seqs: &'a SeqSet) -> Cow
     shard.log.record_failed_deliveries(queue, seqs);
     Metrics::add(&shard.ctx.shared.metrics.requeued, seqs.len());
     let Some(state) = shard.log.queue(queue) else { return Cow::Borrowed(seqs) };
-    let Some(limit) = state.properties().delivery_limit else { return Cow::Borrowed(seqs) };
+    let limit = state.properties().delivery_limit.or_else(|| dead_letter::default_limit(shard, state, seqs));
+    let Some(limit) = limit else { return Cow::Borrowed(seqs) };
     let (mut remaining, mut exhausted) = (SeqSet::default(), SeqSet::default());
     for seq in seqs.iter() {
         if state.slots.get(seq.0).is_some_and(|slot| u32::from(slot.attempts) > limit) {

@@ -21,6 +21,8 @@ pub(crate) const DECLARED: &str = "framegate.declared";
 pub(crate) const DEAD_LETTERS_TO_QUEUE: &str = "framegate.dead-letters-to-queue";
 /// Marks a queue whose declarer may not read the topic of the same name.
 pub(crate) const NO_TOPIC_EVENTS: &str = "framegate.no-topic-events";
+/// Marks a queue that [retains exhausted messages](QueueProperties::retain_exhausted).
+pub(crate) const RETAINS_EXHAUSTED: &str = "framegate.retains-exhausted";
 /// Holds the size of arguments that are too large for a record. They can still redeclare an existing queue.
 const OVERSIZED: &str = "framegate.oversized";
 
@@ -28,7 +30,7 @@ type Arguments = Map<String, Value>;
 
 /// Returns whether an entry of `QueueProperties::arguments` belongs to this module.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    [DECLARED, OVERSIZED, DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS].contains(&name)
+    [DECLARED, OVERSIZED, DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, RETAINS_EXHAUSTED].contains(&name)
 }
 
 /// Adds a record to `properties` if they need one, and returns whether they did.
