@@ -62,6 +62,7 @@ mod memory_cap;
 mod message_loss;
 mod messagex;
 mod messagex_sdk;
+mod messagex_sdk_rules;
 mod messagex_streams;
 mod messagex_topics;
 mod openapi;

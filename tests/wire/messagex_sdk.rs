@@ -18,7 +18,7 @@ fn greet(gateway: &Gateway) -> MessageX {
     client
 }
 
-fn log_in(gateway: &Gateway) -> MessageX {
+pub(crate) fn log_in(gateway: &Gateway) -> MessageX {
     let mut client = greet(gateway);
     client.ok("AUTH", json!({"username": "guest", "password": "guest"}));
     client
@@ -29,7 +29,7 @@ fn binding() -> Value {
 }
 
 /// Binds the queue `orders` to the exchange `shop`, and publishes a message for each body.
-fn publish(client: &mut MessageX, bodies: &[Value]) {
+pub(crate) fn publish(client: &mut MessageX, bodies: &[Value]) {
     client.ok("EXCHANGE_DECLARE", json!({"name": "shop", "type": "direct"}));
     client.ok("BIND", binding());
     for body in bodies {
@@ -44,12 +44,13 @@ fn greeting_grants_nothing_where_a_login_is_required() {
     let gateway = Gateway::start_with(Options::default().config(USERS));
     let mut client = greet(&gateway);
     assert_eq!(client.ok("HEARTBEAT", json!({}))["pong"], true);
-    assert_eq!(client.fails("QUEUE_DECLARE", json!({"name": "own-q"})), "UNAUTHORIZED");
-    assert_eq!(client.fails("AUTH", json!({"clientName": "billing"})), "VALIDATION_ERROR");
-    assert_eq!(client.fails("CONNECT", json!({"clientName": ""})), "VALIDATION_ERROR");
-    assert_eq!(client.fails("AUTH", json!({"username": "ann", "password": "wrong"})), "AUTH_FAILED");
-    client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
-    assert_eq!(client.fails("CONNECT", json!({"clientName": "again"})), "PRECONDITION_FAILED");
+    assert_eq!(client.fails("QUEUE_DECLARE", json!({"name": "own-q"})), "ERR_AUTH_REQUIRED");
+    assert_eq!(client.fails("AUTH", json!({"clientName": "billing"})), "ERR_INVALID_CREDENTIALS");
+    assert_eq!(client.fails("CONNECT", json!({"clientName": ""})), "ERR_INVALID_CLIENT_NAME");
+    assert_eq!(client.fails("AUTH", json!({"username": "ann", "password": "wrong"})), "ERR_AUTH_FAILED");
+    let login = client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
+    assert_eq!((&login["authenticated"], &login["username"]), (&json!(true), &json!("ann")));
+    assert_eq!(client.fails("CONNECT", json!({"clientName": "again"})), "ERR_ALREADY_AUTHENTICATED");
     client.ok("QUEUE_DECLARE", json!({"name": "own-q"}));
     let leak = json!({"name": "own-leak", "deadLetterQueue": "other"});
     assert_eq!(client.fails("QUEUE_DECLARE", leak), "FORBIDDEN");
@@ -91,7 +92,7 @@ fn topology_commands_have_the_members_that_the_sdks_read() {
     assert_eq!(
         client.ok("QUEUE_DECLARE", json!({"name": "orders"}))["queue"],
         json!({"id": "orders", "name": "orders", "durable": true, "exclusive": false, "autoDelete": false,
-            "maxDeliveryCount": null, "deadLetterQueue": null})
+            "maxDeliveryCount": 5, "deadLetterQueue": null})
     );
     let mut bound = binding();
     bound["id"] = json!("shop:orders:new");
@@ -168,6 +169,18 @@ fn message_moves_to_the_dead_letter_queue_after_its_last_delivery() {
         }
         let dead = client.delivery();
         assert_eq!((&dead["queueName"], &dead["body"]), (&json!("dead"), &json!("teapot")));
+        assert_eq!((&dead["routingKey"], &dead["deliveryCount"]), (&json!("new"), &json!(1)));
+        let (headers, reason) = (&dead["headers"], "max-delivery-count");
+        assert_eq!(
+            ["x-first-death-queue", "x-last-death-queue", "x-last-death-reason"].map(|name| &headers[name]),
+            ["orders", "orders", reason]
+        );
+        let time = headers["x-death"][0]["time"].as_str().expect("a string");
+        assert!(time.len() == 24 && time.ends_with('Z'), "{time}");
+        assert_eq!(
+            headers["x-death"],
+            json!([{"queue": "orders", "reason": reason, "count": deliveries, "time": time}])
+        );
     }
 }
 

@@ -31,9 +31,11 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::{
     AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef, encode_with_to_wire,
 };
+use framegate_broker::Death;
 use framegate_frame::{FrameBuilder, FrameHead, FrameKind, Limits, Private, names};
 
 use crate::body::{BASE64, Form, default_content_type};
+use crate::commands::Dialect;
 use crate::headers::{ADAPTOR, event_headers, private_text};
 use crate::json::{self, JsonType, Object};
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
@@ -78,6 +80,7 @@ pub(crate) struct DeliveryFormat {
     pub(crate) with_deaths: bool,
     /// Whether the body was converted, so that the publisher's form and content type no longer apply.
     pub(crate) is_converted: bool,
+    pub(crate) dialect: Dialect,
     pub(crate) tail: BytesMut,
 }
 
@@ -262,15 +265,20 @@ impl FrameAdaptor for Messagex {
         format: &mut dyn Any,
         out: &mut BytesMut,
     ) -> Result<Bytes, AdaptError> {
-        let Some(DeliveryFormat { with_deaths, is_converted, tail }) = format.downcast_mut() else {
+        let Some(DeliveryFormat { with_deaths, is_converted, dialect, tail }) = format.downcast_mut() else {
             return encode_with_to_wire(self, message, format, out);
         };
         let private = private_text(message.frame);
         let outgoing = Outgoing::read(message, &private, *is_converted);
         let mut object = Object::resume(out);
         object.field("messageId", &outgoing.message_id());
-        object.field("exchangeName", message.envelope.exchange.as_str());
-        object.field("routingKey", message.envelope.key());
+        // A dead-letter queue is reached through the default exchange, but an SDK expects the publisher's key.
+        let envelope = message.envelope;
+        let original = Death::first(&envelope.deaths)
+            .filter(|_| *dialect == Dialect::Sdk && envelope.exchange.is_empty());
+        let original_key = original.and_then(|death| death.keys.first());
+        object.field("exchangeName", original.map_or(&envelope.exchange, |death| &death.exchange).as_str());
+        object.field("routingKey", original_key.map_or(envelope.key(), |key| key.as_str()));
         let shared = outgoing.put_body(object.name("body"));
         tail.clear();
         if let Some(encoding) = outgoing.encoding() {
@@ -279,7 +287,7 @@ impl FrameAdaptor for Messagex {
         tail.put_slice(b",\"properties\":");
         outgoing.put_properties(tail);
         tail.put_slice(b",\"headers\":");
-        outgoing.put_headers(tail, *with_deaths);
+        outgoing.put_headers(tail, *with_deaths, *dialect);
         Ok(shared.unwrap_or_default())
     }
 
@@ -299,7 +307,7 @@ impl FrameAdaptor for Messagex {
             object.field("encoding", encoding);
         }
         outgoing.put_properties(object.name("properties"));
-        outgoing.put_headers(object.name("headers"), true);
+        outgoing.put_headers(object.name("headers"), true, Dialect::Standard);
         object.end();
         let mut body = BytesMut::new();
         let shared = outgoing.put_body(&mut body);

@@ -26,6 +26,7 @@ pub(crate) struct Consumer {
     pub(crate) tag: Arc<str>,
     pub(crate) queue: Name,
     pub(crate) auto_ack: bool,
+    pub(crate) prefetch: u32,
     pub(crate) accept: Accept,
     pub(crate) phase: Phase,
     /// Stream options, kept until the type of the queue is known.
@@ -57,6 +58,17 @@ impl Consumers {
 
     pub(crate) fn find(&self, tag: &str) -> Option<ConsumerId> {
         self.by_tag.get(tag).copied()
+    }
+
+    /// Returns the earliest consumer of a queue.
+    pub(crate) fn of_queue(&self, queue: &Name) -> Option<&Consumer> {
+        let of_queue = self.by_id.iter().filter(|(_, consumer)| consumer.queue == *queue);
+        of_queue.min_by_key(|(id, _)| **id).map(|(_, consumer)| consumer)
+    }
+
+    /// Returns whether a CONSUME or CANCEL is in progress.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.by_id.values().any(|consumer| !matches!(consumer.phase, Phase::Running))
     }
 
     pub(crate) fn get(&self, consumer: ConsumerId) -> Option<&Consumer> {
@@ -95,8 +107,9 @@ impl Consumers {
         let id = ConsumerId(self.last);
         let tag: Arc<str> = Arc::from(tag);
         self.by_tag.insert(Arc::clone(&tag), id);
+        let prefetch = start.prefetch;
         let (phase, start) = (Phase::Starting(Vec::new()), Some(Box::new(start)));
-        self.by_id.insert(id, Consumer { tag, queue, auto_ack, accept, phase, start });
+        self.by_id.insert(id, Consumer { tag, queue, auto_ack, prefetch, accept, phase, start });
         Some(id)
     }
 

@@ -78,16 +78,23 @@ pub(crate) struct Failure {
     pub(crate) code: Code,
     /// A description that includes the offending value.
     pub(crate) message: String,
+    /// The payload field that is invalid, or an empty string.
+    pub(crate) field: String,
+    /// The code of the MessageX broker, which replaces `code` for an SDK.
+    pub(crate) sdk_code: Option<&'static str>,
 }
 
 impl Failure {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), field: String::new(), sdk_code: None }
     }
 
     /// The error for an invalid payload field.
     pub(crate) fn field(name: &str, reason: impl std::fmt::Display) -> Self {
-        Self::new(Code::ValidationError, format!("Field '{name}' {reason}"))
+        Self {
+            field: name.to_owned(),
+            ..Self::new(Code::ValidationError, format!("Field '{name}' {reason}"))
+        }
     }
 
     /// The error for an unknown argument.
@@ -96,7 +103,7 @@ impl Failure {
     }
 
     pub(crate) fn to_json(&self) -> serde_json::Value {
-        serde_json::json!({"code": self.code.as_str(), "message": self.message})
+        serde_json::json!({"code": self.sdk_code.unwrap_or(self.code.as_str()), "message": self.message})
     }
 
     pub(crate) fn unknown_tag(tag: &str) -> Self {

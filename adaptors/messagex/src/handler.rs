@@ -1,6 +1,7 @@
 //! Turns broker effects into responses and events for an authenticated connection.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
@@ -100,10 +101,10 @@ impl Handler {
     }
 
     pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        if let Some(Pending { continuation: Continuation::Settled(settlement), .. }) =
-            self.in_progress.take_part(id)
-        {
-            return settlement.add(&result);
+        match (self.in_progress.take_part(id).map(|pending| &mut pending.continuation), &result) {
+            (Some(Continuation::Settled(settlement)), _) => return settlement.add(&result),
+            (Some(Continuation::Unbound(unbinding)), Ok(reply)) => return unbinding.add(reply),
+            _ => {}
         }
         // No command waits for the reply to a credit change, or to a settlement that the session made itself.
         let Some(Pending { request_id, continuation }) = self.in_progress.take(id) else { return };
@@ -116,11 +117,26 @@ impl Handler {
             }
             _ => continuation,
         };
-        match result {
-            Ok(reply) => self.complete(&request_id, continuation, reply, out),
-            Err(error) => {
+        match (result, continuation) {
+            (Ok(reply), continuation) => self.complete(&request_id, continuation, reply, out),
+            // MessageX answers the removal of something that is missing with success.
+            (Err(BrokerError::NotFound { .. }), Continuation::Unbound(unbinding)) => {
+                unbinding.finish(&request_id, out);
+            }
+            (
+                Err(BrokerError::NotFound { kind: Kind::Exchange, .. }),
+                Continuation::ExchangeDeleted(name),
+            ) if self.dialect == Dialect::Sdk => {
+                let name = name.as_str();
+                put_success(&request_id, out, &json!({"name": name, "exchangeName": name, "deleted": false}));
+            }
+            (Err(error), continuation) => {
                 self.roll_back(&continuation);
-                put_failure(Some(&request_id), &error.into(), out);
+                let failure = match continuation.op() {
+                    Some(op) => self.dialect.translate(op, error.into()),
+                    None => error.into(),
+                };
+                put_failure(Some(&request_id), &failure, out);
             }
         }
     }
@@ -204,6 +220,19 @@ impl Handler {
         }
     }
 
+    /// Requeues the deliveries that have been unsettled for `timeout`. Their tags become invalid.
+    pub(crate) fn requeue_overdue(&mut self, now: Duration, timeout: Duration, out: &mut Outbound) {
+        for (consumer, seqs) in
+            self.unsettled.take_overdue(now, timeout, |consumer| self.streams.contains(consumer))
+        {
+            let (lease, outcome) = (Lease::Positions(consumer, seqs), Outcome::Requeue { delay_ms: 0 });
+            out.request(
+                self.in_progress.untracked(),
+                Request::Settle(Settle { lease, outcome, answer: false }),
+            );
+        }
+    }
+
     fn cancelled(&mut self, consumer: ConsumerId, reason: CancelReason, out: &mut Outbound) {
         let Some(removed) = self.consumers.remove(consumer) else { return };
         self.unsettled.end(consumer);
@@ -240,6 +269,10 @@ impl Handler {
             Continuation::Stats => Self::stats_reply(request_id, &reply, out),
             Continuation::Bindings => Self::bindings_reply(request_id, &reply, out),
             Continuation::Bound(response) => return put_success(request_id, out, &response),
+            Continuation::Rebound(ordinary, response) => {
+                return self.rebound(request_id, *ordinary, response, out);
+            }
+            Continuation::Unbound(unbinding) => return unbinding.finish(request_id, out),
             Continuation::ExchangeDeclared
             | Continuation::ExchangeDeleted(_)
             | Continuation::ExchangeBound { .. }

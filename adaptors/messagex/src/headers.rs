@@ -7,12 +7,13 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use framegate_adaptor_api::metadata::EventHeaders;
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
-use framegate_broker::{Death, HeaderValue};
+use framegate_broker::{Death, DeathReason, HeaderValue, JSON_HEADER_PREFIX};
 use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, unescape_bytes};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use crate::commands::Dialect;
 use crate::json::{self, JsonType, Object};
 
 /// Name of the adaptor; its private attribute is `~messagex`.
@@ -41,7 +42,12 @@ pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) 
     });
     if let (Ok(()), Some(headers)) = (parsed, headers) {
         // The headers were validated when the message was published.
-        let _ = members_lossy(headers, &mut |name, raw| visit(name, value(raw)));
+        let _ = members_lossy(headers, &mut |name, raw| {
+            if matches!(json::type_of(raw), JsonType::Array | JsonType::Object) {
+                visit(&format!("{JSON_HEADER_PREFIX}{name}"), HeaderValue::Text(raw.into()));
+            }
+            visit(name, value(raw));
+        });
     }
 }
 
@@ -132,9 +138,39 @@ pub(crate) fn put_deaths(object: &mut Object<'_>, deaths: &[Death]) {
     object.field("x-first-death-exchange", first.exchange.as_str());
 }
 
+/// Appends the history as the MessageX broker writes it: oldest first, after any that the publisher's own
+/// `headers` hold.
+pub(crate) fn put_sdk_deaths(object: &mut Object<'_>, deaths: &[Death], headers: Option<&str>) {
+    let (Some(first), Some(last)) = (Death::first(deaths), deaths.first()) else { return };
+    let reason = |death: &Death| match death.reason {
+        DeathReason::DeliveryLimit => "max-delivery-count",
+        other => other.as_str(),
+    };
+    let (mut entries, mut first_queue) = (Vec::<Value>::new(), None);
+    let _ = json::members(headers.unwrap_or("{}"), |name, raw| match &*name {
+        "x-death" => entries = serde_json::from_str(raw).unwrap_or_default(),
+        "x-first-death-queue" => first_queue = json::text(raw),
+        _ => {}
+    });
+    entries.extend(deaths.iter().rev().map(|death| {
+        let time =
+            i64::try_from(death.time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        let time = time.map(|time| format!("{time:.3}"));
+        json!({"queue": death.queue.as_str(), "reason": reason(death), "count": death.count, "time": time})
+    }));
+    object.field("x-death", &entries);
+    object.field("x-first-death-reason", reason(first));
+    object.field("x-first-death-queue", first_queue.as_deref().unwrap_or(first.queue.as_str()));
+    object.field("x-first-death-exchange", first.exchange.as_str());
+    object.field("x-last-death-queue", last.queue.as_str());
+    object.field("x-last-death-reason", reason(last));
+}
+
 /// Returns whether the broker replaces this header in a dead-lettered message.
-pub(crate) fn is_death_header(name: &str) -> bool {
-    name == "x-death" || name.starts_with("x-first-death-")
+pub(crate) fn is_death_header(name: &str, dialect: Dialect) -> bool {
+    name == "x-death"
+        || name.starts_with("x-first-death-")
+        || (dialect == Dialect::Sdk && matches!(name, "x-last-death-queue" | "x-last-death-reason"))
 }
 
 fn death_json(death: &Death) -> Value {

@@ -44,6 +44,8 @@ pub(crate) const BAD_JSON_MAX: u32 = 10;
 pub(crate) const AUTH_FAILURES_MAX: u32 = 3;
 /// The time allowed for AUTH if credentials are required.
 pub(crate) const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The checks for overdue deliveries within one acknowledgement timeout.
+pub(crate) const ACK_CHECKS_PER_TIMEOUT: u32 = 10;
 /// The time allowed for commands in progress after DISCONNECT or at shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 

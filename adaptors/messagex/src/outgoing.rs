@@ -9,6 +9,7 @@ use framegate_adaptor_api::{Egress, metadata, payload};
 use framegate_frame::names;
 
 use crate::body::{BASE64, Form};
+use crate::commands::Dialect;
 use crate::headers::{self, HeaderJson, is_death_header};
 use crate::json::{self, JsonType, Object};
 use crate::properties::Properties;
@@ -136,10 +137,10 @@ impl<'a> Outgoing<'a> {
     }
 
     /// Appends the headers, optionally with the dead-letter history.
-    pub(crate) fn put_headers(&self, buffer: &mut BytesMut, with_deaths: bool) {
+    pub(crate) fn put_headers(&self, buffer: &mut BytesMut, with_deaths: bool, dialect: Dialect) {
         let Egress { envelope, frame, headers, .. } = self.message;
         let deaths = if with_deaths { envelope.deaths.as_slice() } else { &[] };
-        let hidden = |name: &str| !envelope.deaths.is_empty() && is_death_header(name);
+        let hidden = |name: &str| !envelope.deaths.is_empty() && is_death_header(name, dialect);
         // The message's partition, offset and timestamp in a topic engine replace any headers of the same names.
         let position = [names::EMMQPARTITION, names::EMMQOFFSET, metadata::RECORD_TIMESTAMP]
             .map(|name| Some((name, frame.attr(name)?)));
@@ -169,7 +170,10 @@ impl<'a> Outgoing<'a> {
                 }
             });
         }
-        headers::put_deaths(&mut object, deaths);
+        match dialect {
+            Dialect::Standard => headers::put_deaths(&mut object, deaths),
+            Dialect::Sdk => headers::put_sdk_deaths(&mut object, deaths, self.raw_headers),
+        }
         object.end();
     }
 }

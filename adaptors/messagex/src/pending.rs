@@ -4,10 +4,10 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Accept;
-use framegate_broker::{ConsumerId, Name, QueueInfo, RequestId};
+use framegate_broker::{BindingSpec, ConsumerId, Name, QueueInfo, RequestId};
 use serde_json::Value;
 
-use crate::commands::{Publication, Settlement};
+use crate::commands::{Op, Publication, Settlement, Unbinding};
 
 /// The command that a broker reply completes.
 #[derive(Debug)]
@@ -30,6 +30,10 @@ pub(crate) enum Continuation {
     Streams(Vec<QueueInfo>),
     /// QUEUE_BIND or QUEUE_UNBIND, with its response.
     Bound(Value),
+    /// An SDK's BIND, with the binding that it replaces and its response.
+    Rebound(Box<BindingSpec>, Value),
+    /// An SDK's UNBIND.
+    Unbound(Box<Unbinding>),
     /// EXCHANGE_BIND or EXCHANGE_UNBIND.
     ExchangeBound { destination: Name, exchange: Name, key: Name },
     /// BINDING_LIST.
@@ -58,6 +62,26 @@ pub(crate) enum Continuation {
     Recovered,
     /// STATS.
     Stats,
+}
+
+impl Continuation {
+    /// Returns the command, if MessageX has its own error codes for it.
+    pub(crate) fn op(&self) -> Option<Op> {
+        Some(match self {
+            Self::Stream(command) => return command.op(),
+            Self::QueueDeclared => Op::QueueDeclare,
+            Self::Deleted { .. } | Self::StreamDeleted { .. } => Op::QueueDelete,
+            Self::Bound(_) | Self::Rebound(..) => Op::QueueBind,
+            Self::Unbound(_) => Op::QueueUnbind,
+            Self::ExchangeDeclared => Op::ExchangeDeclare,
+            Self::ExchangeDeleted(_) => Op::ExchangeDelete,
+            Self::Published(_) => Op::Publish,
+            Self::Consuming(_) => Op::Consume,
+            Self::Cancelling(_) => Op::Cancel,
+            Self::Settled(settlement) => settlement.op(),
+            _ => return None,
+        })
+    }
 }
 
 /// A command that awaits the broker's reply.

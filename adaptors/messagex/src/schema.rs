@@ -126,6 +126,15 @@ impl<'a> Payload<'a> {
     /// # Errors
     /// `VALIDATION_ERROR` naming the field.
     pub(crate) fn parse(fields: &'static [Field], object: &'a str) -> Result<Self, Failure> {
+        Self::read(fields, object, false)
+    }
+
+    /// Validates as the MessageX broker does: null is not the same as absent, and names are trimmed.
+    pub(crate) fn parse_strictly(fields: &'static [Field], object: &'a str) -> Result<Self, Failure> {
+        Self::read(fields, object, true)
+    }
+
+    fn read(fields: &'static [Field], object: &'a str, is_strict: bool) -> Result<Self, Failure> {
         let mut raw = [None; FIELDS_MAX];
         json::members(object, |name, value| {
             let position =
@@ -137,7 +146,7 @@ impl<'a> Payload<'a> {
         .map_err(|error| Failure::field("payload", format!("cannot be read: {error}")))?;
         let mut values = std::array::from_fn(|_| Value::Absent);
         for ((field, raw), value) in fields.iter().zip(raw).zip(&mut values) {
-            *value = field.read(raw)?;
+            *value = field.read(raw, is_strict)?;
         }
         Ok(Self { fields, values })
     }
@@ -203,8 +212,9 @@ impl<'a> Payload<'a> {
 }
 
 impl Field {
-    fn read<'a>(&self, raw: Option<&'a str>) -> Result<Value<'a>, Failure> {
-        let present = raw.filter(|raw| self.kind == Kind::Any || json::type_of(raw) != JsonType::Null);
+    fn read<'a>(&self, raw: Option<&'a str>, is_strict: bool) -> Result<Value<'a>, Failure> {
+        let present =
+            raw.filter(|raw| is_strict || self.kind == Kind::Any || json::type_of(raw) != JsonType::Null);
         let Some(raw) = present else {
             return match self.presence {
                 Presence::Required => Err(Failure::field(self.name, "is required")),
@@ -213,7 +223,7 @@ impl Field {
             };
         };
         match self.kind {
-            Kind::Name | Kind::NameOrEmpty => self.parse_name(raw),
+            Kind::Name | Kind::NameOrEmpty => self.parse_name(raw, is_strict),
             Kind::Text(bytes_max) => self.parse_string(raw, bytes_max).map(Value::Text),
             Kind::Texts(items_max) => self.parse_strings(raw, items_max),
             Kind::Flag => match raw {
@@ -233,8 +243,11 @@ impl Field {
         }
     }
 
-    fn parse_name<'a>(&self, raw: &'a str) -> Result<Value<'a>, Failure> {
-        let text = self.parse_string(raw, NAME_BYTES_MAX)?;
+    fn parse_name<'a>(&self, raw: &'a str, trims: bool) -> Result<Value<'a>, Failure> {
+        let mut text = self.parse_string(raw, NAME_BYTES_MAX)?;
+        if trims && text.trim().len() < text.len() {
+            text = text.trim().to_owned().into();
+        }
         if text.chars().any(char::is_control) {
             return Err(self.must("have no control characters"));
         }

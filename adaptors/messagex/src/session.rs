@@ -23,8 +23,8 @@ use crate::envelope::{self, Envelope};
 use crate::errors::{Code, Failure};
 use crate::handler::Handler;
 use crate::limits::{
-    AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX, DRAIN_TIMEOUT,
-    SAFE_DELIVERY_BYTES,
+    ACK_CHECKS_PER_TIMEOUT, AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX,
+    DRAIN_TIMEOUT, SAFE_DELIVERY_BYTES,
 };
 use crate::schema::Payload;
 use crate::settings::Settings;
@@ -100,7 +100,10 @@ impl MessagexSession {
     fn handle_packet(&mut self, payload: &[u8], out: &mut Outbound) -> Result<PacketOutcome, SessionError> {
         let envelope = match envelope::parse(payload) {
             Ok(envelope) => envelope,
-            Err(invalid) => {
+            Err(mut invalid) => {
+                if self.handler.dialect == Dialect::Sdk && invalid.failure.code == Code::UnknownCommand {
+                    invalid.failure.sdk_code = Some("ERR_UNKNOWN_COMMAND");
+                }
                 put_failure(invalid.request_id.as_deref(), &invalid.failure, out);
                 return self.count_bad_json(invalid.failure.code);
             }
@@ -116,11 +119,21 @@ impl MessagexSession {
             return Ok(PacketOutcome::RetryAfterLogin);
         }
         // Subscriptions bypass the order of requests, so TOPIC_SUBSCRIBE runs alone.
-        if envelope.command.op == Op::TopicSubscribe && !self.handler.in_progress.is_empty() {
+        let op = envelope.command.op;
+        // An SDK's CONSUME may be answered with an existing consumer, so the set of consumers must be certain.
+        let must_wait = op == Op::TopicSubscribe
+            || (op == Op::Consume
+                && self.handler.dialect == Dialect::Sdk
+                && self.handler.consumers.is_changing());
+        if must_wait && !self.handler.in_progress.is_empty() {
             return Ok(PacketOutcome::RetryWhenIdle);
         }
         if let Err(failure) = self.command(&envelope, out) {
-            put_failure(Some(request_id), &failure, out);
+            // Between the greeting and the login, the dialect has not been selected yet.
+            let is_logging_in = envelope.name == "AUTH" || matches!(self.state, State::AwaitingAuth);
+            let is_sdk = (self.has_greeted && is_logging_in) || failure.field == "clientName";
+            let dialect = if is_sdk { Dialect::Sdk } else { self.handler.dialect };
+            put_failure(Some(request_id), &dialect.translate(op, failure), out);
         }
         Ok(PacketOutcome::Consumed)
     }
@@ -177,7 +190,7 @@ impl MessagexSession {
                 }
             }
         }
-        let payload = Payload::parse(self.handler.dialect.fields(envelope.command), envelope.payload)?;
+        let payload = self.handler.dialect.parse(envelope.command, envelope.payload)?;
         match op {
             Op::Ping => {
                 put_success(request_id, out, &pong_json());
@@ -208,6 +221,7 @@ impl MessagexSession {
         if is_sdk {
             self.has_greeted = false;
             self.handler.dialect = Dialect::Sdk;
+            self.handler.format.dialect = Dialect::Sdk;
             self.handler.prefetch = SDK_PREFETCH;
         }
         self.return_events = payload.flag(crate::schema::Key::ReturnEvents);
@@ -303,6 +317,10 @@ impl Session for MessagexSession {
                     if self.has_greeted {
                         response["clientName"] = json!(self.client_name);
                     }
+                    if self.handler.dialect == Dialect::Sdk {
+                        response["authenticated"] = true.into();
+                        response["username"] = welcome.user.as_str().into();
+                    }
                     put_success(&request_id, out, &response);
                 }
             }
@@ -312,7 +330,11 @@ impl Session for MessagexSession {
                 let is_limit = matches!(error, LoginError::Broker(BrokerError::Limit { .. }));
                 let failure = Failure::from(error);
                 match request_id {
-                    Some(request_id) => put_failure(Some(&request_id), &failure, out),
+                    Some(request_id) => put_failure(
+                        Some(&request_id),
+                        &self.handler.dialect.translate(Op::Auth, failure),
+                        out,
+                    ),
                     None if is_limit => self.refusal = Some(Box::new(failure)),
                     // The waiting command is read again and fails with UNAUTHORIZED.
                     None => self.anonymous = false,
@@ -401,7 +423,13 @@ impl Session for MessagexSession {
             out.close(1000, "idle");
             self.state = State::Closed;
         }
-        Ok(if self.settings.idle_close.is_zero() { TICK_MAX } else { TICK_MAX.min(self.settings.idle_close) })
+        let Settings { idle_close, ack_timeout } = self.settings;
+        let mut wait = if idle_close.is_zero() { TICK_MAX } else { TICK_MAX.min(idle_close) };
+        if self.handler.dialect == Dialect::Sdk && !ack_timeout.is_zero() {
+            self.handler.requeue_overdue(now, ack_timeout, out);
+            wait = wait.min(ack_timeout / ACK_CHECKS_PER_TIMEOUT);
+        }
+        Ok(wait)
     }
 
     fn describe(&self, details: &mut ConnectionDetails) {

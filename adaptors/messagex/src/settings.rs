@@ -5,20 +5,33 @@ use std::time::Duration;
 use framegate_adaptor_api::read_section;
 use serde_json::Value;
 
-const IDLE_CLOSE_MS_MAX: u64 = 24 * 3600 * 1000;
+const TIMEOUT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
     /// The idle timeout of a connection without consumers. Zero disables it.
     pub(crate) idle_close: Duration,
+    /// The time in which an SDK must settle a delivery. Zero disables it.
+    pub(crate) ack_timeout: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { idle_close: Duration::ZERO, ack_timeout: Duration::from_secs(30) }
+    }
 }
 
 impl Settings {
     /// Parses the section, treating `Null` as empty. An error names the key and the allowed values.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
         let mut settings = Self::default();
-        read_section("messagex", &["idle_close_ms"], section, |setting| {
-            settings.idle_close = Duration::from_millis(setting.number(0, IDLE_CLOSE_MS_MAX)?);
+        read_section("messagex", &["idle_close_ms", "ack_timeout_ms"], section, |setting| {
+            let timeout = if setting.key == "ack_timeout_ms" {
+                &mut settings.ack_timeout
+            } else {
+                &mut settings.idle_close
+            };
+            *timeout = Duration::from_millis(setting.number(0, TIMEOUT_MS_MAX)?);
             Ok(())
         })?;
         Ok(settings)
@@ -33,6 +46,7 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_key() {
         assert_eq!(Settings::parse(&Value::Null), Ok(Settings::default()));
+        assert_eq!(Settings::default().ack_timeout, Duration::from_secs(30));
         let idle = Settings::parse(&json!({"idle_close_ms": 300_000})).unwrap().idle_close;
         assert_eq!(idle, Duration::from_secs(300));
         for (section, prefix) in [

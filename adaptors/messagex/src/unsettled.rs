@@ -8,11 +8,14 @@
 //! 38     counter of that consumer, from 1                   (these three: 64 bits)
 //! ```
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
 
 use framegate_adaptor_api::Unacked;
 use framegate_broker::{ConsumerId, Seq};
 use uuid::Uuid;
+
+use crate::limits::ACK_CHECKS_PER_TIMEOUT;
 
 /// The largest consumer id that fits a tag.
 pub(crate) const CONSUMER_MAX: u32 = (1 << CONSUMER_BITS) - 1;
@@ -38,12 +41,19 @@ pub(crate) struct Unsettled {
     /// The upper 64 bits of every tag of this connection.
     high: u64,
     by_consumer: HashMap<ConsumerId, Unacked>,
+    /// The last tag of each consumer at the recent checks for overdue deliveries, oldest first. This saves
+    /// reading the clock for each delivery.
+    checkpoints: VecDeque<(Duration, Tag)>,
 }
 
 impl Unsettled {
     /// Creates an empty tracker. `random` makes the tags unique to this connection.
     pub(crate) fn new(random: u64) -> Self {
-        Self { high: random & !VERSION_MASK | VERSION, by_consumer: HashMap::new() }
+        Self {
+            high: random & !VERSION_MASK | VERSION,
+            by_consumer: HashMap::new(),
+            checkpoints: VecDeque::new(),
+        }
     }
 
     /// Allocates a tag. Without `seq`, the delivery needs no settlement and is not tracked.
@@ -80,6 +90,37 @@ impl Unsettled {
     pub(crate) fn take_upto(&mut self, tag: Tag) -> Vec<Seq> {
         let removed = self.by_consumer.get_mut(&tag.consumer).map(|table| table.take_upto(tag.number));
         removed.and_then(Result::ok).unwrap_or_default().into_iter().flat_map(|(_, seqs)| seqs).collect()
+    }
+
+    /// Removes the deliveries that were already unsettled in a call at least `timeout` ago.
+    pub(crate) fn take_overdue(
+        &mut self,
+        now: Duration,
+        timeout: Duration,
+        is_exempt: impl Fn(ConsumerId) -> bool,
+    ) -> Vec<(ConsumerId, Vec<Seq>)> {
+        let mut overdue = Vec::new();
+        while let Some(&(since, tag)) = self.checkpoints.front()
+            && since + timeout <= now
+        {
+            self.checkpoints.pop_front();
+            overdue.push((tag.consumer, self.take_upto(tag)));
+        }
+        overdue.retain(|(_, seqs)| !seqs.is_empty());
+        // Calls in quick succession share a checkpoint, which bounds their number.
+        if self
+            .checkpoints
+            .back()
+            .is_none_or(|(since, _)| *since + timeout / (2 * ACK_CHECKS_PER_TIMEOUT) <= now)
+        {
+            let held = self
+                .by_consumer
+                .iter()
+                .filter(|(consumer, table)| !table.is_empty() && !is_exempt(**consumer));
+            self.checkpoints
+                .extend(held.map(|(&consumer, table)| (now, Tag { consumer, number: table.last_tag() })));
+        }
+        overdue
     }
 
     /// Removes the deliveries of all consumers except those that `keep` selects.
@@ -140,6 +181,26 @@ mod tests {
         assert_eq!(table.len(), 4);
         table.clear(|_| false);
         assert_eq!(table.len(), 0);
+    }
+
+    #[test]
+    fn delivery_is_overdue_a_timeout_after_the_check_that_first_saw_it() {
+        let mut table = Unsettled::new(1);
+        let check = |table: &mut Unsettled, seconds| {
+            table
+                .take_overdue(Duration::from_secs(seconds), Duration::from_secs(30), |consumer| consumer == B)
+        };
+        let first = table.push(A, Some(Seq(1)));
+        table.push(B, Some(Seq(1)));
+        assert_eq!(check(&mut table, 3), []);
+        table.push(A, Some(Seq(2)));
+        for seconds in [6, 32] {
+            assert_eq!(check(&mut table, seconds), []);
+        }
+        assert_eq!(check(&mut table, 33), [(A, vec![Seq(1)])]);
+        assert_eq!(table.find(&first.to_string()), None);
+        assert_eq!(check(&mut table, 36), [(A, vec![Seq(2)])]);
+        assert_eq!((check(&mut table, 100), table.len()), (Vec::new(), 1));
     }
 
     #[test]

@@ -3,11 +3,11 @@
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::payload::{Accept, InvalidAccept};
 use framegate_broker::{Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Reply, Request};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::Call;
 use super::arguments::for_each_member;
 use super::stream::stream_options;
+use super::{Call, Dialect, Op};
 use crate::codec::{begin_success, put_failure, put_success};
 use crate::consumers::{Consumer, Phase};
 use crate::delivery::{DeliveryContext, put_delivery};
@@ -35,10 +35,23 @@ pub(super) fn parse_accept(payload: &Payload<'_>) -> Result<Accept, Failure> {
     payload.text(Key::Accept).map_or(Ok(accept), parse)
 }
 
+fn consumer_json(consumer: &Consumer, dialect: Dialect) -> Value {
+    let response = json!({"consumerTag": consumer.tag.as_ref(), "queueName": consumer.queue.as_str()});
+    dialect.extend(response, || json!({"prefetchCount": consumer.prefetch}))
+}
+
 impl Handler {
     pub(super) fn consume(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let payload = call.payload;
         let queue = Name::new(payload.text_or_empty(Key::QueueName))?;
+        // MessageX has one consumer for each connection and queue.
+        if self.dialect == Dialect::Sdk
+            && payload.text(Key::ConsumerTag).is_none()
+            && let Some(existing) = self.consumers.of_queue(&queue)
+        {
+            put_success(call.request_id, call.out, &consumer_json(existing, self.dialect));
+            return Ok(());
+        }
         if self.consumers.len() >= CONSUMERS_MAX {
             let message = format!("A connection can have at most {CONSUMERS_MAX} consumers");
             return Err(Failure::new(Code::RateLimited, message));
@@ -78,13 +91,13 @@ impl Handler {
     }
 
     pub(crate) fn consume_reply(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
-        let Some(Consumer { tag, queue, start, .. }) = self.consumers.get_mut(consumer) else {
+        let Some(entry) = self.consumers.get_mut(consumer) else {
             // The queue was deleted before the reply arrived.
             let failure = Failure::new(Code::QueueNotFound, "Queue was deleted");
-            return put_failure(Some(request_id), &failure, out);
+            return put_failure(Some(request_id), &self.dialect.translate(Op::Consume, failure), out);
         };
-        *start = None;
-        put_success(request_id, out, &json!({"consumerTag": tag.as_ref(), "queueName": queue.as_str()}));
+        entry.start = None;
+        put_success(request_id, out, &consumer_json(entry, self.dialect));
         self.activate_consumer(consumer, out);
     }
 
@@ -113,10 +126,15 @@ impl Handler {
     pub(crate) fn cancelled_by_client(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
         let Some(removed) = self.consumers.remove(consumer) else {
             let failure = Failure::new(Code::ConsumerNotFound, "Consumer is already cancelled");
-            return put_failure(Some(request_id), &failure, out);
+            return put_failure(Some(request_id), &self.dialect.translate(Op::Cancel, failure), out);
         };
         self.unsettled.end(consumer);
-        put_success(request_id, out, &json!({"consumerTag": removed.tag.as_ref()}));
+        let sdk_members = || json!({"queueName": removed.queue.as_str(), "cancelled": true});
+        put_success(
+            request_id,
+            out,
+            &self.dialect.extend(json!({"consumerTag": removed.tag.as_ref()}), sdk_members),
+        );
     }
 
     /// Sets the prefetch of future consumers or, with `global`, the limit that all consumers share.

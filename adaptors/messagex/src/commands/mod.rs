@@ -7,6 +7,8 @@ mod publish;
 mod queue;
 mod queue_arguments;
 mod sdk;
+mod sdk_bindings;
+mod sdk_errors;
 mod session;
 mod settle;
 mod stream;
@@ -18,6 +20,7 @@ pub(crate) use exchange::exchange_json;
 pub(crate) use publish::Publication;
 pub(crate) use queue::binding_json;
 pub(crate) use sdk::{Dialect, PREFETCH as SDK_PREFETCH, greeting_json, parse_greeting};
+pub(crate) use sdk_bindings::Unbinding;
 pub(crate) use session::{parse_login, pong_json, stats_json, welcome_json};
 pub(crate) use settle::{Settlement, Verb};
 pub(crate) use stream::{queue_entries, queue_entry_json};
@@ -97,8 +100,7 @@ impl Handler {
             Op::QueuePurge => self.queue_purge(call),
             Op::QueueList => self.queue_list(call),
             Op::QueueGet => self.queue_get(call),
-            Op::QueueBind => self.bind(call, Define::Bind),
-            Op::QueueUnbind => self.bind(call, Define::Unbind),
+            Op::QueueBind | Op::QueueUnbind => self.bind(call, op),
             Op::BindingList => self.binding_list(call),
             Op::ExchangeDeclare => self.exchange_declare(call),
             Op::ExchangeDelete => self.exchange_delete(call),

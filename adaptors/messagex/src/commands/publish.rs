@@ -121,6 +121,7 @@ impl Handler {
                 return Err(Failure::field(payload.field_name(Key::QueueName), reason));
             }
             (None, Some(key)) => key,
+            (None, None) if self.dialect == Dialect::Sdk => "",
             (None, None) => return Err(payload.missing(Key::Routing)),
         };
         Ok((cached_name(&mut self.last_exchange, exchange)?, cached_name(&mut self.last_key, key)?))

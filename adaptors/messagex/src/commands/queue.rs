@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::arguments::binding_arguments;
 use super::queue_arguments::{arguments_json, declare};
-use super::{Call, has_list_space, sdk};
+use super::{Call, Dialect, Op, has_list_space, sdk};
 use crate::codec::{begin_success, put_success};
 use crate::errors::{Code, Failure};
 use crate::handler::{Handler, UnexpectedReply};
@@ -53,7 +53,7 @@ impl Handler {
                 auto_delete: payload.flag(Key::AutoDelete),
                 ..QueueSpec::default()
             };
-            match sdk::retry_properties(payload)? {
+            match sdk::retry_properties(self.dialect, payload)? {
                 Some(properties) => Define::Queue(QueueSpec { properties, ..spec }),
                 None => declare(spec, payload.raw(Key::Arguments), &self.server)?,
             }
@@ -94,12 +94,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Adds or removes a binding, depending on `operation`.
-    pub(super) fn bind(
-        &mut self,
-        call: &mut Call<'_>,
-        operation: fn(BindingSpec) -> Define,
-    ) -> Result<(), Failure> {
+    /// Adds or removes a binding, depending on `op`.
+    pub(super) fn bind(&mut self, call: &mut Call<'_>, op: Op) -> Result<(), Failure> {
         let payload = call.payload;
         let [queue, exchange, key] =
             [Key::QueueName, Key::ExchangeName, Key::Routing].map(|key| payload.text_or_empty(key));
@@ -109,19 +105,13 @@ impl Handler {
             key: Name::new(key)?,
             arguments: binding_arguments(payload.raw(Key::Arguments))?,
         };
-        let define = operation(spec);
         let response = json!({"queueName": queue, "exchangeName": exchange, "routingKey": key});
-        let response = self.dialect.extend(response, || match &define {
-            Define::Bind(spec) => json!({"binding": {
-                "id": format!("{exchange}:{queue}:{key}"),
-                "queueName": queue,
-                "exchangeName": exchange,
-                "routingKey": key,
-                "arguments": arguments_object(&spec.arguments),
-            }}),
-            // Unbinding is idempotent, and the broker does not report whether the binding existed.
-            _ => json!({"removed": true}),
-        });
+        let define = match (self.dialect, op) {
+            (Dialect::Sdk, Op::QueueBind) => return self.sdk_bind(call, spec, response),
+            (Dialect::Sdk, _) => return self.sdk_unbind(call, spec, response),
+            (Dialect::Standard, Op::QueueBind) => Define::Bind(spec),
+            (Dialect::Standard, _) => Define::Unbind(spec),
+        };
         self.request(call, Request::Define(define), Continuation::Bound(response));
         Ok(())
     }

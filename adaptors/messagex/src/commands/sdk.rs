@@ -1,15 +1,16 @@
 //! The dialect of MessageX's own JavaScript and Python SDKs.
 //!
 //! The SDKs open with a CONNECT that has only a `clientName`. They name some fields differently, expect
-//! additional members in responses, and rely on the MessageX broker's defaults: everything is durable, and a
-//! consumer holds one message at a time. Other connections are not affected.
+//! additional members in responses, and rely on the MessageX broker's defaults: everything is durable, a
+//! consumer holds one message at a time, and a message has five deliveries. Other connections are not affected.
 
 use framegate_broker::{ExchangeInfo, Name, QueueInfo, QueueProperties};
 use serde_json::{Value, json};
 
 use super::Op;
+use super::sdk_errors::general_code;
 use super::table::{Command, DEFAULT_FALSE, DEFAULT_TRUE, OPTIONAL, REQUIRED, field};
-use crate::errors::Failure;
+use crate::errors::{Code, Failure};
 use crate::json;
 use crate::limits::{DELAY_MS_MAX, PAYLOAD_BYTES_MAX};
 use crate::schema::{Field, Key, Kind, Payload};
@@ -69,15 +70,38 @@ const EXCHANGE_DELETE: &[Field] = &[
 ];
 
 /// The field names, defaults and responses that a connection uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Dialect {
+    #[default]
     Standard,
     Sdk,
 }
 
 impl Dialect {
+    /// Validates the payload of a command.
+    ///
+    /// # Errors
+    /// `VALIDATION_ERROR` naming the field.
+    pub(crate) fn parse<'a>(self, command: &Command, object: &'a str) -> Result<Payload<'a>, Failure> {
+        if self == Self::Standard || general_code(command.op).is_none() {
+            return Payload::parse(self.fields(command), object);
+        }
+        let payload = Payload::parse_strictly(self.fields(command), object)?;
+        // MessageX has neither generated names nor a default exchange.
+        let required = match command.op {
+            Op::QueueDeclare => Key::Name,
+            Op::QueueBind | Op::QueueUnbind => Key::ExchangeName,
+            Op::Publish if payload.text(Key::QueueName).is_none() => Key::ExchangeName,
+            _ => return Ok(payload),
+        };
+        if payload.text_or_empty(required).is_empty() {
+            return Err(Failure::field(payload.field_name(required), "must not be empty"));
+        }
+        Ok(payload)
+    }
+
     /// Returns the payload schema of a command.
-    pub(crate) fn fields(self, command: &Command) -> &'static [Field] {
+    fn fields(self, command: &Command) -> &'static [Field] {
         match (self, command.op) {
             (Self::Sdk, Op::Publish) => PUBLISH,
             (Self::Sdk, Op::QueueDeclare) => QUEUE_DECLARE,
@@ -126,29 +150,38 @@ pub(crate) fn greeting_json(client_name: &str) -> Value {
     })
 }
 
-/// Returns the properties that `maxDeliveryCount` and `deadLetterQueue` stand for, if either is present.
+/// Returns the properties of an SDK's queue, unless it is declared with `arguments`.
 ///
 /// # Errors
 /// `VALIDATION_ERROR` if `arguments` is present too, or if the queue would dead-letter to itself.
-pub(super) fn retry_properties(payload: &Payload<'_>) -> Result<Option<QueueProperties>, Failure> {
+pub(super) fn retry_properties(
+    dialect: Dialect,
+    payload: &Payload<'_>,
+) -> Result<Option<QueueProperties>, Failure> {
     let count = payload.integer(Key::MaxDeliveryCount).and_then(|count| u32::try_from(count).ok());
     let target = payload.text(Key::DeadLetterQueue);
-    if count.is_none() && target.is_none() {
+    let has_arguments = payload.raw(Key::Arguments).is_some();
+    if dialect == Dialect::Standard || (has_arguments && count.is_none() && target.is_none()) {
         return Ok(None);
     }
-    if payload.raw(Key::Arguments).is_some() {
+    if has_arguments {
         return Err(Failure::field("arguments", "excludes 'maxDeliveryCount' and 'deadLetterQueue'"));
     }
     if target == payload.text(Key::Name) {
-        return Err(Failure::field("deadLetterQueue", "must name another queue"));
+        return Err(Failure::new(
+            Code::PreconditionFailed,
+            "Field 'deadLetterQueue' must name another queue",
+        ));
     }
-    Ok(Some(QueueProperties {
+    let mut properties = QueueProperties {
         // The broker's limit counts redeliveries.
-        delivery_limit: Some(count.unwrap_or(DELIVERY_COUNT_DEFAULT) - 1),
+        delivery_limit: count.or(target.map(|_| DELIVERY_COUNT_DEFAULT)).map(|count| count - 1),
         dead_letter_exchange: target.map(|_| Name::default()),
         dead_letter_key: target.map(Name::new).transpose()?,
         ..QueueProperties::default()
-    }))
+    };
+    properties.retain_exhausted();
+    Ok(Some(properties))
 }
 
 /// The SDK members of the response to QUEUE_DECLARE. Names serve as ids, because objects have no others.
@@ -161,7 +194,7 @@ pub(super) fn queue_json(queue: &QueueInfo) -> Value {
         "durable": queue.durable,
         "exclusive": queue.exclusive,
         "autoDelete": queue.auto_delete,
-        "maxDeliveryCount": properties.delivery_limit.map(|limit| u64::from(limit) + 1),
+        "maxDeliveryCount": properties.delivery_limit_or_default().map(|limit| u64::from(limit) + 1),
         "deadLetterQueue": properties.dead_letter_key.as_ref().filter(|_| is_direct).map(Name::as_str),
     }})
 }

@@ -7,8 +7,9 @@ use framegate_broker::{
     BrokerError, ConsumerId, Lease, Outcome, Reply, Request, Seq, Settle, SettleDetails, SettleVerb,
 };
 use serde::Serialize;
+use serde_json::json;
 
-use super::Call;
+use super::{Call, Dialect, Op};
 use crate::codec::{put_failure, put_success};
 use crate::errors::Failure;
 use crate::handler::{Handler, UnexpectedReply};
@@ -40,6 +41,8 @@ pub(crate) struct Settlement {
     /// The deliveries settled so far.
     count: u64,
     failure: Option<Failure>,
+    /// The tag, if the response must repeat it for an SDK.
+    sdk_tag: Option<String>,
 }
 
 /// Returns the client's command, for use in broker events, if the outcome does not already imply it.
@@ -111,7 +114,9 @@ impl Handler {
             call.out.request(part, settle);
             parts.push(part);
         }
-        let continuation = Continuation::Settled(Settlement { verb, count, failure: None });
+        let sdk_tag =
+            call.payload.text(Key::DeliveryTag).filter(|_| self.dialect == Dialect::Sdk).map(str::to_owned);
+        let continuation = Continuation::Settled(Settlement { verb, count, failure: None, sdk_tag });
         let final_request = self.in_progress.add(call.request_id, continuation);
         call.out.request(final_request, last);
         for part in parts {
@@ -139,6 +144,14 @@ impl Handler {
 }
 
 impl Settlement {
+    pub(crate) fn op(&self) -> Op {
+        match self.verb {
+            Verb::Ack => Op::Ack,
+            Verb::Nack => Op::Nack,
+            Verb::Reject => Op::Reject,
+        }
+    }
+
     /// Records the reply to one of the requests.
     pub(crate) fn add(&mut self, result: &Result<Reply, BrokerError>) {
         match result {
@@ -156,7 +169,20 @@ impl Settlement {
         if let Reply::Settled { count } = reply {
             self.count += count;
         }
-        put_success(request_id, out, &self.verb.response(self.count));
+        let count = self.count;
+        match (self.sdk_tag, self.verb) {
+            (Some(tag), Verb::Ack) => {
+                put_success(
+                    request_id,
+                    out,
+                    &json!({"acked": count, "deliveryTag": tag, "acknowledged": true}),
+                );
+            }
+            (Some(tag), Verb::Nack) => {
+                put_success(request_id, out, &json!({"nacked": count, "deliveryTag": tag, "rejected": true}));
+            }
+            (_, verb) => put_success(request_id, out, &verb.response(count)),
+        }
     }
 }
 
