@@ -1,5 +1,7 @@
 //! EventMesh over HTTP, SSE and WebSocket, beyond the recorded exchanges.
 
+use std::time::{Duration, Instant};
+
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
 use harness::http::{self, Response};
 use harness::peers::amqp::{Amqp, args};
@@ -510,6 +512,27 @@ fn open_large(address: &str, method: &str, path: &str, headers: &[(&str, &str)],
         received += piece.len();
     }
     response
+}
+
+#[test]
+fn poll_without_a_subscription_waits_for_one() {
+    let gateway = Gateway::start();
+    subscribe(&gateway, "former", "t", "BROADCAST");
+    call(&gateway, "POST", "/events/unsubscribe", &json!({"clientId": "former"}));
+    publish(&gateway, "t", "1");
+    for client in ["unknown", "former"] {
+        let started = Instant::now();
+        assert!(poll(&gateway, &format!("clientId={client}&timeoutMs=200")).is_empty());
+        assert!(started.elapsed() >= Duration::from_millis(200), "{client}");
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| poll(&gateway, &format!("clientId={client}&timeoutMs=20000")));
+            // This gives the other poll time to start.
+            poll(&gateway, "clientId=other&timeoutMs=100");
+            let body = json!({"clientId": client, "topic": "t", "mode": "BROADCAST", "from": "earliest"});
+            assert_eq!(call(&gateway, "POST", "/events/subscribe", &body).status, 200);
+            assert_eq!(ids(&waiting.join().expect("the poll")), ["1"]);
+        });
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! 105 and requests with 106. In its responses, a `retCode` of 0 means success.
 
 use aws_lc_rs::hmac;
+use harness::eventmesh::{EventMesh, Generation};
 use harness::http::{self, Response};
 use harness::peers::amqp::{Amqp, args};
 use harness::receiver::{Reaction, ReceivedRequest, Receiver};
@@ -115,7 +116,8 @@ fn form_subscription_delivers_and_survives_a_restart() {
     while is_repeat(&request) {
         request = receiver.post();
     }
-    assert_eq!(field(&request, "content"), r#"{"a":1}"#);
+    let content: Value = serde_json::from_str(&field(&request, "content")).expect("JSON");
+    assert_eq!((&content["id"], &content["data"]), (&json!("2"), &json!({"a": 1})));
     let url = receiver.url();
     let heartbeat = json!([{"topic": "t", "url": url}]).to_string();
     assert_eq!(
@@ -127,6 +129,33 @@ fn form_subscription_delivers_and_survives_a_restart() {
     for code in ["201", "202"] {
         assert_eq!(send(&gateway, code, "", &[])["retCode"], 0);
     }
+}
+
+#[test]
+fn form_has_the_whole_event_only_if_it_was_published_as_cloudevents() {
+    let gateway = start();
+    let receiver = Receiver::with(|_| ret_code(1));
+    subscribe(&gateway, &receiver.url(), "t", "ASYNC");
+    let content = || field(&receiver.post(), "content");
+    let assert_whole = |event: &Value| {
+        let received: Value = serde_json::from_str(&content()).expect("JSON");
+        for (name, value) in event.as_object().expect("an object") {
+            assert!(received[name] == *value, "{name}");
+        }
+        // EventMesh's Java example parses the content as an event only if it has this attribute.
+        assert_eq!(received["protocoltype"], "cloudevents");
+    };
+    let mut event =
+        json!({"specversion": "1.0", "id": "1", "source": "/s", "type": "k", "subject": "t", "own": "a&b"});
+    for data in [json!({"cups": "=+%".repeat(90_000)}), json!({"cups": 2})] {
+        event["data"] = data;
+        assert_eq!(send(&gateway, "104", "cloudevents", &[("content", &event.to_string())])["retCode"], 0);
+        assert_whole(&event);
+    }
+    EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "g").with_cloudevents().publish(&event);
+    assert_whole(&event);
+    assert_eq!(post(&gateway, "/events/publish?topic=t", &event).status, 202);
+    assert_eq!(content(), r#"{"cups":2}"#);
 }
 
 #[test]

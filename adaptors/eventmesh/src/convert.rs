@@ -13,7 +13,7 @@ use framegate_frame::{Frame, names};
 
 use crate::adaptor::{self, BareMessage, BinaryFrame, LiteMessage};
 use crate::dead_letter;
-use crate::format::Format;
+use crate::format::{Format, mark_as_cloudevent};
 use crate::limits::UNSHARED_BYTES_MAX;
 use crate::streaming::chunk::Chunk;
 
@@ -61,9 +61,9 @@ impl Converter {
             Format::Mesh => {
                 self.mesh.decode(WireRef::new(b"", body).with_fields(&[("seq", WireField::Text(seq))]))
             }
-            Format::CloudEvents => {
-                self.decode_cloudevent(WireMessage { head: Bytes::copy_from_slice(body), body: Bytes::new() })
-            }
+            Format::CloudEvents => self
+                .decode_cloudevent(WireMessage { head: Bytes::copy_from_slice(body), body: Bytes::new() })
+                .map(|inbound| Inbound { frame: mark_as_cloudevent(inbound.frame), ..inbound }),
         };
         result.map_err(|error| error.to_string())
     }

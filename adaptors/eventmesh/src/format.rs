@@ -7,10 +7,26 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 
 use framegate_broker::lock::LockExt as _;
-use framegate_frame::{Frame, names};
+use framegate_frame::{Frame, Limits, names};
 
 use crate::adaptor;
 use crate::limits::FORMAT_HINTS_MAX;
+
+/// The attribute in which Apache EventMesh records the `protocoltype` of a publish.
+const PROTOCOL_TYPE: &str = "protocoltype";
+
+/// Records that an event was published with `protocoltype: cloudevents`, unless it has no room for an attribute.
+pub(crate) fn mark_as_cloudevent(frame: Frame) -> Frame {
+    let change = (PROTOCOL_TYPE, Some(Format::CloudEvents.as_str()));
+    frame.with_attributes(&[change], &Limits::GATEWAY).unwrap_or(frame)
+}
+
+/// Returns whether an event was published with `protocoltype: cloudevents`. A MeshMessage may have copied the
+/// attribute from a delivery.
+pub(crate) fn is_marked_as_cloudevent(frame: &Frame) -> bool {
+    frame.attr(PROTOCOL_TYPE) == Some(Format::CloudEvents.as_str())
+        && Format::of_origin(frame) == Format::CloudEvents
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {

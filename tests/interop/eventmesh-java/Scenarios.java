@@ -187,6 +187,7 @@ public final class Scenarios {
             producer.publish(event(topic, "h2"));
             form = take(got);
             equal(form.contains("{\"n\":\"h2\"}"), true);
+            equal(form.startsWith("content={") && form.contains("\"source\":\"/java\""), true);
             consumer.unsubscribe(List.of(topic), url);
             receiver.stop(0);
         });

@@ -97,6 +97,7 @@ impl Row {
     fn send(&self, client: &Client<'_>, queue: &str) -> Outcome {
         let expand = |text: &str, queue: &str| {
             let text = text.replace("$queue", queue).replace("$user", client.user);
+            let text = text.replace("$wait", if client.stays { "60000" } else { "1" });
             // Rows that stay open run at the same time, so each has a topic of its own.
             let text =
                 if client.stays { text.replace("alice.topic", &format!("{queue}.topic")) } else { text };

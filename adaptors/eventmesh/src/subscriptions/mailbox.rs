@@ -9,7 +9,7 @@ use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::subscription::{ClientKey, Subscription};
 use crate::limits::{ACK_TIMEOUT_MS, SUBSCRIBERS_MAX, SWEEP_INTERVAL};
@@ -70,10 +70,6 @@ impl Mailbox {
         self.arrived.notify_waiters();
     }
 
-    pub(crate) fn is_pulling(&self) -> bool {
-        !lock(&self.pulling).is_empty()
-    }
-
     /// Takes buffered deliveries, dropping those whose lease has expired.
     pub(crate) fn take(&self, max: usize) -> Vec<Delivery> {
         let mut buffered = lock(&self.buffered);
@@ -114,6 +110,8 @@ struct Table {
     by_number: HashMap<u64, Arc<Mailbox>>,
     last_number: u64,
     signer: Signer,
+    /// Notified when a mailbox is created.
+    opened: Arc<Notify>,
 }
 
 impl Table {
@@ -125,6 +123,7 @@ impl Table {
         let mailbox = Arc::new(Mailbox::new(client_key.clone(), self.last_number, self.signer.clone()));
         self.by_client.insert(client_key.clone(), Arc::clone(&mailbox));
         self.by_number.insert(self.last_number, Arc::clone(&mailbox));
+        self.opened.notify_waiters();
         mailbox
     }
 }
@@ -169,6 +168,22 @@ impl Mailboxes {
         let mailbox = lock(&self.table).by_client.get(client_key).cloned()?;
         mailbox.touch();
         Some(mailbox)
+    }
+
+    /// Waits until `deadline` for a client to have a mailbox. Creating one would let polls fill the table.
+    pub(crate) async fn wait_for(&self, client_key: &ClientKey, deadline: Instant) -> Option<Arc<Mailbox>> {
+        let opened = Arc::clone(&lock(&self.table).opened);
+        loop {
+            let changed = opened.notified();
+            let mailbox = self.get(client_key).await;
+            if mailbox.is_some() || Instant::now() >= deadline {
+                return mailbox;
+            }
+            tokio::select! {
+                () = changed => {}
+                () = sleep_until(deadline) => {}
+            }
+        }
     }
 
     /// Returns a client's mailbox, creating it if needed.

@@ -13,45 +13,54 @@ use super::mailbox::Mailbox;
 use super::subscription::Subscription;
 use crate::limits::ACK_TIMEOUT_MS;
 
-/// Waits up to `wait` for at most `max` deliveries.
+/// The least time between two fetches of a subscription that found nothing.
+const REFETCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// Waits until `deadline` for at most `max` deliveries, also of subscriptions that are added meanwhile.
 pub(crate) async fn poll(
     client: &Client,
     mailbox: &Arc<Mailbox>,
     converter: &Converter,
     max: u32,
-    wait: Duration,
+    deadline: Instant,
 ) -> Result<Vec<Delivery>, BrokerError> {
-    let buffered = mailbox.take(max as usize);
-    if !buffered.is_empty() {
-        return Ok(buffered);
-    }
-    let deadline = Instant::now() + wait;
-    let subscriptions = mailbox.watch().borrow().clone();
-    // Concurrent polls share one fetch per subscription.
-    let claimed = subscriptions.into_iter().filter(|subscription| mailbox.begin_pull(&subscription.id));
-    let mut pulls: FuturesUnordered<_> = claimed
-        .map(|subscription| {
-            let (client, mailbox, converter) = (client.clone(), Arc::clone(mailbox), converter.clone());
-            // The fetch is spawned so that its result is buffered even if the client disconnects.
-            task::run(async move {
-                let pulled = pull(&client, &subscription, &converter, max, wait).await;
-                let (deliveries, failure) =
-                    pulled.map_or_else(|error| (Vec::new(), Some(error)), |deliveries| (deliveries, None));
-                mailbox.end_pull(&subscription.id, deliveries);
-                failure
-            })
+    let fetch = |subscription: Arc<Subscription>| {
+        let (client, mailbox, converter) = (client.clone(), Arc::clone(mailbox), converter.clone());
+        // The fetch is spawned so that its result is buffered even if the client disconnects.
+        task::run(async move {
+            let started = Instant::now();
+            let pulled =
+                pull(&client, &subscription, &converter, max, deadline.duration_since(started)).await;
+            if pulled.as_ref().is_ok_and(Vec::is_empty) {
+                sleep_until(deadline.min(started + REFETCH_PAUSE)).await;
+            }
+            let (deliveries, failure) =
+                pulled.map_or_else(|error| (Vec::new(), Some(error)), |deliveries| (deliveries, None));
+            mailbox.end_pull(&subscription.id, deliveries);
+            failure
         })
-        .collect();
+    };
+    let (mut subscriptions, mut pulls, mut is_first) = (mailbox.watch(), FuturesUnordered::new(), true);
     loop {
         let arrived = mailbox.arrived.notified();
         let deliveries = mailbox.take(max as usize);
-        let is_done = pulls.is_empty() && (Instant::now() >= deadline || !mailbox.is_pulling());
-        if !deliveries.is_empty() || is_done {
+        if !deliveries.is_empty() {
+            return Ok(deliveries);
+        }
+        if std::mem::take(&mut is_first) || Instant::now() < deadline {
+            let current = subscriptions.borrow_and_update().clone();
+            // Concurrent polls share one fetch per subscription.
+            pulls.extend(
+                current.into_iter().filter(|subscription| mailbox.begin_pull(&subscription.id)).map(fetch),
+            );
+        } else if pulls.is_empty() {
             return Ok(deliveries);
         }
         tokio::select! {
+            biased;
             Some(joined) = pulls.next() => if let Ok(Some(failure)) = joined { return Err(failure) },
             () = arrived => {}
+            Ok(()) = subscriptions.changed() => {}
             () = sleep_until(deadline), if pulls.is_empty() => {}
         }
     }

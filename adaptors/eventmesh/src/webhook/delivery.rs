@@ -12,13 +12,13 @@ use framegate_adaptor_api::webhook::{
 use framegate_adaptor_api::{Client, HttpContext, now_ms, task};
 use framegate_broker::{Access, Delivery, Kind, Name, Principal};
 use framegate_frame::names;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::AbortHandle;
 
 use super::{BodyFormat, Webhook};
 use crate::convert::{Converter, parse_accept};
-use crate::format::Format;
+use crate::format::{Format, is_marked_as_cloudevent};
 use crate::limits::{HOOK_RESPONSE_BYTES_MAX, HOOK_WINDOW, RETRY_AFTER_MAX};
 use crate::subscriptions::replies::ReplyRoutes;
 
@@ -101,9 +101,15 @@ impl Encoder {
         let attribute = |name| frame.attr(name).filter(|value| !value.is_empty());
         let json = self.converter.encode(Format::Mesh, &delivery.envelope, &frame, &delivery.origin).ok()?;
         let message: Value = serde_json::from_slice(&json).ok()?;
-        let content = self.converter.payloads.encode_shared(&frame.data_bytes(), "eventmesh/form", || {
-            Some((encode_form(&[("content", message["body"].as_str()?)]) + "&").into())
-        })?;
+        let payloads = &self.converter.payloads;
+        let [head, tail] = if is_marked_as_cloudevent(&delivery.frame) {
+            let [head, tail] = self.converter.encode_split(delivery).ok()?;
+            let escape = |json: &[u8]| Bytes::from(percent_encode(json, ESCAPED).to_string());
+            [escape(&head), payloads.encode_shared(&tail, "eventmesh/form-event", || Some(escape(&tail)))?]
+        } else {
+            let escape = || Some(utf8_percent_encode(message["body"].as_str()?, ESCAPED).to_string().into());
+            [Bytes::new(), payloads.encode_shared(&frame.data_bytes(), "eventmesh/form", escape)?]
+        };
         let fields = encode_form(&[
             ("bizseqno", attribute("bizseqno").or_else(|| attribute(names::ID)).unwrap_or_default()),
             ("uniqueId", attribute("uniqueid").unwrap_or_default()),
@@ -119,7 +125,8 @@ impl Encoder {
             ("version", "1.0"),
             ("eventmeshcluster", "framegate"),
         ];
-        Some(payload(&headers, content)?.append(fields.into()))
+        let content = payload(&headers, Bytes::from_static(b"content="))?.append(head).append(tail);
+        Some(content.append(format!("&{fields}").into()))
     }
 }
 

@@ -14,6 +14,7 @@ use framegate_broker::Outcome;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use crate::http::request::RequestContext;
 use crate::http::response::{HttpError, HttpResult, array_response, json_response, ok};
@@ -139,13 +140,18 @@ fn client_id(request: &RequestContext) -> Result<&str, HttpError> {
 async fn poll(state: &HttpState, request: RequestContext) -> HttpResult {
     let client_key = client_key(&request.client, client_id(&request)?);
     let max = request.query.number("max", POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX)?;
-    let wait = request.query.timeout(POLL_WAIT_DEFAULT, POLL_WAIT_MAX)?;
+    let deadline = Instant::now() + request.query.timeout(POLL_WAIT_DEFAULT, POLL_WAIT_MAX)?;
     let encoder = state.encoder.with_accept(request.query.accept()?);
     let mut events = Vec::new();
-    if let Some(mailbox) = state.mailboxes.get(&client_key).await {
-        let mut stopping = state.context.stopping.clone();
+    let mut stopping = state.context.stopping.clone();
+    // EventMesh's client does not pause between polls, so one without a subscription must wait too.
+    let mailbox = tokio::select! {
+        mailbox = state.mailboxes.wait_for(&client_key, deadline) => mailbox,
+        () = shutdown(&mut stopping) => None,
+    };
+    if let Some(mailbox) = mailbox {
         let deliveries = tokio::select! {
-            deliveries = poll::poll(&request.client, &mailbox, &state.converter.payloads, max, wait) => deliveries?,
+            deliveries = poll::poll(&request.client, &mailbox, &state.converter.payloads, max, deadline) => deliveries?,
             () = shutdown(&mut stopping) => Vec::new(),
         };
         for delivery in deliveries {
