@@ -152,7 +152,9 @@ fn form_has_the_whole_event_only_if_it_was_published_as_cloudevents() {
         assert_eq!(send(&gateway, "104", "cloudevents", &[("content", &event.to_string())])["retCode"], 0);
         assert_whole(&event);
     }
-    EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "g").with_cloudevents().publish(&event);
+    EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "g")
+        .with_cloudevents()
+        .publish(&event);
     assert_whole(&event);
     assert_eq!(post(&gateway, "/events/publish?topic=t", &event).status, 202);
     assert_eq!(content(), r#"{"cups":2}"#);

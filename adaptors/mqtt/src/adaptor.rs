@@ -32,7 +32,7 @@ pub(crate) struct Head<'a> {
     pub(crate) retain: bool,
     /// The publisher's client id, if a subscription with No Local may need it. Otherwise empty.
     pub(crate) publisher: &'a str,
-    properties: Properties<'a>,
+    pub(crate) properties: Properties<'a>,
 }
 
 impl<'a> Head<'a> {

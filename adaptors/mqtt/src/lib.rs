@@ -6,6 +6,7 @@
 mod adaptor;
 mod codec;
 mod counters;
+mod preview;
 mod session;
 mod settings;
 mod topic;

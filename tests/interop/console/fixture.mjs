@@ -1,6 +1,7 @@
 // One object of every kind, with markup in each name and payload, and the pages that show them.
 import { once } from "node:events";
 import http from "node:http";
+import { openSession } from "./sessions.mjs";
 
 export const MARKUP = "<img src=x onerror=alert(1)>";
 export const EMPTY_VHOST = "empty";
@@ -33,6 +34,8 @@ export async function createObjects(clients) {
   const queuePath = `queues/${encodeURIComponent(queue)}`;
   const [{ seq }] = (await clients.admin("GET", `${queuePath}/messages`)).messages;
   const [{ id: connection }] = (await clients.admin("GET", `connections?search=${name}`)).connections;
+
+  (await openSession(clients, MARKUP, MARKUP)).destroy();
 
   await clients.admin("POST", "routes", { name: MARKUP, from: `topic:${MARKUP}`, to: "queue:copies" });
   await clients.publish(MARKUP, MARKUP, MARKUP);
@@ -89,6 +92,7 @@ export async function createObjects(clients) {
     { name: "connections", path: "connections", ...list },
     { name: "connection", path: `connections/${connection}`, ...detail },
     { name: "consumers", path: "connections?tab=consumers", ...list },
+    { name: "sessions", path: "sessions", ...list },
     { name: "webhooks", path: "webhooks", ...list },
     { name: "webhook", path: `webhooks/${webhook.id}`, ...detail },
     { name: "agents", path: "agents", canBeEmpty: true },

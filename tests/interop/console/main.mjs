@@ -13,6 +13,7 @@ import { checkPages } from "./pages.mjs";
 import { checkPlayground } from "./playground.mjs";
 import { checkScale } from "./scale.mjs";
 import { ADMIN, Server, TOKEN } from "./server.mjs";
+import { checkSessions } from "./sessions.mjs";
 import { checkStuckConsumer, checkTasks } from "./tasks.mjs";
 
 const [home, web] = process.argv.slice(2);
@@ -42,6 +43,7 @@ await checkTasks(ui, clients);
 await checkActions(ui, clients);
 const pages = await createObjects(clients);
 await checkPages(ui, clients, pages);
+await checkSessions(ui, clients);
 await checkAccess(browser, clients, pages);
 
 const tokenUi = await Console.open(browser, server.url, { token: TOKEN });

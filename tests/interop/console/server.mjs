@@ -8,7 +8,7 @@ import { eventually } from "./harness.mjs";
 export const TOKEN = "c2Vj/mV0+dG9rZW4=";
 export const ADMIN = { user: "admin", password: "pässword: 1" };
 
-const LISTENERS = ["amqp", "messagex", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http"];
+const LISTENERS = ["amqp", "messagex", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http", "mqtt"];
 const EVERYTHING = 'permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]';
 
 export class Server {

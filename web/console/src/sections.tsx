@@ -16,6 +16,7 @@ import { PoliciesPage, PolicyPage } from "./pages/policies";
 import { QueuePage, QueuesPage } from "./pages/queues";
 import { RoutePage, RoutesPage } from "./pages/routes";
 import { SchedulePage } from "./pages/schedules";
+import { SessionsPage } from "./pages/sessions";
 import { TopicPage, TopicsPage } from "./pages/topics";
 import { UserPage, UsersPage } from "./pages/users";
 import { WebhookPage, WebhooksPage } from "./pages/webhooks";
@@ -95,6 +96,7 @@ const SECTIONS: Section[] = [
     group: "Clients",
     pages: { connections: () => <ConnectionsPage />, "connections/*": (id) => <ConnectionPage id={id} /> },
   },
+  { id: "sessions", label: "Sessions", icon: "session", pages: { sessions: () => <SessionsPage /> } },
   {
     id: "webhooks",
     label: "Webhooks",

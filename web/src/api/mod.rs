@@ -19,6 +19,7 @@ mod policies;
 mod queues;
 mod routes;
 mod schedules;
+mod sessions;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -68,6 +69,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(topics::routes())
         .merge(routes::routes())
         .merge(clients::routes())
+        .merge(sessions::routes())
         .merge(traffic::routes())
         .merge(plugins::routes())
         .merge(policies::routes())

@@ -9,6 +9,7 @@ use crate::shard::command::{RoutedPublish, Task};
 use crate::shared::{KeyHint, Meter, Path, Tally};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::ConnectionId;
+use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -101,8 +102,14 @@ impl Metered<'_> {
             while let Some(Delivery { consumer, origin, .. }) = deliveries.next() {
                 let is_same = |next: &&Delivery| next.consumer == *consumer && next.origin.id == origin.id;
                 let messages = 1 + std::iter::from_fn(|| deliveries.next_if(is_same)).count();
-                let (source, connection) = (origin.name.clone(), self.connection);
-                let path = TransferPath::ToConsumer { source, connection, consumer: *consumer };
+                let (source, connection) = (&origin.name, self.connection);
+                // One path for each session would fill the meter.
+                let path = match *source == SESSION_QUEUE {
+                    true => TransferPath::FromSessions,
+                    false => {
+                        TransferPath::ToConsumer { source: source.clone(), connection, consumer: *consumer }
+                    }
+                };
                 tally.add(Path::Named(path), messages);
             }
         });
@@ -141,6 +148,7 @@ fn same_path(a: &RoutedPublish, b: &RoutedPublish) -> bool {
     a.publish.exchange == b.publish.exchange
         && a.targets.queues == b.targets.queues
         && a.targets.topics == b.targets.topics
+        && a.targets.sessions.len() == b.targets.sessions.len()
         && created(a) == created(b)
 }
 
@@ -158,6 +166,10 @@ fn add_publishes(tally: &mut Tally<'_>, routed: &RoutedPublish, messages: usize)
     }
     for &topic in &routed.targets.topics {
         tally.add(Path::ToTopic(exchange(), topic, KeyHint(routed.publish.keys.clone())), messages);
+    }
+    if !routed.targets.sessions.is_empty() {
+        tally
+            .add(Path::Named(TransferPath::ToSessions(exchange())), messages * routed.targets.sessions.len());
     }
     if let Some(name) = created(routed).cloned() {
         let path = match routed.publish.create_topic {

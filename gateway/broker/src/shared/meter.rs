@@ -76,6 +76,7 @@ impl Tally<'_> {
             Path::Named(TransferPath::FromJobQueue(_) | TransferPath::ToConsumer { .. }) => {
                 Path::Named(TransferPath::FromOther)
             }
+            path @ Path::Named(TransferPath::FromSessions) => path,
             _ => return,
         };
         let count = self.counts.entry(path).or_default();

@@ -57,4 +57,8 @@ pub enum TransferPath {
     FromSubscription(Arc<[Name]>),
     /// Deliveries whose source was not recorded, because too many paths were in use.
     FromOther,
+    /// Publishes to this exchange, counted once for each session or shared subscription that they are routed to.
+    ToSessions(Name),
+    /// Deliveries from the queues of all sessions and shared subscriptions.
+    FromSessions,
 }

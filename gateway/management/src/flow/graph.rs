@@ -31,6 +31,10 @@ impl Key {
         Self { topic: Some(topic.to_owned()), ..Self::new(FlowKind::Group, name) }
     }
 
+    pub(super) fn sessions() -> Self {
+        Self::new(FlowKind::Sessions, "all")
+    }
+
     fn id(&self) -> String {
         let kind = format!("{:?}", self.kind).to_lowercase();
         match &self.topic {

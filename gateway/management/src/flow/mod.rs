@@ -6,11 +6,13 @@ use std::collections::HashMap;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_broker::routes::{Endpoint, RouteInfo, Routes};
-use framegate_broker::{BindTarget, BindingInfo, ConsumerInfo, Name, Query, Reply, Statistics, TransferPath};
+use framegate_broker::{
+    AMQ_TOPIC, BindTarget, BindingInfo, ConsumerInfo, Name, Query, Reply, Statistics, TransferPath,
+};
 
 use self::graph::{Graph, Key};
 use crate::rates::{Object, PathRate, RateTable, Sample};
-use crate::{Error, Flow, FlowKind, Role, VhostAdmin};
+use crate::{Error, Flow, FlowKind, Role, SessionTotals, VhostAdmin};
 
 const NODES_MAX: usize = 200;
 
@@ -34,6 +36,7 @@ impl VhostAdmin {
             statistics.topics.append(&mut shard.broker().named_topics(principal, vhost, &busiest).await?);
         }
         let consumers = shard.broker().consumers(principal, Some(vhost)).await?;
+        let sessions = self.session_totals().await?;
         let routes = shard.state().get::<Routes>().list(principal, vhost).await?;
         let bindings = match self.query(Query::Bindings { exchange: None, queue: None }).await? {
             Reply::Bindings(bindings) => bindings,
@@ -45,6 +48,7 @@ impl VhostAdmin {
         let is_idle = |path: &&PathRate| large.is_some() && path.rate == 0.0;
         let (idle, active): (Vec<_>, Vec<_>) = sample.paths(vhost).iter().partition(is_idle);
         active.iter().chain(idle.iter().take(max)).for_each(|path| builder.add_path(path));
+        builder.add_sessions(&sessions);
         routes.iter().for_each(|route| builder.add_route(route));
         bindings.iter().for_each(|binding| builder.add_binding(binding));
         builder.add_consumers(&consumers, &shard.state().get());
@@ -115,6 +119,10 @@ impl<'a> Builder<'a> {
             }
             TransferPath::ToQueue { exchange, queue } => (exchange, Key::new(FlowKind::Queue, queue)),
             TransferPath::ToTopic { exchange, topic } => (exchange, Key::new(FlowKind::Topic, topic)),
+            TransferPath::ToSessions(exchange) => {
+                self.graph.node(&Key::sessions()).rate_in += rate;
+                (exchange, Key::sessions())
+            }
             _ => return self.add_delivery(protocol, path, group.as_ref(), rate),
         };
         if exchange.is_empty() {
@@ -139,6 +147,10 @@ impl<'a> Builder<'a> {
             TransferPath::FromSubscription(patterns) => {
                 let source = self.topic_source(patterns);
                 return self.add_read(&source, &consumer, rate);
+            }
+            TransferPath::FromSessions => {
+                self.graph.node(&Key::sessions()).rate_out += rate;
+                Key::sessions()
             }
             _ => return,
         };
@@ -174,6 +186,19 @@ impl<'a> Builder<'a> {
         let key = Key::new(FlowKind::Subscription, &name);
         self.graph.node(&key).patterns = patterns;
         key
+    }
+
+    /// Adds the backlog of the sessions, and shows their source even if they are idle.
+    fn add_sessions(&mut self, totals: &SessionTotals) {
+        if totals.sessions == 0 {
+            return;
+        }
+        self.graph.node(&Key::sessions()).messages = Some(totals.messages);
+        if totals.subscriptions > 0 {
+            let exchange = Key::new(FlowKind::Exchange, AMQ_TOPIC);
+            self.graph.node(&exchange);
+            self.graph.link(&exchange, &Key::sessions());
+        }
     }
 
     fn add_route(&mut self, route: &RouteInfo) {

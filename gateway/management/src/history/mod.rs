@@ -214,7 +214,8 @@ fn totals(sample: &Sample) -> HashMap<&Name, Point> {
     totals
 }
 
-/// Sums the paths of a vhost by protocol, and adds live subscriptions to `total`, as no object counts them.
+/// Sums the paths of a vhost by protocol, and adds live subscriptions and sessions to `total`, as no object counts
+/// them.
 fn add_paths(
     sample: &Sample,
     vhost: &Name,
@@ -225,7 +226,8 @@ fn add_paths(
         let protocol = protocols.entry(path.protocol).or_default();
         match path.path {
             TransferPath::Published(_) => protocol.published += path.rate,
-            TransferPath::FromSubscription(_) => {
+            TransferPath::ToSessions(_) => total.published += path.rate,
+            TransferPath::FromSubscription(_) | TransferPath::FromSessions => {
                 protocol.delivered += path.rate;
                 total.delivered += path.rate;
             }

@@ -39,6 +39,8 @@ pub enum FlowKind {
     Route,
     /// All consumers of one protocol.
     Consumer,
+    /// All stored sessions, with their shared subscriptions.
+    Sessions,
 }
 
 /// A protocol's clients, or an object of the broker.

@@ -5,6 +5,7 @@ mod client;
 mod flow;
 mod history;
 mod node;
+mod session;
 mod topology;
 mod traffic;
 
@@ -13,5 +14,6 @@ pub use client::{Connection, Consumer};
 pub use flow::{Flow, FlowEdge, FlowKind, FlowNode, FlowOmissions};
 pub use history::{History, ProtocolHistory};
 pub use node::{Alarm, Listener, Node};
+pub use session::{Session, SessionPage, SessionSubscription, SessionTotals};
 pub use topology::{Binding, Exchange, Group, PolicyEntry, Queue, Topic, header_json};
 pub use traffic::{Counts, Overview, Rates, Totals};

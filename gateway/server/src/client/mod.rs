@@ -19,6 +19,7 @@ mod policies;
 mod publish;
 mod queue;
 mod routes;
+mod sessions;
 mod status;
 mod subscribe;
 mod target;
@@ -79,6 +80,8 @@ pub(crate) enum ClientCommand {
     Connections(connections::ConnectionsArgs),
     /// List consumers, or close their connections.
     Consumers(connections::ConsumersArgs),
+    /// List or delete the stored sessions of clients.
+    Sessions(sessions::SessionsArgs),
     /// List consumer groups with their lag, or seek or delete one.
     Groups(groups::GroupsArgs),
     /// List, show, add, retry or remove jobs.
@@ -129,6 +132,7 @@ impl ClientCommand {
             Self::Delete(args) => declare::delete(args),
             Self::Connections(args) => connections::connections(args),
             Self::Consumers(args) => connections::consumers(args),
+            Self::Sessions(args) => sessions::sessions(args),
             Self::Groups(args) => groups::groups(args),
             Self::Jobs(args) => jobs::jobs(args),
             Self::Routes(args) => routes::routes(args),

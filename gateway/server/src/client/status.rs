@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::admin::{Admin, rows};
 use super::output::Format::{Elapsed, Left, Right, Size};
 use super::output::{Columns, counted, details, escape, field, items, members, print_lines, table, text};
+use super::sessions::format_totals;
 use super::target::base_url;
 use super::{Api, Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
@@ -46,6 +47,9 @@ pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
         overview.insert("alarms".to_owned(), alarms(&nodes).cloned().collect());
         overview.insert("nodes".to_owned(), rows(&nodes).into());
     }
+    if let (Some(overview), Some(totals)) = (overview.as_object_mut(), admin.find("sessions/totals")?) {
+        overview.insert("sessions".to_owned(), totals);
+    }
     admin.show(&overview, format_status)?;
     match items(&overview["alarms"]).len() {
         0 => Ok(Exit::Success),
@@ -63,6 +67,7 @@ fn format_status(overview: &Value) -> Vec<String> {
         lines.push(format!("listener {:<16} {}", text(&listener["name"]), text(&listener["addr"])));
     }
     lines.extend(members(&overview["totals"]).map(|(name, value)| field(name, &text(value))));
+    lines.extend(format_totals(&overview["sessions"]));
     for node in items(&overview["nodes"]) {
         lines.extend(details(node, RESOURCES));
         for (limit, count) in members(&node["limit_refusals"]) {

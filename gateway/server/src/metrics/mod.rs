@@ -10,6 +10,7 @@ mod process;
 mod rabbitmq;
 mod sampler;
 mod samples;
+mod sessions;
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use tokio::sync::Semaphore;
 
 use self::objects::Selection;
 use self::rabbitmq::{Endpoint, RabbitScrape};
-use self::sampler::{Sampler, ShardStatistics};
+use self::sampler::{Reading, Sampler};
 use self::samples::Samples;
 use crate::node::Node;
 
@@ -75,7 +76,7 @@ async fn scrape(
     let scrape = Scrape {
         node: Arc::clone(&exporter.node),
         principal: exporter.authenticate(&credentials_of(&headers, query.get("access_token"))).await,
-        shards: exporter.sampler.sample(&exporter.node).await,
+        reading: exporter.sampler.sample(&exporter.node).await,
         objects_max,
     };
     let permit = Arc::clone(&exporter.encoders).acquire_owned().await;
@@ -119,7 +120,7 @@ impl Exporter {
 struct Scrape {
     node: Arc<Node>,
     principal: Option<Principal>,
-    shards: Arc<[ShardStatistics]>,
+    reading: Arc<Reading>,
     objects_max: usize,
 }
 
@@ -149,7 +150,7 @@ impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut samples = Samples::default();
         node::collect(&mut samples, &self.node);
-        for (index, statistics) in self.shards.iter() {
+        for (index, statistics) in &self.reading.shards {
             node::with_shard_label(&mut samples, &self.node, *index, |samples| {
                 objects::collect_totals(samples, statistics);
             });
@@ -157,8 +158,9 @@ impl Collector for Scrape {
         let help = "1 if this scrape may see the series of queues, topics and groups";
         samples.gauge("scrape_authenticated", help, self.principal.is_some().into());
         let Some(principal) = &self.principal else { return samples.encode(&mut encoder) };
-        let selection = Selection::new(&self.shards, principal, self.objects_max);
+        let selection = Selection::new(&self.reading.shards, principal, self.objects_max);
         selection.collect_omitted(&mut samples);
+        sessions::collect(&mut samples, &self.reading.sessions, principal);
         samples.encode(&mut encoder)?;
         selection.encode(&mut encoder)
     }

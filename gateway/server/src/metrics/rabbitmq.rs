@@ -116,7 +116,8 @@ impl Collector for RabbitScrape {
             (Endpoint::Detailed, Some(principal)) => (DETAILED_FAMILIES, principal),
             _ => return Ok(()),
         };
-        Selection::new(&scrape.shards, principal, scrape.objects_max).encode_queues(families, &mut encoder)
+        Selection::new(&scrape.reading.shards, principal, scrape.objects_max)
+            .encode_queues(families, &mut encoder)
     }
 }
 
@@ -181,7 +182,7 @@ fn collect_totals(samples: &mut Samples, scrape: &Scrape, endpoint: Endpoint) {
     for &(name, kind, help, read) in SHARD_FAMILIES {
         add(name, kind, help, scrape.node.shards.local().map(|shard| read(shard.broker())).sum());
     }
-    let queues = || scrape.shards.iter().flat_map(|(_, statistics)| &statistics.queues);
+    let queues = || scrape.reading.shards.iter().flat_map(|(_, statistics)| &statistics.queues);
     add("queues", Type::Gauge, "Queues", queues().count() as u64);
     for name in ["consumers", "global_consumers"] {
         add(name, Type::Gauge, "Consumers of queues", queues().map(|queue| u64::from(queue.consumers)).sum());

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::{Name, Principal, Statistics};
+use framegate_broker::{Name, Principal, SessionTotals, Statistics};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -17,36 +17,40 @@ use crate::node::Node;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a reading, for each object in it. It is about ten times what the shard needs per object.
 const PAUSE_PER_OBJECT: Duration = Duration::from_micros(5);
+/// A session is only counted, so several of them are charged as one object.
+const SESSIONS_PER_OBJECT: usize = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The index and the statistics of a shard.
 pub(super) type ShardStatistics = (u16, Statistics);
 
-struct Reading {
+pub(super) struct Reading {
     started_at: Instant,
     next_at: Instant,
-    shards: Arc<[ShardStatistics]>,
+    pub(super) shards: Vec<ShardStatistics>,
+    /// The vhosts that have sessions or retained messages.
+    pub(super) sessions: Vec<SessionTotals>,
 }
 
 #[derive(Default)]
 pub(super) struct Sampler {
     /// Locked during a reading.
-    last: Mutex<Option<Reading>>,
+    last: Mutex<Option<Arc<Reading>>>,
 }
 
 impl Sampler {
     /// Returns the statistics of every local shard that answers, unfiltered.
-    pub(super) async fn sample(&self, node: &Node) -> Arc<[ShardStatistics]> {
+    pub(super) async fn sample(&self, node: &Node) -> Arc<Reading> {
         let requested_at = Instant::now();
         let mut last = self.last.lock().await;
         match &*last {
-            Some(reading) if reading.started_at > requested_at => return Arc::clone(&reading.shards),
+            Some(reading) if reading.started_at > requested_at => return Arc::clone(reading),
             Some(reading) if reading.next_at > Instant::now() => sleep_until(reading.next_at).await,
             _ => {}
         }
         let started_at = Instant::now();
         let principal = Principal::unrestricted(Name::from_static("metrics"));
-        let (mut shards, mut objects) = (Vec::new(), 0);
+        let (mut shards, mut sessions, mut objects) = (Vec::new(), Vec::new(), 0);
         let brokers: Vec<_> =
             node.shards.local().map(|shard| (shard.index(), shard.broker().clone())).collect();
         for (index, broker) in brokers {
@@ -54,9 +58,14 @@ impl Sampler {
                 objects += stats.queues.len() + stats.topics.len() + stats.groups.len();
                 shards.push((index, stats));
             }
+            if let Ok(Ok(vhosts)) = timeout_at(started_at + TIMEOUT, broker.session_totals()).await {
+                objects +=
+                    vhosts.iter().map(|totals| totals.sessions as usize).sum::<usize>() / SESSIONS_PER_OBJECT;
+                sessions.extend(vhosts);
+            }
         }
         let pause = PAUSE_PER_OBJECT.saturating_mul(objects.try_into().unwrap_or(u32::MAX)).min(PAUSE_MAX);
-        let reading = Reading { started_at, next_at: Instant::now() + pause, shards: shards.into() };
-        Arc::clone(&last.insert(reading).shards)
+        let reading = Reading { started_at, next_at: Instant::now() + pause, shards, sessions };
+        Arc::clone(last.insert(Arc::new(reading)))
     }
 }

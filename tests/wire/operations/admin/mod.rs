@@ -8,4 +8,5 @@ mod inspector;
 mod lists;
 mod messages;
 mod openapi;
+mod sessions;
 mod settings;

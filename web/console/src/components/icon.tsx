@@ -13,6 +13,7 @@ const PATHS = {
   route: `${circle(5, 18, 2)}M7 18h2c5 0 1-11 6-11h6l-3-3M21 7l-3 3`,
   job: "M3 8h18v12H3zM9 8V4h6v4M3 13h18",
   connection: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
+  session: `${circle(12, 12, 9)}M12 7v5l3 3`,
   webhook: "M21 3 3 10l7 4 4 7zM10 14 21 3",
   agent: "M4 8h16v12H4zM12 8V4h3M9 13v2M15 13v2",
   user: `${circle(12, 8, 4)}M4 21c0-8 16-8 16 0`,

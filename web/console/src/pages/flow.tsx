@@ -20,12 +20,13 @@ const isLinked = (flow: Flow, { id }: FlowNode): boolean =>
 
 function linkOf({ kind, name, topic }: FlowNode): string | undefined {
   if (kind === "exchange") return href(["exchanges", name || DEFAULT_EXCHANGE]);
+  if (kind === "sessions") return href(["sessions"]);
   if (kind === "group") return href(["topics", topic ?? "", "groups", name]);
   return kind === "queue" || kind === "topic" || kind === "route" ? href([`${kind}s`, name]) : undefined;
 }
 
 function summary({ kind, rate_in, rate_out, messages }: FlowNode): string {
-  const backlog = messages && (kind === "queue" || kind === "group") ? ` · depth ${compact(messages)}` : "";
+  const backlog = messages && ["queue", "group", "sessions"].includes(kind) ? ` · depth ${compact(messages)}` : "";
   return rate(Math.max(rate_in, rate_out)) + backlog;
 }
 

@@ -120,6 +120,11 @@ const OPERATIONS: &[Row] = {
     ("GET /consumers", "listConsumers", "List the consumers",
         "vhost all_vhosts queue topic group connection", "", Page("consumers", "Consumer")),
 
+    ("GET /sessions", "listSessions", "List the sessions", "vhost search offset max", "", Ok("SessionPage")),
+    ("DELETE /sessions", "deleteSession", "Delete a session", "vhost protocol id", "", Ok("Empty")),
+    ("GET /sessions/totals", "getSessionTotals", "Count sessions and retained messages",
+        "vhost", "", Ok("SessionTotals")),
+
     ("GET /policies", "listPolicies", "List the policies",
         "vhost all_vhosts", "", Page("policies", "Policy")),
     ("GET /policies/{name}", "getPolicy", "Show a policy", "vhost", "", Ok("Policy")),
@@ -165,8 +170,13 @@ const OPERATIONS: &[Row] = {
 };
 
 /// Returns the description and the schema of a query parameter.
-fn parameter(name: &str) -> (&'static str, Value) {
+fn parameter(path: &str, name: &str) -> (&'static str, Value) {
+    let of_sessions = path == "/sessions";
     match name {
+        "search" if of_sessions => ("Only sessions whose id contains exactly this text.", text()),
+        "max" if of_sessions => ("The maximum number of rows: 100 by default, and at most 1,000.", count()),
+        "protocol" if of_sessions => ("The session's protocol.", text()),
+        "id" if of_sessions => ("The session's id.", text()),
         "vhost" => ("The vhost. The default is that of the listener.", text()),
         "all_vhosts" => ("Cover every vhost that the user may enter.", boolean()),
         "search" => ("Only rows whose names contain this text, in any letter case.", text()),
@@ -206,8 +216,9 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
     }
     let paging = if matches!(returns, Returns::Page(..)) { "search sort offset max" } else { "" };
     for name in parameters.split_whitespace().chain(paging.split_whitespace()) {
-        let (description, schema) = parameter(name);
-        let add = if name == "node" { Operation::required_query } else { Operation::query };
+        let (description, schema) = parameter(path, name);
+        let is_required = matches!((path, name), (_, "node") | ("/sessions", "protocol" | "id"));
+        let add = if is_required { Operation::required_query } else { Operation::query };
         operation = add(operation, name, description, schema);
     }
     if !body.is_empty() {

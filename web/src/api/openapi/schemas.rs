@@ -30,6 +30,8 @@ const RESPONSES: &[AddType] = types![
     model::PolicyEntry,
     model::Connection,
     model::Consumer,
+    model::SessionPage,
+    model::SessionTotals,
     model::UserEntry,
     model::TokenEntry,
     model::VhostEntry,

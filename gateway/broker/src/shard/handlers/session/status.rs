@@ -20,6 +20,12 @@ pub(crate) fn list(
     search: &str,
     range: Range<usize>,
 ) -> SessionPage {
+    if user.is_none() && search.is_empty() {
+        // The total is known, so the scan can end with the page.
+        let page = shard.sessions.in_vhost(vhost).take(range.end).skip(range.start);
+        let sessions = page.filter_map(|(_, queue)| describe(shard, queue)).collect();
+        return SessionPage { sessions, total: shard.sessions.count(vhost) };
+    }
     let is_visible =
         |queue| user.is_none_or(|user| shard.sessions.get(queue).is_some_and(|s| s.user == *user));
     let matches =

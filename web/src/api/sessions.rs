@@ -1,0 +1,44 @@
+//! Lists and deletes stored sessions.
+
+use axum::Router;
+use axum::routing::get;
+use framegate_management::Error;
+
+use super::input::{flag, integer};
+use super::{Admin, ApiResult, Json};
+
+const DEFAULT_PAGE: usize = 100;
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/sessions", get(list).delete(remove)).route("/sessions/totals", get(totals))
+}
+
+/// The broker selects the page from its index, so this list has only one order.
+async fn list(admin: Admin) -> ApiResult {
+    let query = &admin.query;
+    if let Some(sort) = query.get("sort").filter(|sort| !sort.is_empty()) {
+        let detail = format!("invalid sort {sort:?}: sessions are always sorted by protocol and id");
+        return Err(Error::bad_request(detail));
+    }
+    if flag(query, "all_vhosts")? {
+        return Err(Error::bad_request("invalid all_vhosts: sessions are listed for one vhost at a time"));
+    }
+    let search = query.get("search").map_or("", String::as_str);
+    let (offset, max) =
+        (integer(query, "offset")?.unwrap_or(0), integer(query, "max")?.unwrap_or(DEFAULT_PAGE));
+    Ok(Json::ok(admin.vhost()?.sessions(search, offset, max).await?))
+}
+
+async fn totals(admin: Admin) -> ApiResult {
+    Ok(Json::ok(admin.vhost()?.session_totals().await?))
+}
+
+/// The id is in the query, because browsers and proxies rewrite path segments such as `..`.
+async fn remove(admin: Admin) -> ApiResult {
+    let required = |key: &str| {
+        admin.query.get(key).ok_or_else(|| Error::bad_request(format!("missing query parameter {key}")))
+    };
+    let (protocol, id) = (required("protocol")?, required("id")?);
+    admin.vhost()?.delete_session(protocol, id).await?;
+    Ok(Json::empty())
+}
