@@ -90,7 +90,8 @@ pub use types::ids::{
 };
 pub use types::internal::InternalQueue;
 pub use types::job_message::{
-    JOB_COMPLETED_TYPE, JOB_FAILED_TYPE, JOB_GROUP_HEADER, JobOutcome, JobResultCodec,
+    JOB_COMPLETED_TYPE, JOB_FAILED_TYPE, JOB_GROUP_HEADER, JOB_MAX_BACKOFF_ATTRIBUTE, JOB_OVERDUE_ATTRIBUTE,
+    JobOutcome, JobResultCodec,
 };
 pub use types::kv::{KvEntry, WriteBatch};
 pub use types::message::{

@@ -241,8 +241,14 @@ pub const JOB_STEPS_MAX: usize = 20;
 pub const JOB_LOG_LINES_MAX: usize = 100;
 /// Maximum number of completed jobs retained per vhost.
 pub const JOBS_COMPLETED_MAX: usize = 50_000;
-/// Maximum delay between two attempts of a job.
+/// Maximum delay between two attempts of a job that does not set its own maximum.
 pub const JOB_BACKOFF_MS_MAX: u64 = 3_600_000;
+/// How long a wait can still get the result of a job that was removed on completion.
+pub(crate) const JOB_REMOVED_RESULT_MS: u64 = 60_000;
+/// Maximum number of such results per shard.
+pub(crate) const JOB_REMOVED_RESULTS_MAX: usize = 10_000;
+/// Maximum size of such results per shard, including their job ids.
+pub(crate) const JOB_REMOVED_RESULT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum interval between checks for automatic retries of failed jobs.
 pub const JOB_DLQ_CHECK_MS: u64 = 60_000;
 /// Time without a heartbeat after which a worker is unregistered.

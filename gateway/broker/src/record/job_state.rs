@@ -8,6 +8,9 @@
 //! ```
 //! Times are zigzag deltas from the creation time, and lists are length-prefixed. `decode_job_state` defines
 //! the field order.
+//!
+//! Bits 32 to 63 of the presence mask hold the job's maximum backoff plus one, or 0 if it has none. Release
+//! 0.1.1 ignores these bits, whereas it could not skip a new field.
 
 use bytes::Bytes;
 use framegate_storage::put_varint;
@@ -54,6 +57,8 @@ const PROGRESS: u64 = 1 << 9;
 const STACK: u64 = 1 << 10;
 const FAILURES: u64 = 1 << 11;
 const LOGS: u64 = 1 << 12;
+/// The position of the maximum backoff in the presence mask.
+const MAX_BACKOFF_SHIFT: u32 = 32;
 
 /// How a job record represents the job's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +83,7 @@ pub(crate) struct IndexFields<'a> {
 }
 
 /// Encodes everything about a job except its id and location.
-pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, log: LogLines) {
+pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, max_backoff_ms: Option<u32>, log: LogLines) {
     let log = if job.logs.is_empty() { LogLines::Empty } else { log };
     let time =
         |out: &mut Vec<u8>, at_ms: u64| put_varint(out, zigzag(at_ms.wrapping_sub(job.created_ms) as i64));
@@ -102,7 +107,8 @@ pub(super) fn encode_job_state(out: &mut Vec<u8>, job: &Job, log: LogLines) {
     out.push(
         flags | if job.is_named { CLIENT_ID } else { 0 } | if job.is_passing { FROM_MESSAGE } else { 0 },
     );
-    put_varint(out, mask);
+    let max_backoff = max_backoff_ms.map_or(0, |ms| ms.saturating_add(1));
+    put_varint(out, mask | u64::from(max_backoff) << MAX_BACKOFF_SHIFT);
     put_varint(out, job.created_ms);
     job.finished_ms.iter().for_each(|at_ms| time(out, *at_ms));
     encode_options(out, &job.terms);
@@ -213,8 +219,12 @@ pub(super) fn decode_priority(f: &mut Fields<'_>) -> Result<i32, DecodeError> {
     Ok(decode_options(f)?.priority)
 }
 
-/// Decodes a whole job.
-pub(super) fn decode_job_state(f: &mut Fields<'_>, id: JobId, queue: Name) -> Result<Job, DecodeError> {
+/// Decodes a whole job and its maximum backoff.
+pub(super) fn decode_job_state(
+    f: &mut Fields<'_>,
+    id: JobId,
+    queue: Name,
+) -> Result<(Job, Option<u32>), DecodeError> {
     let Header { flags, mask, phase, created_ms, finished_ms } = decode_header(f)?;
     let options = decode_options(f)?;
     let has = |bit: u64| mask & bit != 0;
@@ -253,7 +263,7 @@ pub(super) fn decode_job_state(f: &mut Fields<'_>, id: JobId, queue: Name) -> Re
         Ok(JobLogLine { at_ms: time(f, "timestamp")?, level: f.byte("level")?, text: text(f, "line")? })
     };
     let logs = if has(LOGS) { list(f, "logs", line)? } else { Vec::new() };
-    Ok(Job {
+    let job = Job {
         id,
         queue,
         phase,
@@ -276,7 +286,8 @@ pub(super) fn decode_job_state(f: &mut Fields<'_>, id: JobId, queue: Name) -> Re
         steps,
         failures,
         logs,
-    })
+    };
+    Ok((job, ((mask >> MAX_BACKOFF_SHIFT) as u32).checked_sub(1)))
 }
 
 fn decode_float(f: &mut Fields<'_>, field: &str) -> Result<f64, DecodeError> {

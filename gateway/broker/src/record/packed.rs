@@ -40,6 +40,9 @@ pub(crate) struct JobEntry {
     pub(crate) job: Job,
     /// The reply address, set when a worker pulls a job whose message expects a reply.
     pub(crate) reply_to: Option<Box<ReplyTo>>,
+    /// The job's own maximum backoff. It is copied from the frame, which may not be in memory when the job
+    /// fails.
+    pub(crate) max_backoff_ms: Option<u32>,
 }
 
 /// Where the outcome of a job is sent. It is copied from the frame, which may not be in memory when the job
@@ -114,7 +117,7 @@ impl PackedJob {
                 encode_text(&mut bytes, text);
             }
         }
-        encode_job_state(&mut bytes, job, log);
+        encode_job_state(&mut bytes, job, entry.max_backoff_ms, log);
         if let Some(to) = &entry.reply_to {
             encode_text(&mut bytes, &to.address);
             encode_optional_text(&mut bytes, to.correlation_id.as_deref());
@@ -165,7 +168,7 @@ pub(crate) fn unpack_job<'a>(
     let mut f = Fields { rest: packed };
     let (home, id) = decode_home(&mut f)?;
     let names = home_of(home).ok_or_else(|| DecodeError(format!("queue {home} has no jobs")))?;
-    let job = decode_job_state(&mut f, id.into(), names.queue.clone())?;
+    let (job, max_backoff_ms) = decode_job_state(&mut f, id.into(), names.queue.clone())?;
     let reply_to = match f.rest {
         [] => None,
         _ => Some(Box::new(ReplyTo {
@@ -173,7 +176,7 @@ pub(crate) fn unpack_job<'a>(
             correlation_id: decode_optional_text(&mut f, "correlation id")?,
         })),
     };
-    Ok(JobEntry { vhost: names.vhost.clone(), home, location, job, reply_to })
+    Ok(JobEntry { vhost: names.vhost.clone(), home, location, job, reply_to, max_backoff_ms })
 }
 
 /// Encodes the envelope of a message in the queue or topic called `name`.

@@ -30,6 +30,8 @@ pub(crate) enum Timer {
     Dispatch(QueueId),
     /// A wait for a job's result times out.
     JobWait(u64),
+    /// The results of removed jobs expire.
+    RemovedResults,
     /// A pull times out.
     Pull(PullId),
     /// A queue's earliest delayed message becomes ready.
@@ -85,6 +87,7 @@ impl Timer {
             Self::Schedules
             | Self::JobMinute
             | Self::JobWait(_)
+            | Self::RemovedResults
             | Self::Pull(_)
             | Self::Sessions
             | Self::DeliveryMarks

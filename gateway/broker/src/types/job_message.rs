@@ -11,6 +11,12 @@ pub const JOB_FAILED_TYPE: &str = "framegate.job.failed";
 pub const JOB_GROUP_HEADER: &str = "jobgroup";
 /// The header that sets the priority of a message in a job queue.
 pub(crate) const JOB_PRIORITY_HEADER: &str = "jobpriority";
+/// The attribute of a pushed job's frame that replaces `limits::JOB_BACKOFF_MS_MAX` for that job. Its value
+/// is a number of milliseconds that fits in 31 bits.
+pub const JOB_MAX_BACKOFF_ATTRIBUTE: &str = "jobmaxbackoff";
+/// The attribute of a pushed job's frame that moves its due time into the past by this many milliseconds.
+/// The job then runs before the jobs of its priority that became due later.
+pub const JOB_OVERDUE_ATTRIBUTE: &str = "joboverdue";
 /// The attribute from which a worker learns the topic or routing key of a message.
 pub(crate) const TOPIC_ATTRIBUTE: &str = "framegatetopic";
 /// The prefix of the addresses whose replies become job results.

@@ -176,7 +176,7 @@ impl Client {
         msgpack::decode(fields.raw("result")).map(Some).map_err(Error::Decode)
     }
 
-    /// Removes a job that has not started.
+    /// Removes a job that has not started or has completed.
     pub async fn cancel(&self, id: &str) -> Result<()> {
         self.execute(command("Cancel").field("id", id)).await
     }

@@ -47,6 +47,9 @@ impl VhostAdmin {
     pub async fn delete_job(&self, id: &JobId) -> Result<(), Error> {
         let request = match self.locate_job(id).await? {
             Some((queue, JobState::Failed)) => JobRequest::remove_dlq_job(queue, id.clone()),
+            Some((_, state @ JobState::Completed)) => {
+                return Err(BrokerError::Job(JobError::WrongState { id: id.clone(), state }).into());
+            }
             _ => JobRequest::Change(id.clone(), None, JobChange::Cancel),
         };
         self.change_jobs("delete job", id, request).await

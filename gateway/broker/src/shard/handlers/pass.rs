@@ -25,6 +25,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
             Timer::JobMinute => job::on_history_timer(shard),
             Timer::Dispatch(queue) => shard.queues.mark_dirty(queue),
             Timer::JobWait(id) => job::on_wait_timeout(shard, id),
+            Timer::RemovedResults => job::on_removed_results_timer(shard),
             Timer::Pull(id) => pulls.push(id),
             Timer::Delayed(queue) => shard.queues.on_delay_timer(queue, &shard.log, &mut shard.ctx),
             Timer::DelayedExchange(queue, seq) => shard.queues.mark_due(queue, seq),

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use framegate_frame::Frame;
 
 use super::attempts::Attempt;
 use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_LOG_LINES_MAX, JOB_STEPS_MAX};
@@ -14,6 +15,7 @@ use crate::types::job::{
     JobStep,
 };
 use crate::types::job_group::JobGroup;
+use crate::types::job_message::{JOB_MAX_BACKOFF_ATTRIBUTE, JOB_OVERDUE_ATTRIBUTE};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
@@ -187,6 +189,9 @@ pub(crate) fn last_error(job: &Job) -> Option<Arc<str>> {
 pub(crate) fn reset(job: &mut Job, auto_retries: u32, now_ms: u64) {
     (job.revivals, job.revived_ms) = (auto_retries, (auto_retries > 0).then_some(now_ms));
     (job.attempts, job.stalls) = (0, 0);
+    if job.phase == JobPhase::Completed {
+        (job.progress, job.progress_message) = (0.0, None);
+    }
     job.failures.clear();
     (job.started_ms, job.finished_ms, job.result) = (None, None, None);
     job.heartbeat_ms = now_ms;
@@ -203,9 +208,19 @@ pub(crate) fn trim_history(job: &mut Job) {
     keep_last(&mut job.logs, JOB_LOG_LINES_MAX);
 }
 
+/// Returns the maximum backoff that a job's frame sets.
+pub(crate) fn max_backoff_ms(frame: &Frame) -> Option<u32> {
+    frame.attr(JOB_MAX_BACKOFF_ATTRIBUTE)?.parse().ok()
+}
+
+/// Returns how far a new job's frame moves its due time into the past.
+pub(crate) fn overdue_ms(frame: &Frame) -> u64 {
+    frame.attr(JOB_OVERDUE_ATTRIBUTE).and_then(|ms| ms.parse().ok()).unwrap_or(0)
+}
+
 /// Returns the delay before the next attempt. Jitter keeps jobs that failed together from retrying together.
 /// A fixed delay varies by 20% either way, and an exponential one by 50%.
-pub(crate) fn backoff_ms(job: &Job, random: u64) -> u64 {
+pub(crate) fn backoff_ms(job: &Job, max_ms: Option<u32>, random: u64) -> u64 {
     let backoff = job.terms.backoff;
     let jitter = (random % 10_000) as f64 / 10_000.0;
     let base = backoff.delay_ms as f64;
@@ -215,5 +230,5 @@ pub(crate) fn backoff_ms(job: &Job, random: u64) -> u64 {
             base * 2_f64.powi(job.attempts.min(64).cast_signed()) * (0.5 + jitter)
         }
     };
-    (delay as u64).min(JOB_BACKOFF_MS_MAX)
+    (delay as u64).min(max_ms.map_or(JOB_BACKOFF_MS_MAX, u64::from))
 }

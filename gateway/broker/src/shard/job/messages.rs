@@ -39,7 +39,14 @@ pub(crate) fn entry(state: &State, location: Location) -> Option<JobEntry> {
     let queue = state.queue(location.0)?;
     let envelope = queue.envelope(location.1)?;
     let job = lifecycle::from_message(job_id(location, envelope.time_ms), queue.spec.name.clone(), &envelope);
-    Some(JobEntry { vhost: queue.vhost.clone(), home: queue.id, location, job, reply_to: None })
+    Some(JobEntry {
+        vhost: queue.vhost.clone(),
+        home: queue.id,
+        location,
+        job,
+        reply_to: None,
+        max_backoff_ms: None,
+    })
 }
 
 /// Returns the state of a plain message, which is active while a consumer holds it.

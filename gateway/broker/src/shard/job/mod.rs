@@ -18,6 +18,7 @@ pub(super) mod paging;
 mod pulls;
 mod rate_limit;
 mod recent;
+mod removed_results;
 pub(super) mod repeat;
 mod reply_address;
 mod scheduler;
@@ -30,6 +31,7 @@ pub(crate) use attempts::Attempt;
 pub(crate) use authorize::authorize;
 pub(crate) use bulk::BulkOperation;
 pub(crate) use rate_limit::effective_rate;
+pub(crate) use removed_results::RemovedResult;
 pub(crate) use stats::Finish;
 pub(crate) use waits::CompletionWait;
 
@@ -53,6 +55,7 @@ pub(crate) struct Jobs {
     pub(super) pages: paging::PageCursors,
     pub(super) pulls: pulls::PendingPulls,
     pub(super) rate_limits: rate_limit::QueueRateLimits,
+    pub(super) removed_results: removed_results::RemovedResults,
     pub(super) reply_addresses: reply_address::ReplyAddresses,
     pub(super) scheduler: scheduler::Scheduler,
     pub(super) stats: stats::Stats,
@@ -87,6 +90,7 @@ impl Jobs {
         self.group_limits.remove_queue(queue);
         self.pages.invalidate(queue);
         self.rate_limits.reset(queue);
+        self.removed_results.remove_queue(queue);
         self.stats.remove_queue(queue);
     }
 

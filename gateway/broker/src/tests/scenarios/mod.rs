@@ -33,6 +33,7 @@ mod job_pages;
 mod job_policy;
 mod job_repeats;
 mod job_restore;
+mod job_results;
 mod job_sizes;
 mod job_waits;
 mod job_watch;

@@ -249,11 +249,18 @@ pub struct JobEvent {
     pub id: Option<JobId>,
     /// The time of the event, in Unix milliseconds.
     pub at_ms: u64,
-    /// The job's message, for failures.
+    /// The job's message, for failures. See also [`Self::removes_completed_job`].
     pub frame: Option<Frame>,
 }
 
 impl JobEvent {
+    /// Returns whether this is the `Removed` event of a job that had completed. Such an event has an empty
+    /// frame of the type [`JOB_COMPLETED_TYPE`](crate::JOB_COMPLETED_TYPE).
+    #[must_use]
+    pub fn removes_completed_job(&self) -> bool {
+        matches!(self.kind, JobEventKind::Removed) && self.frame.is_some()
+    }
+
     /// Returns the bytes that count against the connection's delivery window: the frame, the result or text,
     /// and a fixed allowance for the other fields.
     #[must_use]

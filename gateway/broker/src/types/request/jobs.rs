@@ -206,7 +206,8 @@ pub enum JobRequest {
         /// Restricts the request to one job.
         id: Option<JobId>,
     },
-    /// Waits up to this many milliseconds for a job to complete. Replies with `JobReply::Waited`.
+    /// Waits up to this many milliseconds for a job to complete. Replies with `JobReply::Waited`. A job that
+    /// was removed on completion is still found for up to a minute.
     Wait(JobId, u64),
     /// Replaces the connection's job event subscription. `None` unsubscribes.
     Watch(Option<JobWatch>),
@@ -256,7 +257,7 @@ pub struct JobQueuePolicyChange {
 /// A modification of one job.
 #[derive(Debug, Clone)]
 pub enum JobChange {
-    /// Removes the job unless it is active or finished.
+    /// Removes the job unless it is active or has failed. Other jobs may still depend on a completed one.
     Cancel,
     /// Makes a delayed job ready.
     Promote,

@@ -30,6 +30,7 @@ pub(super) fn start_bulk(shard: &mut Shard, to: AnswerTo, vhost: &Name, name: &N
     let operation = BulkOperation::new(to, queue, spec, end_seq);
     if operation.action() == BulkAction::Obliterate {
         reset_settings(shard, queue);
+        shard.jobs.removed_results.remove_queue(queue);
         shard.jobs.stats.obliterate(queue, &mut shard.log);
     }
     continue_bulk(shard, operation);

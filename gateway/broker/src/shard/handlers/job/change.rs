@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use framegate_frame::{Frame, FrameKind, Limits, names};
 use framegate_storage::StoredBody;
 
 use super::dlq::rerun_job;
-use super::events::emit;
+use super::events::{emit, emit_with_frame};
 use super::fail::discard_job;
 use super::flows::suspend_job;
 use super::locks::release_job;
@@ -16,12 +17,15 @@ use super::storage::{remove_job, replace_data, requeue_job, update_job};
 use crate::limits::JOB_LOG_LINES_MAX;
 use crate::record::Record;
 use crate::shard::handlers::{Shard, publish};
+use crate::shard::job::flows::job_key;
 use crate::shard::job::{lifecycle, repeat};
 use crate::state::JobEntry;
-use crate::types::error::BrokerError;
+use crate::types::error::{Access, BrokerError};
 use crate::types::ids::Token;
 use crate::types::job::{Job, JobId, JobLogLine, JobPhase, JobState};
+use crate::types::job_message::JOB_COMPLETED_TYPE;
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobChange, JobError, JobEventKind, JobReply};
 
@@ -60,6 +64,7 @@ pub(super) fn change_job(
             remove_job(shard, &entry, RemovalReason::JobDeleted);
             emit(shard, &entry, JobEventKind::Removed);
         }
+        JobChange::Cancel if state == JobState::Completed => remove_completed(shard, &entry),
         JobChange::Promote if state == JobState::Delayed => {
             requeue_job(shard, &entry, entry.job.clone(), now_ms);
         }
@@ -90,11 +95,35 @@ pub(super) fn change_job(
         }
         JobChange::Message(frame) if entry.job.phase.is_unfinished() => {
             let body = publish::blob_reference(shard, blobs.first().and_then(Option::as_ref));
+            let max_backoff_ms = lifecycle::max_backoff_ms(&frame);
             replace_data(shard, entry.location, frame, body);
+            if max_backoff_ms != entry.max_backoff_ms {
+                entry.max_backoff_ms = max_backoff_ms;
+                update_job(&mut shard.log, &entry, |_| {});
+            }
         }
         _ => return Err(JobError::WrongState { id: JobId::clone(id), state }.into()),
     }
     Ok(Response::after_writes(shard, JobReply::Done))
+}
+
+/// Removes a completed job as `remove_on_complete` would have, so that new jobs can still depend on it.
+fn remove_completed(shard: &mut Shard, entry: &JobEntry) {
+    remove_job(shard, entry, RemovalReason::JobDeleted);
+    shard.jobs.dependencies.record_removed(job_key(entry));
+    // See `JobEvent::removes_completed_job`.
+    let frame = Frame::build(FrameKind::Event, [(names::TYPE, JOB_COMPLETED_TYPE)], &[], &Limits::GATEWAY);
+    emit_with_frame(shard, entry, JobEventKind::Removed, frame.ok());
+}
+
+/// Refuses to cancel a job that does not exist, but drops the result that it may have left behind.
+pub(super) fn cancel_removed(shard: &mut Shard, vhost: &Name, id: JobId, principal: &Principal) -> JobResult {
+    let key = (vhost.clone(), JobId::clone(&id));
+    if let Some(removed) = shard.jobs.removed_results.get(&key, shard.ctx.now.mono_ms) {
+        principal.check_indirect(Access::Write, &removed.queue, vhost)?;
+        shard.jobs.removed_results.remove(&key);
+    }
+    Err(JobError::Unknown(id).into())
 }
 
 /// Ends the job's attempt, if any, without counting it as a failure. Returns the updated job.

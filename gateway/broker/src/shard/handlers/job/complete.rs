@@ -16,10 +16,10 @@ use crate::record::SeqSet;
 use crate::shard::handlers::{Shard, removal, reply};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::flows::job_key;
-use crate::shard::job::{Attempt, CompletionWait, Location, flows, lifecycle, repeat};
+use crate::shard::job::{Attempt, CompletionWait, Location, RemovedResult, flows, lifecycle, repeat};
 use crate::shard::timers::Timer;
 use crate::state::JobEntry;
-use crate::types::error::Access;
+use crate::types::error::{Access, BrokerError};
 use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobId, JobPhase};
 use crate::types::job_message::JobOutcome;
@@ -115,6 +115,7 @@ fn complete(
     let vacated = if remove && !flows::awaits_parent(shard.log.logged(), entry) {
         remove_job(shard, entry, RemovalReason::Acked);
         shard.jobs.dependencies.record_removed(job_key(entry));
+        retain_result(shard, entry);
         None
     } else {
         archive_job(shard, entry, &entry.job)
@@ -127,6 +128,20 @@ fn complete(
     emit(shard, entry, JobEventKind::Completed(entry.job.result.clone()));
     reply_to_waits(shard, entry);
     vacated
+}
+
+/// Keeps the result of a removed job for late waits. The publisher of a plain message has no id to wait for.
+fn retain_result(shard: &mut Shard, entry: &JobEntry) {
+    if entry.job.is_passing {
+        return;
+    }
+    let value =
+        RemovedResult { home: entry.home, queue: entry.job.queue.clone(), result: entry.job.result.clone() };
+    shard.jobs.removed_results.insert(job_key(entry), value, shard.ctx.now.mono_ms, &mut shard.ctx.timers);
+}
+
+pub(crate) fn on_removed_results_timer(shard: &mut Shard) {
+    shard.jobs.removed_results.on_timer(shard.ctx.now.mono_ms, &mut shard.ctx.timers);
 }
 
 /// Builds the next job of a repeating series. This must happen before the current job's message is removed.
@@ -145,7 +160,8 @@ fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, mut mess
     let queue = previous.home;
     expire_key_if_held(shard.log.logged(), queue, &mut job);
     let location = message.enqueue(shard, queue);
-    let entry = JobEntry { vhost: previous.vhost.clone(), home: queue, location, job, reply_to: None };
+    let (vhost, max_backoff_ms) = (previous.vhost.clone(), previous.max_backoff_ms);
+    let entry = JobEntry { vhost, home: queue, location, job, reply_to: None, max_backoff_ms };
     insert_job(&mut shard.log, &entry);
     emit_pushed(shard, &entry);
 }
@@ -176,7 +192,10 @@ pub(super) fn wait_for_completion(
     principal: &Principal,
 ) {
     let Some(entry) = shard.log.logged().jobs.get(vhost, &id) else {
-        return send_error(shard, to, JobError::Unknown(id));
+        return match removed_result(shard, vhost, id, principal) {
+            Ok(result) => Response::immediate(JobReply::Waited(Some(result))).send(shard, to),
+            Err(error) => send_error(shard, to, error),
+        };
     };
     if entry.job.phase == JobPhase::Completed {
         return Response::immediate(JobReply::Waited(Some(entry.job.result))).send(shard, to);
@@ -187,6 +206,18 @@ pub(super) fn wait_for_completion(
         Ok(wait_id) => shard.ctx.timers.add(deadline_ms, Timer::JobWait(wait_id)),
         Err(error) => send_error(shard, to, error),
     }
+}
+
+fn removed_result(
+    shard: &Shard,
+    vhost: &Name,
+    id: JobId,
+    principal: &Principal,
+) -> Result<Option<Bytes>, BrokerError> {
+    let key = (vhost.clone(), JobId::clone(&id));
+    let removed = shard.jobs.removed_results.get(&key, shard.ctx.now.mono_ms).ok_or(JobError::Unknown(id))?;
+    principal.check_indirect(Access::Read, &removed.queue, vhost)?;
+    Ok(removed.result.clone())
 }
 
 /// Sends a completed job's result to the clients that wait for it.

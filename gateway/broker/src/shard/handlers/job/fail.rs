@@ -14,7 +14,8 @@ use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::flows::job_key;
 use crate::shard::job::lifecycle::Failure;
-use crate::shard::job::{Attempt, dlq, lifecycle};
+use crate::shard::job::{Attempt, Location, dlq, lifecycle};
+use crate::shard::timers::Timer;
 use crate::state::JobEntry;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason, JobState, JobStep};
@@ -23,6 +24,9 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{JobEventKind, JobFail, JobNotification, JobReply};
+
+/// A timer stays in memory after its attempt has ended, so a longer timeout uses several in turn.
+const TIMEOUT_TIMER_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
 /// Fails an attempt at its worker's request.
 pub(super) fn fail_job(
@@ -55,12 +59,25 @@ pub(crate) fn on_rejected(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> Se
     })
 }
 
-/// Fails the attempt that began at `started_ms` if it is still running.
+/// Sets the timer of an attempt that times out at the monotonic time `due_ms`.
+pub(super) fn arm_timeout(shard: &mut Shard, (queue, seq): Location, started_ms: u64, due_ms: u64) {
+    let due_ms = due_ms.min(shard.ctx.now.mono_ms.saturating_add(TIMEOUT_TIMER_MS_MAX));
+    shard.ctx.timers.add(due_ms, Timer::JobTimeout(queue, seq.0, started_ms));
+}
+
+/// Fails the attempt that began at `started_ms` if it is still running and its time is up.
 pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms: u64) {
     let Some(attempt) = shard.jobs.attempts.started_at((queue, Seq(seq)), started_ms) else { return };
     let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {
         return;
     };
+    let long_timeout_ms = entry.job.terms.timeout_ms.filter(|ms| *ms > TIMEOUT_TIMER_MS_MAX);
+    let remaining_ms =
+        long_timeout_ms.map_or(0, |ms| started_ms.saturating_add(ms).saturating_sub(shard.ctx.now.wall_ms));
+    if remaining_ms > 0 {
+        let due_ms = shard.ctx.now.mono_ms.saturating_add(remaining_ms);
+        return arm_timeout(shard, entry.location, started_ms, due_ms);
+    }
     shard.jobs.attempts.retire_token(Some(attempt));
     fail_attempt(shard, &entry, Some(attempt), Failure::new(JobReason::Timeout, "Job timeout exceeded"));
 }
@@ -98,7 +115,7 @@ fn fail_attempt(shard: &mut Shard, entry: &JobEntry, attempt: Option<Attempt>, m
 }
 
 pub(super) fn requeue_with_backoff(shard: &mut Shard, entry: &JobEntry, job: Job) {
-    let delay_ms = lifecycle::backoff_ms(&job, shard.ctx.ids.next_u64());
+    let delay_ms = lifecycle::backoff_ms(&job, entry.max_backoff_ms, shard.ctx.ids.next_u64());
     requeue_job(shard, entry, job, shard.ctx.now.wall_ms.saturating_add(delay_ms));
 }
 

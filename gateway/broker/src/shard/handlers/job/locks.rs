@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
+use super::fail::arm_timeout;
 use super::response::Response;
 use super::stalls::arm_stall_timer;
 use super::storage::update_job;
@@ -19,7 +20,6 @@ use crate::shard::handlers::{Shard, consume, settle};
 use crate::shard::ids::ConsumerKey;
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::log::ShardLog;
-use crate::shard::timers::Timer;
 use crate::state::JobEntry;
 use crate::types::ids::{ConsumerId, QueueId, Seq};
 use crate::types::job::JobLock;
@@ -208,7 +208,7 @@ fn recover_attempt(shard: &mut Shard, (id, seq): Location, lock: JobLock, consum
         shard.log.logged().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
     {
         let due_ms = monotonic_deadline(attempt.started_ms, timeout_ms, now);
-        shard.ctx.timers.add(due_ms, Timer::JobTimeout(id, seq.0, attempt.started_ms));
+        arm_timeout(shard, (id, seq), attempt.started_ms, due_ms);
     }
 }
 

@@ -28,7 +28,7 @@ mod throttle;
 mod transfer;
 
 pub(crate) use bulk::continue_bulk;
-pub(crate) use complete::{on_acked, on_wait_timeout};
+pub(crate) use complete::{on_acked, on_removed_results_timer, on_wait_timeout};
 pub(crate) use dlq::{on_dlq_timer, start_retention};
 pub(crate) use events::{on_expired, send_events};
 pub(crate) use fail::{on_rejected, on_timeout};

@@ -3,6 +3,7 @@
 use framegate_storage::Lsn;
 
 use super::events::emit_for_queue;
+use super::fail::arm_timeout;
 use super::locks::write_lock;
 use super::messages::convert_to_job;
 use super::query::describe_job;
@@ -16,7 +17,6 @@ use crate::invariant::Invariant as _;
 use crate::shard::handlers::{Shard, pull};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::{Attempt, Location};
-use crate::shard::timers::Timer;
 use crate::types::error::{Access, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job_group::JobSource;
@@ -122,7 +122,7 @@ fn start_attempt(
     let entry = if needs_entry { jobs.at(queue, seq.0) } else { None };
     if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.terms.timeout_ms) {
         let due_ms = now.mono_ms.saturating_add(timeout_ms);
-        shard.ctx.timers.add(due_ms, Timer::JobTimeout(queue, seq.0, now.wall_ms));
+        arm_timeout(shard, (queue, seq), now.wall_ms, due_ms);
     }
     emit_for_queue(shard, vhost, name, entry.as_ref().map(|entry| &entry.job.id), JobEventKind::Pulled, None);
 }

@@ -14,7 +14,7 @@ use super::flows::{link_child, linkable_parent, write_links};
 use super::query::describe_job;
 use super::queues::{ensure_archive, ensure_queue};
 use super::response::{JobResult, Response};
-use super::storage::{JobMessage, insert_job, new_job_id, remove_job};
+use super::storage::{JobMessage, insert_new_job, new_job_id, remove_job};
 use super::throttle::job_groups;
 use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_DEPENDENCIES_MAX};
 use crate::record::Body;
@@ -174,9 +174,14 @@ fn store_new(
 
     let now_ms = shard.ctx.now.wall_ms;
     let created_ms = new.created_ms.map_or(now_ms, |ms| shard.ctx.clock_offset().to_broker(ms));
-    let run_ms = created_ms.saturating_add(new.delay_ms);
+    let overdue_ms = lifecycle::overdue_ms(&new.frame);
+    let run_ms = created_ms.saturating_add(new.delay_ms).saturating_sub(overdue_ms);
     let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
     let mut envelope = lifecycle::envelope(&new.queue, &new.terms, group, created_ms, run_ms, now_ms);
+    if overdue_ms > 0 {
+        // Ready jobs are ordered by due time. Zero would mean the time of arrival.
+        envelope.deliver_at_ms = run_ms.max(1);
+    }
     if let Some(name) = overflow::rejects(shard, queue, &envelope, &new.frame) {
         return Err(BrokerError::QueueFull { name });
     }
@@ -193,9 +198,10 @@ fn store_new(
     let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
     let mut job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
     (job.phase, job.is_named, job.run_ms) = (phase, is_named, run_ms);
+    let max_backoff_ms = lifecycle::max_backoff_ms(&new.frame);
     let location = JobMessage::new(envelope, new.frame, body).enqueue(shard, target);
-    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None };
-    insert_job(&mut shard.log, &entry);
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff_ms };
+    insert_new_job(shard, &entry);
     if let Some(links) = links {
         write_links(&mut shard.log, &entry, links);
     }

@@ -6,7 +6,9 @@
 use framegate_storage::StoredBody;
 
 use super::bulk::start_bulk;
-use super::change::{append_log, change_job, clear_log, purge_failed, retry_finished, set_progress};
+use super::change::{
+    append_log, cancel_removed, change_job, clear_log, purge_failed, retry_finished, set_progress,
+};
 use super::children::{attach_child, detach_child, remove_pending_children};
 use super::complete::{ack_jobs, wait_for_completion};
 use super::dedup::{key_holder, release_key, release_key_of};
@@ -32,7 +34,7 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobReply, JobRequest};
+use crate::types::request::{JobChange, JobReply, JobRequest};
 
 /// Authorizes, validates and executes a job request. `blobs` has the large bodies that are already stored.
 pub(crate) fn handle_request(
@@ -79,6 +81,9 @@ pub(crate) fn handle_request(
         }
 
         // Changes to one job.
+        JobRequest::Change(id, _, JobChange::Cancel) if state.jobs.find(vhost, &id).is_none() => {
+            cancel_removed(shard, vhost, id, principal)
+        }
         JobRequest::Change(id, token, change) => change_job(shard, vhost, &id, token, change, blobs),
         JobRequest::ClearLog { id, keep } => Ok(clear_log(shard, vhost, &id, keep)),
         JobRequest::Adopt { child, parent } => attach_child(shard, vhost, &child, &parent),

@@ -7,7 +7,7 @@ use super::dlq::on_dlq_insert;
 use super::flows::{resume_if_ready, write_links};
 use super::queues::{ensure_archive, ensure_queue};
 use super::response::{JobResult, Response};
-use super::storage::{JobMessage, insert_job};
+use super::storage::{JobMessage, insert_new_job};
 use crate::limits::JOB_DEPENDENCIES_MAX;
 use crate::shard::handlers::Shard;
 use crate::shard::job::flows::job_key;
@@ -62,9 +62,10 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
     if target == archive {
         (envelope.deliver_at_ms, envelope.expires_at_ms, envelope.ttl_ms) = (0, 0, None);
     }
+    let max_backoff_ms = lifecycle::max_backoff_ms(&frame);
     let location = JobMessage::new(envelope, frame, None).enqueue(shard, target);
-    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None };
-    insert_job(&mut shard.log, &entry);
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff_ms };
+    insert_new_job(shard, &entry);
 
     // A dependency that was pending on the other server may have completed on this one.
     let mut completed_locally = false;

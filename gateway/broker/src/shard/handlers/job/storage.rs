@@ -13,6 +13,7 @@ use crate::invariant::Invariant as _;
 use crate::record::{Body, PackedJob, Record, SeqSet};
 use crate::shard::context::Context;
 use crate::shard::handlers::{Shard, enqueue, removal};
+use crate::shard::job::flows::job_key;
 use crate::shard::job::{Location, lifecycle};
 use crate::shard::log::ShardLog;
 use crate::state::JobEntry;
@@ -71,6 +72,12 @@ pub(super) fn new_job_id(ctx: &mut Context) -> JobId {
 
 pub(super) fn insert_job(log: &mut ShardLog, entry: &JobEntry) -> Lsn {
     log.append_synced(Record::Job(PackedJob::from(entry)))
+}
+
+/// Stores a job that a client has pushed or imported. It supersedes a removed job with the same id.
+pub(super) fn insert_new_job(shard: &mut Shard, entry: &JobEntry) {
+    shard.jobs.removed_results.remove(&job_key(entry));
+    insert_job(&mut shard.log, entry);
 }
 
 /// Changes a job without moving its message.

@@ -20,6 +20,9 @@ impl Model {
     pub(super) fn change_job(&mut self, id: &JobId, token: Option<Token>, change: &JobChange) -> JobResult {
         let update_target = self.update_target(id);
         let id = if matches!(change, JobChange::Message(_)) { &update_target } else { id };
+        if matches!(change, JobChange::Cancel) {
+            self.recent.results.remove(id);
+        }
         let job = Rc::clone(self.state.jobs.all.get(id).ok_or("unknown job")?);
         let (state, now_ms) = (self.job_state(&job), self.now.wall_ms);
         let lock_token = job.attempt.as_ref().and_then(|attempt| attempt.token);
@@ -37,7 +40,10 @@ impl Model {
         let is_waiting = matches!(state, JobState::Waiting | JobState::Prioritized);
         let is_queued = job.job.phase == JobPhase::Queued;
         match change {
-            JobChange::Cancel if job.is_pending() => {
+            JobChange::Cancel if job.is_pending() || state == JobState::Completed => {
+                if state == JobState::Completed {
+                    self.recent.removed.insert(JobId::clone(id));
+                }
                 self.remove_job(id);
                 self.expect_job_event(&job.job.queue, Some(id), &JobEventKind::Removed);
             }

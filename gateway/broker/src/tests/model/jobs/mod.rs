@@ -63,6 +63,16 @@ pub(crate) struct RecentJobs {
     retired_tokens: BTreeSet<Token>,
     /// Jobs that were removed on completion.
     removed: BTreeSet<JobId>,
+    /// The results of those jobs that a wait can still get.
+    results: BTreeMap<JobId, RemovedResult>,
+}
+
+#[derive(Debug)]
+struct RemovedResult {
+    queue: Name,
+    result: Option<bytes::Bytes>,
+    /// In monotonic time.
+    expires_ms: u64,
 }
 
 /// A running attempt. The message's lease identifies the worker.
@@ -267,6 +277,7 @@ impl Model {
 
     /// Removes the jobs and settings of a deleted queue.
     pub(super) fn on_job_queue_deleted(&mut self, queue: &Name) {
+        self.recent.results.retain(|_, removed| removed.queue != *queue);
         let jobs = &self.state.jobs;
         if jobs.queues.contains_key(queue) || jobs.all.values().any(|entry| entry.job.queue == *queue) {
             let jobs = self.jobs_mut();

@@ -7,13 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Body, CompletedJob, JobResult, JobWait, Model, ModelJob, record_state, record_step};
+use super::{
+    Body, CompletedJob, JobResult, JobWait, Model, ModelJob, RemovedResult, record_state, record_step,
+};
 use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_LOG_LINES_MAX, JOB_STEPS_MAX};
 use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate};
 use crate::types::ids::{ConnectionId, RequestId, Token};
 use crate::types::job::{
     BackoffStrategy, Job, JobFailure, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep,
 };
+use crate::types::job_message::JOB_MAX_BACKOFF_ATTRIBUTE;
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::request::{JobAck, JobEventKind, JobFail, JobReply};
 
@@ -115,12 +118,16 @@ impl Model {
         }
         record_state(&mut entry.job, JobState::Completed, now_ms);
         let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
-        let queue = entry.job.queue.clone();
+        let (queue, is_pushed) = (entry.job.queue.clone(), !entry.job.is_passing);
         let (remove, writes) = (remove && !self.awaits_parent(id), self.writes);
         let successor = self.successor_of(id);
         self.archive_or_remove(id, remove);
         if remove {
             self.recent.removed.insert(JobId::clone(id));
+        }
+        if remove && is_pushed {
+            let (queue, result, expires_ms) = (queue.clone(), result.clone(), self.now.mono_ms + 60_000);
+            self.recent.results.insert(JobId::clone(id), RemovedResult { queue, result, expires_ms });
         }
         if let Some(successor) = successor {
             self.push_successor(id, successor);
@@ -173,7 +180,7 @@ impl Model {
             entry.job.started_ms = None;
             let (state, attempt) = (JobState::Waiting, Some(entry.job.attempts + 1));
             record_step(&mut entry.job, JobStep { state, at_ms: now_ms, error: None, attempt });
-            let (min, max) = backoff(&entry.job);
+            let (min, max) = self.backoff(id);
             self.queue_job(id, now_ms);
             self.expect_retry_between(id, now_ms + min, now_ms + max);
             self.expect_job_event(
@@ -193,6 +200,14 @@ impl Model {
                 &JobEventKind::Failed { error: failure.error, is_final: true },
             );
         }
+    }
+
+    /// Returns the minimum and maximum delay before a job's next attempt.
+    pub(super) fn backoff(&self, id: &JobId) -> (u64, u64) {
+        let entry = &self.state.jobs.all[id];
+        let frame = self.frame_of(entry).filter(|_| !entry.job.is_passing);
+        let max_ms = frame.and_then(|frame| frame.attr(JOB_MAX_BACKOFF_ATTRIBUTE)?.parse().ok());
+        backoff(&entry.job, max_ms.unwrap_or(JOB_BACKOFF_MS_MAX))
     }
 
     /// Records the range within which the broker must schedule the retry.
@@ -330,7 +345,14 @@ impl Model {
 
     pub(super) fn wait_for_job(&mut self, id: ConnectionId, request: RequestId, job: &JobId, ms: u64) {
         let reply = match self.state.jobs.all.get(job).map(|entry| &entry.job) {
-            None => ExpectedReply::Error("unknown job"),
+            None => {
+                match self.recent.results.get(job).filter(|removed| self.now.mono_ms < removed.expires_ms) {
+                    Some(removed) => {
+                        ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(removed.result.clone()))))
+                    }
+                    None => ExpectedReply::Error("unknown job"),
+                }
+            }
             Some(job) if job.phase == JobPhase::Completed => {
                 ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(job.result.clone()))))
             }
@@ -386,7 +408,7 @@ pub(super) fn record_failure(
 
 /// Returns the minimum and maximum delay before the next attempt. The jitter is 20% for a fixed backoff and
 /// 50% for an exponential one.
-pub(super) fn backoff(job: &Job) -> (u64, u64) {
+fn backoff(job: &Job, max_ms: u64) -> (u64, u64) {
     let delay = job.terms.backoff.delay_ms as f64;
     let (min, max) = match job.terms.backoff.growth {
         BackoffStrategy::Fixed => (delay * 0.8, delay * 1.2),
@@ -395,7 +417,7 @@ pub(super) fn backoff(job: &Job) -> (u64, u64) {
             (scaled * 0.5, scaled * 1.5)
         }
     };
-    let bound = |ms: f64| (ms as u64).min(JOB_BACKOFF_MS_MAX);
+    let bound = |ms: f64| (ms as u64).min(max_ms);
     (bound(min), bound(max))
 }
 

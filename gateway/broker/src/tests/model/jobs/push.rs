@@ -12,6 +12,7 @@ use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{Job, JobId, JobOptions, JobPhase, JobState, JobUnique};
 use crate::types::job_group::JobGroup;
+use crate::types::job_message::JOB_OVERDUE_ATTRIBUTE;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::request::{JobEventKind, JobReply, NewJob};
@@ -136,7 +137,8 @@ impl Model {
         let links = self.resolve_links(&new.ties);
         let is_suspended = links.as_ref().is_some_and(Links::has_pending_dependencies);
         let created_ms = new.created_ms.unwrap_or(now_ms);
-        let run_ms = created_ms + new.delay_ms;
+        let overdue_ms = new.frame.attr(JOB_OVERDUE_ATTRIBUTE).map(|ms| ms.parse::<u64>().expect("a number"));
+        let run_ms = created_ms + new.delay_ms - overdue_ms.unwrap_or(0);
         // If a later job in the batch is refused, the reply has no ids, so the model uses a placeholder.
         let id = new.id.as_ref().or(generated).cloned().unwrap_or_else(|| self.placeholder_id());
         let mut job = Job {
@@ -148,7 +150,10 @@ impl Model {
             job.phase = JobPhase::Dependent;
         }
         let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
-        let envelope = envelope_of(&job, group, now_ms);
+        let mut envelope = envelope_of(&job, group, now_ms);
+        if overdue_ms.is_some() && !is_suspended {
+            envelope.deliver_at_ms = run_ms;
+        }
         let state = match run_ms > now_ms {
             _ if is_suspended => JobState::Dependent,
             true => JobState::Delayed,
@@ -169,6 +174,7 @@ impl Model {
     /// Stores a job, with its message in its queue or the archive.
     pub(super) fn put_job(&mut self, job: Job, envelope: Envelope, frame: &Frame) {
         self.record_job_write();
+        self.recent.results.remove(&job.id);
         let body = match job.phase {
             JobPhase::Queued => self.enqueue(&job.queue, envelope, frame).map(Body::Queued),
             _ => Some(Body::Archived(Rc::new(envelope), frame.clone(), self.allocate_uid())),

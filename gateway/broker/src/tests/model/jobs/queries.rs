@@ -68,6 +68,7 @@ impl Model {
                     queue.bucket = None;
                 }
                 self.clear_history(queue);
+                self.recent.results.retain(|_, removed| removed.queue != *queue);
                 let in_queue = |entry: &&Rc<ModelJob>| entry.job.queue == *queue;
                 let jobs: Vec<_> = self
                     .state

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::outcomes::{Failure, backoff, record_failure};
+use super::outcomes::{Failure, record_failure};
 use super::pull::DETACHED;
 use super::{Attempt, Body, COMPLETED_MAX, JobResult, JobWait, Model, ModelJob, ready_state, record_state};
 use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate, Lease, MessageStatus};
@@ -179,7 +179,7 @@ impl Model {
             if let Some(started_ms) = started_ms {
                 record_state(&mut entry.job, JobState::Active, started_ms);
             }
-            let (min, max) = backoff(&entry.job);
+            let (min, max) = self.backoff(id);
             self.queue_job(id, now_ms);
             return self.expect_retry_between(id, now_ms + min, now_ms + max);
         }
@@ -226,6 +226,9 @@ impl Model {
         let job = &mut entry.job;
         (job.revivals, job.revived_ms) = (revivals, (revivals > 0).then_some(now_ms));
         (job.attempts, job.stalls) = (0, 0);
+        if job.phase == JobPhase::Completed {
+            (job.progress, job.progress_message) = (0.0, None);
+        }
         job.failures.clear();
         (job.started_ms, job.finished_ms, job.result) = (None, None, None);
         job.heartbeat_ms = now_ms;
