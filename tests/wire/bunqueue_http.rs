@@ -127,9 +127,13 @@ fn responses_match_the_recording() {
         Gateway::start_with(Options::default().config(&TOKENS.replace("secret-two", RECORDED_TOKEN)));
     let mut comparer = Comparer::default();
     let mut mismatches = Vec::new();
-    let entries: serde_json::Value = serde_json::from_str(RECORDED).expect("valid JSON");
-    let entries = entries.as_array().expect("a list");
-    for entry in entries {
+    let mut entries: Vec<serde_json::Value> = serde_json::from_str(RECORDED).expect("a JSON list");
+    // bunqueue accepts a negative `delay` since 2.9.11, but still refuses a negative `ttl`.
+    let refused =
+        entries.iter_mut().find(|entry| entry["name"] == "push_validation_error").expect("recorded");
+    refused["request"]["body"] = json!({"data": 1, "ttl": -1});
+    refused["response_json"]["error"] = json!("ttl must be at least 0");
+    for entry in &entries {
         let name = entry["name"].as_str().expect("a name");
         let recorded = &entry["request"];
         let gateway = if name.starts_with("auth_") { &with_auth } else { &without_auth };
@@ -192,7 +196,7 @@ fn invalid_requests_are_rejected() {
         ("POST", "/jobs/ack-batch", "{}", 400, "ids is required"),
         ("POST", "/jobs/ack-batch", "{\"ids\":[1]}", 400, "ids must be an array of strings"),
         ("PUT", "/jobs/1/priority", "null", 400, "Invalid JSON body"),
-        ("PUT", "/jobs/1/priority", "{}", 400, "priority is required"),
+        ("PUT", "/jobs/1/delay", "{}", 400, "delay is required"),
         ("POST", "/workers", "{\"name\":\"w\",\"queues\":\"q\"}", 400, "queues must be an array"),
         ("POST", "/queues/q/jobs/pull-batch", "{\"count\":1e9}", 200, "count must be at most 1000"),
         ("GET", "/queues/q/jobs?timeout=99999999", "", 200, "timeout must be at most 60000"),
@@ -222,7 +226,7 @@ fn fields_of_the_wrong_type_are_rejected() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");
     for (path, body, status, error) in [
-        ("/queues/q/jobs", json!({"uniqueKey": 5}), 400, "uniqueKey must be a string"),
+        ("/queues/q/jobs", json!({"uniqueKey": true}), 400, "uniqueKey must be a string"),
         ("/queues/q/jobs", json!({"repeat": 5}), 400, "repeat must be an object"),
         (
             "/queues/q/jobs",

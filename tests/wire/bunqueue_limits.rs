@@ -27,26 +27,10 @@ fn numeric_fields_enforce_their_bounds() {
     for (command, id, field, valid, invalid, text) in [
         ("WaitJob", "done", "timeout", 600_000.0, 600_001.0, "timeout must be at most 600000"),
         ("WaitJob", "done", "timeout", 0.0, -1.0, "timeout must be at least 0"),
-        ("ChangePriority", "j", "priority", 1_000_000.0, 1_000_001.0, "priority must be at most 1000000"),
-        ("ChangePriority", "j", "priority", -1_000_000.0, -1_000_001.0, "priority must be at least -1000000"),
-        ("ChangePriority", "j", "priority", 1.0, 1.5, "priority must be an integer"),
-        (
-            "ChangeDelay",
-            "j",
-            "delay",
-            31_536_000_000.0,
-            31_536_000_001.0,
-            "delay must be at most 31536000000",
-        ),
-        (
-            "MoveToDelayed",
-            "j",
-            "delay",
-            31_536_000_000.0,
-            31_536_000_001.0,
-            "delay must be at most 31536000000",
-        ),
-        ("ChangeDelay", "j", "delay", 0.0, -1.0, "delay must be at least 0"),
+        ("ChangePriority", "j", "priority", 1e300, f64::INFINITY, "priority must be a finite number"),
+        ("ChangeDelay", "j", "delay", 1e300, f64::INFINITY, "delay must be a finite number"),
+        ("MoveToDelayed", "j", "delay", -1e300, f64::NAN, "delay must be a finite number"),
+        ("ClearLogs", "j", "keepLogs", f64::INFINITY, f64::NAN, "keepLogs must be a number"),
     ] {
         client.ok(command, [("id", id.into()), (field, valid.into())]);
         assert_eq!(

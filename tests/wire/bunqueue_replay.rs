@@ -98,11 +98,16 @@ pub(crate) fn entries(text: &str) -> Vec<Entry> {
                     .collect()
             };
             let reply: Vec<u8> = bytes("response_hex");
+            let mut reply = decode(&reply[4..]).expect("a recorded value");
+            // The recordings are of an earlier release than the one that the server matches.
+            if *reply.get("version") == "2.9.5".into() {
+                reply.set("version", "2.9.22".into());
+            }
             Entry {
                 name: entry["name"].as_str().expect("a name").to_owned(),
                 connection: entry["conn"].as_u64().unwrap_or(0),
                 request: if entry["push"] == true { Vec::new() } else { bytes("request_hex") },
-                reply: decode(&reply[4..]).expect("a recorded value"),
+                reply,
             }
         })
         .collect()

@@ -91,6 +91,21 @@ fn push() {
             "push_legacy_pull" => Some(Deviation::Success),
             // The job's TTL has already elapsed. It expires immediately rather than at the next pull.
             "getjob_after_push_all_options" => Some(Deviation::Error("Job not found")),
+            // bunqueue accepts these since 2.9.11. `bunqueue_coercions` checks the resulting jobs.
+            "push_error_priority_too_high"
+            | "push_error_priority_float"
+            | "push_error_priority_string"
+            | "push_error_delay_negative"
+            | "push_error_delay_too_big"
+            | "push_error_timeout_too_big"
+            | "push_error_attempts_zero"
+            | "push_error_attempts_1001"
+            | "push_error_attempts_float"
+            | "push_error_backoff_too_big"
+            | "push_error_backoff_bad_type"
+            | "push_error_backoff_no_delay"
+            | "push_error_ttl_too_big"
+            | "pushb_error_index" => Some(Deviation::Success),
             name => replaced_error(name),
         },
     );
@@ -138,12 +153,30 @@ fn pull_ack_fail() {
 
 #[test]
 fn queries() {
-    replay(
-        include_str!("../vectors/bunqueue/05-queries.json"),
+    let mut all = entries(include_str!("../vectors/bunqueue/05-queries.json"));
+    // Since 2.9.11, an object is stored as the progress 0 with its JSON as the message.
+    for entry in all.iter_mut().skip_while(|entry| entry.name != "progress_object") {
+        let mut job = entry.reply.get("job").clone();
+        let message = Value::from(r#"{"step":2}"#);
+        if entry.name == "getprogress_object" {
+            entry.reply.set("progress", 0.into());
+            entry.reply.set("message", message);
+        } else if *job.get("id") == "q1".into() {
+            job.set("progress", 0.into());
+            job.set("progressMessage", message);
+            entry.reply.set("job", job);
+        }
+    }
+    replay_all(
+        all,
         |_, _| (),
         |name| match name {
             // The recorded server also held queues from other recordings.
             "listqueues" | "clean_completed" => Some(Deviation::Skip),
+            // The message of 2.9.14.
+            "cancel_active" => {
+                Some(Deviation::Error("Job cannot be cancelled: not in queue (current state: active)"))
+            }
             _ => None,
         },
     );

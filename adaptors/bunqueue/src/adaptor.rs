@@ -5,6 +5,7 @@
 //! | `data` | The data, byte for byte, as `application/msgpack`. Empty for `undefined`. |
 //! | `name` | The `type` attribute, omitted for "default". |
 //! | options that are echoed to clients | A MessagePack map in the private attribute `~bunqueue`. |
+//! | `backoff.maxDelay`, a negative `delay` | Also the attributes `jobmaxbackoff` and `joboverdue`, which the broker applies. |
 //!
 //! Data from other protocols is converted by content type: JSON to the equivalent value, text to a string,
 //! and anything else to binary.
@@ -15,10 +16,13 @@ use std::borrow::Cow;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::payload::{Accept, Converter, MSGPACK};
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef};
+use framegate_broker::{JOB_MAX_BACKOFF_ATTRIBUTE, JOB_OVERDUE_ATTRIBUTE};
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private, names, unescape_bytes};
 
 use crate::codec::{Item, MapWriter, Raw};
+use crate::commands::numbers::{duration_ms, numeric};
 use crate::commands::{Fields, is_valid_name};
+use crate::limits::BACKOFF_CAP_MS_MAX;
 
 /// Registry name; the private attribute is `~bunqueue`.
 pub(crate) const ADAPTOR: &str = "bunqueue";
@@ -26,8 +30,10 @@ pub(crate) const ADAPTOR: &str = "bunqueue";
 pub(crate) const DEFAULT_NAME: &str = "default";
 /// The name of the stored option that marks a job whose name was submitted inside its data.
 pub(crate) const LEGACY: &str = "legacy";
-/// Options that are stored verbatim and echoed to clients.
-const STORED_OPTIONS: [&str; 10] = [
+/// Options that are stored verbatim and echoed to clients. See also `is_stored`.
+const STORED_OPTIONS: [&str; 12] = [
+    "backoff",
+    "delay",
     "tags",
     "keepLogs",
     "sizeLimit",
@@ -60,7 +66,7 @@ pub(crate) fn wire_fields<'a>(
     for (field, option) in fields[1..].iter_mut().zip(STORED_OPTIONS) {
         let value = match options.raw(option) {
             _ if option == LEGACY => WireField::Flag(name_in_data),
-            Some(raw) if raw != Raw::NIL => WireField::Bytes(raw.bytes()),
+            Some(raw) if is_stored(option, raw) => WireField::Bytes(raw.bytes()),
             _ => WireField::Absent,
         };
         *field = (option, value);
@@ -68,10 +74,34 @@ pub(crate) fn wire_fields<'a>(
     fields
 }
 
-fn build(name: &str, data: &[u8], private: Option<&[u8]>) -> Result<Frame, AdaptError> {
+/// Returns whether the frame must hold an option. The broker's own options cover a usual backoff or delay.
+fn is_stored(option: &str, value: Raw<'_>) -> bool {
+    match (option, value.item()) {
+        ("backoff", Item::Map(map)) => {
+            let is_usual =
+                matches!(map.get("type").map(Raw::item), Some(Item::Text("fixed" | "exponential")));
+            !is_usual || max_backoff_ms(&Fields::new(map)).is_some()
+        }
+        ("backoff", _) => false,
+        ("delay", item) => numeric(item).is_some_and(|ms| ms < 0.0),
+        _ => value != Raw::NIL,
+    }
+}
+
+/// Reads the `maxDelay` of a backoff. An imported job may have an invalid one, which bunqueue ignores too.
+pub(crate) fn max_backoff_ms(backoff: &Fields<'_>) -> Option<u64> {
+    backoff.numeric("maxDelay").filter(|ms| (0.0..=BACKOFF_CAP_MS_MAX as f64).contains(ms)).map(duration_ms)
+}
+
+fn build(name: &str, data: &[u8], private: Option<&[u8]>, timing: &Fields<'_>) -> Result<Frame, AdaptError> {
+    let backoff = timing.map("backoff").ok().flatten();
+    let max_backoff = backoff.and_then(|backoff| max_backoff_ms(&backoff)).map(|ms| ms.to_string());
+    let overdue = timing.numeric("delay").map(|ms| duration_ms(-ms).to_string());
     let attributes = [
         (names::TYPE, (name != DEFAULT_NAME).then_some(name)),
         (names::DATACONTENTTYPE, (!data.is_empty()).then_some(MSGPACK)),
+        (JOB_MAX_BACKOFF_ATTRIBUTE, max_backoff.as_deref()),
+        (JOB_OVERDUE_ATTRIBUTE, overdue.as_deref()),
     ];
     let attributes = attributes.into_iter().filter_map(|(name, value)| value.map(|value| (name, value)));
     let head = FrameHead::new(FrameKind::Event).private(private.map(|bytes| Private::bytes(ADAPTOR, bytes)));
@@ -136,7 +166,7 @@ impl FrameAdaptor for Bunqueue {
         let Some(name) = message.text("name") else { return self.to_frame(message.to_message()?) };
         let is_set = |value: &WireField<'_>| matches!(value, WireField::Bytes(_) | WireField::Flag(true));
         if !message.fields.iter().any(|(_, value)| is_set(value)) {
-            return build(name, message.body, None).map(Inbound::new);
+            return build(name, message.body, None, &Fields::default()).map(Inbound::new);
         }
         let mut private = BytesMut::with_capacity(64);
         let mut map = MapWriter::begin(&mut private);
@@ -147,7 +177,13 @@ impl FrameAdaptor for Bunqueue {
             }
         }
         map.end();
-        build(name, message.body, Some(&private)).map(Inbound::new)
+        // Most jobs have neither option, and their map is not parsed again.
+        let has_timing = message
+            .fields
+            .iter()
+            .any(|(option, value)| matches!(*option, "backoff" | "delay") && is_set(value));
+        let timing = if has_timing { parse_fields(&private) } else { Fields::default() };
+        build(name, message.body, Some(&private), &timing).map(Inbound::new)
     }
 
     fn encode_data(&self, frame: &Frame, format: &mut dyn Any) -> Result<Bytes, AdaptError> {

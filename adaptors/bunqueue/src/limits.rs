@@ -16,6 +16,8 @@ pub(crate) const JSON_TREE_VALUES_MAX: usize = 50_000;
 pub(crate) const ERROR_BYTES_MAX: usize = 16 * 1024;
 /// Maximum length of job data as JSON, in UTF-16 code units.
 pub(crate) const DATA_UNITS_MAX: u64 = 10 * 1024 * 1024;
+/// Bytes of MessagePack up to which the data of an Update may exceed `DATA_UNITS_MAX`.
+pub(crate) const UPDATE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Commands in progress per connection, excluding long polls. Reading pauses at the limit.
 pub(crate) const COMMANDS_IN_PROGRESS_MAX: usize = 50;
 /// Bytes that a connection's commands may reserve for their replies. Reading pauses at the limit.
@@ -46,16 +48,18 @@ pub(crate) const PULL_WAIT_MS_MAX: i64 = 60_000;
 pub(crate) const PULL_JOBS_MAX: i64 = 1000;
 /// Longest wait of WaitJob in ms.
 pub(crate) const JOB_WAIT_MS_MAX: i64 = 600_000;
-/// Maximum absolute value of a job's priority.
-pub(crate) const PRIORITY_MAX: i64 = 1_000_000;
 /// Largest priority in a group; the smallest is 0.
 pub(crate) const GROUP_PRIORITY_MAX: i64 = 2_097_151;
-/// Longest delay and time to live in ms.
-pub(crate) const YEAR_MS: i64 = 31_536_000_000;
-/// Longest backoff and timeout in ms.
-pub(crate) const DAY_MS: i64 = 86_400_000;
-/// Upper bound of `maxAttempts`.
-pub(crate) const ATTEMPTS_MAX: i64 = 1000;
+/// Longest duration in ms, about 136,900 years. A longer one is clamped. Also the bound of `timestamp`.
+pub(crate) const DURATION_MS_MAX: i64 = 4_320_000_000_000_000;
+/// Upper bound of `backoff.maxDelay` in ms.
+pub(crate) const BACKOFF_CAP_MS_MAX: i64 = 86_400_000;
+/// Upper bound of `maxAttempts`. A larger value is clamped.
+pub(crate) const ATTEMPTS_MAX: i64 = 2_147_483_647;
+/// Names in the `eventTypes` of SubscribeEvents.
+pub(crate) const EVENT_TYPES_MAX: usize = 32;
+/// Longest such name in UTF-16 units.
+pub(crate) const EVENT_TYPE_UNITS_MAX: usize = 64;
 /// Stack lines taken from a FAIL.
 pub(crate) const STACK_LINES_MAX: usize = 100;
 /// Time allowed for commands in progress to finish at shutdown.

@@ -54,6 +54,32 @@ fn a_push_cannot_replace_or_link_to_another_users_job() {
 }
 
 #[test]
+fn result_of_another_users_removed_job_stays_hidden() {
+    let (_gateway, [mut user_a, mut user_b, mut producer]) = start();
+    let id = || [("id", Value::from("gone"))];
+    user_a.ok("PUSH", [("queue", "a.q".into()), ("jobId", "gone".into()), ("removeOnComplete", true.into())]);
+    user_a.ok("PULL", [("queue", "a.q".into())]);
+    user_a.ok("ACK", [("id", "gone".into()), ("result", "secret".into())]);
+    for command in ["WaitJob", "Cancel"] {
+        let error = user_b.fails(command, id());
+        assert_forbidden(&error);
+        assert!(!error.contains("a.q"), "{error}");
+    }
+    assert!(producer.fails("WaitJob", id()).contains("refused"));
+    assert_eq!(user_a.ok("WaitJob", id()).get("result").text(), "secret");
+}
+
+#[test]
+fn refused_subscription_keeps_the_previous_event_filter() {
+    let (_gateway, [_, mut user_b, _]) = start();
+    let subscription = |queue: &str, kind: &str| [("queue", queue.into()), ("eventTypes", vec![kind].into())];
+    user_b.ok("SubscribeEvents", subscription("b.q", "completed"));
+    assert_forbidden(&user_b.fails("SubscribeEvents", subscription("a.q", "pushed")));
+    complete(&mut user_b, "b.q", "done", 1.into());
+    assert_eq!(user_b.event().get("eventType").text(), "completed");
+}
+
+#[test]
 fn earlier_reference_to_another_users_job_id_grants_no_access() {
     let (_gateway, [mut user_a, mut user_b, _]) = start();
     let id = |id: &str| [("id", Value::from(id))];

@@ -116,8 +116,8 @@ async fn job_options_and_queue_commands_take_effect() {
     let stored = ["ttl", "timeout", "removeOnFail"].map(|field| stored["job"][field].clone());
     assert_eq!(stored, [json!(7_200_000), json!(3_600_000), json!(true)]);
 
-    let error = client.push("q", &job().priority(i32::MAX)).await.unwrap_err();
-    assert_eq!(error.to_string(), "server error: priority must be at most 1000000");
+    let error = client.push("a b", &job()).await.unwrap_err();
+    assert_eq!(error.to_string(), "server error: Queue name contains invalid characters");
 }
 
 #[tokio::test]

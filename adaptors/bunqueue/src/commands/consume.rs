@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 
 use framegate_broker::Name;
+use framegate_broker::limits::JOB_TEXT_BYTES_MAX;
 
 use super::fields::{CommandError, Fields, Range};
+use super::numbers::{duration_ms, javascript_number, numeric};
 use super::options::check_group_id;
 use super::queue_name::checked_queue;
-use crate::codec::{Item, Raw};
-use crate::limits::{PULL_JOBS_MAX, PULL_WAIT_MS_MAX, SAFE_INTEGER_MAX, STACK_LINES_MAX};
+use crate::codec::{Item, Raw, to_json_lossy};
+use crate::limits::{PULL_JOBS_MAX, PULL_WAIT_MS_MAX, STACK_LINES_MAX};
 
 /// The default lock duration.
 const LOCK_MS: u64 = 30_000;
@@ -51,12 +53,13 @@ impl<'a> Pull<'a> {
     pub(crate) fn read(fields: &Fields<'a>, is_batch: bool) -> Result<Self, CommandError> {
         let queue = checked_queue(fields)?;
         let count = match is_batch {
-            true => fields.number("count", Range::integers(1, PULL_JOBS_MAX))?.unwrap_or(1),
+            true => {
+                fields.number("count", Range { min: Some(1), ..Range::up_to(PULL_JOBS_MAX) })?.unwrap_or(1)
+            }
             false => 1,
         };
         let wait_ms = fields.number("timeout", Range::up_to(PULL_WAIT_MS_MAX))?.unwrap_or(0);
-        let lock_ms =
-            fields.lenient_int("lockTtl").and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
+        let lock_ms = lock_ms(fields.raw("lockTtl"), "lockTtl")?;
         Ok(Self {
             queue,
             count: u32::try_from(count).unwrap_or(1),
@@ -209,21 +212,28 @@ pub(crate) fn parse_locks<'a>(fields: &Fields<'a>) -> Result<Vec<LockRef<'a>>, C
         .collect())
 }
 
-/// Reads an optional positive lock duration.
-pub(crate) fn lock_ms(raw: Option<Raw<'_>>) -> Option<u64> {
-    let ms = match raw?.item() {
-        Item::Int(ms) => ms as f64,
-        Item::Float(ms) => ms,
-        _ => return None,
-    };
-    (ms > 0.0).then(|| ms.min(SAFE_INTEGER_MAX as f64) as u64)
+/// Reads an optional lock duration. One that is not positive counts as missing, because such a lock would
+/// expire before any worker could settle its job.
+pub(crate) fn lock_ms(raw: Option<Raw<'_>>, label: &str) -> Result<Option<u64>, CommandError> {
+    match raw.map(Raw::item) {
+        None | Some(Item::Nil | Item::Undefined) => Ok(None),
+        Some(item) => Ok(Some(duration_ms(Range::ANY.check(item, label)?.ceil())).filter(|ms| *ms > 0)),
+    }
 }
 
-/// Reads `progress`, clamped to 0..=100. A non-numeric value yields NaN.
-pub(crate) fn progress(fields: &Fields<'_>) -> f64 {
-    match fields.item("progress") {
-        Some(Item::Int(number)) => number.clamp(0, 100) as f64,
-        Some(Item::Float(number)) => number.clamp(0.0, 100.0),
-        _ => f64::NAN,
-    }
+/// Reads `progress`, clamped to 0..=100, and its message. A progress that is an object or other text counts
+/// as 0, and is the default message.
+pub(crate) fn progress<'a>(fields: &Fields<'a>) -> (f64, Option<Cow<'a, str>>) {
+    let raw = fields.raw("progress").unwrap_or(Raw::NIL);
+    let (number, description) = match raw.item() {
+        Item::Bool(flag) => (Some(f64::from(u8::from(flag))), None),
+        Item::Text(text) => match javascript_number(text) {
+            None => (None, Some(Cow::Borrowed(text))),
+            number => (number, None),
+        },
+        Item::Map(_) | Item::List(_) => (None, to_json_lossy(raw, JOB_TEXT_BYTES_MAX).map(Cow::Owned)),
+        item => (numeric(item), None),
+    };
+    let progress = number.filter(|number| *number > 0.0).map_or(0.0, |number| number.min(100.0));
+    (progress, fields.text("message").map(Cow::Borrowed).or(description))
 }

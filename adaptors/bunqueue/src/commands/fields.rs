@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use framegate_broker::limits::{JOB_BATCH_MAX, JOB_TEXT_BYTES_MAX};
 use framegate_broker::{BrokerError, JobError};
 
+use super::numbers::numeric;
 use crate::codec::{Item, List, Map, Raw, to_json_lossy};
 use crate::limits::{FIELDS_MAX, SAFE_INTEGER_MAX};
 
@@ -50,23 +51,40 @@ fn name_bit(name: &str) -> u64 {
     1 << ((name.len() + 5 * usize::from(first)) % 64)
 }
 
-/// Bounds of a number.
+/// Inclusive bounds of a finite number.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Range {
-    pub(crate) min: i64,
-    pub(crate) max: i64,
+    pub(crate) min: Option<i64>,
+    pub(crate) max: Option<i64>,
     pub(crate) is_integer: bool,
 }
 
 impl Range {
+    pub(crate) const ANY: Self = Self { min: None, max: None, is_integer: false };
+    pub(crate) const NON_NEGATIVE: Self = Self { min: Some(0), ..Self::ANY };
+
     /// Accepts any number from zero to `max`.
     pub(crate) const fn up_to(max: i64) -> Self {
-        Self { min: 0, max, is_integer: false }
+        Self { max: Some(max), ..Self::NON_NEGATIVE }
     }
 
     /// Accepts integers only.
     pub(crate) const fn integers(min: i64, max: i64) -> Self {
-        Self { min, max, is_integer: true }
+        Self { min: Some(min), max: Some(max), is_integer: true }
+    }
+
+    /// Returns the number in `item` if it is within the bounds. A string is not a number here.
+    pub(crate) fn check(self, item: Item<'_>, label: &str) -> Result<f64, CommandError> {
+        let number = numeric(item).filter(|_| !matches!(item, Item::Text(_)));
+        let expected = match (number, self.min, self.max) {
+            (None, ..) => "a number".to_owned(),
+            (Some(number), ..) if !number.is_finite() => "a finite number".to_owned(),
+            (Some(number), ..) if self.is_integer && number.fract() != 0.0 => "an integer".to_owned(),
+            (Some(number), Some(min), _) if number < min as f64 => format!("at least {min}"),
+            (Some(number), _, Some(max)) if number > max as f64 => format!("at most {max}"),
+            (Some(number), ..) => return Ok(number),
+        };
+        Err(format!("{label} must be {expected}").into())
     }
 }
 
@@ -239,48 +257,37 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Like `number`, but error messages call the field `label`.
-    pub(crate) fn number_as(
+    /// Reads an optional number within `range`, rounded up to an integer.
+    pub(crate) fn number(&self, name: &str, range: Range) -> Result<Option<i64>, CommandError> {
+        self.item(name).map(|item| range.check(item, name).map(|number| number.ceil() as i64)).transpose()
+    }
+
+    /// Reads an optional number or numeric string within `range`. Error messages call the field `label`.
+    #[inline]
+    pub(crate) fn numeric_in(
         &self,
         name: &str,
         label: &str,
         range: Range,
-    ) -> Result<Option<i64>, CommandError> {
-        let Some(item) = self.item(name) else { return Ok(None) };
-        let number = match item {
-            Item::Int(number) => number as f64,
-            Item::Float(number) => number,
-            _ => return Err(format!("{label} must be a number").into()),
-        };
-        if !number.is_finite() {
-            return Err(format!("{label} must be a finite number").into());
-        }
-        if range.is_integer && number.fract() != 0.0 {
-            return Err(format!("{label} must be an integer").into());
-        }
-        if number < range.min as f64 {
-            return Err(format!("{label} must be at least {}", range.min).into());
-        }
-        if number > range.max as f64 {
-            return Err(format!("{label} must be at most {}", range.max).into());
-        }
-        Ok(Some(number.round() as i64))
+    ) -> Result<Option<f64>, CommandError> {
+        self.item(name).map(|item| range.check(numeric(item).map_or(item, Item::Float), label)).transpose()
     }
 
-    /// Reads an optional number within `range`, rounded to an integer.
-    pub(crate) fn number(&self, name: &str, range: Range) -> Result<Option<i64>, CommandError> {
-        self.number_as(name, name, range)
+    /// Reads a number or numeric string without validation. NaN and other types yield `None`.
+    #[inline]
+    pub(crate) fn numeric(&self, name: &str) -> Option<f64> {
+        numeric(self.item(name)?).filter(|number| !number.is_nan())
     }
 
-    /// Reads a number without validation, clamping it to the safe integer range. Other types yield `None`.
+    /// Like `numeric`, but truncates the number and clamps it to the safe integer range.
     pub(crate) fn lenient_int(&self, name: &str) -> Option<i64> {
-        match self.item(name)? {
-            Item::Int(number) => Some(number),
-            Item::Float(number) | Item::BigInt(number) if !number.is_nan() => {
-                Some(number.clamp(-(SAFE_INTEGER_MAX as f64), SAFE_INTEGER_MAX as f64) as i64)
-            }
-            _ => None,
-        }
+        self.numeric(name).map(|number| (number as i64).clamp(-SAFE_INTEGER_MAX, SAFE_INTEGER_MAX))
+    }
+
+    /// Reads how many jobs a command may affect. A value that is not numeric counts as 0, so that a mistake
+    /// does not select every job.
+    pub(crate) fn job_count(&self, name: &str) -> Option<u32> {
+        self.item(name).map(|_| self.numeric(name).map_or(0, |count| count as u32))
     }
 
     /// Reads an optional integer from 1 to 2^53 - 1.

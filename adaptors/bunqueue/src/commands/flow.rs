@@ -7,13 +7,11 @@ use std::collections::{HashMap, HashSet};
 use framegate_broker::Name;
 
 use super::fields::{CommandError, Fields, utf16_len};
+use super::numbers::{OptionSource, check_numeric_options};
 use super::options::{JobInput, Policies};
 use super::queue_name::checked_queue;
 use crate::codec::{Item, Map, Raw, json_units};
-use crate::limits::{
-    DATA_UNITS_MAX, DAY_MS, FLOW_DATA_UNITS_MAX, FLOW_ID_UNITS_MAX, FLOW_JOBS_MAX, PRIORITY_MAX,
-    SAFE_INTEGER_MAX, YEAR_MS,
-};
+use crate::limits::{FLOW_DATA_UNITS_MAX, FLOW_ID_UNITS_MAX, FLOW_JOBS_MAX};
 
 /// One job of a flow.
 #[derive(Debug)]
@@ -34,21 +32,6 @@ const FLAGS: [&str; 8] = [
     "removeDependencyOnFailure",
     "continueParentOnFailure",
     "ignoreDependencyOnFailure",
-];
-
-/// Numeric options: field, name in errors, minimum, maximum, and whether it must be an integer. The priority
-/// of a grouped job is checked by `JobInput`.
-const NUMBERS: [(&str, &str, i64, i64, bool); 10] = [
-    ("priority", "priority", -PRIORITY_MAX, PRIORITY_MAX, true),
-    ("delay", "delay", 0, YEAR_MS, false),
-    ("timeout", "timeout", 0, DAY_MS, false),
-    ("ttl", "ttl", 0, YEAR_MS, false),
-    ("maxAttempts", "attempts", 1, 1000, true),
-    ("stallTimeout", "stallTimeout", 0, DAY_MS, false),
-    ("stackTraceLimit", "stackTraceLimit", 0, 10_000, true),
-    ("keepLogs", "keepLogs", 0, 1_000_000, true),
-    ("sizeLimit", "sizeLimit", 0, DATA_UNITS_MAX as i64, true),
-    ("timestamp", "timestamp", 0, SAFE_INTEGER_MAX, false),
 ];
 
 /// Options that are not allowed in a flow, with their names in errors.
@@ -120,7 +103,7 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
         }
     }
     check_options(&fields)?;
-    let input = JobInput::read(&fields, "customId").map_err(|CommandError(text)| {
+    let input = JobInput::read_unchecked(&fields, "customId").map_err(|CommandError(text)| {
         match text.strip_prefix("Job name") {
             Some(rest) => CommandError::from(format!("flow job name{rest}")),
             None => CommandError(text),
@@ -134,28 +117,12 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
 }
 
 fn check_options(fields: &Fields<'_>) -> Result<(), CommandError> {
-    let in_group = fields.item("groupId").is_some();
-    for (name, label, min, max, is_integer) in NUMBERS {
-        let Some(item) = fields.item(name).filter(|_| !(in_group && name == "priority")) else { continue };
-        let number = match item {
-            Item::Int(number) => number as f64,
-            Item::Float(number) if number.is_finite() => number,
-            _ => return Err(format!("{label} must be a finite number").into()),
-        };
-        if is_integer && number.fract() != 0.0 {
-            return Err(format!("{label} must be an integer").into());
-        }
-        if number < min as f64 || number > max as f64 {
-            return Err(format!("{label} must be between {min} and {max}").into());
-        }
+    if let Some((_, feature)) = UNSUPPORTED.into_iter().find(|(name, _)| fields.item(name).is_some()) {
+        return Err(format!("{feature} is not supported inside an atomic flow").into());
     }
-    if let Some(name) =
-        FLAGS.into_iter().find(|name| !matches!(fields.item(name), None | Some(Item::Bool(_))))
-    {
-        return Err(format!("{name} must be a boolean").into());
-    }
-    match UNSUPPORTED.into_iter().find(|(name, _)| fields.item(name).is_some()) {
-        Some((_, feature)) => Err(format!("{feature} is not supported inside an atomic flow").into()),
+    check_numeric_options(fields, OptionSource::Flow)?;
+    match FLAGS.into_iter().find(|name| !matches!(fields.item(name), None | Some(Item::Bool(_)))) {
+        Some(name) => Err(format!("{name} must be a boolean").into()),
         None => Ok(()),
     }
 }

@@ -5,6 +5,7 @@ mod fields;
 mod flow;
 mod ignored;
 pub(crate) mod links;
+pub(crate) mod numbers;
 mod options;
 mod queue_name;
 mod repeat;
@@ -20,7 +21,7 @@ pub(crate) use fields::{CommandError, Fields, PREALLOCATED_ITEMS_MAX, Range, utf
 pub(crate) use flow::flow;
 pub(crate) use ignored::{warn_ignored, warn_ignored_options, warn_unused_options};
 pub(crate) use options::{
-    BackoffKind, JobInput, Policies, check_group_id, checked_data, is_valid_name, with_name,
+    BackoffKind, JobInput, Policies, check_group_id, is_valid_name, updated_data, with_name,
 };
 pub(crate) use queue_name::{checked_queue, lenient_queue};
 pub(crate) use repeat::repeat;

@@ -5,16 +5,15 @@ use std::borrow::Cow;
 use bytes::{BufMut as _, BytesMut};
 use framegate_broker::limits::JOB_BATCH_LINKS_MAX;
 
-use super::fields::{CommandError, Fields, Range, check_size, utf16_len};
+use super::fields::{CommandError, Fields, check_size, utf16_len};
+use super::numbers::{OptionSource, check_numeric_options, duration_ms, priority};
 use crate::codec::{Item, Map, Raw, json_units, put_map_header, put_text};
-use crate::limits::{
-    ATTEMPTS_MAX, DATA_UNITS_MAX, DAY_MS, GROUP_ID_UNITS_MAX, GROUP_PRIORITY_MAX, JOB_NAME_UNITS_MAX,
-    PRIORITY_MAX, YEAR_MS,
-};
+use crate::limits::{ATTEMPTS_MAX, DATA_UNITS_MAX, GROUP_ID_UNITS_MAX, JOB_NAME_UNITS_MAX, UPDATE_BYTES_MAX};
 
 /// The worst-case growth from MessagePack bytes to UTF-16 code units of JSON. Empty binary data takes 2
 /// bytes, but 28 units as `{"type":"Buffer","data":[]},`.
 const UNITS_PER_BYTE: u64 = 14;
+const NOT_SERIALIZABLE: &str = "Job data must be JSON serializable";
 
 /// A validated job submission.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,7 +39,7 @@ pub(crate) struct JobInput<'a> {
     pub(crate) remove_on_complete: bool,
     pub(crate) remove_on_fail: bool,
     pub(crate) durable: bool,
-    pub(crate) stall_timeout_ms: Option<i64>,
+    pub(crate) stall_timeout_ms: Option<u64>,
     pub(crate) stack_trace_limit: u32,
     pub(crate) timestamp_ms: Option<u64>,
     pub(crate) repeat: Option<Raw<'a>>,
@@ -66,7 +65,7 @@ pub(crate) enum BackoffKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unique<'a> {
     pub(crate) key: Cow<'a, str>,
-    pub(crate) ttl_ms: Option<i64>,
+    pub(crate) ttl_ms: Option<u64>,
     pub(crate) extend: bool,
     pub(crate) replace: bool,
 }
@@ -87,36 +86,32 @@ pub(crate) struct Policies {
 }
 
 impl<'a> JobInput<'a> {
-    /// Parses a job. `id_field` holds the custom id: `jobId` in PUSH and `customId` elsewhere.
+    /// Parses a job of PUSH or PUSHB. `id_field` holds the custom id: `jobId` in PUSH and `customId` elsewhere.
     pub(crate) fn read(fields: &Fields<'a>, id_field: &str) -> Result<Self, CommandError> {
+        let job = Self::read_unchecked(fields, id_field)?;
+        check_numeric_options(fields, OptionSource::Push).map(|()| job)
+    }
+
+    /// Like `read`, but a numeric option that is invalid is clamped or ignored.
+    pub(crate) fn read_unchecked(fields: &Fields<'a>, id_field: &str) -> Result<Self, CommandError> {
         fields.check_count()?;
         let (name, data, is_legacy) = name_and_data(fields)?;
         let group = group(fields)?;
-        let priority = match group {
-            Some(_) => match fields.number("priority", Range::integers(0, GROUP_PRIORITY_MAX)) {
-                Ok(priority) => priority,
-                Err(_) => {
-                    return Err(format!("group.priority must be between 0 and {GROUP_PRIORITY_MAX}").into());
-                }
-            },
-            None => fields.number("priority", Range::integers(-PRIORITY_MAX, PRIORITY_MAX))?,
-        };
-        let ms = |name: &str, max: i64| {
-            Ok::<_, CommandError>(fields.number(name, Range::up_to(max))?.map(i64::unsigned_abs))
-        };
-        let max_attempts = fields.number("maxAttempts", Range::integers(1, ATTEMPTS_MAX))?.unwrap_or(3);
+        let ms = |name: &str| fields.numeric(name).map(duration_ms);
+        let max_attempts = fields.numeric("maxAttempts").unwrap_or(3.0);
         let job = Self {
             name,
             is_legacy,
             data,
             custom_id: fields.key(id_field)?,
-            priority: i32::try_from(priority.unwrap_or(0)).unwrap_or(0),
-            delay_ms: ms("delay", YEAR_MS)?.unwrap_or(0),
-            max_attempts: u32::try_from(max_attempts).unwrap_or(3),
+            priority: fields.numeric("priority").map_or(0, priority),
+            // The frame carries a negative delay; see `adaptor`.
+            delay_ms: ms("delay").unwrap_or(0),
+            max_attempts: max_attempts.ceil().clamp(1.0, ATTEMPTS_MAX as f64) as u32,
             backoff: backoff(fields)?,
-            ttl_ms: ms("ttl", YEAR_MS)?,
-            // Zero disables the timeout.
-            timeout_ms: ms("timeout", DAY_MS)?.filter(|ms| *ms > 0),
+            ttl_ms: ms("ttl"),
+            // Zero disables the timeout, so a fraction is rounded up.
+            timeout_ms: fields.numeric("timeout").map(|ms| duration_ms(ms.ceil())).filter(|ms| *ms > 0),
             unique: unique(fields)?,
             depends_on: fields.texts("dependsOn")?.unwrap_or_default(),
             parent_id: fields.text("parentId"),
@@ -126,7 +121,7 @@ impl<'a> JobInput<'a> {
             remove_on_complete: fields.is_truthy("removeOnComplete"),
             remove_on_fail: fields.is_truthy("removeOnFail"),
             durable: fields.is_truthy("durable"),
-            stall_timeout_ms: fields.lenient_int("stallTimeout"),
+            stall_timeout_ms: ms("stallTimeout"),
             stack_trace_limit: fields
                 .lenient_int("stackTraceLimit")
                 .map_or(10, |lines| u32::try_from(lines.max(0)).unwrap_or(u32::MAX)),
@@ -182,12 +177,14 @@ fn bytes_of(data: Option<Raw<'_>>) -> Cow<'_, [u8]> {
     Cow::Borrowed(data.map_or(&[][..], Raw::bytes))
 }
 
-/// Reads and validates `data`. The result is empty for `undefined`.
-pub(crate) fn checked_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], CommandError> {
-    let raw = fields.raw("data");
-    let bytes = raw.map_or(&[][..], Raw::bytes);
-    check_data(bytes, raw)?;
-    Ok(bytes)
+/// Reads and validates the `data` of an Update, which may be larger than that of a new job. The result is
+/// empty for `undefined`.
+pub(crate) fn updated_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], CommandError> {
+    let Some(raw) = fields.raw("data") else { return Ok(&[]) };
+    if json_units(raw).ok_or(NOT_SERIALIZABLE)? > DATA_UNITS_MAX {
+        check_size("job data", raw.bytes().len(), "bytes", UPDATE_BYTES_MAX)?;
+    }
+    Ok(raw.bytes())
 }
 
 /// Checks that the data can be serialized as JSON within the size limit.
@@ -199,7 +196,7 @@ fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), CommandError> {
     let may_have_bigint = bytes.iter().fold(false, |any, byte| any | matches!(byte, 0xCF | 0xD3));
     if may_be_large || may_have_bigint {
         match json_units(raw) {
-            None => return Err("Job data must be JSON serializable".into()),
+            None => return Err(NOT_SERIALIZABLE.into()),
             Some(units) if units > DATA_UNITS_MAX => return Err("Job data too large (max 10MB)".into()),
             Some(_) => {}
         }
@@ -235,7 +232,7 @@ pub(crate) fn with_name(data: Raw<'_>, name: &str) -> Option<Vec<u8>> {
 }
 
 fn group<'a>(fields: &Fields<'a>) -> Result<Option<Group<'a>>, CommandError> {
-    let max_size = fields.positive("groupMaxSize", "group.maxSize")?;
+    let max_size = fields.lenient_int("groupMaxSize");
     let id = match fields.item("groupId") {
         None => return Ok(None),
         Some(Item::Text(id)) => id,
@@ -260,21 +257,14 @@ pub(crate) fn check_group_id(id: &str) -> Result<(), CommandError> {
 }
 
 fn backoff(fields: &Fields<'_>) -> Result<Backoff, CommandError> {
-    let range = Range::up_to(DAY_MS);
+    let delay_ms = |delay: Option<f64>| delay.map_or(1000, duration_ms);
     let Some(Item::Map(map)) = fields.item("backoff") else {
-        let delay_ms = fields.number("backoff", range)?.unwrap_or(1000).unsigned_abs();
-        return Ok(Backoff { delay_ms, kind: None });
+        return Ok(Backoff { delay_ms: delay_ms(fields.numeric("backoff")), kind: None });
     };
     let map = Fields::checked(map)?;
-    let kind = match map.text("type") {
-        Some("fixed") => BackoffKind::Fixed,
-        Some("exponential") => BackoffKind::Exponential,
-        _ => return Err("backoff.type must be 'fixed' or 'exponential'".into()),
-    };
-    match map.number_as("delay", "backoff.delay", range)? {
-        Some(delay) => Ok(Backoff { delay_ms: delay.unsigned_abs(), kind: Some(kind) }),
-        None => Err("backoff.delay is required".into()),
-    }
+    // Any other type, such as "linear", is exponential in bunqueue too.
+    let kind = if map.text("type") == Some("fixed") { BackoffKind::Fixed } else { BackoffKind::Exponential };
+    Ok(Backoff { delay_ms: delay_ms(map.numeric("delay")), kind: Some(kind) })
 }
 
 fn unique<'a>(fields: &Fields<'a>) -> Result<Option<Unique<'a>>, CommandError> {
@@ -284,7 +274,8 @@ fn unique<'a>(fields: &Fields<'a>) -> Result<Option<Unique<'a>>, CommandError> {
     };
     Ok(Some(Unique {
         key,
-        ttl_ms: dedup.lenient_int("ttl").filter(|ttl| *ttl > 0),
+        // Zero means no expiry, whereas a negative TTL has already expired.
+        ttl_ms: dedup.numeric("ttl").filter(|ms| *ms != 0.0).map(duration_ms),
         extend: dedup.is_truthy("extend"),
         replace: dedup.is_truthy("replace"),
     }))

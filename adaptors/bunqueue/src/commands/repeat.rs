@@ -6,6 +6,7 @@ use framegate_broker::limits::JOB_ID_BYTES_MAX;
 use framegate_broker::{JobRepeat, Timing};
 
 use super::fields::{CommandError, Fields, check_size};
+use super::numbers::{duration_ms, numeric};
 use super::options::JobInput;
 use crate::codec::{Item, Raw};
 
@@ -25,9 +26,8 @@ pub(crate) fn repeat(
         (Some(_), Some(_)) | (None, None) => {
             return Err("repeat requires exactly one of every or pattern".into());
         }
-        (Some(every), None) => match every {
-            Item::Int(ms) if ms > 0 => Timing::Every(ms.unsigned_abs()),
-            Item::Float(ms) if ms.is_finite() && ms > 0.0 => Timing::Every((ms.round() as u64).max(1)),
+        (Some(every), None) => match numeric(every) {
+            Some(ms) if ms.is_finite() && ms > 0.0 => Timing::Every(duration_ms(ms).max(1)),
             _ => return Err("repeat.every must be a positive finite number".into()),
         },
         (None, Some(pattern)) => {

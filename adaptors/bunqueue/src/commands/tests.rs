@@ -98,35 +98,43 @@ fn options_enforce_their_bounds() {
     let check = |field, valid: f64, invalid: f64, text| {
         assert_boundary(&plain, field, num(valid), num(invalid), text);
     };
-    check("priority", 1_000_000.0, 1_000_001.0, "priority must be at most 1000000");
-    check("priority", -1_000_000.0, -1_000_001.0, "priority must be at least -1000000");
-    check("delay", 31_536_000_000.0, 31_536_000_001.0, "delay must be at most 31536000000");
-    check("delay", 0.0, -1.0, "delay must be at least 0");
-    check("ttl", 31_536_000_000.0, 31_536_000_001.0, "ttl must be at most 31536000000");
     check("ttl", 0.0, -1.0, "ttl must be at least 0");
-    check("timeout", 86_400_000.0, 86_400_001.0, "timeout must be at most 86400000");
     check("timeout", 0.0, -1.0, "timeout must be at least 0");
-    check("backoff", 86_400_000.0, 86_400_001.0, "backoff must be at most 86400000");
     check("backoff", 0.0, -1.0, "backoff must be at least 0");
-    check("maxAttempts", 1000.0, 1001.0, "maxAttempts must be at most 1000");
-    check("maxAttempts", 1.0, 0.0, "maxAttempts must be at least 1");
-    check("maxAttempts", 2.0, 1.5, "maxAttempts must be an integer");
-    check("priority", 1.0, 1.5, "priority must be an integer");
-    check("delay", 1.0, f64::NAN, "delay must be a finite number");
-    check("delay", 1.0, f64::INFINITY, "delay must be a finite number");
-    assert_boundary(&plain, "priority", num(5), string("5"), "priority must be a number");
-    let backoff = |delay: f64| Input::Map(vec![("type", string("fixed")), ("delay", num(delay))]);
-    assert_boundary(
-        &plain,
+    check("maxAttempts", f64::INFINITY, f64::NAN, "maxAttempts must be a number");
+    check("timestamp", 4.32e15, 4.32e15 + 1.0, "timestamp must be at most 4320000000000000");
+    check("timestamp", -4.32e15, -4.32e15 - 1.0, "timestamp must be at least -4320000000000000");
+    for field in [
+        "priority",
+        "delay",
+        "timeout",
+        "ttl",
         "backoff",
-        backoff(86_400_000.0),
-        backoff(86_400_001.0),
-        "backoff.delay must be at most 86400000",
+        "stallTimeout",
+        "stackTraceLimit",
+        "keepLogs",
+        "sizeLimit",
+        "debounceTtl",
+    ] {
+        let not_finite = format!("{field} must be a finite number");
+        assert_boundary(&plain, field, num(1e300), num(f64::INFINITY), &not_finite);
+        assert_boundary(&plain, field, num(1.5), num(f64::NAN), &not_finite);
+        assert_boundary(&plain, field, string("5"), string("5s"), &format!("{field} must be a number"));
+    }
+    let check_member = |field, member, valid: Input, invalid: Input, text| {
+        let object = |value| Input::Map(vec![(member, value)]);
+        assert_boundary(&plain, field, object(valid), object(invalid), text);
+    };
+    check_member("backoff", "delay", num(0), num(-1), "backoff.delay must be at least 0");
+    check_member("backoff", "maxDelay", num(0), num(-1), "backoff.maxDelay must be at least 0");
+    check_member(
+        "backoff",
+        "maxDelay",
+        string("86400000"),
+        num(86_400_001),
+        "backoff.maxDelay must be at most 86400000",
     );
-    let linear = Input::Map(vec![("type", string("linear")), ("delay", num(1))]);
-    assert_boundary(&plain, "backoff", backoff(1.0), linear, "backoff.type must be 'fixed' or 'exponential'");
-    let no_delay = Input::Map(vec![("type", string("exponential"))]);
-    assert_boundary(&plain, "backoff", backoff(1.0), no_delay, "backoff.delay is required");
+    check_member("dedup", "ttl", num(-1), string("soon"), "dedup.ttl must be a number");
 }
 
 #[test]
@@ -279,19 +287,6 @@ fn batch_lists_must_match_the_length_of_ids() {
 }
 
 #[test]
-fn progress_is_clamped_and_non_numbers_are_nan() {
-    let read = |value: Input| {
-        let bytes = encoded(&[("progress", value)]);
-        let Item::Map(map) = Raw::parse(&bytes).unwrap().item() else { panic!("expected a map") };
-        progress(&Fields::new(map))
-    };
-    assert_eq!(read(num(40)), 40.0);
-    assert_eq!(read(num(400)), 100.0);
-    assert_eq!(read(num(-1)), 0.0);
-    assert!(read(Input::Map(Vec::new())).is_nan());
-}
-
-#[test]
 fn integers_may_come_as_floats() {
     let mut buffer = BytesMut::new();
     let mut map = MapWriter::begin(&mut buffer);
@@ -342,22 +337,16 @@ fn total_flow_data_is_limited() {
 
 #[test]
 fn flow_options_enforce_their_bounds() {
-    let with = |field: &'static str, value: f64| {
-        flow_error(vec![flow_job("j", &[(field, num(value))], Input::Map(Vec::new()))])
+    let with = |field: &'static str, value: Input| {
+        flow_error(vec![flow_job("j", &[(field, value)], Input::Map(Vec::new()))])
     };
-    for (field, label, min, max) in [
-        ("priority", "priority", -1_000_000.0, 1_000_000.0),
-        ("delay", "delay", 0.0, 31_536_000_000.0),
-        ("timeout", "timeout", 0.0, 86_400_000.0),
-        ("ttl", "ttl", 0.0, 31_536_000_000.0),
-        ("maxAttempts", "attempts", 1.0, 1000.0),
-        ("stallTimeout", "stallTimeout", 0.0, 86_400_000.0),
-        ("stackTraceLimit", "stackTraceLimit", 0.0, 10_000.0),
-        ("keepLogs", "keepLogs", 0.0, 1_000_000.0),
-        ("sizeLimit", "sizeLimit", 0.0, 10_485_760.0),
+    for (field, valid, invalid, text) in [
+        ("priority", num(2_097_152), num(f64::NAN), "priority must be a finite number"),
+        ("delay", num(-5), string("soon"), "delay must be a number"),
+        ("timeout", string("50"), num(-1), "timeout must be at least 0"),
+        ("maxAttempts", num(0), string("many"), "attempts must be a number"),
     ] {
-        assert_eq!([with(field, min), with(field, max)], [None, None], "{field}");
-        let text = Some(format!("{label} must be between {min} and {max}"));
-        assert_eq!([with(field, min - 1.0), with(field, max + 1.0)], [text.clone(), text], "{field}");
+        assert_eq!(with(field, valid), None, "{field}");
+        assert_eq!(with(field, invalid).as_deref(), Some(text));
     }
 }

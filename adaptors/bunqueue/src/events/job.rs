@@ -9,7 +9,7 @@ use crate::adaptor::parse_fields;
 use crate::codec::{JobCodec, to_json_lossy};
 use crate::limits::JSON_BYTES_MAX;
 use crate::reply::job::reason;
-use crate::reply::{put_job_event, take_payloads};
+use crate::reply::{previous_state, put_job_event, take_payloads};
 
 /// The error of an attempt that timed out.
 const TIMEOUT: &str = "Job timeout exceeded";
@@ -42,7 +42,7 @@ pub(super) fn dashboard_events(codec: &JobCodec, event: &JobEvent) -> Vec<Dashbo
         }
         JobEventKind::Stalled { .. } => "job:stalled",
         JobEventKind::Removed => {
-            put("prev", "waiting".into());
+            put("prev", previous_state(event).into());
             "job:removed"
         }
         JobEventKind::Dependent => {

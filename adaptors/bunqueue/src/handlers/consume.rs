@@ -187,11 +187,16 @@ pub(super) fn extend(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let extends = match call.op {
         Op::JobHeartbeatBatch => parse_locks(fields)?.into_iter().map(|lock| to_extend(lock, None)).collect(),
         Op::ExtendLocks => {
-            let durations: Vec<_> = fields.required_list("durations")?.collect();
-            let lock = parse_locks(fields)?.into_iter().enumerate();
-            lock.map(|(index, lock)| to_extend(lock, lock_ms(durations.get(index).copied()))).collect()
+            let mut durations = fields.list("durations")?.into_iter().flatten();
+            let mut extends = Vec::new();
+            for (index, lock) in parse_locks(fields)?.into_iter().enumerate() {
+                let duration = lock_ms(durations.next(), "duration");
+                extends
+                    .push(to_extend(lock, duration.map_err(|error| format!("durations[{index}]: {error}"))?));
+            }
+            extends
         }
-        _ => vec![to_extend(LockRef::read(fields)?, lock_ms(fields.raw("duration")))],
+        _ => vec![to_extend(LockRef::read(fields)?, lock_ms(fields.raw("duration"), "duration")?)],
     };
     call.submit(JobRequest::Extend(extends));
     Ok(())
@@ -202,16 +207,13 @@ pub(super) fn annotate(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let fields = call.fields;
     let job_id = fields.required_key("id")?;
     let request = match call.op {
-        Op::Progress => JobRequest::Progress {
-            id: id(&job_id),
-            progress: progress(fields),
-            message: fields.text("message").map(Arc::from),
-        },
+        Op::Progress => {
+            let (progress, message) = progress(fields);
+            JobRequest::Progress { id: id(&job_id), progress, message: message.map(Arc::from) }
+        }
         Op::ClearLogs => {
-            let keep = fields
-                .lenient_int("keepLogs")
-                .map_or(0, |keep| u32::try_from(keep.max(0)).unwrap_or(u32::MAX));
-            JobRequest::ClearLog { id: id(&job_id), keep }
+            let keep = fields.item("keepLogs").map_or(Some(0.0), |_| fields.numeric("keepLogs"));
+            JobRequest::ClearLog { id: id(&job_id), keep: keep.ok_or("keepLogs must be a number")? as u32 }
         }
         _ => {
             let level = match fields.text("level") {

@@ -1,17 +1,17 @@
 //! Commands that change a queue or one job.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{DlqFilter, DlqList, JobChange, JobInfo, JobRequest, JobState, JobWatch, Name};
+use framegate_broker::{DlqFilter, DlqList, JobChange, JobInfo, JobRequest, JobState, JobWatch};
 
 use super::consume::{id, optional_token};
 use super::query::dlq_filter;
 use super::{Call, InProgress, Pending, ReplyContext, retry};
 use crate::adaptor::{LEGACY, job_name, parse_fields, stored_options};
-use crate::codec::{Item, JobCodec};
+use crate::codec::{Item, JobCodec, Raw};
 use crate::commands::links::preserve_links;
-use crate::commands::{CommandError, Op, Range, checked_data, lenient_queue};
-use crate::limits::{PRIORITY_MAX, YEAR_MS};
-use crate::reply::{ReqId, put_error};
+use crate::commands::numbers::{duration_ms, priority};
+use crate::commands::{CommandError, Op, Range, checked_queue, lenient_queue, updated_data};
+use crate::reply::{EventFilter, ReqId, put_error};
 
 pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let fields = call.fields;
@@ -19,7 +19,8 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
     let Some(queue) = lenient_queue(fields)? else {
         return Err(format!("invalid queue name '{queue_name}'").into());
     };
-    let number = |name: &str| fields.lenient_int(name).map(|n| u32::try_from(n.max(0)).unwrap_or(u32::MAX));
+    // bunqueue does not convert these counts from strings, and then changes no job.
+    let number = |name: &str| fields.text(name).map_or(fields.job_count(name), |_| Some(0));
     let job = |name: &str| Ok::<_, CommandError>(fields.key(name)?.map(|job_id| id(&job_id)));
     let request = match call.op {
         Op::Pause => JobRequest::pause(queue),
@@ -27,7 +28,8 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
         Op::Drain => JobRequest::Drain(queue),
         Op::Obliterate => JobRequest::Obliterate(queue),
         Op::Clean => {
-            let grace = fields.lenient_int("grace");
+            let grace =
+                if fields.raw("grace") == Some(Raw::NIL) { Some(0) } else { fields.lenient_int("grace") };
             let (state, max) = match fields.item("state") {
                 None | Some(Item::Text("" | "wait" | "waiting" | "delayed" | "prioritized" | "paused")) => {
                     (None, u32::MAX)
@@ -61,10 +63,10 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
         Op::RetryCompleted => JobRequest::RetryCompleted {
             queue,
             id: job("id")?,
-            until_ms: fields.lenient_int("timestamp").map(|ms| u64::try_from(ms).unwrap_or(0)),
+            until_ms: fields.item("timestamp").map(|_| fields.numeric("timestamp").map_or(0, |ms| ms as u64)),
             max: number("count").unwrap_or(u32::MAX),
         },
-        Op::PromoteJobs => JobRequest::PromoteAll(queue, number("count").unwrap_or(u32::MAX)),
+        Op::PromoteJobs => JobRequest::PromoteAll(queue, fields.job_count("count").unwrap_or(u32::MAX)),
         Op::RemoveDlqJob => JobRequest::remove_dlq_job(queue, id(&fields.required_key("jobId")?)),
         _ => JobRequest::purge_dlq(queue),
     };
@@ -75,23 +77,20 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
 pub(super) fn change_job(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let fields = call.fields;
     let job_id = fields.required_key("id")?;
-    let delay =
-        || Ok::<_, CommandError>(fields.number("delay", Range::up_to(YEAR_MS))?.unwrap_or(0).unsigned_abs());
     let change = match call.op {
         Op::Cancel => JobChange::Cancel,
         Op::Promote => JobChange::Promote,
         Op::MoveToWait => JobChange::Requeue,
         Op::Discard => JobChange::Discard,
         Op::MoveToWaitingChildren => JobChange::AwaitChildren,
-        Op::ChangePriority => {
-            let priority = fields.number("priority", Range::integers(-PRIORITY_MAX, PRIORITY_MAX))?;
-            let priority = priority.ok_or("priority is required")?;
-            JobChange::Priority {
-                priority: i32::try_from(priority).unwrap_or(0),
-                newest_first: fields.raw("lifo").map(|_| fields.is_truthy("lifo")),
-            }
+        Op::ChangePriority => JobChange::Priority {
+            priority: fields.numeric_in("priority", "priority", Range::ANY)?.map_or(0, priority),
+            newest_first: fields.item("lifo").map(|_| fields.is_truthy("lifo")),
+        },
+        _ => {
+            let delay = fields.numeric_in("delay", "delay", Range::ANY)?.ok_or("delay is required")?;
+            JobChange::Delay(duration_ms(delay))
         }
-        _ => JobChange::Delay(delay()?),
     };
     let request = JobRequest::Change(id(&job_id), optional_token(call), change);
     call.submit_with(ReplyContext::Id(job_id.into()), request);
@@ -100,12 +99,12 @@ pub(super) fn change_job(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
 
 /// Handles SubscribeEvents and UnsubscribeEvents. A connection receives the job events of at most one queue.
 pub(super) fn watch(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
-    let queue: Option<Name> = match call.op {
-        Op::SubscribeEvents => Some(crate::commands::checked_queue(call.fields)?),
-        _ => None,
+    let (queue, filter) = match call.op {
+        Op::SubscribeEvents => (Some(checked_queue(call.fields)?), EventFilter::read(call.fields)?),
+        _ => (None, EventFilter::default()),
     };
     let watch = queue.map(|queue| JobWatch { queue: Some(queue), after: None });
-    call.submit(JobRequest::Watch(watch));
+    call.submit_with(ReplyContext::Events(filter), JobRequest::Watch(watch));
     Ok(())
 }
 
@@ -135,7 +134,7 @@ pub(super) fn release_job_key(call: &mut Call<'_, '_>) -> Result<(), CommandErro
 /// Starts an Update by fetching the job, whose name and options must be preserved.
 pub(super) fn update(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let job_id = call.fields.required_key("id")?;
-    let data = checked_data(call.fields)?;
+    let data = updated_data(call.fields)?;
     call.submit_with(ReplyContext::Data(data.into()), JobRequest::Get(id(&job_id)));
     Ok(())
 }

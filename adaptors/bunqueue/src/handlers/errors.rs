@@ -41,6 +41,10 @@ pub(super) fn reply_error(req_id: &ReqId, pending: &Pending, error: &BrokerError
         (BrokerError::Job(_), Op::Ack | Op::AckBatch | Op::Fail) => {
             format!("Job not found or not in processing state: {id}")
         }
+        // Clients treat any message that contains "not found" as a missing job.
+        (BrokerError::Job(JobError::WrongState { state, .. }), Op::Cancel) => {
+            format!("Job cannot be cancelled: not in queue (current state: {})", state_name(*state))
+        }
         (BrokerError::Job(_), Op::Cancel) => "Job not found or cannot be cancelled".to_owned(),
         (BrokerError::Job(_), Op::Promote) => "Job not found or not delayed".to_owned(),
         (BrokerError::Job(_), Op::Update) => "Job not found or cannot be updated".to_owned(),

@@ -15,7 +15,7 @@ const CAPABILITIES: [&str; 2] = ["pipelining", "separate-job-name"];
 /// The server identity that clients may check.
 const SERVER: &str = "bunqueue";
 /// The bunqueue release that this server is compatible with and reports as its version.
-pub(crate) const VERSION: &str = "2.9.5";
+pub(crate) const VERSION: &str = "2.9.22";
 
 pub(super) fn hello(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     let version = call.fields.lenient_int("protocolVersion");

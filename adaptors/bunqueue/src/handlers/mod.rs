@@ -45,7 +45,7 @@ use crate::codec::JobCodec;
 use crate::commands::{CommandError, Fields, Op};
 use crate::events::{self, Audience, Hub};
 use crate::limits::OUTPUT_BYTES_MAX;
-use crate::reply::{ReqId, put_error, put_job_event};
+use crate::reply::{EventFilter, ReqId, put_error, put_job_event};
 use crate::services::Services;
 use crate::webhook::{WebhookCommand, WebhookResult};
 
@@ -55,6 +55,7 @@ pub(crate) struct Handler {
     codec: JobCodec,
     principal: Option<Principal>,
     in_progress: InProgress,
+    event_filter: EventFilter,
     /// The webhook command in progress. Later commands wait for it, so that they observe its effect.
     webhook_call: Option<(ReqId, BoxFuture<'static, WebhookResult>)>,
     /// WaitJob results that are not encoded yet. One completion can answer many waits with the same result.
@@ -68,6 +69,7 @@ impl Handler {
             codec,
             principal: None,
             in_progress: InProgress::default(),
+            event_filter: EventFilter::default(),
             webhook_call: None,
             deferred_results: VecDeque::new(),
         }
@@ -136,7 +138,9 @@ impl Handler {
     pub(crate) fn effect(&mut self, effect: Effect, out: &mut Outbound) {
         let Effect::Reply(id, result) = effect else { return };
         if let Ok(Reply::Job(JobReply::Event(event))) = &result {
-            put_job_event(&self.codec, event, out);
+            if self.event_filter.accepts(event) {
+                put_job_event(&self.codec, event, out);
+            }
         } else if let Some(entry) = self.in_progress.remove(id) {
             self.on_reply(entry, result, out);
         } else if let Ok(Reply::Job(JobReply::Count(count))) = result {
@@ -145,7 +149,7 @@ impl Handler {
     }
 
     fn on_reply(&mut self, entry: Entry, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        let Entry { req_id, pending, started, .. } = entry;
+        let Entry { req_id, mut pending, started, .. } = entry;
         let Self { codec, in_progress, services, .. } = self;
         services.metrics.record(pending.op, started.elapsed());
         let reply = match result {
@@ -153,6 +157,10 @@ impl Handler {
             Ok(_) => return put_error(&req_id, "Internal server error", out),
             Err(error) => return errors::reply_error(&req_id, &pending, &error, out),
         };
+        // A refused subscription leaves the previous one and its filter in place.
+        if let ReplyContext::Events(filter) = &mut pending.context {
+            self.event_filter = std::mem::take(filter);
+        }
         let Some((pending, reply)) = retry::advance(in_progress, &req_id, pending, reply, out) else {
             return;
         };

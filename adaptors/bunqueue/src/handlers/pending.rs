@@ -13,7 +13,7 @@ use crate::events::CommandEvent;
 use crate::limits::{
     COMMANDS_IN_PROGRESS_MAX, JOB_REPLY_BYTES, PAYLOAD_BYTES_MAX, REPLY_BUDGET_BYTES, WAITS_IN_PROGRESS_MAX,
 };
-use crate::reply::ReqId;
+use crate::reply::{EventFilter, ReqId};
 
 /// A command that awaits a broker reply.
 pub(super) struct Pending {
@@ -44,6 +44,10 @@ pub(super) enum ReplyContext {
     Locked,
     /// The first and last index to return.
     Range(usize, usize),
+    /// The first and last log line to return. A negative index counts from the end.
+    Lines(i64, Option<i64>),
+    /// The filter of a new subscription.
+    Events(EventFilter),
     /// Ready jobs are reported as paused.
     Paused,
     /// The new data of an Update.

@@ -94,7 +94,7 @@ pub(crate) fn new_job(
     let unique = job.unique.as_ref().map(|unique| JobUnique {
         key: Arc::from(&*unique.key),
         until_ms: None,
-        ttl_ms: unique.ttl_ms.and_then(|ms| u64::try_from(ms).ok()),
+        ttl_ms: unique.ttl_ms,
         extend: unique.extend,
         replace: unique.replace,
     });
@@ -105,7 +105,7 @@ pub(crate) fn new_job(
         backoff: JobBackoff { delay_ms: job.backoff.delay_ms, growth },
         ttl_ms: job.ttl_ms,
         timeout_ms: job.timeout_ms,
-        stall_ms: job.stall_timeout_ms.and_then(|ms| u64::try_from(ms).ok()),
+        stall_ms: job.stall_timeout_ms,
         remove_on_complete: job.remove_on_complete,
         remove_on_fail: job.remove_on_fail,
         stack_lines_max: job.stack_trace_limit,

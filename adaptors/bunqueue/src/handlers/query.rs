@@ -28,12 +28,8 @@ pub(super) fn query_job(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
             JobRequest::Wait(id(&job_id), wait_ms.unsigned_abs())
         }
         Op::GetLogs => {
-            let bound = |name, default| {
-                fields
-                    .lenient_int(name)
-                    .map_or(default, |index| usize::try_from(index.max(0)).unwrap_or(usize::MAX))
-            };
-            context = ReplyContext::Range(bound("start", 0), bound("end", usize::MAX));
+            context =
+                ReplyContext::Lines(fields.lenient_int("start").unwrap_or(0), fields.lenient_int("end"));
             JobRequest::Peek(id(&job_id))
         }
         _ => JobRequest::Peek(id(&job_id)),
@@ -87,16 +83,22 @@ pub(super) fn reply_wait(req_id: &ReqId, outcome: Option<Option<Bytes>>, out: &m
 }
 
 fn put_logs(req_id: &ReqId, pending: &Pending, job: Option<&Job>, out: &mut Outbound) {
-    let (start, end) = match pending.context {
-        ReplyContext::Range(start, end) => (start, end),
-        _ => (0, usize::MAX),
-    };
     let logs = job.map_or(&[][..], |job| &job.logs[..]);
-    let lines = logs.iter().enumerate().filter(|(index, _)| (start..=end).contains(index));
+    // bunqueue calls JavaScript's `slice(start, end + 1)`.
+    let position = |index: i64| match usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX) {
+        distance if index < 0 => logs.len().saturating_sub(distance),
+        distance => distance.min(logs.len()),
+    };
+    let lines = match pending.context {
+        ReplyContext::Lines(start, end) => {
+            logs.get(position(start)..end.map_or(logs.len(), |end| position(end + 1))).unwrap_or_default()
+        }
+        _ => logs,
+    };
     put_data(req_id, out, |map| {
         let buffer = map.name("logs");
-        put_array_header(buffer, lines.clone().count());
-        for (_, line) in lines.clone() {
+        put_array_header(buffer, lines.len());
+        for line in lines {
             let mut entry = crate::codec::MapWriter::begin(buffer);
             entry.int("timestamp", to_i64(line.at_ms));
             entry.text("level", ["info", "warn", "error"].get(usize::from(line.level)).unwrap_or(&"info"));
@@ -141,7 +143,7 @@ pub(super) fn query_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
             let number = |name, default| {
                 filter.lenient_int(name).map_or(default, |n| u32::try_from(n.max(0)).unwrap_or(u32::MAX))
             };
-            let count = fields.lenient_int("count").map(|count| count.max(0));
+            let count = fields.job_count("count").map(i64::from);
             let limit = filter.lenient_int("limit").filter(|limit| *limit > 0);
             let max = count
                 .into_iter()

@@ -9,7 +9,9 @@ use super::produce::new_job;
 use super::{Call, Pending};
 use crate::adaptor::job_name;
 use crate::codec::{Item, JobCodec, MapWriter, put_array_header};
+use crate::commands::numbers::{OptionSource, check_numeric_options};
 use crate::commands::{CommandError, Fields, JobInput, Op, checked_queue, warn_ignored, warn_unused_options};
+use crate::limits::DURATION_MS_MAX;
 use crate::reply::job::to_i64;
 use crate::reply::{ReqId, put_done, put_error, put_ok};
 
@@ -99,7 +101,8 @@ pub(crate) fn new_schedule(
             OPTIONS.iter().any(|(used, _)| *used == name)
         });
     }
-    let job = JobInput::read(&job_fields, "jobId")?;
+    check_numeric_options(&job_fields, OptionSource::Schedule)?;
+    let job = JobInput::read_unchecked(&job_fields, "jobId")?;
     let is_legacy = job.is_legacy;
     let mut job = new_job(codec, &queue, &job, &job_fields)?;
     let is_false = |name: &str| fields.item(name) == Some(Item::Bool(false));
@@ -137,7 +140,12 @@ fn timing(codec: &JobCodec, fields: &Fields<'_>) -> Result<Timing, CommandError>
     let every = fields.positive("repeatEvery", "Cron repeatEvery");
     let every = every.ok().flatten().and_then(|every| u64::try_from(every).ok());
     let error = "Cron repeatEvery must be a positive safe integer number of milliseconds";
-    Ok(Timing::Every(every.ok_or(error)?))
+    match every.ok_or(error)? {
+        ms if ms > DURATION_MS_MAX.unsigned_abs() => {
+            Err(format!("Cron repeatEvery must be at most {DURATION_MS_MAX} milliseconds").into())
+        }
+        ms => Ok(Timing::Every(ms)),
+    }
 }
 
 /// Writes the fields that dashboards show.

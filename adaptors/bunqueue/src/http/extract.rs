@@ -9,6 +9,7 @@ use super::routing::RouteMatch;
 use super::table::Action;
 use crate::adaptor::parse_fields;
 use crate::codec::{Item, MapWriter, Raw, put_array_header, put_bool, put_number, put_text};
+use crate::commands::numbers::numeric;
 use crate::commands::{CommandError, Fields, Op, warn_unused_options};
 
 const JOB_NAME: &str = "default";
@@ -43,6 +44,10 @@ pub(crate) fn command_fields(
             Location::Body | Location::WholeBody => put_member(&mut map, field, &members),
         }
     }
+    // The route has a default, whereas the command removes nothing without `grace`.
+    if matched.route.action == Action::Command(Op::Clean) && members.item("grace").is_none() {
+        map.int("grace", 0);
+    }
     // Pulled jobs must stay active after the request ends.
     map.bool("detach", true);
     map.end();
@@ -61,7 +66,7 @@ fn put_query(map: &mut MapWriter<'_>, field: &Field, query: &Query) {
     }
     let Some(text) = values.next() else { return };
     match field.kind {
-        Kind::Number | Kind::Between(..) | Kind::Integer(..) => {
+        Kind::Number | Kind::Between(..) => {
             put_number(map.name(field.maps_to), leading_number(text));
         }
         Kind::Flag => put_bool(map.name(field.maps_to), text == "true"),
@@ -84,12 +89,13 @@ fn check_types(fields: &[Field], body: &Fields<'_>) -> Result<(), CommandError> 
     for field in fields.iter().filter(|field| field.location != Location::Query) {
         let Some(member) = body.item(field.name) else { continue };
         let expected = match (field.kind, member) {
-            (Kind::String | Kind::StringOrEmpty | Kind::Format(_), Item::Text(_))
+            (Kind::String | Kind::Format(_), Item::Text(_))
             | (Kind::Number, Item::Int(_) | Item::Float(_))
             | (Kind::List, Item::List(_))
             | (Kind::Object(_), Item::Map(_)) => continue,
-            (Kind::String | Kind::StringOrEmpty | Kind::Format(_), _) => "a string",
-            (Kind::Number, _) => "a number",
+            (Kind::String | Kind::Format(_), _) => "a string",
+            (Kind::Numeric, member) if numeric(member).is_some() => continue,
+            (Kind::Number | Kind::Numeric, _) => "a number",
             (Kind::Object(_), _) => "an object",
             (Kind::List, _) => "an array",
             (Kind::StringList, _) => {

@@ -1,8 +1,6 @@
 //! Declares the query and body fields of the HTTP routes.
 
-use crate::limits::{
-    ATTEMPTS_MAX, DAY_MS, JOB_WAIT_MS_MAX, PRIORITY_MAX, PULL_JOBS_MAX, PULL_WAIT_MS_MAX, YEAR_MS,
-};
+use crate::limits::{JOB_WAIT_MS_MAX, PULL_JOBS_MAX, PULL_WAIT_MS_MAX};
 
 /// A field of the query or of the JSON body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,15 +30,13 @@ pub(crate) enum Location {
 pub(crate) enum Kind {
     /// A string, which must not be empty if the field is required.
     String,
-    /// A string that may be empty even if the field is required.
-    StringOrEmpty,
     /// A string with a JSON Schema format.
     Format(&'static str),
     Number,
+    /// A number or a numeric string.
+    Numeric,
     /// A number in an inclusive range, validated by the command.
     Between(i64, i64),
-    /// An integer in an inclusive range, validated by the command.
-    Integer(i64, i64),
     /// A truthy or falsy value. In a query, only `true` is true.
     Flag,
     /// Any JSON.
@@ -91,14 +87,24 @@ const fn ms(max: i64) -> Kind {
     Kind::Between(0, max)
 }
 
-const POSITIVE: Kind = Kind::Between(1, u32::MAX as i64);
+/// Numbers or numeric strings that the command validates.
+const ANY_NUMBER: Kind = Kind::Schema("Numeric");
+const DURATION: Kind = Kind::Schema("Duration");
+const POSITIVE: Kind = Kind::Schema("Limit");
 
 pub(super) const TOKEN: Field = body("token", Kind::String, "The token of the job's lock, if it has one");
-pub(super) const DELAY: Field = body("delay", ms(YEAR_MS), "The delay in ms");
+pub(super) const DELAY: Field = body("delay", ANY_NUMBER, "The delay in ms");
 pub(super) const IDS: Field = body("ids", Kind::StringList, "The job ids").required();
 pub(super) const TOKENS: Field = body("tokens", Kind::List, "The lock tokens, in the order of `ids`");
 pub(super) const LOCK_DURATION: Field = body("duration", Kind::Number, "The new lock duration in ms");
-pub(super) const MESSAGE: Field = body("message", Kind::StringOrEmpty, "The message");
+pub(super) const PROGRESS: &[Field] = &[
+    body("progress", Kind::Any, "Percent; an object or other text counts as 0 and is the default message"),
+    body("message", Kind::String, "The message"),
+];
+pub(super) const LOG_LINE: &[Field] = &[
+    body("message", Kind::Schema("LogMessage"), "The message").required(),
+    body("level", Kind::String, "info, warn or error"),
+];
 const LIMIT: Field = query("limit", Kind::Number, "The maximum number of items");
 const OFFSET: Field = query("offset", Kind::Number, "The number of items to skip");
 
@@ -118,7 +124,7 @@ pub(super) const PULL: &[Field] = &[
     query("accept", Kind::Schema("Accept"), "How to convert messages from other protocols"),
 ];
 pub(super) const PULL_BATCH: &[Field] = &[
-    body("count", Kind::Integer(1, PULL_JOBS_MAX), "The maximum number of items"),
+    body("count", Kind::Between(1, PULL_JOBS_MAX), "The maximum number of items"),
     body("timeout", ms(PULL_WAIT_MS_MAX), "How long to wait for the first job, in ms"),
     body("owner", Kind::String, "The worker name; if set, each job is locked"),
     body("lockTtl", Kind::Number, "The lock duration in ms"),
@@ -130,22 +136,18 @@ pub(super) const WAIT: &[Field] = &[body("timeout", ms(JOB_WAIT_MS_MAX), "How lo
 pub(super) const JOB: &[Field] = &[
     body("name", Kind::JobName, "The job name"),
     body("data", Kind::Any, "The job payload"),
-    body(
-        "priority",
-        Kind::Integer(-PRIORITY_MAX, PRIORITY_MAX),
-        "Higher runs first; in a group, lower runs first",
-    ),
+    body("priority", ANY_NUMBER, "Higher runs first; in a group, lower runs first"),
     DELAY,
-    body("attempts", Kind::Integer(1, ATTEMPTS_MAX), "").maps_to("maxAttempts"),
-    body("maxAttempts", Kind::Integer(1, ATTEMPTS_MAX), "The maximum number of attempts"),
+    body("attempts", ANY_NUMBER, "").maps_to("maxAttempts"),
+    body("maxAttempts", ANY_NUMBER, "The maximum number of attempts"),
     body("backoff", Kind::Schema("Backoff"), "The delay between attempts"),
-    body("timeout", ms(DAY_MS), "How long an attempt may take, in ms"),
+    body("timeout", DURATION, "How long an attempt may take, in ms"),
     body("jobId", Kind::Schema("JobId"), "A custom id; an unfinished job with this id is returned instead"),
     body("removeOnComplete", Kind::Flag, "Removes the job when it completes"),
     body("removeOnFail", Kind::Flag, "Removes the job after its final failure"),
     body("durable", Kind::Flag, "Stored only; every job is durable"),
-    body("ttl", ms(YEAR_MS), "The time to live in ms"),
-    body("uniqueKey", Kind::String, "The deduplication key within the queue"),
+    body("ttl", DURATION, "The time to live in ms"),
+    body("uniqueKey", Kind::Schema("Key"), "The deduplication key within the queue"),
     body("groupId", Kind::Schema("GroupId"), "The job's group; groups are served round-robin"),
     body("dependsOn", Kind::StringList, "Jobs that must be completed first"),
     body("tags", Kind::StringList, "Labels stored with the job"),
@@ -164,10 +166,10 @@ pub(super) const CRON: &[Field] = &[
         "A cron expression of five or six fields, or @hourly and the like",
     ),
     body("repeatEvery", Kind::Number, "An interval in ms, as an alternative to `schedule`"),
-    body("priority", Kind::Integer(-PRIORITY_MAX, PRIORITY_MAX), "The job priority"),
-    body("maxLimit", Kind::Number, "The maximum number of runs"),
+    body("priority", ANY_NUMBER, "The job priority"),
+    body("maxLimit", Kind::Numeric, "The maximum number of runs"),
     body("timezone", Kind::Format("timezone"), "The IANA time zone of the expression"),
-    body("uniqueKey", Kind::String, "The deduplication key"),
+    body("uniqueKey", Kind::Schema("Key"), "The deduplication key"),
     body("dedup", Kind::Object("Dedup"), "How duplicates are handled"),
     body("skipMissedOnRestart", Kind::Flag, "If false, missed runs produce one job"),
     body("immediately", Kind::Flag, "Starts the first run immediately"),
@@ -199,14 +201,14 @@ pub(super) const WEBHOOK: &[Field] = &[
 ];
 
 pub(super) const CLEAN: &[Field] = &[
-    body("grace", Kind::Number, "The minimum job age in ms"),
+    body("grace", Kind::Number, "The minimum job age in ms; defaults to 0"),
     body("state", Kind::String, "The state to clean; defaults to waiting jobs"),
     body("limit", Kind::Number, "The maximum number of items"),
 ];
 pub(super) const RATE: &[Field] = &[
     body("limit", POSITIVE, "The maximum number of jobs").required(),
-    body("duration", Kind::Number, "The window in ms"),
-    body("ttl", Kind::Number, "The lifetime of the limit in ms"),
+    body("duration", Kind::Numeric, "The window in ms"),
+    body("ttl", Kind::Numeric, "The lifetime of the limit in ms"),
 ];
 pub(super) const CONCURRENCY: &[Field] = &[
     body("limit", POSITIVE, "The maximum number of jobs").required(),
@@ -216,14 +218,14 @@ pub(super) const CONCURRENCY: &[Field] = &[
 pub(super) const ACK_BATCH: &[Field] =
     &[IDS, body("results", Kind::List, "The results, in the order of `ids`"), TOKENS];
 pub(super) const EXTEND_LOCKS: &[Field] =
-    &[IDS, TOKENS, body("durations", Kind::List, "The new lock durations in ms").required()];
+    &[IDS, TOKENS, body("durations", Kind::Schema("Durations"), "The new lock durations in ms")];
 pub(super) const FAILURE: &[Field] = &[
-    body("error", Kind::String, "The error message"),
+    body("error", Kind::Any, "The error message; a value that is not a string is stored as JSON"),
     TOKEN,
     body("unrecoverable", Kind::Flag, "Prevents further attempts"),
     body("stack", Kind::StringList, "Lines of the stack trace"),
 ];
 pub(super) const PRIORITY: &[Field] = &[
-    body("priority", Kind::Integer(-PRIORITY_MAX, PRIORITY_MAX), "The new priority").required(),
+    body("priority", ANY_NUMBER, "The new priority; defaults to 0"),
     body("lifo", Kind::Flag, "Runs before older jobs of the same priority"),
 ];

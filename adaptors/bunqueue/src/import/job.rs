@@ -77,7 +77,7 @@ pub(super) fn parse_job(
         options.copy_from(fields, &[("tags", "tags")]);
     }
     let NewJob { frame, terms: mut job_options, ties: dependencies, group, .. } =
-        new_job(codec, &queue, &JobInput::read(&options, "jobId")?, &options)?;
+        new_job(codec, &queue, &JobInput::read_unchecked(&options, "jobId")?, &options)?;
     let created_ms = unsigned(fields, "createdAt").unwrap_or(0);
     if let Some(unique) = &mut job_options.unique {
         let ttl_ms = unsigned(fields, "deduplicationTtl").filter(|ttl_ms| *ttl_ms > 0);

@@ -8,11 +8,12 @@ use framegate_broker::{
 use framegate_frame::names;
 
 use super::Splice;
-use crate::adaptor::{LEGACY, job_name, join_value, parse_fields, stored_options};
+use crate::adaptor::{LEGACY, job_name, join_value, max_backoff_ms, parse_fields, stored_options};
 use crate::codec::{
     Attributes, JobCodec, MapWriter, Raw, put_array_header, put_nil, put_string_array, put_text,
 };
 use crate::commands::links::with_dependencies;
+use crate::commands::numbers::numeric;
 use crate::commands::{Fields, with_name};
 
 /// The size from which job data is spliced: sent from the frame's buffer instead of copied into the reply.
@@ -122,8 +123,15 @@ fn encode_job(
         BackoffStrategy::Plain => map.nil("backoffConfig"),
         growth => {
             let mut config = map.map("backoffConfig");
-            config.text("type", if growth == BackoffStrategy::Fixed { "fixed" } else { "exponential" });
+            let stored = options.map("backoff").ok().flatten();
+            let usual_type = if growth == BackoffStrategy::Fixed { "fixed" } else { "exponential" };
+            if let Some(name) = stored.as_ref().map_or(Some(usual_type), |stored| stored.text("type")) {
+                config.text("type", name);
+            }
             config.int("delay", to_i64(job_options.backoff.delay_ms));
+            if let Some(ms) = stored.as_ref().and_then(max_backoff_ms) {
+                config.int("maxDelay", to_i64(ms));
+            }
             config.end();
         }
     }
@@ -165,10 +173,10 @@ fn encode_job(
             None => put_nil(buffer),
         }
     });
-    put_stored_option(&mut map, &options, "stallTimeout", put_nil);
+    put_stored_number(&mut map, &options, "stallTimeout");
     map.int("stackTraceLimit", i64::from(job_options.stack_lines_max));
-    put_stored_option(&mut map, &options, "keepLogs", put_nil);
-    put_stored_option(&mut map, &options, "sizeLimit", put_nil);
+    put_stored_number(&mut map, &options, "keepLogs");
+    put_stored_number(&mut map, &options, "sizeLimit");
     for (name, policy) in [
         ("failParentOnFailure", ChildFailurePolicy::FailsParent),
         ("removeDependencyOnFailure", ChildFailurePolicy::Forgotten),
@@ -181,7 +189,7 @@ fn encode_job(
     map.bool("deduplicationExtend", unique.is_some_and(|unique| unique.extend));
     map.bool("deduplicationReplace", unique.is_some_and(|unique| unique.replace));
     put_stored_option(&mut map, &options, "debounceId", put_nil);
-    put_stored_option(&mut map, &options, "debounceTtl", put_nil);
+    put_stored_number(&mut map, &options, "debounceTtl");
     put_timeline(&mut map, info);
     if detail != JobDetail::Basic {
         let is_ready = matches!(info.state, JobState::Waiting | JobState::Prioritized);
@@ -307,6 +315,15 @@ fn put_stored_option(
     match options.raw(name) {
         Some(raw) => map.raw(name, raw.bytes()),
         None => put_default(map.name(name)),
+    }
+}
+
+/// Echoes a stored numeric option. A numeric string is reported as its number.
+#[inline]
+fn put_stored_number(map: &mut MapWriter<'_>, options: &Fields<'_>, name: &str) {
+    match options.item(name).and_then(numeric) {
+        Some(number) => map.number(name, number),
+        None => put_stored_option(map, options, name, put_nil),
     }
 }
 

@@ -5,7 +5,7 @@ mod event;
 pub(crate) mod job;
 
 use bytes::{BufMut as _, Bytes};
-pub(crate) use event::put_job_event;
+pub(crate) use event::{EventFilter, previous_state, put_job_event};
 use framegate_adaptor_api::{Chunk, Outbound};
 use serde_json::json;
 

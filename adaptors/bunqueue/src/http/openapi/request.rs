@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use super::super::field::{Field, JOB, Kind, Location};
 use crate::limits::{
-    ATTEMPTS_MAX, DAY_MS, GROUP_ID_UNITS_MAX, GROUP_PRIORITY_MAX, JOB_NAME_UNITS_MAX, QUEUE_NAME_CHARS_MAX,
-    SAFE_INTEGER_MAX, YEAR_MS,
+    BACKOFF_CAP_MS_MAX, DURATION_MS_MAX, GROUP_ID_UNITS_MAX, GROUP_PRIORITY_MAX, JOB_NAME_UNITS_MAX,
+    QUEUE_NAME_CHARS_MAX, SAFE_INTEGER_MAX,
 };
 use crate::webhook::EVENTS;
 
@@ -61,11 +61,11 @@ fn member(field: &Field, siblings: &[Field]) -> Value {
 fn value(field: &Field) -> Value {
     match field.kind {
         Kind::String if field.is_required => json!({"type": "string", "minLength": 1}),
-        Kind::String | Kind::StringOrEmpty => text(),
+        Kind::String => text(),
         Kind::Format(name) => json!({"type": "string", "format": name}),
         Kind::Number => json!({"type": "number"}),
         Kind::Between(from, to) => json!({"type": "number", "minimum": from, "maximum": to}),
-        Kind::Integer(from, to) => json!({"type": "integer", "minimum": from, "maximum": to}),
+        Kind::Numeric => schema("Numeric"),
         Kind::Flag => schema("Flag"),
         Kind::Any => json!({}),
         Kind::StringList | Kind::CommaSeparated => list(text()),
@@ -77,8 +77,18 @@ fn value(field: &Field) -> Value {
     }
 }
 
+/// Regular expressions for the numeric strings of each range.
+const SIGNED: &str = r"[+-]?[0-9]+(\.[0-9]+)?";
+const UNSIGNED: &str = r"\+?[0-9]+(\.[0-9]+)?";
+const AT_LEAST_ONE: &str = r"\+?0*[1-9][0-9]{0,8}(\.[0-9]+)?";
+
+/// Returns the schema of a number that may also be given as a string that matches `pattern`.
+fn numeric(number: Value, pattern: &str) -> Value {
+    json!({"anyOf": [number, {"type": "string", "pattern": format!(r"^[ \t\n\r]*{pattern}[ \t\n\r]*$")}]})
+}
+
 /// Returns the named schemas that fields refer to.
-pub(super) fn named_schemas() -> [(&'static str, Value); 14] {
+pub(super) fn named_schemas() -> [(&'static str, Value); 20] {
     let batch: Vec<Field> = JOB
         .iter()
         .map(|field| match field.name {
@@ -87,8 +97,10 @@ pub(super) fn named_schemas() -> [(&'static str, Value); 14] {
         })
         .filter(|field| field.name == field.maps_to)
         .collect();
-    let ms = |max: i64| json!({"type": "number", "minimum": 0, "maximum": max});
-    let number = || json!({"type": "number"});
+    let number = || schema("Numeric");
+    // An integer is converted to a string.
+    let key = || json!({"anyOf": [text(), {"type": "integer", "minimum": -SAFE_INTEGER_MAX, "maximum": SAFE_INTEGER_MAX}]});
+    let max_delay = json!({"type": "number", "minimum": 0, "maximum": BACKOFF_CAP_MS_MAX});
     [
         (
             "Flag",
@@ -103,25 +115,27 @@ pub(super) fn named_schemas() -> [(&'static str, Value); 14] {
             "AnyQueueName",
             json!({"type": "string", "maxLength": QUEUE_NAME_CHARS_MAX, "pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]+$"}),
         ),
-        // An integer id is converted to a string.
-        (
-            "JobId",
-            json!({"anyOf": [text(), {"type": "integer", "minimum": -SAFE_INTEGER_MAX, "maximum": SAFE_INTEGER_MAX}]}),
-        ),
+        ("JobId", key()),
+        ("Key", key()),
+        ("Numeric", numeric(json!({"type": "number"}), SIGNED)),
+        ("Duration", numeric(json!({"type": "number", "minimum": 0}), UNSIGNED)),
+        ("Durations", list(or_null(json!({"type": "number"})))),
+        ("Limit", numeric(json!({"type": "number", "minimum": 1, "maximum": u32::MAX}), AT_LEAST_ONE)),
+        ("LogMessage", json!({"type": ["string", "number", "boolean", "array", "object"]})),
         ("GroupId", json!({"type": "string", "pattern": format!("^[^\\u0000]{{1,{GROUP_ID_UNITS_MAX}}}$")})),
         (
             "Backoff",
-            json!({"anyOf": [ms(DAY_MS), {
-                "type": "object",
-                "required": ["type", "delay"],
-                "properties": {"type": one_of(&["fixed", "exponential"]), "delay": ms(DAY_MS)},
-            }]}),
+            json!({"anyOf": [schema("Duration"), {"type": "object", "properties": {
+                "type": {"description": "`fixed`; any other value is exponential."},
+                "delay": or_null(schema("Duration")),
+                "maxDelay": or_null(numeric(max_delay, r"\+?0*[0-9]{1,7}(\.[0-9]+)?")),
+            }}]}),
         ),
         ("Repeat", repeat()),
         (
             "Dedup",
             json!({"type": "object", "properties": {
-                "ttl": {"description": "How long the key is held, in ms."},
+                "ttl": or_null(number()),
                 "extend": schema("Flag"),
                 "replace": schema("Flag"),
             }}),
@@ -129,10 +143,11 @@ pub(super) fn named_schemas() -> [(&'static str, Value); 14] {
         (
             "CronJobOptions",
             options(json!({
-                "maxAttempts": {"type": "integer", "minimum": 1, "maximum": ATTEMPTS_MAX},
+                "maxAttempts": number(),
                 "backoff": schema("Backoff"),
-                "timeout": ms(DAY_MS),
-                "delay": ms(YEAR_MS),
+                "timeout": schema("Duration"),
+                "delay": number(),
+                "stallTimeout": number(),
             })),
         ),
         (
@@ -166,10 +181,11 @@ pub(super) fn job(fields: &[Field]) -> Value {
     let mut excluded: Map<String, Value> =
         named.map(|field| (field.name.to_owned(), json!({"enum": [null, "", 0]}))).collect();
     excluded.insert("dependsOn".to_owned(), json!({"maxItems": 0}));
+    let group_priority = json!({"type": "integer", "minimum": 0, "maximum": GROUP_PRIORITY_MAX});
     job["allOf"] = json!([
         {
             "if": has_property("groupId", "string"),
-            "then": {"properties": {"priority": {"minimum": 0, "maximum": GROUP_PRIORITY_MAX}}},
+            "then": {"properties": {"priority": or_null(numeric(group_priority, r"\+?0*[0-9]{1,6}(\.0+)?"))}},
         },
         {
             "if": has_property("repeat", "object"),
@@ -182,7 +198,7 @@ pub(super) fn job(fields: &[Field]) -> Value {
 /// Returns the schema of a schedule, which requires a cron expression or an interval.
 pub(super) fn schedule(fields: &[Field]) -> Value {
     let mut schedule = object(fields);
-    let every = json!({"type": "integer", "minimum": 1, "maximum": SAFE_INTEGER_MAX});
+    let every = json!({"type": "integer", "minimum": 1, "maximum": DURATION_MS_MAX});
     schedule["anyOf"] = json!([
         {"required": ["schedule"], "properties": {"schedule": {"type": "string", "minLength": 1}}},
         {"required": ["repeatEvery"], "properties": {"repeatEvery": every}},
@@ -192,7 +208,7 @@ pub(super) fn schedule(fields: &[Field]) -> Value {
 
 fn repeat() -> Value {
     let time = || or_null(json!({"type": "number"}));
-    let every = json!({"type": "number", "exclusiveMinimum": 0});
+    let every = numeric(json!({"type": "number", "exclusiveMinimum": 0}), AT_LEAST_ONE);
     let pattern = json!({"type": "string", "format": "cron"});
     let zone = json!({"format": "timezone"});
     json!({

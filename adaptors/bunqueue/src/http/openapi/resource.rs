@@ -49,7 +49,7 @@ pub(super) fn storage() -> Value {
     object(json!({"diskFull": flag(), "error": or_null(text()), "since": or_null(count())}))
 }
 
-/// A percentage, or null if the worker reported a non-numeric value.
+/// A percentage, or null if an earlier release stored a non-numeric value.
 pub(super) fn progress() -> Value {
     json!({"type": ["number", "null"], "minimum": 0, "maximum": 100})
 }
@@ -62,7 +62,7 @@ fn job() -> Value {
     let step = json!({
         "state": text(), "timestamp": count(), "error?": text(), "attempt?": count(),
     });
-    let backoff = object(json!({"type": one_of(&["fixed", "exponential"]), "delay": count()}));
+    let backoff = object(json!({"type?": text(), "delay": count(), "maxDelay?": count()}));
     let state =
         ["waiting", "prioritized", "delayed", "active", "completed", "failed", "waiting-children", "paused"];
     let base = object(json!({
