@@ -17,6 +17,7 @@ mod jobs;
 mod kafka;
 mod load;
 mod messagex;
+mod mqtt;
 mod null;
 mod options;
 mod process;
@@ -40,8 +41,8 @@ use pubsub::Transport;
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
-    eventmesh simple cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
-    peers: rabbitmq redis nats nchan null bunqueue";
+    eventmesh mqtt simple cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
+    peers: rabbitmq redis nats nchan null bunqueue mosquitto";
 
 fn main() -> ExitCode {
     let (group, options) = match Options::parse(std::env::args().skip(1)) {
@@ -62,6 +63,7 @@ fn main() -> ExitCode {
         "client" => runtime.block_on(client::run(options.quick)),
         "eventmesh" => eventmesh::run(&runtime, options.quick),
         "messagex" => messagex::run(&runtime, &options),
+        "mqtt" => mqtt::run(&options),
         "amqp" => amqp::run(&runtime, &options),
         "perftest" => amqp::perftest(&runtime, &options),
         "amqp-clients" => amqp::clients(&options),

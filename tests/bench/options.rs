@@ -10,8 +10,8 @@ use crate::servers::Binary;
 const SECONDS_MAX: u64 = 30;
 const PERFTEST_SECONDS_MAX: u64 = 60;
 /// The groups whose runs last for a given time.
-const TIMED_GROUPS: [&str; 9] =
-    ["perftest", "amqp-clients", "amqp", "amqp-ws", "sse", "ws", "http", "messagex", "jobs"];
+const TIMED_GROUPS: [&str; 10] =
+    ["perftest", "amqp-clients", "amqp", "amqp-ws", "sse", "ws", "http", "messagex", "jobs", "mqtt"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Options {
@@ -25,7 +25,7 @@ pub(crate) struct Options {
     pub(crate) subscribers: Option<u64>,
     /// Overrides the maximum number of events in flight.
     pub(crate) window: Option<u64>,
-    /// Overrides the number of messages or jobs.
+    /// Overrides the number of messages, jobs or sessions.
     pub(crate) count: Option<u64>,
     seconds: Option<u64>,
     runs: Option<u64>,

@@ -67,6 +67,8 @@ pub(crate) struct Server {
     pub(crate) amqp: String,
     /// `host:port` of its EventMesh listener, if it has one.
     pub(crate) eventmesh: String,
+    /// `host:port` of its MQTT listener, if it has one.
+    pub(crate) mqtt: String,
     /// `host:port` of its Redis, NATS or bunqueue listener.
     pub(crate) native_address: String,
     /// RabbitMQ's port mapper, which is stopped after the server.
@@ -81,8 +83,8 @@ impl Server {
         name: &'static str,
         mapper: Option<PortMapper>,
     ) -> Self {
-        let [http, messagex, amqp, eventmesh, native_address] = [const { String::new() }; 5];
-        Self { child, home, name, http, messagex, amqp, eventmesh, native_address, _mapper: mapper }
+        let [http, messagex, amqp, eventmesh, mqtt, native_address] = [const { String::new() }; 6];
+        Self { child, home, name, http, messagex, amqp, eventmesh, mqtt, native_address, _mapper: mapper }
     }
 
     /// Starts the release binary.
@@ -104,6 +106,7 @@ impl Server {
         let address = |name: &str| addresses[name].as_str().unwrap_or_default().to_owned();
         (self.http, self.messagex, self.amqp) = (address("http"), address("messagex"), address("amqp"));
         self.eventmesh = address("eventmesh");
+        self.mqtt = address("mqtt");
         self.native_address = address("bunqueue");
         Ok(())
     }
