@@ -12,6 +12,7 @@ mod management;
 mod migrate;
 mod nats;
 mod rabbitmq;
+mod relays;
 mod rolling;
 mod standby;
 mod storage_faults;

@@ -25,6 +25,8 @@ pub(crate) const REPLY_QUEUE_FIELD: &str = "reply_queue";
 /// The [`WireRef`] context of a publishing connection.
 pub(crate) struct DecodeContext {
     pub(crate) user: Name,
+    /// Whether the publisher is a route, which forwards the messages of other users.
+    pub(crate) is_route: bool,
     pub(crate) limits: Limits,
     pub(crate) state: ServerState,
 }
@@ -86,7 +88,9 @@ impl FrameAdaptor for Amqp {
             }
             _ => None,
         };
-        if let Some(claimed) = properties.user_id.filter(|user| user.0 != context.user.as_bytes()) {
+        if let Some(claimed) =
+            properties.user_id.filter(|user| !context.is_route && user.0 != context.user.as_bytes())
+        {
             let claimed = String::from_utf8_lossy(claimed.0).into_owned();
             return Err(InvalidMessage::UserId { claimed, user: context.user.clone() }.into());
         }

@@ -1,7 +1,7 @@
 //! AMQP 0-9-1 with RabbitMQ's extensions. `docs/amqp.md` lists the supported features.
 //!
 //! `codec` encodes frames and methods, `session` is the connection state machine, `adaptor` converts
-//! messages, and `management` serves RabbitMQ's management API.
+//! messages, `management` serves RabbitMQ's management API, and `client` runs the routes that leave a vhost.
 //!
 //! As in RabbitMQ, `immediate`, pausing with `channel.flow`, recovery without requeueing and prefetch by size
 //! are rejected.
@@ -38,6 +38,7 @@
 
 mod adaptor;
 mod arguments;
+mod client;
 mod codec;
 mod deaths;
 mod event_headers;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::client::{ClientCommand, HashPasswordArgs};
+use crate::client::{ClientCommand, HashPasswordArgs, RabbitArgs};
 pub(crate) use crate::client::{Target, VhostTarget};
 use crate::config::{Flags, LogLevel};
 
@@ -38,7 +38,7 @@ pub(crate) enum Command {
     RecreateShard(crate::storage::RecreateShardArgs),
     /// Copy all shards or one to other storage, or one vhost to another shard, while framegate is stopped.
     Migrate(MigrateArgs),
-    /// Import another server's database while framegate is stopped, or RabbitMQ's definitions while it runs.
+    /// Import another server's database while framegate is stopped, or RabbitMQ's definitions and messages while it runs.
     Import(ImportArgs),
     /// Print the hash of a password, for `password_hash` in the configuration.
     HashPassword(HashPasswordArgs),
@@ -141,17 +141,20 @@ pub(crate) struct MigrateArgs {
 /// `framegate import`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// Protocol of the other server, or `rabbitmq` for a definitions file.
+    /// Protocol of the other server, or `rabbitmq`.
     pub(crate) protocol: String,
     /// File to import; it is not modified. For a database, stop its server first.
-    pub(crate) file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    pub(crate) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) rabbitmq: RabbitArgs,
     /// Configuration file (TOML) [default: FRAMEGATE_CONFIG].
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Directory of the journal.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Only validate the definitions.
+    /// Only validate the definitions, and list the queues that would be moved.
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]

@@ -54,18 +54,26 @@ fn run(cli: &Cli) -> Result<Exit, FatalError> {
 
 /// Definitions go to a running server, and a database into the storage of a stopped one.
 fn run_import(args: &ImportArgs) -> Result<Exit, FatalError> {
+    // Only `--from` may replace the file.
+    let file = args.file.clone().unwrap_or_default();
     if args.protocol.eq_ignore_ascii_case("rabbitmq") {
         if args.config.is_some() || args.data_dir.is_some() {
             return Err(FatalError::usage(
                 "definitions go to a running server; pass --url instead of --config or --data-dir",
             ));
         }
-        return client::import_definitions(&args.target, &args.file, args.dry_run);
+        return match &args.rabbitmq.from {
+            Some(url) => client::import_rabbitmq(&args.rabbitmq, url, &args.target, args.dry_run),
+            None => client::import_definitions(&args.target, &file, args.dry_run),
+        };
+    }
+    if args.rabbitmq.from.is_some() {
+        return Err(FatalError::usage("--from applies only to `import rabbitmq`"));
     }
     if args.dry_run || args.target != VhostTarget::default() {
         return Err(FatalError::usage("--dry-run and the client options apply only to `import rabbitmq`"));
     }
-    import::import(args)
+    import::import(args, &file)
 }
 
 fn print_completions(shell: clap_complete::Shell) -> Result<Exit, FatalError> {

@@ -1,6 +1,8 @@
 //! `framegate import`: runs the broker without listeners and lets a protocol's plugin load another server's
 //! data into it.
 
+use std::path::Path;
+
 use framegate_adaptor_api::{Adaptors, ImportPlugin, OpenImport, imports, protocols};
 use framegate_broker::{Follower, Name, Principal};
 
@@ -12,7 +14,7 @@ use crate::offline::print_line;
 use crate::serve::configuration;
 use crate::storage::{self, Location, Surplus, failure_message};
 
-pub(crate) fn import(args: &ImportArgs) -> Result<Exit, FatalError> {
+pub(crate) fn import(args: &ImportArgs, path: &Path) -> Result<Exit, FatalError> {
     let open = find(&imports(), &args.protocol)?;
     let flags = Flags { data_dir: args.data_dir.clone(), ..Flags::default() };
     let (config, origins) = configuration(args.config.as_deref(), &flags)?;
@@ -27,9 +29,9 @@ pub(crate) fn import(args: &ImportArgs) -> Result<Exit, FatalError> {
     // Import into the vhost that the protocol's clients connect to.
     let listener = planned.into_iter().find(|listener| listener.name == args.protocol);
     let vhost = listener.map_or(Name::from_static("/"), |listener| listener.vhost);
-    let file = args.file.display();
-    let import = open(&args.file)
-        .map_err(|reason| FatalError::usage(format!("{file} {reason}; nothing was imported")))?;
+    let file = path.display();
+    let import =
+        open(path).map_err(|reason| FatalError::usage(format!("{file} {reason}; nothing was imported")))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .worker_threads(1)

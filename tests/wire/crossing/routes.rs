@@ -330,7 +330,10 @@ fn invalid_configuration_names_the_route_and_value() {
     let dir = tempfile::tempdir().unwrap();
     let valid = || config(&[("queue:a", "queue:b")]);
     for (options, expected) in [
-        (config(&[("orders", "queue:q")]), "'orders' must be topic:NAME, queue:NAME or jobs:NAME"),
+        (
+            config(&[("orders", "queue:q")]),
+            "'orders' must be topic:NAME, queue:NAME, jobs:NAME or exchange:NAME",
+        ),
         (config(&[("topic:a*", "queue:q")]), "'topic:a*' has a wildcard that is not a whole word"),
         (config(&[("queue:q", "topic:a.*")]), "invalid target \"topic:a.*\""),
         (config(&[("queue:framegate.reply.a2a", "queue:q")]), "no read permission"),

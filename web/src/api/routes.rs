@@ -4,8 +4,10 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::get;
+use framegate_broker::Name;
 use framegate_broker::routes::{RouteError, RouteInfo, RouteSpec, Routes};
 use framegate_management::Error;
+use framegate_management::identity::Identity;
 
 use super::input::{body, flag};
 use super::paging::Listing;
@@ -37,6 +39,14 @@ async fn add(admin: Admin, bytes: Bytes) -> ApiResult {
             "invalid vhost {vhost:?}: the request is for {selected:?}; set the query parameter vhost"
         );
         return Err(Error::bad_request(detail));
+    }
+    for other in [&spec.from_vhost, &spec.to_vhost].into_iter().flatten() {
+        let other = Name::declared(other)?;
+        admin.caller.principal().check_vhost(&other)?;
+        if Identity::of(admin.context.state()).is_some_and(|users| users.directory().vhost(&other).is_none())
+        {
+            return Err(Error::not_found(format!("vhost {other:?} does not exist")));
+        }
     }
     let name = spec.name().to_string();
     let route = admin.context.state().get::<Routes>().add(admin.caller.principal(), spec).await?;

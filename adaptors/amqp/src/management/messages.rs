@@ -53,7 +53,8 @@ fn parse_publish(call: &Call, fields: Fields<'_>) -> ApiResult<Publish> {
     }
     let user = call.caller.principal().name();
     let limits = Limits::gateway(call.context.message_bytes_max.min(Limits::GATEWAY.data_bytes_max));
-    let context = DecodeContext { user: user.clone(), limits, state: call.context.state().clone() };
+    let context =
+        DecodeContext { user: user.clone(), is_route: false, limits, state: call.context.state().clone() };
     let message = WireRef::new(&head, &body).with_context(&context);
     let inbound =
         call.context.adaptors.resolve(ADAPTOR).decode(message).map_err(|error| error.to_string())?;

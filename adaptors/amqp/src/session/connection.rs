@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
+use framegate_broker::routes::relay;
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, HeaderTable, Lease, Name, Outcome, Publish, Request, RequestId,
     Seq, Settle, SettleDetails, SettleVerb, feed,
@@ -116,7 +117,12 @@ impl ConnectionState {
             capabilities: Capabilities::default(),
             channel_max: 0,
             frame_max: 0,
-            decode_context: DecodeContext { user: Name::default(), limits, state: context.state().clone() },
+            decode_context: DecodeContext {
+                user: Name::default(),
+                is_route: context.listener == relay::LISTENER,
+                limits,
+                state: context.state().clone(),
+            },
             headers: context.headers.clone(),
             consumers: BTreeMap::new(),
             paused_for_request: None,

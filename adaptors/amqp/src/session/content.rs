@@ -106,7 +106,8 @@ impl Channel {
             .adaptor
             .begin_decode(head, body_bytes)
             .map_err(|error| header_failure(&header, error))?;
-        let publisher = header.has_user_id().then(|| connection.decode_context.user.clone());
+        let has_own_id = header.has_user_id() && !connection.decode_context.is_route;
+        let publisher = has_own_id.then(|| connection.decode_context.user.clone());
         let reserved = partial.reserved_bytes();
         connection.unfinished += reserved;
         content.body = Some(Body { partial, reserved, publisher });
@@ -147,7 +148,8 @@ impl Channel {
         };
         let is_confirmed = matches!(self.mode, Mode::Confirm { .. });
         let mut keys = Keys::from_buf([key]);
-        if !inbound.keys.is_empty() {
+        // A route keeps the CC header, but a publisher must not choose further targets with its permissions.
+        if !(inbound.keys.is_empty() || connection.decode_context.is_route) {
             keys.extend(inbound.keys);
         }
         let build = || Publish {

@@ -7,26 +7,22 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::route::{Endpoint, RouteTask};
 
-/// Checks that the user may add or delete a route.
-pub(crate) fn check_route(
+/// Checks that the user may add or delete a route that reads from or writes to a topic or queue.
+pub(crate) fn check_route_endpoint(
     principal: &Principal,
     vhost: &Name,
-    from: &Endpoint,
-    to: &Endpoint,
+    access: Access,
+    endpoint: &Endpoint,
 ) -> Result<(), BrokerError> {
-    for (access, endpoint) in [(Access::Read, from), (Access::Write, to)] {
-        if endpoint.is_pattern() {
-            // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
-            if !principal.covers_key(access, AMQ_TOPIC, endpoint.name(), vhost) {
-                principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
-            }
-            principal.check_key(access, AMQ_TOPIC, Some(endpoint.name()), vhost)?;
-        } else {
-            principal.check(access, endpoint.kind(), endpoint.name(), vhost)?;
-            principal.check(Access::Configure, endpoint.kind(), endpoint.name(), vhost)?;
+    if endpoint.is_pattern() {
+        // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
+        if !principal.covers_key(access, AMQ_TOPIC, endpoint.name(), vhost) {
+            principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
         }
+        return principal.check_key(access, AMQ_TOPIC, Some(endpoint.name()), vhost);
     }
-    Ok(())
+    principal.check(access, endpoint.kind(), endpoint.name(), vhost)?;
+    principal.check(Access::Configure, endpoint.kind(), endpoint.name(), vhost)
 }
 
 /// Checks one step of a route, which runs as the gateway, or of a move, which runs as its operator.

@@ -41,7 +41,10 @@ impl<'a> Graph<'a> {
         start: &'a RouteSpec,
         message: Option<(&Frame, &HeaderTable)>,
     ) -> Result<(), RouteError> {
-        let mut unvisited: Vec<&RouteSpec> = self.routes.iter().collect();
+        if start.is_relay() {
+            return Ok(());
+        }
+        let mut unvisited: Vec<&RouteSpec> = self.routes.iter().filter(|route| !route.is_relay()).collect();
         let mut pending = VecDeque::from([(start, vec![&start.from])]);
         while let Some((route, mut path)) = pending.pop_front() {
             let destinations = self.destinations(route, message);
@@ -104,6 +107,24 @@ impl<'a> Graph<'a> {
             (source, target) => source.name() == target.name(),
         }
     }
+}
+
+/// Fails if the routes of one vhost lead from the target of `start` to its source, through a relay.
+///
+/// The bindings and routes of other vhosts and brokers are unknown, so only equal endpoints are connected.
+pub(super) fn check_relays(routes: &[RouteSpec], start: &RouteSpec) -> Result<(), RouteError> {
+    let mut unvisited: Vec<&RouteSpec> = routes.iter().collect();
+    let mut pending = VecDeque::from([(start, start.source().to_string(), start.is_relay())]);
+    while let Some((route, path, has_relay)) = pending.pop_front() {
+        let path = format!("{path} -> {}", route.target());
+        if has_relay && route.target().feeds(&start.source()) {
+            return Err(RouteError::Cycle(path));
+        }
+        for next in unvisited.extract_if(.., |next| route.target().feeds(&next.source())) {
+            pending.push_back((next, path.clone(), has_relay || next.is_relay()));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a message keeps being dead-lettered without a consumer having failed to process it.

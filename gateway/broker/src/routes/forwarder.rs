@@ -30,9 +30,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Controls a forwarder. Dropping the handle stops it.
 pub(super) struct ForwarderHandle {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
-    progress: watch::Receiver<Progress>,
+    pub(super) stop: oneshot::Sender<()>,
+    pub(super) task: JoinHandle<()>,
+    pub(super) progress: watch::Receiver<Progress>,
 }
 
 impl ForwarderHandle {

@@ -4,17 +4,24 @@
 //! messages. A route from a topic pulls from its *backlog*, an internal queue that is bound to the pattern,
 //! so a slow target neither loses events nor blocks their publishers. One supervisor per vhost stores the
 //! definitions and serializes changes.
+//!
+//! A route that leaves its vhost or names an exchange is a *relay*, which a protocol's plugin runs.
 
 mod cycle;
 mod error;
 mod filter;
 mod forwarder;
+#[doc(hidden)]
+#[allow(missing_docs, reason = "internal to the workspace")]
+pub mod relay;
+mod relay_task;
 mod session;
 mod spec;
 mod status;
 mod store;
 mod supervisor;
 mod transfer;
+mod url;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -23,6 +30,8 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+use self::relay_task::DialerSlot;
+use self::spec::End;
 use self::supervisor::{Command, Obsolete, Supervisor};
 use crate::handle::Broker;
 use crate::types::error::{BrokerError, Kind};
@@ -35,6 +44,7 @@ pub use filter::{FilterPlugin, Predicate};
 pub use spec::{RouteSpec, validate};
 pub use status::{RouteInfo, RouteOrigin, RouteState};
 pub use transfer::Moved;
+pub use url::RemoteUrl;
 
 /// The running routes of a broker. Dropping the value stops them and keeps their definitions.
 ///
@@ -57,6 +67,7 @@ pub struct Routes {
     /// The broker and the filter context. `None` in the default value, which has no vhosts.
     context: Option<(Broker, Arc<dyn Any + Send + Sync>)>,
     obsolete: Obsolete,
+    dialer: DialerSlot,
 }
 
 impl fmt::Debug for Routes {
@@ -113,14 +124,20 @@ impl Routes {
         obsolete: Obsolete,
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
-        let mut supervisors = BTreeMap::new();
+        let (mut supervisors, dialer) = (BTreeMap::new(), DialerSlot::default());
         for vhost in vhosts {
             let (specs, context) = (specs_of(vhost, configured), Arc::clone(&filter_context));
-            let supervisor = Supervisor::recover(broker, vhost, specs, obsolete, context).await?;
+            let supervisor = Supervisor::recover(broker, vhost, specs, obsolete, context, &dialer).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         let context = Some((broker.clone(), filter_context));
-        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete })
+        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete, dialer })
+    }
+
+    /// Starts the relays, which wait until the server can connect them to its vhosts.
+    #[doc(hidden)]
+    pub fn set_dialer(&self, dialer: relay::Dialer) {
+        self.dialer.send_replace(Some(dialer));
     }
 
     /// Makes the configured routes of every vhost equal to `configured`, which must have passed [`validate`].
@@ -152,7 +169,8 @@ impl Routes {
         let mut supervisors = self.supervisors.lock().await;
         if !supervisors.contains_key(vhost) {
             let context = Arc::clone(filter_context);
-            let supervisor = Supervisor::recover(broker, vhost, Vec::new(), self.obsolete, context).await?;
+            let supervisor =
+                Supervisor::recover(broker, vhost, Vec::new(), self.obsolete, context, &self.dialer).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         Ok(())
@@ -172,11 +190,14 @@ impl Routes {
     ///
     /// # Errors
     /// Fails if the route is invalid, closes a cycle or reuses a name, or if `principal` may not read the
-    /// source, write to the target and configure both.
+    /// source, write to the target and configure both. Only an administrator may name a remote broker.
     pub async fn add(&self, principal: &Principal, spec: RouteSpec) -> Result<RouteInfo, RouteError> {
         spec.authorize(principal)?;
         spec.check()?;
-        self.call(principal, &Name::new(spec.vhost())?, |reply| Command::Add(spec.normalized(), reply)).await
+        self.call(principal, &Name::new(spec.vhost())?, |reply| {
+            Command::Add(Box::new(spec.normalized()), reply)
+        })
+        .await
     }
 
     /// Deletes a route. A route from a topic still forwards its backlog, unless `force` discards that.
@@ -201,8 +222,11 @@ impl Routes {
     /// Fails if the vhost does not exist or `principal` has no access to it.
     pub async fn list(&self, principal: &Principal, vhost: &Name) -> Result<Vec<RouteInfo>, RouteError> {
         let mut routes = self.call(principal, vhost, Command::List).await?;
-        let is_visible = |endpoint: &Endpoint| principal.may_see(endpoint.kind(), endpoint.name(), vhost);
-        routes.retain(|route| is_visible(&route.spec.from) && is_visible(&route.spec.to));
+        let is_visible = |end: End<'_>| match end.url {
+            Some(_) => principal.may_monitor(),
+            None => principal.may_see(end.endpoint.kind(), end.endpoint.name(), end.vhost),
+        };
+        routes.retain(|route| is_visible(route.spec.source()) && is_visible(route.spec.target()));
         Ok(routes)
     }
 

@@ -1,6 +1,6 @@
 //! A route's connection to the broker, with one request in flight at a time.
 
-use super::spec::RouteSpec;
+use super::spec::{End, RouteSpec};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::shared::Shared;
 use crate::types::error::BrokerError;
@@ -41,8 +41,8 @@ impl Session {
     }
 
     pub(super) async fn create_endpoints(&mut self, spec: &RouteSpec) -> Result<(), BrokerError> {
-        for endpoint in [&spec.from, &spec.to] {
-            if !endpoint.is_pattern() {
+        for End { endpoint, is_own, .. } in [spec.source(), spec.target()] {
+            if is_own && !endpoint.is_pattern() && !matches!(endpoint, Endpoint::Exchange(_)) {
                 self.call(RouteTask::Create(endpoint.clone())).await?;
             }
         }
@@ -95,6 +95,11 @@ impl Session {
     pub(super) async fn close(mut self) {
         // This fails only if the broker has stopped.
         let _ = self.call(RouteTask::Release).await;
+    }
+
+    /// Waits until the broker has stopped. Cancel-safe.
+    pub(super) async fn closed(&mut self) {
+        while self.outbox.recv().await.is_some() {}
     }
 
     async fn call(&mut self, task: RouteTask) -> Result<Reply, BrokerError> {

@@ -1,22 +1,27 @@
 //! Route definitions, with their validation and authorization.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::cycle::Graph;
+use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::filter;
-use crate::destination;
+use super::relay::RelayPlugin;
+use super::url::RemoteUrl;
 use crate::limits::ROUTES_MAX;
-use crate::routing::Topology;
-use crate::types::error::BrokerError;
+use crate::routing::{Topology, pattern_matches};
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::route::Endpoint;
+use crate::{AMQ_TOPIC, destination};
 
 pub(super) const TOO_MANY_ROUTES: BrokerError =
     BrokerError::Limit { what: "routes per vhost", max: ROUTES_MAX as u64 };
+
+const URL_BYTES_MAX: usize = 4096;
 
 /// The definition of a route, as in the configuration file and the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +30,7 @@ pub(super) const TOO_MANY_ROUTES: BrokerError =
 pub struct RouteSpec {
     /// A name that is unique in the vhost. The default is `FROM->TO`.
     pub name: Option<String>,
-    /// The vhost of both endpoints. The default is `/`.
+    /// The vhost of the route, and by default of its endpoints. The default is `/`.
     pub vhost: Option<String>,
     /// The source.
     pub from: Endpoint,
@@ -33,13 +38,135 @@ pub struct RouteSpec {
     pub to: Endpoint,
     /// An expression in the language of the [`FilterPlugin`](super::FilterPlugin).
     pub filter: Option<String>,
+    /// The remote broker that has the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_url: Option<RemoteUrl>,
+    /// The remote broker that has the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_url: Option<RemoteUrl>,
+    /// The vhost of this server that has the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_vhost: Option<String>,
+    /// The vhost of this server that has the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_vhost: Option<String>,
+    /// The binding key of a source exchange. The default is `#`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_key: Option<String>,
+    /// The routing key for a target exchange. By default, each message keeps its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_key: Option<String>,
+    /// The most messages that a relay holds without having acknowledged them. The default is 1000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefetch: Option<u16>,
+    /// Whether a relay from a queue stops for good once that is empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub until_empty: bool,
+}
+
+/// The source or target of a route, with its location.
+pub(super) struct End<'a> {
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) url: Option<&'a RemoteUrl>,
+    /// Meaningless with a URL.
+    pub(super) vhost: &'a str,
+    pub(super) key: Option<&'a str>,
+    /// Whether the endpoint is in the route's own vhost.
+    pub(super) is_own: bool,
+}
+
+impl End<'_> {
+    /// Returns whether what is sent to this target certainly reaches `source`.
+    pub(super) fn feeds(&self, source: &End<'_>) -> bool {
+        let is_same_place = self.url == source.url && (self.url.is_some() || self.vhost == source.vhost);
+        is_same_place
+            && match (self.endpoint, source.endpoint) {
+                (Endpoint::Topic(topic), Endpoint::Topic(pattern)) => pattern_matches(pattern, topic),
+                (Endpoint::Exchange(to), Endpoint::Exchange(from)) => {
+                    to == from && (self.key.is_none() || source.key.is_none() || self.key == source.key)
+                }
+                (to, from) => to.kind() == from.kind() && to.name() == from.name(),
+            }
+    }
+
+    fn check(&self, [field, url_field, key_field]: [&'static str; 3]) -> Result<(), RouteError> {
+        if let Some(url) = self.url {
+            let invalid = |reason: String| RouteError::invalid(url_field, &url.to_string(), reason);
+            if url.expose().len() > URL_BYTES_MAX {
+                return Err(invalid(format!("expected at most {URL_BYTES_MAX} bytes")));
+            }
+            (RelayPlugin::find()?.check)(url).map_err(invalid)?;
+        }
+        match (self.endpoint, self.key) {
+            (Endpoint::Exchange(_), Some(key)) => Ok(Name::new(key).map(drop)?),
+            (_, Some(key)) => Err(RouteError::invalid(key_field, key, "only an exchange takes a key")),
+            (Endpoint::Jobs(_), _) if !self.is_own => {
+                let reason = "expected queue:NAME outside the route's vhost";
+                Err(RouteError::invalid(field, &self.endpoint.to_string(), reason))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn authorize(&self, principal: &Principal, access: Access) -> Result<(), BrokerError> {
+        let (vhost, name) = (Name::declared(self.vhost)?, self.endpoint.name());
+        if self.url.is_some() {
+            let is_allowed = principal.has_tag("administrator");
+            let forbidden = || principal.forbidden(access, self.endpoint.kind(), name, &vhost);
+            return if is_allowed { Ok(()) } else { Err(forbidden()) };
+        }
+        principal.check_vhost(&vhost)?;
+        if let Endpoint::Exchange(_) = self.endpoint {
+            principal.check(access, Kind::Exchange, name, &vhost)?;
+            let key = self.key.map(Name::new).transpose()?;
+            if *name != AMQ_TOPIC {
+                // Bindings may connect the exchange to the topics, whatever key the route binds with.
+                principal.check_key(
+                    access,
+                    AMQ_TOPIC,
+                    key.as_ref().filter(|_| access == Access::Write),
+                    &vhost,
+                )?;
+            }
+            return principal.check_key(access, name, key.as_ref(), &vhost);
+        }
+        if !self.is_own && matches!(self.endpoint, Endpoint::Queue(_)) {
+            // To a client, a stream of this name looks like a queue.
+            principal.check_key(access, AMQ_TOPIC, Some(name), &vhost)?;
+        }
+        destination::check_route_endpoint(principal, &vhost, access, self.endpoint)
+    }
+}
+
+impl fmt::Display for End<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.url {
+            Some(url) => write!(f, "{} at {url}", self.endpoint),
+            None if self.is_own => self.endpoint.fmt(f),
+            None => write!(f, "{} in vhost {}", self.endpoint, self.vhost),
+        }
+    }
 }
 
 impl RouteSpec {
     /// Creates a route without a filter in the default vhost.
     #[must_use]
     pub fn new(from: Endpoint, to: Endpoint) -> Self {
-        Self { name: None, vhost: None, from, to, filter: None }
+        Self {
+            name: None,
+            vhost: None,
+            from,
+            to,
+            filter: None,
+            from_url: None,
+            to_url: None,
+            from_vhost: None,
+            to_vhost: None,
+            from_key: None,
+            to_key: None,
+            prefetch: None,
+            until_empty: false,
+        }
     }
 
     /// Returns the given or default name.
@@ -52,9 +179,64 @@ impl RouteSpec {
         self.vhost.as_deref().unwrap_or("/")
     }
 
+    pub(super) fn source(&self) -> End<'_> {
+        self.end(&self.from, self.from_url.as_ref(), self.from_vhost.as_deref(), self.from_key.as_deref())
+    }
+
+    pub(super) fn target(&self) -> End<'_> {
+        self.end(&self.to, self.to_url.as_ref(), self.to_vhost.as_deref(), self.to_key.as_deref())
+    }
+
+    fn end<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        url: Option<&'a RemoteUrl>,
+        vhost: Option<&'a str>,
+        key: Option<&'a str>,
+    ) -> End<'a> {
+        let vhost = vhost.unwrap_or(self.vhost());
+        End { endpoint, url, vhost, key, is_own: url.is_none() && vhost == self.vhost() }
+    }
+
+    /// Returns whether the source and the target, in this order, are in the route's own vhost.
+    #[must_use]
+    pub fn own_endpoints(&self) -> [bool; 2] {
+        [self.source().is_own, self.target().is_own]
+    }
+
+    /// Returns whether the route is a relay: it leaves its vhost or names an exchange.
+    #[must_use]
+    pub fn is_relay(&self) -> bool {
+        let ends = [self.source(), self.target()];
+        ends.iter().any(|end| !end.is_own || matches!(end.endpoint, Endpoint::Exchange(_)))
+    }
+
+    /// Returns whether the route copies from a topic or exchange, through a queue of its own.
+    pub(super) fn copies(&self) -> bool {
+        matches!(self.from, Endpoint::Topic(_) | Endpoint::Exchange(_))
+    }
+
+    /// Returns the exchange and key that such a queue is bound to.
+    pub(super) fn binding(&self) -> (Name, Name) {
+        match &self.from {
+            Endpoint::Exchange(name) => {
+                (name.clone(), Name::new(self.from_key.as_deref().unwrap_or("#")).unwrap_or_default())
+            }
+            topic => (Name::from_static(AMQ_TOPIC), topic.name().clone()),
+        }
+    }
+
     /// Fills in the defaults, so that equivalent definitions are equal.
     pub(super) fn normalized(&self) -> Self {
-        Self { name: Some(self.name()), vhost: Some(self.vhost().to_owned()), ..self.clone() }
+        let other = |vhost: &Option<String>| vhost.clone().filter(|vhost| vhost != self.vhost());
+        let (from_vhost, to_vhost) = (other(&self.from_vhost), other(&self.to_vhost));
+        Self {
+            name: Some(self.name()),
+            vhost: Some(self.vhost().to_owned()),
+            from_vhost,
+            to_vhost,
+            ..self.clone()
+        }
     }
 
     pub(super) fn check(&self) -> Result<(), RouteError> {
@@ -71,11 +253,47 @@ impl RouteSpec {
                 "expected a topic without wildcards",
             ));
         }
-        Ok(())
+        self.source().check(["source", "from_url", "from_key"])?;
+        self.target().check(["target", "to_url", "to_key"])?;
+        self.check_options()
+    }
+
+    /// Refuses the options that would have no effect.
+    fn check_options(&self) -> Result<(), RouteError> {
+        const ONLY_RELAYS: &str =
+            "only a route to or from an exchange, another vhost or another broker takes it";
+        let invalid = |field, value: &dyn fmt::Display, reason| {
+            Err(RouteError::invalid(field, &value.to_string(), reason))
+        };
+        let vhosts =
+            [("from_vhost", &self.from_url, &self.from_vhost), ("to_vhost", &self.to_url, &self.to_vhost)];
+        for (field, url, vhost) in vhosts {
+            match (url, vhost) {
+                (Some(_), Some(vhost)) => {
+                    return invalid(field, vhost, "put a remote vhost in the URL's path");
+                }
+                (None, Some(vhost)) => drop(Name::declared(vhost)?),
+                _ => {}
+            }
+        }
+        match (self.is_relay(), self.prefetch, &self.filter) {
+            (false, Some(prefetch), _) => invalid("prefetch", &prefetch, ONLY_RELAYS),
+            (false, ..) if self.until_empty => invalid("until_empty", &true, ONLY_RELAYS),
+            (false, ..) => Ok(()),
+            (true, Some(0), _) => invalid("prefetch", &0, "expected 1 to 65535"),
+            (true, _, Some(filter)) => {
+                invalid("filter", filter, "only a route between the topics and queues of its vhost takes one")
+            }
+            _ if self.until_empty && self.copies() => {
+                invalid("until_empty", &true, "the source must be a queue")
+            }
+            _ => RelayPlugin::find().map(drop),
+        }
     }
 
     pub(super) fn authorize(&self, principal: &Principal) -> Result<(), BrokerError> {
-        destination::check_route(principal, &Name::declared(self.vhost())?, &self.from, &self.to)
+        self.source().authorize(principal, Access::Read)?;
+        self.target().authorize(principal, Access::Write)
     }
 }
 
@@ -101,6 +319,7 @@ pub fn validate(routes: &[RouteSpec], vhosts: &[String]) -> Result<(), (usize, R
             return Err(TOO_MANY_ROUTES.into());
         }
         Graph::new(&Topology::default(), earlier).check(&spec, None)?;
+        check_relays(earlier, &spec)?;
         earlier.push(spec);
         Ok(())
     };

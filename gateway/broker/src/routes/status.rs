@@ -28,6 +28,8 @@ pub enum RouteState {
     Blocked,
     /// It was deleted, and forwards the rest of its backlog.
     Draining,
+    /// It was to run until its source was empty, and has stopped.
+    Finished,
 }
 
 /// The definition and status of a route. Counters start at zero when the broker starts.
@@ -45,7 +47,8 @@ pub struct RouteInfo {
     pub error: Option<String>,
     /// Messages added to the target.
     pub forwarded: u64,
-    /// Messages that did not match the filter or are in a dead-letter loop.
+    /// Messages that did not match the filter or are in a dead-letter loop, or for which the target exchange
+    /// had no binding.
     pub skipped: u64,
     /// Ready and leased messages in the source queue or backlog.
     pub pending: u64,
@@ -53,8 +56,16 @@ pub struct RouteInfo {
 
 /// The part of the status that a forwarder updates.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Progress {
-    pub(super) forwarded: u64,
-    pub(super) skipped: u64,
-    pub(super) error: Option<String>,
+pub struct Progress {
+    /// Messages added to the target.
+    pub forwarded: u64,
+    /// Messages passed over.
+    pub skipped: u64,
+    /// Why the next message cannot be forwarded.
+    pub error: Option<String>,
+    /// The messages that were last seen in a source outside the route's vhost.
+    pub pending: u64,
+    /// Why the backlog of a relay is not bound to its exchange.
+    pub(super) bind_error: Option<String>,
+    pub(super) is_finished: bool,
 }

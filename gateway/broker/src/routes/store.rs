@@ -2,13 +2,15 @@
 //!
 //! A *backlog* is the internal queue that collects the events of a route from a topic. A definition is
 //! written before its backlog is created and deleted after it, so a crash leaves no orphan.
+//!
+//! Relays have a namespace of their own, which release 0.1.1 does not read.
 
 use serde::{Deserialize, Serialize};
 
 use super::error::RouteError;
 use super::spec::RouteSpec;
 use super::status::RouteOrigin;
-use crate::AMQ_TOPIC;
+use super::url::RemoteUrl;
 use crate::handle::{Broker, KvStore};
 use crate::types::definition::{BindTarget, BindingSpec, QueueSpec};
 use crate::types::error::BrokerError;
@@ -16,9 +18,12 @@ use crate::types::internal::ROUTE_BACKLOG_PREFIX;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Define, Query, QueueInfo, Reply, Request};
-use crate::types::route::Endpoint;
 
 const NAMESPACE: &str = "routes";
+const RELAY_NAMESPACE: &str = "relays";
+const RELAY_VERSION: u32 = 1;
+/// The ids of relays start above this, so that release 0.1.1 cannot give one of them to a route.
+pub(super) const RELAY_ID_BASE: u64 = 1 << 48;
 
 /// A stored route. Configured routes are stored too, so that a restart can tell which ones were removed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,11 +34,46 @@ pub(super) struct StoredRoute {
     pub(super) origin: RouteOrigin,
     /// Whether the route was deleted and is only forwarding the rest of its backlog.
     pub(super) draining: bool,
+    /// The queue that a relay binds to a topic or exchange outside its vhost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bound_queue: Option<String>,
+    /// The number of forwarded messages, once a relay has stopped at an empty source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) finished: Option<u64>,
+}
+
+/// A stored relay.
+#[derive(Serialize, Deserialize)]
+struct StoredRelay {
+    version: u32,
+    route: StoredRoute,
+    /// The source's and the target's URL. Those in `route` are serialized without their credentials.
+    urls: [Option<String>; 2],
+}
+
+impl StoredRelay {
+    fn encode(route: &StoredRoute) -> serde_json::Result<Vec<u8>> {
+        let urls = [&route.spec.from_url, &route.spec.to_url];
+        let urls = urls.map(|url| url.as_ref().map(|url| url.expose().to_owned()));
+        serde_json::to_vec(&Self { version: RELAY_VERSION, route: route.clone(), urls })
+    }
+
+    fn decode(key: &str, value: &[u8]) -> Result<StoredRoute, RouteError> {
+        // serde's own message may quote a URL.
+        let invalid = |reason| RouteError::invalid("stored route", key, reason);
+        let Self { version, mut route, urls } = serde_json::from_slice(value)
+            .map_err(|error| invalid(format!("cannot be decoded at byte {}", error.column())))?;
+        if version != RELAY_VERSION {
+            return Err(invalid(format!("has version {version}, expected {RELAY_VERSION}")));
+        }
+        [route.spec.from_url, route.spec.to_url] = urls.map(|url| url.map(RemoteUrl::new));
+        Ok(route)
+    }
 }
 
 impl StoredRoute {
     pub(super) fn has_backlog(&self) -> bool {
-        matches!(self.spec.from, Endpoint::Topic(_))
+        self.spec.copies() && self.spec.source().is_own
     }
 
     /// Returns the queue that the route pulls from.
@@ -51,12 +91,8 @@ impl StoredRoute {
     }
 
     fn binding(&self) -> BindingSpec {
-        BindingSpec {
-            exchange: Name::from_static(AMQ_TOPIC),
-            target: BindTarget::Queue(self.queue()),
-            key: self.spec.from.name().clone(),
-            arguments: Vec::new(),
-        }
+        let (exchange, key) = self.spec.binding();
+        BindingSpec { exchange, target: BindTarget::Queue(self.queue()), key, arguments: Vec::new() }
     }
 }
 
@@ -66,26 +102,41 @@ pub(super) struct RouteStore {
     broker: Broker,
     principal: Principal,
     definitions: KvStore,
+    relays: KvStore,
 }
 
 impl RouteStore {
     pub(super) fn new(broker: &Broker, vhost: &Name) -> Self {
         let principal = Principal::internal(Name::from_static(NAMESPACE));
-        Self { broker: broker.clone(), principal, definitions: broker.kv_store(vhost, NAMESPACE) }
+        Self {
+            broker: broker.clone(),
+            principal,
+            definitions: broker.kv_store(vhost, NAMESPACE),
+            relays: broker.kv_store(vhost, RELAY_NAMESPACE),
+        }
+    }
+
+    fn namespace_of(&self, route: &StoredRoute) -> &KvStore {
+        if route.spec.is_relay() { &self.relays } else { &self.definitions }
     }
 
     pub(super) async fn load(&self) -> Result<Vec<StoredRoute>, RouteError> {
         let mut entries = Vec::new();
         self.definitions.for_each("", |entry| entries.push(entry)).await?;
+        let mut relays = Vec::new();
+        self.relays.for_each("", |entry| relays.push(entry)).await?;
         entries
             .iter()
             .map(|entry| serde_json::from_slice(&entry.value).map_err(|e| invalid(&entry.key, &e)))
+            .chain(relays.iter().map(|entry| StoredRelay::decode(&entry.key, &entry.value)))
             .collect()
     }
 
     pub(super) async fn save(&self, route: &StoredRoute) -> Result<(), RouteError> {
-        let value = serde_json::to_vec(route).map_err(|error| invalid(&route.key(), &error))?;
-        Ok(self.definitions.put(&route.key(), &value).await?)
+        let value =
+            if route.spec.is_relay() { StoredRelay::encode(route) } else { serde_json::to_vec(route) };
+        let value = value.map_err(|error| invalid(&route.key(), &error))?;
+        Ok(self.namespace_of(route).put(&route.key(), &value).await?)
     }
 
     /// Deletes a route and discards its backlog.
@@ -94,7 +145,7 @@ impl RouteStore {
             let delete = Define::DeleteQueue { name: route.queue(), if_unused: false, if_empty: false };
             self.call(Request::Define(delete)).await?;
         }
-        self.definitions.delete(&route.key()).await
+        self.namespace_of(route).delete(&route.key()).await
     }
 
     /// Starts collecting the events of a route from a topic. This is idempotent.
@@ -104,7 +155,9 @@ impl RouteStore {
             // A topic event must not become visible before it is durable.
             spec.properties.deliver_durable = true;
             self.call(Request::Define(Define::Queue(spec))).await?;
-            self.call(Request::Define(Define::Bind(route.binding()))).await?;
+            let bind = Request::Define(Define::Bind(route.binding()));
+            // Unlike `call`, this reports a missing exchange.
+            self.broker.call(&self.principal, self.definitions.vhost(), bind).await?;
         }
         Ok(())
     }
@@ -136,4 +189,34 @@ impl RouteStore {
 
 fn invalid(key: &str, error: &serde_json::Error) -> RouteError {
     RouteError::invalid("stored route", key, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RELAY_V1: &str = concat!(
+        r#"{"version":1,"route":{"id":281474976710657,"spec":{"name":"r","vhost":"/","from":"exchange:e","#,
+        r#""to":"queue:q","filter":null,"from_url":"x://ann:***@host","from_key":"k"},"origin":"api","#,
+        r#""draining":false,"bound_queue":"b"},"urls":["x://ann:secret@host?a=1",null]}"#
+    );
+
+    #[test]
+    fn relays_of_version_1_keep_their_credentials() {
+        let route = StoredRelay::decode("1", RELAY_V1.as_bytes()).unwrap();
+        assert_eq!(route.spec.from_url.as_ref().unwrap().expose(), "x://ann:secret@host?a=1");
+        assert_eq!(StoredRelay::encode(&route).unwrap(), RELAY_V1.as_bytes());
+        let newer = StoredRelay::decode("1", RELAY_V1.replacen(":1,", ":2,", 1).as_bytes());
+        assert_eq!(newer.unwrap_err().to_string(), "invalid stored route \"1\": has version 2, expected 1");
+    }
+
+    #[test]
+    fn other_routes_are_stored_as_release_0_1_1_expects() {
+        let stored = concat!(
+            r#"{"id":1,"spec":{"name":"r","vhost":"/","from":"topic:t","to":"queue:q","filter":null},"#,
+            r#""origin":"api","draining":false}"#
+        );
+        let route: StoredRoute = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&route).unwrap(), stored);
+    }
 }

@@ -10,15 +10,17 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::cycle::Graph;
+use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::forwarder::{Forwarder, ForwarderHandle};
+use super::relay_task::{self, DialerSlot};
 use super::session::Session;
 use super::spec::{RouteSpec, TOO_MANY_ROUTES};
 use super::status::{Progress, RouteInfo, RouteOrigin, RouteState};
-use super::store::{RouteStore, StoredRoute};
+use super::store::{RELAY_ID_BASE, RouteStore, StoredRoute};
 use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
+use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
@@ -26,7 +28,7 @@ type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
 
 pub(super) enum Command {
     /// Adds a route that has been checked, authorized and normalized.
-    Add(RouteSpec, Responder<RouteInfo>),
+    Add(Box<RouteSpec>, Responder<RouteInfo>),
     Delete {
         principal: Principal,
         name: String,
@@ -58,7 +60,9 @@ pub(super) struct Supervisor {
     broker: Broker,
     store: RouteStore,
     routes: BTreeMap<u64, RunningRoute>,
-    last_id: u64,
+    /// The last id of an ordinary route and of a relay.
+    last_ids: [u64; 2],
+    dialer: DialerSlot,
     filter_context: Arc<dyn Any + Send + Sync>,
     /// The routes that are not draining, for cycle detection.
     active: watch::Sender<Arc<[RouteSpec]>>,
@@ -72,18 +76,20 @@ impl Supervisor {
         mut configured: Vec<RouteSpec>,
         obsolete: Obsolete,
         filter_context: Arc<dyn Any + Send + Sync>,
+        dialer: &DialerSlot,
     ) -> Result<Self, RouteError> {
         let mut supervisor = Self {
             broker: broker.clone(),
             store: RouteStore::new(broker, vhost),
             routes: BTreeMap::new(),
-            last_id: 0,
+            last_ids: [0, RELAY_ID_BASE],
+            dialer: dialer.clone(),
             filter_context,
             active: watch::Sender::default(),
         };
         let mut removed = Vec::new();
         for mut route in supervisor.store.load().await? {
-            supervisor.last_id = route.id;
+            supervisor.last_ids[usize::from(route.spec.is_relay())] = route.id;
             match configured.iter().position(|spec| spec.name == route.spec.name) {
                 _ if route.draining => removed.push(route),
                 Some(index) if configured[index] == route.spec => {
@@ -129,7 +135,7 @@ impl Supervisor {
             while let Some(command) = commands.recv().await {
                 self.routes.retain(|_, route| !(route.stored.draining && route.forwarder.is_finished()));
                 match command {
-                    Command::Add(spec, reply) => drop(reply.send(self.add(spec, RouteOrigin::Api).await)),
+                    Command::Add(spec, reply) => drop(reply.send(self.add(*spec, RouteOrigin::Api).await)),
                     Command::Delete { principal, name, force, reply } => {
                         drop(reply.send(self.delete(&principal, name, force).await));
                     }
@@ -202,16 +208,27 @@ impl Supervisor {
         }
         let mut session = Session::open(&self.broker, &spec)?;
         Graph::new(&session.shared().topology.load(), &self.active.borrow()).check(&spec, None)?;
+        check_relays(&self.active.borrow(), &spec)?;
         session.create_endpoints(&spec).await?;
-        self.last_id += 1;
-        let route = StoredRoute { id: self.last_id, spec, origin, draining: false };
+        let last_id = &mut self.last_ids[usize::from(spec.is_relay())];
+        *last_id += 1;
+        // The name is random, because several servers may copy from one exchange.
+        let bound_queue = (spec.copies() && !spec.source().is_own)
+            .then(|| format!("framegate.route.{:032x}", rand::random::<u128>()));
+        let id = *last_id;
+        let route = StoredRoute { id, spec, origin, draining: false, bound_queue, finished: None };
         self.store.save(&route).await?;
-        if let Err(error) = self.store.bind_backlog(&route).await {
-            self.store.delete(&route).await?;
-            return Err(error.into());
+        match self.store.bind_backlog(&route).await {
+            // A configured route may be older than its exchange. It is blocked until that is declared.
+            Err(BrokerError::NotFound { .. }) if origin == RouteOrigin::Config => {}
+            Err(error) => {
+                self.store.delete(&route).await?;
+                return Err(error.into());
+            }
+            Ok(()) => {}
         }
         self.start(route, session)?;
-        self.describe(&self.routes[&self.last_id]).await
+        self.describe(&self.routes[&id]).await
     }
 
     /// Deletes the route with this name. `force` discards its backlog, and those of draining routes of that
@@ -239,6 +256,7 @@ impl Supervisor {
             forwarder.stop().await;
             self.publish_active();
             if force {
+                relay_task::release(&stored, &self.dialer, true).await;
                 self.store.delete(&stored).await?;
             } else {
                 self.drain(stored).await?;
@@ -260,17 +278,17 @@ impl Supervisor {
                 return self.start(route, session);
             }
         }
+        relay_task::release(&route, &self.dialer, false).await;
         Ok(self.store.delete(&route).await?)
     }
 
     fn start(&mut self, stored: StoredRoute, session: Session) -> Result<(), RouteError> {
-        let forwarder = Forwarder::spawn(
-            stored.clone(),
-            session,
-            self.store.clone(),
-            self.active.subscribe(),
-            &*self.filter_context,
-        )?;
+        let (route, store) = (stored.clone(), self.store.clone());
+        let forwarder = if stored.spec.is_relay() {
+            relay_task::spawn(route, session, store, &self.dialer)?
+        } else {
+            Forwarder::spawn(route, session, store, self.active.subscribe(), &*self.filter_context)?
+        };
         self.routes.insert(stored.id, RunningRoute { stored, forwarder });
         self.publish_active();
         Ok(())
@@ -294,10 +312,15 @@ impl Supervisor {
         &self,
         RunningRoute { stored, forwarder }: &RunningRoute,
     ) -> Result<RouteInfo, RouteError> {
-        let Progress { forwarded, skipped, error } = forwarder.progress();
-        let pending = self.store.queue_info(stored).await?.map_or(0, |queue| queue.ready + queue.unacked);
+        let Progress { forwarded, skipped, error, mut pending, bind_error, is_finished } =
+            forwarder.progress();
+        let error = bind_error.or(error);
+        if stored.spec.source().is_own {
+            pending = self.store.queue_info(stored).await?.map_or(0, |queue| queue.ready + queue.unacked);
+        }
         let state = match error {
             _ if stored.draining => RouteState::Draining,
+            _ if is_finished => RouteState::Finished,
             Some(_) => RouteState::Blocked,
             None => RouteState::Running,
         };

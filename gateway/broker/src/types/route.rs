@@ -16,7 +16,8 @@ use crate::types::request::Fetch;
 /// The consumer id that holds the leases on a route's connection.
 pub(crate) const ROUTE_CONSUMER: ConsumerId = ConsumerId(0);
 
-/// The source or target of a route, written as `topic:NAME`, `queue:NAME` or `jobs:NAME`.
+/// The source or target of a route, written as `topic:NAME`, `queue:NAME`, `jobs:NAME` or
+/// `exchange:NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Endpoint {
@@ -26,6 +27,8 @@ pub enum Endpoint {
     Queue(Name),
     /// A queue, which is created as a job queue if it is missing.
     Jobs(Name),
+    /// An exchange, which must exist.
+    Exchange(Name),
 }
 
 impl Endpoint {
@@ -33,7 +36,7 @@ impl Endpoint {
     #[must_use]
     pub fn name(&self) -> &Name {
         match self {
-            Self::Topic(name) | Self::Queue(name) | Self::Jobs(name) => name,
+            Self::Topic(name) | Self::Queue(name) | Self::Jobs(name) | Self::Exchange(name) => name,
         }
     }
 
@@ -42,6 +45,7 @@ impl Endpoint {
         match self {
             Self::Topic(_) => Kind::Topic,
             Self::Queue(_) | Self::Jobs(_) => Kind::Queue,
+            Self::Exchange(_) => Kind::Exchange,
         }
     }
 
@@ -57,7 +61,11 @@ impl FromStr for Endpoint {
     fn from_str(text: &str) -> Result<Self, BrokerError> {
         let invalid = |reason| BrokerError::Invalid {
             what: "endpoint",
-            value: text.escape_debug().take(80).collect(),
+            // A remote broker's URL is easily put here by mistake.
+            value: if text.contains("://") { mask_url(text) } else { text.to_owned() }
+                .escape_debug()
+                .take(80)
+                .collect(),
             reason,
         };
         let is_partial_wildcard = |word: &str| word.len() > 1 && word.contains(['*', '#']);
@@ -68,7 +76,8 @@ impl FromStr for Endpoint {
             Some(("topic", name)) => Name::declared(name).map(Self::Topic),
             Some(("queue", name)) => Name::declared(name).map(Self::Queue),
             Some(("jobs", name)) => Name::job_queue(name).map(Self::Jobs),
-            _ => Err(invalid("must be topic:NAME, queue:NAME or jobs:NAME")),
+            Some(("exchange", name)) => Name::declared(name).map(Self::Exchange),
+            _ => Err(invalid("must be topic:NAME, queue:NAME, jobs:NAME or exchange:NAME")),
         }
     }
 }
@@ -79,6 +88,7 @@ impl fmt::Display for Endpoint {
             Self::Topic(name) => write!(f, "topic:{name}"),
             Self::Queue(name) => write!(f, "queue:{name}"),
             Self::Jobs(name) => write!(f, "jobs:{name}"),
+            Self::Exchange(name) => write!(f, "exchange:{name}"),
         }
     }
 }
@@ -92,6 +102,24 @@ impl Serialize for Endpoint {
 impl<'de> Deserialize<'de> for Endpoint {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    }
+}
+
+/// Hides the password of a URL, or a user without one, and omits the query. The URL need not be valid.
+pub(crate) fn mask_url(url: &str) -> String {
+    let start = url.find("://").filter(|at| !url[..*at].contains([':', '@'])).map_or(0, |at| at + 3);
+    let (scheme, rest) = url.split_at(start);
+    let (login, address) = rest.rsplit_once('@').map_or((None, rest), |(login, rest)| (Some(login), rest));
+    let address = address.split('?').next().unwrap_or_default();
+    let authority = address.split('/').next().unwrap_or_default();
+    match (login.map(|login| login.split_once(':')), authority.split_once(':')) {
+        (Some(Some((user, _))), _) => format!("{scheme}{user}:***@{address}"),
+        (Some(None), _) => format!("{scheme}***@{address}"),
+        // What is not a port may be a password whose host was left out.
+        (None, Some((host, port))) if !host.starts_with('[') && port.parse::<u16>().is_err() => {
+            format!("{scheme}{host}:***")
+        }
+        (None, _) => format!("{scheme}{address}"),
     }
 }
 

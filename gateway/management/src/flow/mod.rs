@@ -206,15 +206,24 @@ impl<'a> Builder<'a> {
         let (key, object) = (Key::new(FlowKind::Route, &name), Object::Route(self.vhost.clone(), name));
         self.add_object(&key, &object, route.pending);
         let rates = self.sample.rates(&object);
+        let [has_source, has_target] = route.spec.own_endpoints();
         match &route.spec.from {
+            _ if !has_source => {}
+            Endpoint::Exchange(name) => {
+                self.graph.add_rate(&Key::new(FlowKind::Exchange, name), &key, rates.published);
+            }
             Endpoint::Topic(pattern) => {
                 let source = self.topic_source(std::slice::from_ref(pattern));
                 self.add_read(&source, &key, rates.published);
             }
             queue => self.graph.add_rate(&Key::new(FlowKind::Queue, queue.name()), &key, rates.published),
         }
-        let kind =
-            if matches!(route.spec.to, Endpoint::Topic(_)) { FlowKind::Topic } else { FlowKind::Queue };
+        let kind = match route.spec.to {
+            _ if !has_target => return,
+            Endpoint::Topic(_) => FlowKind::Topic,
+            Endpoint::Exchange(_) => FlowKind::Exchange,
+            _ => FlowKind::Queue,
+        };
         self.graph.add_rate(&key, &Key::new(kind, route.spec.to.name()), rates.delivered);
     }
 

@@ -43,6 +43,15 @@ impl Admin {
         Ok(Self { api: Api::for_vhost(target)?, json, has_vhost_flag })
     }
 
+    /// Uses the `USER:PASSWORD` of a URL if the server requires credentials and none were given.
+    pub(super) fn or_login(self, login: &str) -> Self {
+        if self.api.needs_login() { Self { api: self.api.with_login(login), ..self } } else { self }
+    }
+
+    pub(super) fn in_vhost(&self, vhost: &str) -> Self {
+        Self { api: self.api.in_vhost(vhost), json: self.json, has_vhost_flag: true }
+    }
+
     pub(super) fn get(&self, path: &str) -> Result<Value, FatalError> {
         self.api.get_json(&full(path))
     }

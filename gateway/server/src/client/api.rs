@@ -3,7 +3,9 @@
 use std::io::{BufReader, ErrorKind};
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::Response;
@@ -27,6 +29,7 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 pub(super) type Sent = Result<Response<Body>, ureq::Error>;
 
 /// An HTTP client for a running broker.
+#[derive(Clone)]
 pub(crate) struct Api {
     agent: Agent,
     /// The base URL. It may contain credentials, so messages use `display_url`.
@@ -66,6 +69,23 @@ impl Api {
             .build()
             .into();
         Self { agent, display_url: mask_credentials(&url), url, authorization: None, vhost: None }
+    }
+
+    /// Logs in with the percent-encoded `USER:PASSWORD` of a URL.
+    pub(super) fn with_login(self, login: &str) -> Self {
+        let login: Vec<u8> = percent_decode_str(login).collect();
+        Self { authorization: Some(format!("Basic {}", STANDARD.encode(login))), ..self }
+    }
+
+    /// Returns whether this client has no credentials, and the server requires some.
+    pub(super) fn needs_login(&self) -> bool {
+        let is_refused =
+            || self.get("/admin/v1/whoami").call().is_ok_and(|response| response.status() == 401);
+        self.authorization.is_none() && !self.url.contains('@') && is_refused()
+    }
+
+    pub(super) fn in_vhost(&self, vhost: &str) -> Self {
+        Self { vhost: Some(vhost.to_owned()), ..self.clone() }
     }
 
     /// Returns the base URL with its credentials masked.

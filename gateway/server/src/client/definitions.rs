@@ -5,6 +5,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::VhostTarget;
@@ -60,17 +61,22 @@ fn export(target: &VhostTarget, file: Option<&Path>) -> Result<Exit, FatalError>
 /// Imports a definitions file into a running server, and prints what the server does not enforce.
 pub(crate) fn import(target: &VhostTarget, file: &Path, dry_run: bool) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
-    let report = admin.post(&with_query("definitions", &[("dry_run", flag(dry_run))]), &read_json(file)?)?;
+    let report = send(&admin, &read_json(file)?, dry_run)?;
+    admin.show(&report, |report| format_report(report, dry_run))
+}
+
+/// Imports definitions, prints the warnings and returns the server's report.
+pub(super) fn send(admin: &Admin, definitions: &impl Serialize, dry_run: bool) -> Result<Value, FatalError> {
+    let report = admin.post(&with_query("definitions", &[("dry_run", flag(dry_run))]), definitions)?;
     for warning in items(&report["warnings"]) {
         eprintln!("framegate: warning: {}", text(warning));
     }
-    admin.show(&report, |report| {
-        let count = |(kind, count): (&String, &Value)| field(&kind.replace('_', " "), &text(count));
-        let outcome = if dry_run {
-            "the definitions are valid; nothing was changed"
-        } else {
-            "imported the definitions"
-        };
-        members(&report["counts"]).map(count).chain([outcome.to_owned()]).collect()
-    })
+    Ok(report)
+}
+
+pub(super) fn format_report(report: &Value, dry_run: bool) -> Vec<String> {
+    let count = |(kind, count): (&String, &Value)| field(&kind.replace('_', " "), &text(count));
+    let outcome =
+        if dry_run { "the definitions are valid; nothing was changed" } else { "imported the definitions" };
+    members(&report["counts"]).map(count).chain([outcome.to_owned()]).collect()
 }

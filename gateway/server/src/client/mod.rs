@@ -18,6 +18,7 @@ mod permissions;
 mod policies;
 mod publish;
 mod queue;
+mod rabbitmq;
 mod routes;
 mod sessions;
 mod status;
@@ -35,6 +36,7 @@ pub(crate) use api::Api;
 pub(crate) use definitions::import as import_definitions;
 pub(crate) use output::print_line;
 pub(crate) use password::{HashPasswordArgs, hash_password};
+pub(crate) use rabbitmq::{RabbitArgs, import as import_rabbitmq};
 pub(crate) use target::{Target, VhostTarget};
 
 use crate::exit::{Exit, FatalError};

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::VhostTarget;
 use super::admin::{Admin, flag, path};
-use super::api::with_query;
+use super::api::{segment, with_query};
 use super::output::Format::{Left, Right};
 use super::output::{Columns, escape, items, table, text};
 use crate::exit::{Exit, FatalError};
@@ -35,9 +35,9 @@ enum Action {
     List,
     /// Add a durable route, create its endpoints and print its name.
     Add {
-        /// Source: topic:PATTERN, queue:NAME or jobs:NAME.
+        /// Source: topic:PATTERN, queue:NAME, jobs:NAME or exchange:NAME.
         from: Endpoint,
-        /// Target: topic:NAME, queue:NAME or jobs:NAME.
+        /// Target: topic:NAME, queue:NAME, jobs:NAME or exchange:NAME.
         to: Endpoint,
         /// Name of the route [default: FROM->TO].
         #[arg(long)]
@@ -45,6 +45,8 @@ enum Action {
         /// Forward only the messages that match this CloudEvents SQL expression.
         #[arg(long, value_name = "SQL")]
         filter: Option<String>,
+        #[command(flatten)]
+        relay: Box<RelayArgs>,
     },
     /// Delete a route; its endpoints remain.
     Delete {
@@ -56,14 +58,64 @@ enum Action {
     },
 }
 
+// The options of a route that leaves its vhost or names an exchange.
+#[derive(Debug, Args)]
+struct RelayArgs {
+    /// Remote broker of the source. The password may be in FRAMEGATE_REMOTE_PASSWORD instead.
+    #[arg(long, value_name = "URL")]
+    from_url: Option<String>,
+    /// Remote broker of the target. The password may be in FRAMEGATE_REMOTE_PASSWORD instead.
+    #[arg(long, value_name = "URL")]
+    to_url: Option<String>,
+    /// Vhost of the source [default: that of the route].
+    #[arg(long, value_name = "VHOST")]
+    from_vhost: Option<String>,
+    /// Vhost of the target [default: that of the route].
+    #[arg(long, value_name = "VHOST")]
+    to_vhost: Option<String>,
+    /// Binding key of a source exchange [default: #].
+    #[arg(long, value_name = "KEY")]
+    from_key: Option<String>,
+    /// Routing key for a target exchange [default: that of each message].
+    #[arg(long, value_name = "KEY")]
+    to_key: Option<String>,
+    /// Hold at most N unconfirmed messages [default: 1000].
+    #[arg(long, value_name = "N")]
+    prefetch: Option<u16>,
+    /// Stop once the source queue is empty.
+    #[arg(long)]
+    until_empty: bool,
+}
+
+/// Adds FRAMEGATE_REMOTE_PASSWORD to a URL that has a user but no password.
+pub(super) fn with_password(url: &str) -> String {
+    let has_only_user = |login: &str| login.split_once("://").is_some_and(|(_, user)| !user.contains(':'));
+    match (url.rsplit_once('@'), std::env::var("FRAMEGATE_REMOTE_PASSWORD")) {
+        (Some((login, address)), Ok(password)) if has_only_user(login) => {
+            format!("{login}:{}@{address}", segment(&password))
+        }
+        _ => url.to_owned(),
+    }
+}
+
 pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(&args.target)?;
     match &args.action {
         None | Some(Action::List) => admin.show(&admin.get("routes")?, format_list),
-        Some(Action::Add { from, to, name, filter }) => {
+        Some(Action::Add { from, to, name, filter, relay }) => {
             let mut spec = RouteSpec::new(from.clone(), to.clone());
             (spec.name, spec.filter) = (name.clone(), filter.clone());
-            admin.report(&admin.post("routes", &json!(spec))?, escape(&spec.name()))
+            (spec.from_vhost, spec.to_vhost) = (relay.from_vhost.clone(), relay.to_vhost.clone());
+            (spec.from_key, spec.to_key) = (relay.from_key.clone(), relay.to_key.clone());
+            (spec.prefetch, spec.until_empty) = (relay.prefetch, relay.until_empty);
+            // A serialized route has no passwords, so the URLs are added afterwards.
+            let mut body = json!(spec);
+            for (key, url) in [("from_url", &relay.from_url), ("to_url", &relay.to_url)] {
+                if let Some(url) = url {
+                    body[key] = with_password(url).into();
+                }
+            }
+            admin.report(&admin.post("routes", &body)?, escape(&spec.name()))
         }
         Some(Action::Delete { name, force }) => {
             let response = admin.delete(&with_query(&path(&["routes", name]), &[("force", flag(*force))]))?;
@@ -74,8 +126,17 @@ pub(super) fn routes(args: &RoutesArgs) -> Result<Exit, FatalError> {
 
 /// Formats the table, followed by the errors of blocked routes.
 fn format_list(response: &Value) -> Vec<String> {
-    let routes = items(&response["routes"]);
+    let mut routes = items(&response["routes"]).to_vec();
+    for route in &mut routes {
+        for end in ["from", "to"] {
+            let place = |key| route[format!("{end}_{key}")].as_str();
+            let vhost = place("vhost").map(|vhost| format!("in {vhost}"));
+            if let Some(place) = place("url").map(|url| format!("at {url}")).or(vhost) {
+                route[end] = format!("{} {place}", route[end].as_str().unwrap_or_default()).into();
+            }
+        }
+    }
     let error =
         |route: &Value| Some(format!("{}: {}", text(&route["name"]), escape(route["error"].as_str()?)));
-    table(routes, COLUMNS).into_iter().chain(routes.iter().filter_map(error)).collect()
+    table(&routes, COLUMNS).into_iter().chain(routes.iter().filter_map(error)).collect()
 }

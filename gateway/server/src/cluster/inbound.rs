@@ -22,7 +22,7 @@ use crate::link::{
 };
 use crate::listeners::{AcceptedStream, CLUSTER};
 use crate::management::{CALL_TIMEOUT, serve_call};
-use crate::node::{LocalShard, Node, Service};
+use crate::node::{LocalShard, Node, Service, relays};
 use crate::shutdown::until_signalled;
 
 /// Serves a link until it closes.
@@ -74,6 +74,10 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             let request = timeout(CALL_TIMEOUT, call::read_message(&mut stream)).await??;
             let outcome = serve_call(&shard, &service, request).await;
             return Ok(timeout(CALL_TIMEOUT, call::reply(&mut stream, outcome)).await??);
+        }
+        Purpose::Route => {
+            relays::serve(node, &shard, Box::new(stream)).await;
+            return Ok(());
         }
         Purpose::Handover { successor } => {
             let answer = shard.standbys().nominate(node, &successor).await;

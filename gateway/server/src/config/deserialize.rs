@@ -50,7 +50,7 @@ fn describe(key: &str, value: &Value, detail: String, origins: &Origins) -> Conf
         };
         return origins.error(key, secrets::MASK, detail);
     }
-    let text = if value.is_array() {
+    let text = if value.is_array() || value.is_str() {
         let masked = secrets::masked(name, &serde_json::to_value(value).unwrap_or_default());
         Value::try_from(masked).unwrap_or_else(|_| secrets::MASK.into()).to_string()
     } else {

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use framegate_broker::routes::RemoteUrl;
 use serde_json::Value;
 
 use super::error::ConfigError;
@@ -63,12 +64,18 @@ pub(super) fn is_secret(key: &str) -> bool {
         || SECRET_OPTIONS.iter().any(|ending| key.ends_with(ending))
 }
 
+/// Whether `text` looks like a URL with credentials.
+fn has_login(text: &str) -> bool {
+    text.contains("://") && text.contains('@')
+}
+
 /// A copy of `value`, which is stored under `key`, with every secret masked.
 pub(crate) fn masked(key: &str, value: &Value) -> Value {
     match value {
         Value::Object(table) => table.iter().map(|(key, value)| (key.clone(), masked(key, value))).collect(),
         Value::Array(items) => items.iter().map(|item| masked(key, item)).collect(),
         _ if is_secret(key) => MASK.into(),
+        Value::String(text) if has_login(text) => RemoteUrl::new(text.as_str()).to_string().into(),
         other => other.clone(),
     }
 }

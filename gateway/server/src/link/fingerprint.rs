@@ -76,6 +76,9 @@ impl Fingerprint {
         let for_clients = || planned.iter().filter(|listener| listener.name != CLUSTER);
         let placement = config.placement.iter().filter(|(_, shard)| **shard != 0);
         let routes = config.routes.iter().map(|route| {
+            if route.is_relay() {
+                return json!(route);
+            }
             json!([route.name(), route.vhost.as_deref().unwrap_or("/"), route.from, route.to, route.filter])
         });
         let engines = config.engines.iter().map(|(name, engine)| describe_engine(config, name, engine));

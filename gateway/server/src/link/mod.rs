@@ -68,6 +68,8 @@ pub(crate) enum Purpose {
     FailedLogin(FailedLogin),
     /// One request to a management service and its outcome; see [`call`].
     Call { service: String },
+    /// The bytes of a route's connection to a vhost of the shard.
+    Route,
 }
 
 /// The connection details of a forwarded client.
@@ -205,7 +207,7 @@ impl Links {
             return Err(LinkError::Refused("its cluster listener is off".to_owned()));
         };
         let permit = match purpose {
-            Purpose::Client(_) => Arc::clone(&self.permits).acquire_owned().await.ok(),
+            Purpose::Client(_) | Purpose::Route => Arc::clone(&self.permits).acquire_owned().await.ok(),
             Purpose::Call { .. } => Arc::clone(&self.call_permits).acquire_owned().await.ok(),
             _ => None,
         };

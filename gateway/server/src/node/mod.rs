@@ -4,6 +4,7 @@ mod doorbell;
 mod exclusive;
 mod freshness;
 pub(crate) mod identity;
+pub(crate) mod relays;
 mod shard;
 mod table;
 mod upstream;

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::ShardIdentity;
-use super::{Node, collect_adaptors, doorbell};
+use super::{Node, collect_adaptors, doorbell, relays};
 use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
@@ -43,6 +43,8 @@ pub(crate) struct LocalShard {
     identity: Arc<ShardIdentity>,
     /// The service of each listener, by listener name.
     services: BTreeMap<&'static str, Service>,
+    /// What the sessions of routes share.
+    context: HttpContext,
     standbys: Standbys,
     /// Becomes `true` when the shard stops accepting work.
     draining: watch::Sender<bool>,
@@ -79,6 +81,7 @@ impl LocalShard {
         broker.announce(node.addresses.clone());
         let converter = Arc::new(adaptors.converter().clone());
         let routes = start_routes(node, index, &broker, &state, converter, draining.subscribe()).await?;
+        routes.set_dialer(relays::dialer(node));
         let identity = ShardIdentity::start(node, index, &broker, routes, &state).await?;
         Arc::clone(&identity).follow(stopped.subscribe());
         // Start the bridges after the routes, whose bindings must exist before the first record is read.
@@ -121,6 +124,7 @@ impl LocalShard {
             management,
             identity,
             services,
+            context,
             standbys,
             draining,
             stopped,
@@ -154,6 +158,10 @@ impl LocalShard {
 
     pub(crate) fn service(&self, listener: &str) -> Option<&Service> {
         self.services.get(listener)
+    }
+
+    pub(super) fn context(&self) -> &HttpContext {
+        &self.context
     }
 
     pub(crate) fn standbys(&self) -> &Standbys {

@@ -130,7 +130,6 @@ fn import_into_one_vhost_reports_what_it_does_not_enforce() {
         report["warnings"],
         json!([
             "users: skipped, because the import is limited to one vhost",
-            "parameter 's' in vhost 'billing': skipped, because shovel is not supported",
             "policy 'ha' in vhost 'billing': the key ha-mode is not enforced",
             "queue 'kept' in vhost 'billing': kept as it is, because it exists with other settings",
             "queue 'lazy' in vhost 'billing': the argument x-queue-mode is not enforced \
@@ -138,6 +137,7 @@ fn import_into_one_vhost_reports_what_it_does_not_enforce() {
             "queue 'amq.gen-1' in vhost 'billing': skipped, because the name is reserved",
             "binding of 'lazy' to 'amq.rabbitmq.event' in vhost 'billing': skipped, because exchange \
              'amq.rabbitmq.event' does not exist",
+            "shovel 's' in vhost 'billing': skipped: it has neither src-queue nor src-exchange",
         ])
     );
     let export = server.get("definitions/billing");

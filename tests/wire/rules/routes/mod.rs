@@ -3,6 +3,7 @@
 mod dedup;
 mod jobs;
 mod messages;
+mod relays;
 
 use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};

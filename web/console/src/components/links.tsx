@@ -20,7 +20,7 @@ export function ExchangeLink({ name }: { name: string }): JSX.Element {
 export function EndpointLink({ endpoint }: { endpoint: string }): JSX.Element {
   const [, kind, name = ""] = /^(\w+):(.*)$/s.exec(endpoint) ?? [];
   if (kind === "topic" && /[*#]/.test(name)) return <>{endpoint}</>;
-  const section = kind === "topic" ? "topics" : kind === "jobs" ? "jobs" : "queues";
+  const section = kind === "jobs" ? "jobs" : `${kind}s`;
   return <Link to={[section, name]} label={endpoint} />;
 }
 

@@ -4,11 +4,19 @@ import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Route } from "../api/types";
 import { type Action, ActionButton, Actions } from "../components/action";
+import type { Field } from "../components/form";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
 import { EndpointLink, Link } from "../components/links";
 import { type Column, List, numeric } from "../components/table";
 import { count } from "../lib/format";
 import { href, navigate } from "../lib/router";
+
+/** Shows one end of a route. Only an endpoint in the route's own vhost has a page here. */
+function End({ route, end }: { route: Route; end: "from" | "to" }): JSX.Element {
+  const [url, vhost] = [route[`${end}_url`], route[`${end}_vhost`]];
+  const place = url ? `at ${url}` : vhost && `in ${vhost}`;
+  return place ? <>{`${route[end]} ${place}`}</> : <EndpointLink endpoint={route[end]} />;
+}
 
 const COLUMNS: Column<Route>[] = [
   { title: "Name", kind: "name", sort: "name", cell: ({ name }) => <Link to={["routes", name]} /> },
@@ -17,14 +25,14 @@ const COLUMNS: Column<Route>[] = [
     kind: "text",
     sort: "from",
     secondary: true,
-    cell: ({ from }) => <EndpointLink endpoint={from} />,
+    cell: (route) => <End route={route} end="from" />,
   },
   {
     title: "To",
     kind: "text",
     sort: "to",
     secondary: true,
-    cell: ({ to }) => <EndpointLink endpoint={to} />,
+    cell: (route) => <End route={route} end="to" />,
   },
   { title: "State", sort: "state", cell: ({ state }) => <Status state={state} /> },
   numeric("Forwarded", "forwarded"),
@@ -35,7 +43,32 @@ const KINDS: [string, string][] = [
   ["topic", "Topic"],
   ["queue", "Queue"],
   ["jobs", "Job queue"],
+  ["exchange", "Exchange"],
 ];
+
+const PLACES: [string, string][] = [
+  ["here", "This vhost"],
+  ["vhost", "Another vhost"],
+  ["url", "Another broker"],
+];
+
+/** The fields that say where one end is. A URL is typed like a password, because it contains one. */
+function placeFields(end: "from" | "to", side: string): Field[] {
+  return [
+    { name: `${end}_place`, label: `${side} location`, options: PLACES },
+    { name: `${end}_vhost`, label: `${side} vhost`, required: true, when: [`${end}_place`, "vhost"] },
+    {
+      name: `${end}_url`,
+      label: `${side} URL`,
+      type: "password",
+      required: true,
+      autocomplete: "off",
+      hint: "amqps://USER:PASSWORD@HOST/VHOST",
+      when: [`${end}_place`, "url"],
+    },
+    { name: `${end}_key`, label: `${side} key`, when: [`${end}_kind`, "exchange"] },
+  ];
+}
 
 const adding: Action = {
   label: "New route",
@@ -46,8 +79,10 @@ const adding: Action = {
   fields: [
     { name: "from_kind", label: "Source type", options: KINDS, half: true },
     { name: "from", label: "Source", required: true, placeholder: "orders.#", half: true },
+    ...placeFields("from", "Source"),
     { name: "to_kind", label: "Target type", options: KINDS, initial: "queue", half: true },
     { name: "to", label: "Target", required: true, half: true },
+    ...placeFields("to", "Target"),
     {
       name: "filter",
       label: "Filter",
@@ -55,10 +90,14 @@ const adding: Action = {
       hint: "Optional CloudEvents SQL.",
     },
     { name: "name", label: "Name", hint: "The default is SOURCE->TARGET." },
+    { name: "until_empty", label: "Stop when the source queue is empty", type: "checkbox" },
   ],
   async run(values) {
     const endpoint = (end: string) => `${values.text(`${end}_kind`)}:${values.text(end)}`;
+    const places = ["from_vhost", "from_url", "from_key", "to_vhost", "to_url", "to_key"];
     const body = {
+      ...Object.fromEntries(places.map((key) => [key, values.optional(key)])),
+      until_empty: values.flag("until_empty") || undefined,
       from: endpoint("from"),
       to: endpoint("to"),
       filter: values.optional("filter"),
@@ -79,7 +118,7 @@ export function RoutesPage(): JSX.Element {
         defaultSort="name"
         columns={COLUMNS}
         rowKey={({ name }) => name}
-        emptyHint="A route forwards messages between topics, queues and job queues."
+        emptyHint="A route forwards messages between topics, queues and exchanges, also of other brokers."
       />
     </Page>
   );
@@ -126,8 +165,12 @@ export function RoutePage({ name }: { name: string }): JSX.Element {
           <Card title="Settings">
             <Facts
               items={[
-                ["From", <EndpointLink endpoint={route.from} />],
-                ["To", <EndpointLink endpoint={route.to} />],
+                ["From", <End route={route} end="from" />],
+                ["Binding key", route.from_key],
+                ["To", <End route={route} end="to" />],
+                ["Routing key", route.to_key],
+                ["Prefetch", route.prefetch],
+                ["Stops", route.until_empty ? "When the source is empty" : null],
                 ["Filter", route.filter && <code>{route.filter}</code>],
                 ["Defined in", route.origin === "config" ? "The configuration file" : "The admin API"],
               ]}

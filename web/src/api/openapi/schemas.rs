@@ -154,6 +154,18 @@ fn foreign() -> Vec<(&'static str, Value)> {
         (or_null(text()), "filter error"),
         (count(), "forwarded skipped pending"),
     ];
+    let mut route = record(&route);
+    let mut new_route = closed(&["from", "to"], properties(&[(text(), "name vhost from to filter")]).into());
+    // These members are omitted unless they are set.
+    let relay = [
+        (text(), "from_url to_url from_vhost to_vhost from_key to_key"),
+        (json!({"type": "integer", "minimum": 1, "maximum": u16::MAX}), "prefetch"),
+        (boolean(), "until_empty"),
+    ];
+    for (name, schema) in properties(&relay) {
+        route["properties"][&name] = schema.clone();
+        new_route["properties"][&name] = schema;
+    }
     let webhook = [
         (text(), "protocol id url state"),
         (or_null(text()), "owner source group error"),
@@ -164,8 +176,8 @@ fn foreign() -> Vec<(&'static str, Value)> {
     vec![
         ("Problem", problem),
         ("Handover", record(&[(count(), "shard epoch"), (text(), "owner")])),
-        ("Route", record(&route)),
-        ("NewRoute", closed(&["from", "to"], properties(&[(text(), "name vhost from to filter")]).into())),
+        ("Route", route),
+        ("NewRoute", new_route),
         ("NewPolicy", closed(&["pattern", "definition"], properties(&policy).into())),
         ("Webhook", record(&webhook)),
         ("Agent", record(&[(text(), "name way owner changed"), (boolean(), "live"), (count(), "open")])),

@@ -87,6 +87,8 @@ pub(super) struct VhostEntries {
     pub(super) exchanges: Vec<Value>,
     pub(super) queues: Vec<Value>,
     pub(super) bindings: Vec<Value>,
+    #[serde(default)]
+    pub(super) shovels: Vec<Value>,
 }
 
 /// A parsed definitions file.
@@ -286,11 +288,12 @@ impl<'a> Document<'a> {
                 entries.operator_policies.push(policy.into());
                 self.count("operator_policies");
             }
+            super::shovels::COMPONENT => entries.shovels.push(entry.0.clone()),
             VHOST_LIMITS => {
                 self.read_vhost_limits(&vhost, entry.object("value")?)?;
                 self.count("limits");
             }
-            // The value is not quoted, because those of shovels and upstreams contain passwords.
+            // The value is not quoted, because those of federation upstreams contain passwords.
             _ => self.warn(format_args!(
                 "parameter '{name:.255}' in vhost '{vhost}': skipped, because {component:.80} is not \
                  supported"

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::document::{Document, Findings, VhostEntries};
+use super::shovels;
 use super::topology::Plan;
 use crate::management::request::identity;
 
@@ -113,6 +114,7 @@ impl ShardCall for ImportShard {
         for (name, entries) in &self.vhosts {
             let plan = Plan::new(&shard, Name::new(name)?, entries, &mut findings).await?;
             if !self.apply {
+                shovels::import(&shard, &Name::new(name)?, &entries.shovels, false, &mut findings).await?;
                 continue;
             }
             // The vhost has changed since the check.
@@ -120,6 +122,7 @@ impl ShardCall for ImportShard {
                 return Err(Error::conflict(findings.errors.into_lines(ERRORS_MAX).join("\n")));
             }
             plan.apply(&shard).await?;
+            shovels::import(&shard, &Name::new(name)?, &entries.shovels, true, &mut findings).await?;
         }
         Ok(findings)
     }

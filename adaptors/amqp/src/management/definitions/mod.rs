@@ -8,6 +8,7 @@ mod document;
 mod export;
 mod files;
 mod import;
+mod shovels;
 mod topology;
 
 use axum::http::StatusCode;

@@ -76,6 +76,8 @@ fn find_or_create(
     let name = endpoint.name();
     let queue = match (endpoint, shard.topology.current().queue(vhost, name)) {
         (Endpoint::Topic(_), _) => return topic::find_or_create(shard, vhost, name).map(|_| None),
+        // A relay never asks the shard to create or fill an exchange.
+        (Endpoint::Exchange(_), _) => Err(BrokerError::Reserved { kind: Kind::Exchange, name: name.clone() }),
         (_, None) if name.starts_with(define::RESERVED_PREFIX) => {
             Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() })
         }

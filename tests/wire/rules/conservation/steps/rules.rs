@@ -1,9 +1,11 @@
 //! Routes, bindings, policies, expiry and dead-lettering.
 
+use harness::wait_until;
 use rand::Rng as _;
 use serde_json::{Value, json};
 
 use crate::rules::conservation::ledger::{Kind, Limit, Link, Place, Via};
+use crate::rules::conservation::server::ROOT;
 use crate::rules::conservation::world::{DEAD_LETTERS, World, pool};
 
 /// The number of routes and bindings from which a step deletes one instead of adding one.
@@ -110,6 +112,32 @@ pub(super) fn route_from_ttl_queue(world: &mut World) {
     world.publish(&from);
     world.retire(&to);
     world.retire(&from);
+}
+
+/// Relays take the messages of any protocol to the server's own listener, as to a remote broker, and back.
+pub(super) fn relay(world: &mut World) {
+    let [from, via, to] = ["near", "far", "back"].map(|prefix| world.unused(Kind::Queue, prefix));
+    for queue in [&from, &via, &to] {
+        world.declare(queue, json!({}));
+    }
+    for _ in 0..4 {
+        world.publish(&from);
+    }
+    let url = format!("amqp://{ROOT}:{ROOT}@{}", world.server.gateway().address("amqp"));
+    for (source, target, remote) in [(&from, &via, "to_url"), (&via, &to, "from_url")] {
+        let [from, to] = [source, target].map(|queue| format!("queue:{}", queue.name));
+        let route = json!({"name": "relay", "from": from, "to": to, remote: url, "until_empty": true});
+        world.server.admin("POST /routes", route);
+        wait_until("the relay to finish", || {
+            (world.server.admin("GET /routes/relay", Value::Null)["state"] == "finished").then_some(())
+        });
+        world.server.admin("DELETE /routes/relay", Value::Null);
+        world.ledger.transfer(source, target, 4);
+        world.audit(target);
+    }
+    for queue in [&from, &via, &to] {
+        world.retire(queue);
+    }
 }
 
 /// A dead letter that an operator has moved may return to the queue in which it died.

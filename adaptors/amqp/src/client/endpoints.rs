@@ -1,0 +1,101 @@
+//! Opens the source and the target of a route, and declares the queues that they lack.
+
+use framegate_broker::Name;
+use framegate_broker::routes::relay::{Dialer, Relay, Source};
+
+use super::connection::{Closed, Connection};
+use crate::codec::{Method, Short, Table};
+
+const ACCESS_REFUSED: u16 = 403;
+const NOT_FOUND: u16 = 404;
+
+pub(super) fn declare(queue: &Name, passive: bool) -> Method<'_> {
+    Method::QueueDeclare {
+        reserved_1: 0,
+        queue: Short::text(queue),
+        passive,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        nowait: false,
+        arguments: Table::default(),
+    }
+}
+
+/// Declares a durable queue unless it exists, with whatever arguments. Returns `false` if the user may not
+/// inspect it, which need not prevent its use.
+async fn ensure_queue(connection: &mut Connection, queue: &Name) -> Result<bool, Closed> {
+    match connection.call(declare(queue, true)).await {
+        Err(Closed { code: ACCESS_REFUSED, .. }) => connection.open_channel().await.map(|()| false),
+        Err(Closed { code: NOT_FOUND, .. }) => {
+            connection.open_channel().await?;
+            connection.call(declare(queue, false)).await.map(|()| true)
+        }
+        result => result.map(|()| true),
+    }
+}
+
+/// Starts consuming. Also returns whether the queue may be inspected.
+pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Closed> {
+    let Source { location, queue: name, binding } = &relay.source;
+    let mut connection = Connection::open(location, &relay.dialer, &relay.name).await?;
+    let may_inspect = if relay.until_empty {
+        // A misspelt queue must not pass for an empty one.
+        connection.call(declare(name, true)).await.map(|()| true)?
+    } else {
+        ensure_queue(&mut connection, name).await?
+    };
+    let (queue, arguments) = (Short::text(name), Table::default());
+    if let Some((exchange, key)) = binding {
+        let (exchange, routing_key) = (Short::text(exchange), Short::text(key));
+        let bind =
+            Method::QueueBind { reserved_1: 0, queue, exchange, routing_key, nowait: false, arguments };
+        connection.call(bind).await?;
+    }
+    connection
+        .call(Method::BasicQos { prefetch_size: 0, prefetch_count: relay.prefetch, global: false })
+        .await?;
+    let consume = Method::BasicConsume {
+        reserved_1: 0,
+        queue,
+        consumer_tag: Short::text("route"),
+        no_local: false,
+        no_ack: false,
+        exclusive: false,
+        nowait: false,
+        arguments,
+    };
+    connection.call(consume).await?;
+    Ok((connection, may_inspect))
+}
+
+/// Opens a channel with publisher confirms.
+pub(super) async fn open_target(relay: &Relay) -> Result<Connection, Closed> {
+    let target = &relay.target;
+    let mut connection = Connection::open(&target.location, &relay.dialer, &relay.name).await?;
+    if let Some(queue) = target.key.as_ref().filter(|_| target.exchange.is_empty()) {
+        ensure_queue(&mut connection, queue).await?;
+    }
+    connection.call(Method::ConfirmSelect { nowait: false }).await?;
+    Ok(connection)
+}
+
+/// Unbinds the queue of a deleted route, and deletes it if it is empty or `force` is set.
+pub(super) async fn release(source: Source, dialer: Dialer, force: bool) -> Result<(), String> {
+    let release = async {
+        let mut connection = Connection::open(&source.location, &dialer, "cleanup").await?;
+        let (queue, arguments) = (Short::text(&source.queue), Table::default());
+        if let Some((exchange, key)) = &source.binding {
+            let (exchange, routing_key) = (Short::text(exchange), Short::text(key));
+            connection
+                .call(Method::QueueUnbind { reserved_1: 0, queue, exchange, routing_key, arguments })
+                .await?;
+        }
+        let delete =
+            Method::QueueDelete { reserved_1: 0, queue, if_unused: false, if_empty: !force, nowait: false };
+        connection.call(delete).await?;
+        connection.close().await;
+        Ok(())
+    };
+    release.await.map_err(|closed: Closed| closed.reason)
+}

@@ -1,0 +1,26 @@
+//! The AMQP client with which routes reach exchanges, other vhosts and other brokers.
+//!
+//! `url` and `tls` open a stream, `connection` speaks the protocol on it, and `endpoints` prepares a source
+//! or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
+
+mod connection;
+mod endpoints;
+mod pump;
+mod tls;
+mod url;
+mod window;
+
+use framegate_broker::routes::relay::RelayPlugin;
+
+pub(crate) use self::url::local_vhost;
+use crate::headers::ADAPTOR;
+
+framegate_adaptor_api::submit_bundled! {
+    RelayPlugin {
+        protocol: ADAPTOR,
+        schemes: [("amqp", "amqp"), ("amqps", "amqp/ssl")],
+        check: |url| url::Address::parse(url.expose()).map(drop),
+        run: |relay| Box::pin(pump::run(relay)),
+        release: |source, dialer, force| Box::pin(endpoints::release(source, dialer, force)),
+    }
+}

@@ -1,0 +1,397 @@
+//! Moves the messages of one route from its source to its target, and reconnects either when it fails.
+//!
+//! Properties and bodies are copied without being converted. Deliveries, publishes, confirms and
+//! acknowledgements overlap, up to the route's prefetch.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use framegate_broker::routes::relay::{Relay, Task};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+
+use super::connection::{Closed, Connection, Input};
+use super::endpoints::{declare, open_source, open_target};
+use super::window::{Message, Window};
+use crate::codec::{Method, Properties, Short, Table, TableWriter, Value, properties_bytes_max};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the length of the source is read, unless the route waits for it to be empty.
+const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a source with other consumers must be empty. One of them may be a lost connection of this route,
+/// whose messages return when the broker misses its heartbeats.
+const SHARED_SOURCE_WAIT: Duration = Duration::from_secs(35);
+/// Publishing pauses while this much output is unwritten.
+const OUTPUT_BYTES_MAX: usize = 256 * 1024;
+/// The largest body that is read, which is the most that RabbitMQ can be configured to accept.
+const BODY_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
+/// The connection to the source or the target.
+#[derive(Default)]
+struct End {
+    connection: Option<Connection>,
+    connecting: Option<Task<Result<(Connection, bool), Closed>>>,
+    retry_delay: Duration,
+    /// Why this end does not work.
+    error: Option<String>,
+}
+
+impl End {
+    fn connect(&mut self, open: impl FnOnce() -> Task<Result<(Connection, bool), Closed>>) {
+        if self.connection.is_none() && self.connecting.is_none() {
+            let (delay, open) = (self.retry_delay, open());
+            self.retry_delay = (delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+            self.connecting = Some(Box::pin(async move {
+                sleep(delay).await;
+                let timed_out = |_| Err("the broker did not answer in time".to_owned().into());
+                timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(timed_out)
+            }));
+        }
+    }
+
+    /// Makes progress with connecting or with I/O. A new connection comes with the flag of its opener.
+    fn poll(&mut self, cx: &mut Context<'_>, reads: bool) -> Poll<Result<Option<bool>, Closed>> {
+        if let Some(connection) = &mut self.connection {
+            return connection.poll_io(cx, reads).map_ok(|()| None);
+        }
+        let Some(connecting) = &mut self.connecting else { return Poll::Pending };
+        let result = ready!(connecting.as_mut().poll(cx));
+        self.connecting = None;
+        let (connection, flag) = result?;
+        self.connection = Some(connection);
+        Poll::Ready(Ok(Some(flag)))
+    }
+
+    fn fail(&mut self, reason: String) {
+        self.error = Some(reason);
+        if let Some(connection) = self.connection.take() {
+            connection.abandon();
+        }
+    }
+}
+
+/// What is known about the source's queue, on one connection.
+#[derive(Default)]
+struct SourceState {
+    /// The delivery that is being read, and the size of its body once its header has arrived.
+    partial: Option<(Message, Option<u64>)>,
+    may_inspect: bool,
+    is_inspecting: bool,
+    inspected: Option<Instant>,
+    ready: u64,
+    /// When the queue was first found empty, if nothing has been delivered since.
+    empty_since: Option<Instant>,
+    is_drained: bool,
+    /// Whether the next message is too large to be read.
+    is_stalled: bool,
+}
+
+struct Pump {
+    relay: Relay,
+    source: End,
+    target: End,
+    queue: SourceState,
+    window: Window,
+    /// The returns whose confirms are still to come.
+    returned: u64,
+    /// The messages that were forwarded and skipped since the last report.
+    counts: (u64, u64),
+    next_warning: Instant,
+}
+
+/// Runs until the route is stopped, or returns `true` at an empty source.
+pub(super) async fn run(relay: Relay) -> bool {
+    let mut ticks = interval(Duration::from_millis(if relay.until_empty { 100 } else { 250 }));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut stopping = relay.stopping.clone();
+    let mut stopped: Task<()> = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
+    let mut is_stopping = false;
+    let mut pump = Pump {
+        relay,
+        source: End::default(),
+        target: End::default(),
+        queue: SourceState::default(),
+        window: Window::default(),
+        returned: 0,
+        counts: (0, 0),
+        next_warning: Instant::now(),
+    };
+    while !(pump.queue.is_drained || (is_stopping && !pump.window.awaits_confirms())) {
+        if !is_stopping {
+            pump.connect();
+            pump.publish();
+        }
+        poll_fn(|cx| {
+            let mut has_progressed = pump.poll_target(cx) | pump.poll_source(cx);
+            if ticks.poll_tick(cx).is_ready() {
+                pump.tick();
+                has_progressed = true;
+            }
+            if !is_stopping && stopped.as_mut().poll(cx).is_ready() {
+                (is_stopping, has_progressed) = (true, true);
+            }
+            if has_progressed { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        pump.report();
+    }
+    for connection in [pump.source.connection, pump.target.connection].into_iter().flatten() {
+        let _ = timeout(CLOSE_TIMEOUT, Box::pin(connection.close())).await;
+    }
+    pump.queue.is_drained
+}
+
+impl Pump {
+    fn connect(&mut self) {
+        let relay = &self.relay;
+        self.target.connect(|| {
+            let relay = relay.clone();
+            Box::pin(async move { Ok((open_target(&relay).await?, false)) })
+        });
+        // Messages stay untouched in the source while there is nowhere to send them. A bound queue must exist
+        // from the start, to collect them.
+        if self.target.connection.is_some() || relay.source.binding.is_some() {
+            self.source.connect(|| {
+                let relay = relay.clone();
+                Box::pin(async move { open_source(&relay).await })
+            });
+        }
+    }
+
+    fn poll_source(&mut self, cx: &mut Context<'_>) -> bool {
+        let reads = !self.window.is_full() && !self.queue.is_stalled;
+        let Poll::Ready(result) = self.source.poll(cx, reads) else { return false };
+        if let Ok(Some(may_inspect)) = result {
+            (self.queue.may_inspect, self.source.error) = (may_inspect, None);
+        }
+        if let Err(closed) = result.and_then(|_| self.read_source()) {
+            self.lose_source(closed);
+        }
+        true
+    }
+
+    fn lose_source(&mut self, closed: Closed) {
+        self.source.fail(closed.reason);
+        self.queue =
+            SourceState { ready: self.queue.ready + self.window.len() as u64, ..SourceState::default() };
+        self.window.lose_source();
+    }
+
+    fn read_source(&mut self) -> Result<(), Closed> {
+        let (Some(connection), queue) = (&mut self.source.connection, &mut self.queue) else { return Ok(()) };
+        while !queue.is_stalled
+            && let Some(input) = connection.next()?
+        {
+            match (input, &mut queue.partial) {
+                (Input::Method(Method::BasicDeliver { delivery_tag: tag, routing_key, .. }), None) => {
+                    let key =
+                        if self.relay.target.key.is_some() { Vec::new() } else { routing_key.0.to_vec() };
+                    queue.partial = Some((Message { tag, key, ..Message::default() }, None));
+                    (queue.ready, queue.empty_since) = (queue.ready.saturating_sub(1), None);
+                }
+                (Input::Header(header), Some(_)) if header.body_bytes > BODY_BYTES_MAX => {
+                    let bytes = header.body_bytes;
+                    self.source.error = Some(format!("a message has {bytes} bytes, above {BODY_BYTES_MAX}"));
+                    queue.is_stalled = true;
+                }
+                (Input::Header(header), Some((message, size @ None))) => {
+                    (message.properties, *size) = (header.properties.to_vec(), Some(header.body_bytes));
+                }
+                (Input::Body(bytes), Some((message, Some(size))))
+                    if (message.body.len() + bytes.len()) as u64 <= *size =>
+                {
+                    message.body.extend_from_slice(bytes);
+                }
+                (Input::Method(Method::QueueDeclareOk { message_count, consumer_count, .. }), None) => {
+                    (queue.is_inspecting, queue.ready) = (false, message_count.into());
+                    // A quorum queue without a leader reports no messages, but then no consumers either. A
+                    // second reading rules out deliveries that were on their way during the first.
+                    if message_count > 0 || consumer_count == 0 || !self.window.is_empty() {
+                        queue.empty_since = None;
+                    } else if let Some(since) = queue.empty_since {
+                        let is_certain = consumer_count == 1 || since.elapsed() >= SHARED_SOURCE_WAIT;
+                        queue.is_drained = self.relay.until_empty && is_certain;
+                    } else {
+                        queue.empty_since = Some(Instant::now());
+                    }
+                }
+                (Input::Method(Method::BasicCancel { .. }), _) => {
+                    return Err("the broker cancelled the consumer".to_owned().into());
+                }
+                _ => return Err("the broker sent an unexpected frame".to_owned().into()),
+            }
+            let is_complete =
+                |(message, size): &mut (Message, Option<u64>)| *size == Some(message.body.len() as u64);
+            if let Some((message, _)) = queue.partial.take_if(is_complete) {
+                self.window.push(message);
+            }
+        }
+        queue.is_drained &= queue.empty_since.is_some();
+        Ok(())
+    }
+
+    fn publish(&mut self) {
+        let (Some(connection), target) = (&mut self.target.connection, &self.relay.target) else { return };
+        while connection.unsent_bytes() < OUTPUT_BYTES_MAX
+            && let Some(message) = self.window.send()
+        {
+            let adapted = connection.user.as_deref().and_then(|user| adapt(&message.properties, user));
+            let properties = adapted.as_deref().unwrap_or(&message.properties);
+            if properties.len() > properties_bytes_max(connection.frame_max) {
+                let reason = format!("{} bytes of properties do not fit a frame", properties.len());
+                return self.lose_target(reason.into());
+            }
+            connection.send(&Method::BasicPublish {
+                reserved_1: 0,
+                exchange: Short::text(&target.exchange),
+                routing_key: target.key.as_deref().map_or(Short(&message.key), Short::text),
+                mandatory: true,
+                immediate: false,
+            });
+            connection.send_content(properties, &message.body);
+        }
+    }
+
+    fn poll_target(&mut self, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(result) = self.target.poll(cx, true) else { return false };
+        if let Err(closed) = result.and_then(|_| self.read_target()) {
+            self.lose_target(closed);
+        }
+        if let (Some(delivery_tag), Some(source)) =
+            (self.window.take_confirmed(), &mut self.source.connection)
+        {
+            source.send(&Method::BasicAck { delivery_tag, multiple: true });
+            self.source.retry_delay = Duration::ZERO;
+        }
+        true
+    }
+
+    fn lose_target(&mut self, closed: Closed) {
+        self.target.fail(closed.reason);
+        self.window.lose_target();
+        self.returned = 0;
+    }
+
+    fn read_target(&mut self) -> Result<(), Closed> {
+        let Some(connection) = &mut self.target.connection else { return Ok(()) };
+        while let Some(input) = connection.next()? {
+            match input {
+                Input::Method(Method::BasicAck { delivery_tag, multiple }) => {
+                    let confirmed = self.window.answer(delivery_tag, multiple, true);
+                    let skipped = confirmed.min(self.returned);
+                    self.returned -= skipped;
+                    self.counts = (self.counts.0 + confirmed - skipped, self.counts.1 + skipped);
+                    self.target.retry_delay = Duration::ZERO;
+                    self.target.error = None;
+                }
+                Input::Method(Method::BasicNack { delivery_tag, multiple, .. }) => {
+                    self.window.answer(delivery_tag, multiple, false);
+                    self.target.error =
+                        Some("the broker refused a message; its queue may be full".to_owned());
+                }
+                // The confirm that follows must not count. The next connection declares the queue again.
+                Input::Method(Method::BasicReturn { .. }) if self.relay.target.exchange.is_empty() => {
+                    return Err("the queue does not exist".to_owned().into());
+                }
+                Input::Method(Method::BasicReturn { .. }) => self.returned += 1,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self) {
+        self.window.resume();
+        // If messages are waiting, the error stays until one is confirmed.
+        if self.target.connection.is_some() && self.window.is_empty() {
+            self.target.error = None;
+        }
+        if let Some(Err(closed)) = self.target.connection.as_mut().map(Connection::keep_alive) {
+            self.lose_target(closed);
+        }
+        if let Some(Err(closed)) = self.source.connection.as_mut().map(Connection::keep_alive) {
+            self.lose_source(closed);
+        }
+        let queue = &mut self.queue;
+        let is_due = (self.relay.until_empty && self.window.is_empty())
+            || queue.inspected.is_none_or(|at| at.elapsed() >= INSPECT_INTERVAL);
+        if let Some(connection) = &mut self.source.connection
+            && is_due
+            && queue.may_inspect
+            && !queue.is_inspecting
+        {
+            (queue.is_inspecting, queue.inspected) = (true, Some(Instant::now()));
+            connection.send(&declare(&self.relay.source.queue, true));
+        }
+    }
+
+    /// Publishes the counters and the current error, and logs a warning at most once a minute.
+    fn report(&mut self) {
+        let blocked = self.target.connection.as_ref().and_then(|target| target.blocked.as_ref());
+        let error = match (&self.target.error, blocked, &self.source.error) {
+            (Some(error), ..) => Some(format!("target: {error}")),
+            (_, Some(reason), _) => Some(format!("target: the broker blocks publishers: {reason}")),
+            (_, _, error) => error.as_ref().map(|error| format!("source: {error}")),
+        };
+        let (forwarded, skipped) = std::mem::take(&mut self.counts);
+        let unrouted =
+            (skipped > 0).then_some("target: no binding of the exchange matches, so it is discarded");
+        if let Some(reason) = error.as_deref().or(unrouted).filter(|_| Instant::now() >= self.next_warning) {
+            self.next_warning = Instant::now() + WARNING_INTERVAL;
+            let (vhost, route) = (self.relay.vhost.as_str(), self.relay.name.as_str());
+            tracing::warn!(vhost, route, reason, "cannot forward a message");
+        }
+        self.relay.progress.send_modify(|progress| {
+            progress.forwarded += forwarded;
+            progress.skipped += skipped;
+            progress.pending = self.queue.ready + self.window.len() as u64;
+            progress.error = error;
+        });
+    }
+}
+
+/// Renames what a remote broker would refuse or act on: another user's `user-id`, and the `CC` header.
+/// Returns `None` if the properties need no change.
+fn adapt(encoded: &[u8], user: &str) -> Option<BytesMut> {
+    let properties = Properties::parse(encoded).ok()?;
+    let headers = properties.headers.unwrap_or_default();
+    let other_user = properties.user_id.filter(|claimed| claimed.0 != user.as_bytes());
+    let copies = headers.get("CC");
+    if other_user.is_none() && copies.is_none() {
+        return None;
+    }
+    let renamed = [
+        ("x-original-user-id", other_user.is_some()),
+        ("x-original-cc", copies.is_some()),
+        ("CC", copies.is_some()),
+    ];
+    let mut table = BytesMut::new();
+    let mut writer = TableWriter::begin(&mut table);
+    for entry in headers.iter() {
+        if !renamed.iter().any(|(name, applies)| *applies && name.as_bytes() == entry.key) {
+            writer.copy(&entry);
+        }
+    }
+    if let Some(other) = other_user {
+        writer.text("x-original-user-id", other.0);
+    }
+    if let Some(Value::Array(keys)) = copies {
+        let mut array = writer.array("x-original-cc");
+        for key in keys.iter() {
+            if let Value::Str(key) = key {
+                array.item_text(key);
+            }
+        }
+        array.end();
+    }
+    writer.end();
+    let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
+    Properties { headers, user_id: properties.user_id.filter(|_| other_user.is_none()), ..properties }
+        .put(&mut out);
+    Some(out)
+}

@@ -1,0 +1,186 @@
+//! The messages that a route has received but not yet acknowledged.
+//!
+//! They are kept while the target is down, and published again from here. Returning them to the source
+//! instead would count against its delivery limit.
+
+use std::collections::VecDeque;
+
+/// Reading from the source pauses at this size. One larger message is still accepted.
+const BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// A message as the source delivered it.
+#[derive(Default)]
+pub(super) struct Message {
+    pub(super) tag: u64,
+    pub(super) key: Vec<u8>,
+    pub(super) properties: Vec<u8>,
+    pub(super) body: Vec<u8>,
+}
+
+impl Message {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.key.len() + self.properties.len() + self.body.len()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Unsent,
+    Sent,
+    Confirmed,
+}
+
+#[derive(Default)]
+pub(super) struct Window {
+    messages: VecDeque<(Message, State)>,
+    bytes: usize,
+    /// The number of messages that have left the front. A message's id is this plus its index.
+    removed: u64,
+    /// No message before this index is unsent.
+    cursor: usize,
+    /// The target's sequence number and the id of each unanswered publish.
+    in_flight: VecDeque<(u64, u64)>,
+    published: u64,
+    /// The most unanswered publishes, minus one. It falls to 0 at a failure and grows with each confirm, so
+    /// that a target which keeps refusing one message receives no others, out of order or repeatedly.
+    allowance: usize,
+    /// Whether the target has refused a message, which has yet to be retried.
+    is_paused: bool,
+}
+
+impl Window {
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
+    pub(super) fn awaits_confirms(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
+    pub(super) fn push(&mut self, message: Message) {
+        self.bytes += message.bytes();
+        self.messages.push_back((message, State::Unsent));
+    }
+
+    /// Returns the next message to publish, and counts it as sent.
+    pub(super) fn send(&mut self) -> Option<&Message> {
+        if self.is_paused || self.in_flight.len() > self.allowance {
+            return None;
+        }
+        while self.messages.get(self.cursor)?.1 != State::Unsent {
+            self.cursor += 1;
+        }
+        let (message, state) = self.messages.get_mut(self.cursor)?;
+        *state = State::Sent;
+        self.published += 1;
+        self.in_flight.push_back((self.published, self.removed + self.cursor as u64));
+        Some(message)
+    }
+
+    /// Applies an ack or a nack of the target, and returns the number of publishes that it answered.
+    pub(super) fn answer(&mut self, sequence: u64, multiple: bool, is_confirmed: bool) -> u64 {
+        let end = match sequence {
+            0 if multiple => self.in_flight.len(),
+            _ => self.in_flight.partition_point(|(sent, _)| *sent <= sequence),
+        };
+        let start = if multiple { 0 } else { self.in_flight.partition_point(|(sent, _)| *sent < sequence) };
+        for (_, id) in self.in_flight.drain(start..end) {
+            // The messages of an earlier connection to the source are gone.
+            let index = id.checked_sub(self.removed).map(|index| index as usize);
+            if let Some((_, state)) = index.and_then(|index| self.messages.get_mut(index)) {
+                *state = if is_confirmed { State::Confirmed } else { State::Unsent };
+            }
+        }
+        if !is_confirmed {
+            (self.cursor, self.allowance, self.is_paused) = (0, 0, true);
+        } else if !self.is_paused {
+            self.allowance = (self.allowance + end - start).min(u16::MAX.into());
+        }
+        (end - start) as u64
+    }
+
+    /// Allows refused messages to be sent again, once every publish has been answered.
+    pub(super) fn resume(&mut self) {
+        self.is_paused &= self.awaits_confirms();
+    }
+
+    /// Removes the confirmed messages at the front, and returns the last one's delivery tag.
+    pub(super) fn take_confirmed(&mut self) -> Option<u64> {
+        let mut tag = None;
+        while let Some((message, State::Confirmed)) = self.messages.front() {
+            tag = Some(message.tag);
+            self.bytes -= message.bytes();
+            self.messages.pop_front();
+            self.removed += 1;
+            self.cursor = self.cursor.saturating_sub(1);
+        }
+        tag
+    }
+
+    /// Forgets the publishes of a lost connection to the target, so that they are sent again.
+    pub(super) fn lose_target(&mut self) {
+        self.answer(0, true, false);
+        (self.published, self.is_paused) = (0, false);
+    }
+
+    /// Forgets the messages of a lost connection to the source, which will deliver them again.
+    pub(super) fn lose_source(&mut self) {
+        self.removed += self.messages.len() as u64;
+        self.messages.clear();
+        (self.bytes, self.cursor) = (0, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn window(tags: std::ops::RangeInclusive<u64>) -> Window {
+        let mut window = Window { allowance: 100, ..Window::default() };
+        tags.for_each(|tag| window.push(Message { tag, ..Message::default() }));
+        window
+    }
+
+    fn send_all(window: &mut Window) -> Vec<u64> {
+        std::iter::from_fn(|| window.send().map(|message| message.tag)).collect()
+    }
+
+    #[test]
+    fn only_a_confirmed_prefix_is_acknowledged_and_only_refused_messages_are_repeated() {
+        let mut window = window(1..=4);
+        assert_eq!(send_all(&mut window), [1, 2, 3, 4]);
+        window.answer(3, false, true);
+        assert_eq!(window.take_confirmed(), None);
+        window.answer(2, false, false);
+        window.answer(4, true, true);
+        assert_eq!(window.take_confirmed(), Some(1));
+        assert!(send_all(&mut window).is_empty());
+        window.resume();
+        assert_eq!(send_all(&mut window), [2]);
+        window.answer(5, false, true);
+        assert_eq!(window.take_confirmed(), Some(4));
+    }
+
+    #[test]
+    fn a_late_confirm_does_not_acknowledge_a_message_of_the_next_source_connection() {
+        let mut window = window(1..=2);
+        send_all(&mut window);
+        window.lose_source();
+        window.push(Message { tag: 1, ..Message::default() });
+        assert_eq!(send_all(&mut window), [1]);
+        window.answer(2, true, true);
+        assert_eq!(window.take_confirmed(), None);
+        window.lose_target();
+        assert_eq!(send_all(&mut window), [1]);
+        window.answer(1, false, true);
+        assert_eq!(window.take_confirmed(), Some(1));
+    }
+}

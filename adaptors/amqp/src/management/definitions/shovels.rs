@@ -1,0 +1,158 @@
+//! Imports dynamic shovels as routes. Their URIs contain passwords, so no message quotes one.
+
+use framegate_broker::Name;
+use framegate_broker::routes::{Endpoint, RemoteUrl, RouteError, RouteSpec, Routes, validate};
+use framegate_management::{Error, Management};
+use serde_json::Value;
+
+use super::document::Findings;
+use super::unrestricted;
+use crate::client::local_vhost;
+use crate::management::fields::Fields;
+
+/// The component of a shovel's runtime parameter.
+pub(super) const COMPONENT: &str = "shovel";
+/// The settings that are read below, or that change nothing about the messages.
+const KNOWN: [&str; 17] = [
+    "src-uri",
+    "src-protocol",
+    "src-queue",
+    "src-exchange",
+    "src-exchange-key",
+    "src-prefetch-count",
+    "src-delete-after",
+    "dest-uri",
+    "dest-protocol",
+    "dest-queue",
+    "dest-exchange",
+    "dest-exchange-key",
+    "prefetch-count",
+    "delete-after",
+    "reconnect-delay",
+    "src-predeclared",
+    "dest-predeclared",
+];
+
+/// Checks the shovels of a vhost and, with `apply`, adds their routes. One that no route can express is
+/// skipped with a warning.
+pub(super) async fn import(
+    shard: &Management,
+    vhost: &Name,
+    shovels: &[Value],
+    apply: bool,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    if shovels.is_empty() {
+        return Ok(());
+    }
+    let (routes, principal) = (shard.state().get::<Routes>(), unrestricted());
+    if apply {
+        // The import may have created the vhost a moment ago.
+        routes.add_vhost(vhost).await?;
+    }
+    let existing = routes.list(&principal, vhost).await.unwrap_or_default();
+    for shovel in shovels {
+        let name = shovel["name"].as_str().unwrap_or_default();
+        let mut notes = Vec::new();
+        let route = convert(name, vhost, Fields(&shovel["value"]), &mut notes).and_then(|spec| {
+            validate(std::slice::from_ref(&spec), &[vhost.to_string()])
+                .map_err(|(_, error)| error.to_string())?;
+            match existing.iter().find(|route| route.spec.name == spec.name && route.spec != spec) {
+                Some(_) => Err("a route of that name exists with other settings".to_owned()),
+                None => Ok(spec),
+            }
+        });
+        match route {
+            Ok(spec) if apply => match routes.add(&principal, spec).await {
+                Ok(_) => {}
+                Err(error @ (RouteError::Cycle(_) | RouteError::Exists(_))) => {
+                    tracing::warn!(%vhost, shovel = name, %error, "a shovel was not imported");
+                }
+                Err(error) => return Err(error.into()),
+            },
+            Ok(_) => {}
+            Err(reason) => notes = vec![format!("skipped: {reason}")],
+        }
+        for note in notes {
+            findings.warnings.push(format_args!("shovel '{name:.255}' in vhost '{vhost}': {note}"));
+        }
+    }
+    Ok(())
+}
+
+fn convert(
+    name: &str,
+    vhost: &Name,
+    shovel: Fields<'_>,
+    notes: &mut Vec<String>,
+) -> Result<RouteSpec, String> {
+    let text = |key| shovel.text(key);
+    let declared = |name| Name::declared(name).map_err(|error| error.to_string());
+    let (from, from_key) = match (text("src-queue")?, text("src-exchange")?) {
+        (Some(queue), _) => (Endpoint::Queue(declared(queue)?), None),
+        (_, Some(exchange)) => {
+            (Endpoint::Exchange(declared(exchange)?), Some(text("src-exchange-key")?.unwrap_or("")))
+        }
+        _ => return Err("it has neither src-queue nor src-exchange".to_owned()),
+    };
+    let (to, to_key) = match (text("dest-queue")?, text("dest-exchange")?, text("dest-exchange-key")?) {
+        (Some(queue), ..) | (None, Some(""), Some(queue)) => (Endpoint::Queue(declared(queue)?), None),
+        (None, Some(exchange), key) if !exchange.is_empty() => (Endpoint::Exchange(declared(exchange)?), key),
+        // Without a destination, a message goes to the exchange that it was published to.
+        (None, None, key) if from_key.is_some() => (from.clone(), key),
+        _ => return Err("a route needs dest-queue or a named dest-exchange".to_owned()),
+    };
+    let mut spec = RouteSpec::new(from, to);
+    (spec.name, spec.vhost) = (Some(name.to_owned()), Some(vhost.to_string()));
+    (spec.from_key, spec.to_key) = (from_key.map(str::to_owned), to_key.map(str::to_owned));
+    (spec.from_url, spec.from_vhost) = locate(shovel, "src", vhost, notes)?;
+    (spec.to_url, spec.to_vhost) = locate(shovel, "dest", vhost, notes)?;
+    // RabbitMQ still accepts these two settings without their prefix.
+    let either = |key: &str| shovel.get(&format!("src-{key}")).or(shovel.get(key));
+    let until_empty = match either("delete-after") {
+        None => false,
+        Some(value) if value == "never" => false,
+        Some(value) if value == "queue-length" => true,
+        Some(_) => return Err("a route cannot stop after a number of messages".to_owned()),
+    };
+    if until_empty && !spec.is_relay() {
+        return Err("it would move a queue once; use `framegate move`".to_owned());
+    }
+    spec.until_empty = until_empty;
+    let prefetch =
+        either("prefetch-count").and_then(Value::as_u64).filter(|count| *count > 0 && spec.is_relay());
+    spec.prefetch = prefetch.map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+    for (key, value) in shovel.members().filter(|(key, _)| !KNOWN.contains(key)) {
+        let is_default = value == false
+            || value.as_object().is_some_and(serde_json::Map::is_empty)
+            || (key == "ack-mode" && value == "on-confirm");
+        notes.extend((!is_default).then(|| format!("{key:.80} is not enforced")));
+    }
+    Ok(spec)
+}
+
+/// Returns the URL of one end, or its vhost if that is another one of this server.
+fn locate(
+    shovel: Fields<'_>,
+    end: &str,
+    own: &Name,
+    notes: &mut Vec<String>,
+) -> Result<(Option<RemoteUrl>, Option<String>), String> {
+    if let Some(protocol) =
+        shovel.text(&format!("{end}-protocol"))?.filter(|name| !matches!(*name, "amqp091" | "local"))
+    {
+        return Err(format!("the protocol {protocol:.40} is not supported"));
+    }
+    let uri = match shovel.get(&format!("{end}-uri")) {
+        Some(Value::Array(uris)) => {
+            notes.extend((uris.len() > 1).then(|| format!("only the first {end}-uri is used")));
+            uris.first()
+        }
+        uri => uri,
+    };
+    let uri = uri.and_then(Value::as_str).ok_or_else(|| format!("it has no {end}-uri"))?;
+    Ok(match local_vhost(uri) {
+        Some(vhost) => (None, Some(vhost).filter(|vhost| own != vhost.as_str())),
+        None => (Some(RemoteUrl::new(uri)), None),
+    })
+}

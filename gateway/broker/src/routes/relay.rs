@@ -1,0 +1,103 @@
+//! The extension point through which a protocol runs *relays*: the routes that leave their vhost or name an
+//! exchange.
+//!
+//! One block cannot move a message between two logs, so a relay is a client of both ends. It consumes from
+//! the source, publishes to the target, and acknowledges a message once the target has confirmed it. It
+//! reaches the vhosts of this server with the same protocol, over streams that a [`Dialer`] provides.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+
+use super::error::RouteError;
+pub use super::status::Progress;
+use super::url::RemoteUrl;
+use crate::types::name::Name;
+
+/// The listener name of a relay's connections to this server. No configured listener has it.
+pub const LISTENER: &str = "(route)";
+
+/// A boxed future.
+pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// A byte stream to a broker.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// Connects to the owner of a vhost, on this node or another. The session accepts any credentials, and has
+/// every permission.
+pub type Dialer = Arc<dyn Fn(&Name) -> Task<Result<Box<dyn Stream>, String>> + Send + Sync>;
+
+/// Where one end of a relay is.
+#[derive(Debug, Clone)]
+pub enum Location {
+    /// A vhost of this server.
+    Vhost(Name),
+    /// Another broker.
+    Remote(RemoteUrl),
+}
+
+/// The queue that a relay consumes.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub location: Location,
+    pub queue: Name,
+    /// The exchange and key to which the relay binds the queue.
+    pub binding: Option<(Name, Name)>,
+}
+
+/// Where a relay publishes.
+#[derive(Debug, Clone)]
+pub struct Target {
+    pub location: Location,
+    /// Empty if `key` names a queue.
+    pub exchange: Name,
+    /// `None` keeps the key of each message.
+    pub key: Option<Name>,
+}
+
+/// What a plugin needs to run one route.
+#[derive(Clone)]
+pub struct Relay {
+    pub name: String,
+    pub vhost: Name,
+    pub source: Source,
+    pub target: Target,
+    /// The most messages that may be delivered but not acknowledged.
+    pub prefetch: u16,
+    pub until_empty: bool,
+    pub dialer: Dialer,
+    /// Becomes `true` when the relay should settle what it has sent, and return.
+    pub stopping: watch::Receiver<bool>,
+    pub progress: watch::Sender<Progress>,
+}
+
+/// Runs relays. Register at most one with `inventory::submit!`.
+#[derive(Debug)]
+pub struct RelayPlugin {
+    /// The protocol whose sessions serve the streams of the [`Dialer`].
+    pub protocol: &'static str,
+    /// The URL scheme and the name that RabbitMQ gives its listener, without and with TLS.
+    pub schemes: [(&'static str, &'static str); 2],
+    /// Validates a URL. The error must not quote its credentials.
+    pub check: fn(&RemoteUrl) -> Result<(), String>,
+    /// Forwards messages, retrying after every failure. Returns `true` if it ended with an empty source.
+    pub run: fn(Relay) -> Task<bool>,
+    /// Unbinds the source's queue, and deletes it if it is empty or the flag is set.
+    pub release: fn(Source, Dialer, bool) -> Task<Result<(), String>>,
+}
+
+inventory::collect!(RelayPlugin);
+
+impl RelayPlugin {
+    /// Returns the registered plugin.
+    ///
+    /// # Errors
+    /// Fails if this build has none.
+    pub fn find() -> Result<&'static Self, RouteError> {
+        let reason = "this build cannot route to exchanges, other vhosts or other brokers";
+        inventory::iter::<Self>.into_iter().next().ok_or_else(|| RouteError::invalid("route", "", reason))
+    }
+}

@@ -1,0 +1,149 @@
+//! The task of one relay: a route that a [`RelayPlugin`] runs as a client of both ends.
+
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use super::error::RouteError;
+use super::forwarder::ForwarderHandle;
+use super::relay::{Dialer, Location, Relay, RelayPlugin, Source, Target};
+use super::session::Session;
+use super::spec::End;
+use super::status::Progress;
+use super::store::{RouteStore, StoredRoute};
+use crate::AMQ_TOPIC;
+use crate::types::name::Name;
+use crate::types::route::Endpoint;
+
+const PREFETCH_DEFAULT: u16 = 1000;
+/// How long a stopping relay may wait for its outstanding confirms.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const BIND_INTERVAL: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Holds the dialer, once the server can serve its streams.
+pub(super) type DialerSlot = watch::Sender<Option<Dialer>>;
+
+pub(super) fn spawn(
+    mut route: StoredRoute,
+    mut session: Session,
+    store: RouteStore,
+    dialer: &DialerSlot,
+) -> Result<ForwarderHandle, RouteError> {
+    let (plugin, source, target) = (RelayPlugin::find()?, source_of(&route)?, target_of(&route)?);
+    let vhost = Name::new(route.spec.vhost())?;
+    let (forwarded, is_finished) = (route.finished.unwrap_or(0), route.finished.is_some());
+    let (progress, reported) = watch::channel(Progress { forwarded, is_finished, ..Progress::default() });
+    let (stop, stopped) = oneshot::channel();
+    let (stop_relay, stopping) = watch::channel(false);
+    let mut dialer = dialer.subscribe();
+    let rebind = Box::pin(keep_bound(route.clone(), store.clone(), progress.clone()));
+    let run = async move {
+        let dialer = dialer.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
+        let Some(dialer) = dialer.filter(|_| !is_finished) else { return };
+        let relay = Relay {
+            name: route.spec.name(),
+            vhost,
+            source,
+            target,
+            prefetch: route.spec.prefetch.unwrap_or(PREFETCH_DEFAULT),
+            until_empty: route.spec.until_empty || route.draining,
+            dialer,
+            stopping,
+            progress: progress.clone(),
+        };
+        while (plugin.run)(relay.clone()).await {
+            // A write fails only if the broker has stopped. The next start then finds the source empty again.
+            if !route.draining {
+                route.finished = Some(progress.borrow().forwarded);
+                if store.save(&route).await.is_ok() {
+                    progress.send_modify(|progress| progress.is_finished = true);
+                }
+                return;
+            }
+            // The plugin does not see the delayed messages of a backlog.
+            if store.is_drained(&route).await == Ok(true) {
+                let _ = store.delete(&route).await;
+                return;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let task = tokio::spawn(async move {
+        let mut run = Box::pin(run);
+        tokio::select! {
+            () = &mut run => {}
+            () = rebind => {}
+            // Another node may run the route from now on.
+            () = session.closed() => {}
+            _ = stopped => {
+                stop_relay.send_replace(true);
+                let _ = timeout(STOP_TIMEOUT, run).await;
+            }
+        }
+    });
+    Ok(ForwarderHandle { stop, task, progress: reported })
+}
+
+/// Binds a backlog again and again, because its exchange may be deleted and declared anew. Never returns.
+async fn keep_bound(route: StoredRoute, store: RouteStore, progress: watch::Sender<Progress>) {
+    if route.draining || !route.has_backlog() || !matches!(route.spec.from, Endpoint::Exchange(_)) {
+        return std::future::pending().await;
+    }
+    loop {
+        let error = store.bind_backlog(&route).await.err().map(|error| format!("source: {error}"));
+        progress.send_modify(|progress| progress.bind_error = error);
+        sleep(BIND_INTERVAL).await;
+    }
+}
+
+/// Removes the queue that a deleted route has bound in another vhost or broker, if that can be reached.
+pub(super) async fn release(route: &StoredRoute, dialer: &DialerSlot, force: bool) {
+    let (Some(queue), Ok(plugin), Ok(source)) = (&route.bound_queue, RelayPlugin::find(), source_of(route))
+    else {
+        return;
+    };
+    let mut slot = dialer.subscribe();
+    let is_ready = slot.borrow().is_some();
+    let (name, queue) = (route.spec.name(), queue.clone());
+    let release = async move {
+        let dialer = slot.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
+        let Some(dialer) = dialer else { return };
+        let result = timeout(RELEASE_TIMEOUT, (plugin.release)(source, dialer, force)).await;
+        if let Err(reason) = result.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            tracing::warn!(route = name, queue, reason, "the queue of a deleted route remains in its source");
+        }
+    };
+    // At startup, the dialer is set only after the routes have been recovered.
+    if is_ready {
+        release.await;
+    } else {
+        tokio::spawn(release);
+    }
+}
+
+fn location(end: &End<'_>) -> Result<Location, RouteError> {
+    Ok(match end.url {
+        Some(url) => Location::Remote(url.clone()),
+        None => Location::Vhost(Name::new(end.vhost)?),
+    })
+}
+
+fn source_of(route: &StoredRoute) -> Result<Source, RouteError> {
+    let location = location(&route.spec.source())?;
+    Ok(match &route.bound_queue {
+        Some(queue) => Source { location, queue: Name::new(queue)?, binding: Some(route.spec.binding()) },
+        None => Source { location, queue: route.queue(), binding: None },
+    })
+}
+
+fn target_of(route: &StoredRoute) -> Result<Target, RouteError> {
+    let end = route.spec.target();
+    let (exchange, key) = match end.endpoint {
+        Endpoint::Exchange(name) => (name.clone(), end.key.map(Name::new).transpose()?),
+        Endpoint::Topic(name) => (Name::from_static(AMQ_TOPIC), Some(name.clone())),
+        Endpoint::Queue(name) | Endpoint::Jobs(name) => (Name::default(), Some(name.clone())),
+    };
+    Ok(Target { location: location(&end)?, exchange, key })
+}

@@ -1,0 +1,269 @@
+//! `framegate import rabbitmq --from URL`: copies the definitions of a running RabbitMQ, and moves its messages.
+//!
+//! The server moves each queue with a route that stops at an empty source. The routes are durable and have
+//! fixed names, so they outlive this command, and a second run takes them over.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use framegate_broker::routes::RemoteUrl;
+use framegate_broker::routes::relay::RelayPlugin;
+use indicatif::{ProgressBar, ProgressFinish};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::admin::{Admin, path};
+use super::api::{Api, segment};
+use super::output::Format::{Left, Right};
+use super::output::{Columns, counted, escape, items, table};
+use super::routes::with_password;
+use super::target::selected_vhost;
+use super::{VhostTarget, definitions};
+use crate::exit::{Exit, FatalError};
+
+/// The queues that are moved at the same time.
+const PARALLEL_MAX: usize = 16;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a queue may fail without progress, which covers a restart of either server.
+const PATIENCE: Duration = Duration::from_secs(120);
+const COLUMNS: &Columns = &[
+    ("vhost", "vhost", Left),
+    ("queue", "queue", Left),
+    ("found", "found", Right),
+    ("moved", "moved", Right),
+    ("in framegate", "messages", Right),
+    ("result", "result", Left),
+];
+
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct RabbitArgs {
+    /// Copy from RabbitMQ's management API, such as http://USER:PASSWORD@HOST:15672. The password may be in
+    /// FRAMEGATE_REMOTE_PASSWORD instead.
+    #[arg(long, value_name = "URL", conflicts_with = "file")]
+    pub(crate) from: Option<String>,
+    /// Then move the messages of every queue.
+    #[arg(long, requires = "from")]
+    move_messages: bool,
+    /// URL, without a vhost, at which framegate reaches RabbitMQ's queues [default: derived from --from].
+    #[arg(long, value_name = "URL", requires = "move_messages")]
+    broker_url: Option<String>,
+}
+
+/// One queue of RabbitMQ.
+struct Queue {
+    vhost: String,
+    name: String,
+    /// RabbitMQ's count before the move, which may be some seconds old.
+    found: u64,
+    moved: u64,
+    /// The route's counter at the last poll. It starts again when the server does.
+    counted: u64,
+    /// Whether this run has added the route or found it running.
+    is_started: bool,
+    failing_since: Option<Instant>,
+    /// The messages in framegate's queue after the move.
+    messages: Option<u64>,
+    /// What became of the queue, or why it failed.
+    result: Option<Result<String, String>>,
+}
+
+pub(crate) fn import(
+    args: &RabbitArgs,
+    from: &str,
+    target: &VhostTarget,
+    dry_run: bool,
+) -> Result<Exit, FatalError> {
+    let from = with_password(from.trim_end_matches('/'));
+    let Some((scheme @ ("http" | "https"), rest)) = from.split_once("://") else {
+        return Err(FatalError::usage(format!(
+            "invalid --from {}: expected the URL of the management API, such as http://USER@HOST:15672",
+            RemoteUrl::new(from.as_str())
+        )));
+    };
+    let (login, address) = rest.rsplit_once('@').unwrap_or(("guest:guest", rest));
+    let rabbit = Api::anonymous(format!("{scheme}://{address}")).with_login(login);
+    let scope = selected_vhost(target.vhost.as_deref()).map(|vhost| format!("/{}", segment(&vhost)));
+    let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
+    let file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
+    let mut moves = None;
+    if args.move_messages {
+        let url = match &args.broker_url {
+            Some(url) => with_password(url),
+            None => broker_url(&read("overview")?, scheme == "https", login, address)?,
+        };
+        let listed = read(&format!("queues{}", scope.as_deref().unwrap_or_default()))?;
+        moves = Some((url, items(&listed).iter().map(Queue::new).collect::<Vec<_>>()));
+    }
+
+    // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
+    let admin = Admin::for_vhost(target)?.or_login(login);
+    let mut report = definitions::send(&admin, &file, dry_run)?;
+    let Some((url, mut queues)) = moves else {
+        return admin.show(&report, |report| definitions::format_report(report, dry_run));
+    };
+    let admin = admin.or_login(login);
+    if !dry_run {
+        move_queues(&admin, &url, &mut queues);
+    }
+    report["queues"] = queues.iter().map(Queue::row).collect();
+    admin.show(&report, |report| {
+        let moved = counted(queues.iter().map(|queue| queue.moved).sum(), "message");
+        let outcome = if dry_run { "no message was moved".to_owned() } else { format!("moved {moved}") };
+        [definitions::format_report(report, dry_run), table(items(&report["queues"]), COLUMNS), vec![outcome]]
+            .concat()
+    })?;
+    match queues.iter().filter(|queue| matches!(queue.result, Some(Err(_)))).count() {
+        0 => Ok(Exit::Success),
+        failed => Err(FatalError::failed(format!(
+            "{} could not be drained; the routes keep trying, and the command can be repeated",
+            counted(failed as u64, "queue")
+        ))),
+    }
+}
+
+fn read(rabbit: &Api, path: &str) -> Result<Value, FatalError> {
+    let failed =
+        |reason: String| FatalError::failed(format!("RabbitMQ at {}: {reason}", rabbit.display_url()));
+    let response = rabbit.get(path).call().map_err(|error| failed(error.to_string()))?;
+    match response.status().as_u16() {
+        200 => rabbit.read_json(Ok(response)),
+        401 | 403 => Err(failed("the login was refused; --from needs an administrator".to_owned())),
+        status => Err(failed(format!("GET {path} answered {status}"))),
+    }
+}
+
+/// Combines the host and login of the management API with the port that RabbitMQ reports. A login that was
+/// sent with TLS is never sent without it.
+fn broker_url(overview: &Value, is_tls: bool, login: &str, address: &str) -> Result<String, FatalError> {
+    let (scheme, listener) = RelayPlugin::find().map_err(FatalError::usage)?.schemes[usize::from(is_tls)];
+    let found = items(&overview["listeners"]).iter().find(|found| found["protocol"] == listener);
+    let port = found.and_then(|found| found["port"].as_u64());
+    let port = port.ok_or_else(|| {
+        FatalError::usage(format!("RabbitMQ has no {listener} listener; pass --broker-url"))
+    })?;
+    let authority = address.split('/').next().unwrap_or_default();
+    let host =
+        authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).map_or(authority, |(host, _)| host);
+    Ok(format!("{scheme}://{login}@{host}:{port}"))
+}
+
+fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
+    let progress = ProgressBar::new(0).with_finish(ProgressFinish::AndClear);
+    while queues.iter().any(|queue| queue.result.is_none()) {
+        let mut is_hopeless = false;
+        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()).take(PARALLEL_MAX) {
+            let moved = queue.moved;
+            let error = queue.poll(&admin.in_vhost(&queue.vhost), url).err().map(|error| error.message);
+            let Some(error) = error.filter(|_| queue.moved == moved) else {
+                queue.failing_since = None;
+                continue;
+            };
+            if queue.failing_since.is_none() {
+                progress.suspend(|| eprintln!("framegate: warning: queue {:?}: {error}", queue.name));
+            }
+            // Waiting cannot help if the route was refused, or if the queue or the permission is missing.
+            let is_final =
+                ["answered 4", "ACCESS_REFUSED", "NOT_ALLOWED"].iter().any(|sign| error.contains(sign));
+            let is_overdue = queue.failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE;
+            if is_final || is_overdue {
+                is_hopeless |= is_overdue && !queue.is_started;
+                queue.result = Some(Err(error));
+            }
+        }
+        for queue in queues.iter_mut().filter(|queue| is_hopeless && queue.result.is_none()) {
+            queue.result = Some(Err("the server does not answer".to_owned()));
+        }
+        let wanted = queues.iter().filter(|queue| queue.result.is_none() || queue.is_started);
+        progress.set_length(wanted.map(|queue| queue.found.max(queue.moved)).sum());
+        progress.set_position(queues.iter().map(|queue| queue.moved).sum());
+        #[allow(clippy::disallowed_methods, reason = "the server's progress can only be polled")]
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+impl Queue {
+    fn new(listed: &Value) -> Self {
+        let [vhost, name] = ["vhost", "name"].map(|key| listed[key].as_str().unwrap_or_default().to_owned());
+        let skipped = if listed["type"] == "stream" {
+            Some("a stream cannot be drained")
+        } else if listed["exclusive"] == true || name.starts_with("amq.") {
+            Some("it belongs to one client")
+        } else if listed["auto_delete"] == true {
+            Some("an interruption would auto-delete it")
+        } else {
+            None
+        };
+        Self {
+            vhost,
+            name,
+            found: listed["messages"].as_u64().unwrap_or(0),
+            moved: 0,
+            counted: 0,
+            is_started: false,
+            failing_since: None,
+            messages: None,
+            result: skipped.map(|reason| Ok(format!("skipped: {reason}"))),
+        }
+    }
+
+    fn route_name(&self) -> String {
+        // The prefix would make a long name too long.
+        if self.name.len() > 200 {
+            let digest = Sha256::digest(self.name.as_bytes());
+            return digest.iter().fold("import:".to_owned(), |name, byte| format!("{name}{byte:02x}"));
+        }
+        format!("import:{}", self.name)
+    }
+
+    /// Starts the queue's route or reads its progress, and deletes it when it has finished.
+    fn poll(&mut self, admin: &Admin, url: &str) -> Result<(), FatalError> {
+        let route_path = path(&["routes", &self.route_name()]);
+        let route = match admin.find(&route_path)? {
+            Some(route) if self.is_started => route,
+            found => {
+                // The route of an earlier run may have finished long ago, or have an outdated password.
+                if found.is_some() {
+                    admin.delete(&route_path)?;
+                }
+                let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+                let endpoint = format!("queue:{}", self.name);
+                let route = json!({
+                    "name": self.route_name(),
+                    "from": endpoint,
+                    "from_url": format!("{}/{}{query}", base.trim_end_matches('/'), segment(&self.vhost)),
+                    "to": endpoint,
+                    "until_empty": true,
+                });
+                let route = admin.post("routes", &route)?;
+                (self.is_started, self.counted) = (true, 0);
+                route
+            }
+        };
+        let forwarded = route["forwarded"].as_u64().unwrap_or(0);
+        self.moved += forwarded.checked_sub(self.counted).unwrap_or(forwarded);
+        self.counted = forwarded;
+        if route["state"] == "finished" {
+            let queue = admin.get(&path(&["queues", &self.name]))?;
+            self.messages = Some(["ready", "unacked"].iter().filter_map(|count| queue[count].as_u64()).sum());
+            admin.delete(&route_path)?;
+            self.result = Some(Ok("drained".to_owned()));
+        }
+        route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
+    }
+
+    fn row(&self) -> Value {
+        let result = match &self.result {
+            None => "would be drained".to_owned(),
+            Some(Ok(result)) => result.clone(),
+            Some(Err(error)) => format!("failed: {error}"),
+        };
+        json!({
+            "vhost": self.vhost,
+            "queue": self.name,
+            "found": self.found,
+            "moved": self.moved,
+            "messages": self.messages,
+            "result": result,
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! A relay loses nothing when its target refuses messages or either server is killed.
+
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
+
+use super::{
+    add, admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
+    wait_for_ready,
+};
+
+/// Gives a server a listener whose address can be kept across a restart.
+fn listening_at(address: &str) -> Options {
+    Options::default().config(&format!("[listeners.fixed]\nkind = 'amqp'\naddr = '{address}'\n"))
+}
+
+#[test]
+fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_window() {
+    const COUNT: usize = 200;
+    const PREFETCH: usize = 4;
+    for (is_pull, kills_remote) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (mut gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+        let address = remote.address("fixed");
+        fill(connect(if is_pull { &remote } else { &gateway }, "/"), "from", &numbered(COUNT));
+        let mut route =
+            json!({"from": "queue:from", "to": "queue:to", "prefetch": PREFETCH, "until_empty": true});
+        route[if is_pull { "from_url" } else { "to_url" }] = json!(format!("amqp://{address}"));
+        add(&gateway, route);
+        wait_until("progress", || (get(&gateway, "/routes/r")["forwarded"] != 0).then_some(()));
+        if kills_remote {
+            remote = remote.kill_and_restart_with(listening_at(&address));
+        } else {
+            gateway = gateway.kill_and_restart();
+        }
+        wait_for(&gateway, "state", "finished");
+
+        let arrived = contents(connect(if is_pull { &gateway } else { &remote }, "/"), "to");
+        let mut first_arrivals = Vec::new();
+        for message in &arrived {
+            if !first_arrivals.contains(message) {
+                first_arrivals.push(message.clone());
+            }
+        }
+        assert_eq!(first_arrivals, numbered(COUNT));
+        // A killed source also forgets the acknowledgements that it has not written yet.
+        let (duplicates, kills_source) = (arrived.len() - COUNT, is_pull == kills_remote);
+        assert!(kills_source || duplicates <= PREFETCH, "{duplicates} duplicates");
+    }
+}
+
+#[test]
+fn a_full_target_blocks_the_route_without_using_up_the_delivery_limit() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    admin(&gateway, "POST /queues", json!({"name": "from", "delivery_limit": 1}));
+    admin(&remote, "POST /queues", json!({"name": "to"}));
+    let limit = json!({"pattern": "^to$", "definition": {"max-length": 2, "overflow": "reject-publish"}});
+    admin(&remote, "PUT /policies/full", limit);
+    publish(connect(&gateway, "/"), "", "from", &numbered(10));
+    add(&gateway, json!({"from": "queue:from", "to": "queue:to", "to_url": url(&remote)}));
+    wait_for_error(&gateway, "target: the broker refused a message");
+    assert_eq!(wait_for(&gateway, "pending", 8)["forwarded"], 2);
+
+    admin(&remote, "DELETE /policies/full", Value::Null);
+    assert_eq!(wait_for(&gateway, "forwarded", 10)["state"], "running");
+    assert_eq!(contents(connect(&remote, "/"), "to"), numbered(10));
+}
+
+#[test]
+fn a_deleted_target_queue_is_declared_again_and_a_missing_exchange_or_source_blocks() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    add(&gateway, json!({"from": "queue:q", "to": "queue:to", "to_url": url(&remote)}));
+    publish(connect(&gateway, "/"), "", "q", &numbered(1));
+    wait_for(&gateway, "forwarded", 1);
+    admin(&remote, "DELETE /queues/to", Value::Null);
+    publish(connect(&gateway, "/"), "", "q", &numbered(3));
+    wait_for(&gateway, "forwarded", 4);
+    assert_eq!(contents(connect(&remote, "/"), "to"), numbered(3));
+
+    add(&gateway, json!({"from": "queue:q", "to": "exchange:missing", "to_url": url(&remote)}));
+    publish(connect(&gateway, "/"), "", "q", &numbered(2));
+    wait_for_error(&gateway, "target: NOT_FOUND");
+    add(
+        &gateway,
+        json!({"from": "queue:typo", "from_url": url(&remote), "to": "queue:q", "until_empty": true}),
+    );
+    wait_for_error(&gateway, "source: NOT_FOUND");
+    wait_for_ready(&gateway, "q", 2);
+}
+
+#[test]
+fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
+    let (gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let address = remote.address("fixed");
+    remote.kill();
+    add(
+        &gateway,
+        json!({"from": "exchange:amq.fanout", "to": "queue:to", "to_url": format!("amqp://{address}")}),
+    );
+    publish(connect(&gateway, "/"), "amq.fanout", "", &numbered(5));
+    admin(&gateway, "DELETE /routes/r", Value::Null);
+    let gateway = gateway.restart();
+    assert_eq!(wait_for(&gateway, "state", "draining")["pending"], 5);
+    let remote = remote.kill_and_restart_with(listening_at(&address));
+    wait_until("the route to end", || (get(&gateway, "/routes")["routes"] == json!([])).then_some(()));
+    assert_eq!(contents(connect(&remote, "/"), "to"), numbered(5));
+}

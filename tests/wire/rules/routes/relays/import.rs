@@ -1,0 +1,89 @@
+//! Imported shovels, and `framegate import rabbitmq --from`. A framegate serves RabbitMQ's management API.
+
+use harness::gateway::run;
+use harness::{Gateway, Options};
+use serde_json::{Value, json};
+
+use super::{admin, connect, contents, fill, get, numbered, url, wait_for_ready};
+
+#[test]
+fn shovels_become_routes_and_the_others_are_reported() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    fill(connect(&remote, "/"), "far", &numbered(3));
+    let shovel = |name, value| json!({"component": "shovel", "vhost": "shop", "name": name, "value": value});
+    let definitions = json!({
+        "vhosts": [{"name": "shop"}],
+        "parameters": [
+            shovel("in", json!({
+                "src-uri": [url(&remote)], "src-queue": "far", "src-prefetch-count": 2, "ack-mode": "on-confirm",
+                "dest-uri": "amqp:///shop", "dest-queue": "near", "dest-add-forward-headers": true,
+            })),
+            shovel("on", json!({
+                "src-uri": "amqp:///shop", "src-queue": "near",
+                "dest-uri": "amqp://", "dest-exchange": "", "dest-exchange-key": "end",
+            })),
+            shovel("counted", json!({
+                "src-uri": url(&remote), "src-queue": "a", "src-delete-after": 5,
+                "dest-uri": "amqp://", "dest-queue": "b",
+            })),
+        ],
+    });
+    let warnings = json!([
+        "shovel 'in' in vhost 'shop': dest-add-forward-headers is not enforced",
+        "shovel 'counted' in vhost 'shop': skipped: a route cannot stop after a number of messages",
+    ]);
+    for path in ["POST /definitions?dry_run=true", "POST /definitions", "POST /definitions"] {
+        assert_eq!(admin(&gateway, path, definitions.clone())["warnings"], warnings);
+    }
+    let routes = get(&gateway, "/routes?vhost=shop")["routes"].take();
+    assert_eq!(routes.as_array().map(Vec::len), Some(2));
+    assert_eq!((&routes[0]["prefetch"], &routes[1]["to_vhost"]), (&json!(2), &json!("/")));
+    connect(&gateway, "/").declare("end");
+    wait_for_ready(&gateway, "end", 3);
+}
+
+#[test]
+fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let grant =
+        |vhost| json!({"user": "guest", "vhost": vhost, "configure": ".*", "write": ".*", "read": ".*"});
+    let definitions = json!({
+        "vhosts": [{"name": "a/b"}],
+        "users": [{"name": "guest", "password": "guest", "tags": "administrator"}],
+        "permissions": [grant("/"), grant("a/b")],
+        "queues": [{"vhost": "/", "name": "log", "arguments": {"x-queue-type": "stream"}}],
+    });
+    admin(&old, "POST /definitions", definitions);
+    fill(connect(&old, "/"), "orders", &numbered(30));
+    fill(connect(&old, "a/b"), "q 1", &numbered(2));
+    let (from, to) = (format!("http://guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let import = |flags: &[&str]| {
+        let args =
+            [&["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--json"], flags];
+        let (code, out, error) =
+            run(&args.concat(), &[("FRAMEGATE_REMOTE_PASSWORD", "guest")], gateway.home());
+        assert_eq!(code, Some(0), "{out} {error}");
+        let report: Value = serde_json::from_str(&out).expect("a report");
+        let rows = report["queues"].as_array().into_iter().flatten();
+        let mut rows = Vec::from_iter(rows.map(|row| {
+            ["queue", "found", "moved", "messages", "result"]
+                .map(|key| row[key].to_string())
+                .join(" ")
+                .replace('"', "")
+        }));
+        rows.sort();
+        assert_eq!(rows.remove(0), "log 0 0 null skipped: a stream cannot be drained");
+        rows
+    };
+    assert_eq!(
+        import(&["--dry-run"]),
+        ["orders 30 0 null would be drained", "q 1 2 0 null would be drained"]
+    );
+    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
+    assert_eq!(import(&[]), ["orders 30 30 30 drained", "q 1 2 2 2 drained"]);
+    fill(connect(&old, "a/b"), "q 1", &numbered(1));
+    assert_eq!(import(&[]), ["orders 0 0 30 drained", "q 1 1 1 3 drained"]);
+    assert_eq!(contents(connect(&gateway, "/"), "orders"), numbered(30));
+    assert_eq!(contents(connect(&old, "/"), "orders"), []);
+}
