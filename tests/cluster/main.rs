@@ -10,6 +10,7 @@ mod load_balancers;
 mod lost_shards;
 mod management;
 mod migrate;
+mod mqtt;
 mod nats;
 mod rabbitmq;
 mod relays;

@@ -10,7 +10,7 @@ use crate::{Gateway, Options};
 /// Enables the listeners that the matrix needs but that are off by default.
 #[must_use]
 pub fn with_optional_listeners(mut options: Options) -> Options {
-    options.args.extend(["--listen", "stomp=127.0.0.1:0"].map(str::to_owned));
+    options.args.extend(["--listen", "mqtt=127.0.0.1:0", "--listen", "stomp=127.0.0.1:0"].map(str::to_owned));
     options
 }
 

@@ -67,6 +67,7 @@ mod messagex_sdk;
 mod messagex_sdk_rules;
 mod messagex_streams;
 mod messagex_topics;
+mod mqtt;
 mod openapi;
 mod operations;
 mod polling;

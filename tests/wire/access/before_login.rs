@@ -21,6 +21,7 @@ fn announcing_a_large_packet_before_login_closes_the_connection() {
         ("bunqueue", length.to_vec()),
         ("messagex", length.to_vec()),
         ("eventmesh", [b"EventMesh0000", length, &[0, 0, 0, 2]].concat()),
+        ("mqtt", vec![0x10, 0x80, 0x80, 0x04]),
         ("amqp", [b"AMQP\0\0\x09\x01\x01\0\0", length].concat()),
     ] {
         let mut socket = TcpStream::connect(gateway.address(listener)).expect("connect");

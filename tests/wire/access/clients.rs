@@ -10,6 +10,7 @@ use harness::http;
 use harness::lines::Lines;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
+use harness::peers::mqtt;
 use harness::peers::stomp::Stomp;
 use harness::websocket::Ws;
 use serde_json::{Value, json};
@@ -56,6 +57,7 @@ impl<'a> Client<'a> {
             "amqp" => self.amqp(name, &fields),
             "bunqueue" => self.bunqueue(name, &fields),
             "messagex" => self.messagex(name, fields),
+            "mqtt" => self.mqtt(name, &fields),
             "stomp" => self.stomp(name, &fields),
             "lines" | "redis" => self.lines(transport, name, &fields),
             "stateful" => self.stateful(name, &fields),
@@ -169,6 +171,53 @@ impl<'a> Client<'a> {
         }
         let reply = if command == "AUTH" { login } else { login.and_then(|_| client.call(command, fields)) };
         reply.map(|reply| reply.to_string()).map_err(|failure| format!("{failure:?}"))
+    }
+
+    fn mqtt(&self, command: &str, fields: &Value) -> Outcome {
+        let topic = |name: &str| fields[name].as_str().map(mqtt::topic_of);
+        let connect = mqtt::v5(fields["client_id"].as_str().unwrap_or_default());
+        let connect =
+            mqtt::Connect { will: topic("will").map(|topic| mqtt::message(&topic, "x")), ..connect };
+        let connect = connect.with_login(&format!("{}:", self.vhost), self.user);
+        let describe = |packet: mqtt::Packet| format!("{packet:?} {}", packet.body());
+        let mut client = connect.try_open(&self.fixture.gateway).map_err(describe)?;
+        let topic = topic("topic").unwrap_or_default();
+        match command {
+            "CONNECT" => {}
+            "PUBLISH" => {
+                let message = mqtt::message(&topic, "x").with_qos(fields["qos"].as_u64().unwrap_or(1) as u8);
+                let message = mqtt::Packet { retain: fields["retain"] == true, ..message };
+                client.try_publish(&message).map_err(describe)?;
+            }
+            "SUBSCRIBE" => {
+                let reply = client.try_subscribe(&[(&topic, 1)], &[]);
+                outcome(reply.payload == [1], describe(reply))?;
+                if self.stays {
+                    return Err(describe(client.closed()));
+                }
+                // The user's own message follows the retained ones that the filter has found.
+                if topic == "#" {
+                    let last = mqtt::message("shared/last", "x");
+                    client.publish(&last);
+                    return Ok(transcript(|| {
+                        Some(client.take()).filter(|m| m.topic != last.topic).map(describe)
+                    }));
+                }
+            }
+            "UNSUBSCRIBE" => assert_eq!(client.unsubscribe(&topic), [0x11]),
+            "ACK" => {
+                for kind in [mqtt::PUBACK, mqtt::PUBCOMP, mqtt::PUBREC, mqtt::PUBREL] {
+                    client.ack(kind, 1);
+                }
+                for kind in [mqtt::PUBREL, mqtt::PUBCOMP] {
+                    assert_eq!(client.expect_reply(kind, 1).code, 0x92);
+                }
+            }
+            "PING" => client.ping(),
+            "DISCONNECT" => client.disconnect(),
+            other => panic!("unknown packet {other}"),
+        }
+        Ok(String::new())
     }
 
     fn stomp(&self, command: &str, fields: &Value) -> Outcome {

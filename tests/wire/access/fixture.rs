@@ -5,6 +5,7 @@
 
 use framegate_adaptor_api::now_ms;
 use harness::messagex::MessageX;
+use harness::peers::mqtt;
 use harness::receiver::Receiver;
 use harness::sse::Sse;
 use harness::{Gateway, Options, http};
@@ -31,6 +32,7 @@ eventmesh-ws.addr = "127.0.0.1:0"
 eventmesh-admin.addr = "127.0.0.1:0"
 eventmesh-a2a.addr = "127.0.0.1:0"
 amqp-http.addr = "127.0.0.1:0"
+mqtt.addr = "127.0.0.1:0"
 stomp.addr = "127.0.0.1:0"
 lines.addr = "127.0.0.1:0"
 redis.addr = "127.0.0.1:0"
@@ -137,6 +139,11 @@ impl Fixture {
             "PUBLISH",
             json!({"exchangeName": "alice.exchange", "routingKey": "k", "body": "classified"}),
         );
+
+        let mut device = mqtt::v5("alice.device").stored().with_login("", owner).open(&fixture.gateway);
+        device.subscribe("alice/classified", 1);
+        device.publish(&mqtt::message("alice/classified", "classified").retained());
+        device.disconnect();
 
         let url = format!("{}?classified", fixture.receiver.url());
         let jobs = |route, body| fixture.ok(owner, "bunqueue-http", route, body);

@@ -141,6 +141,7 @@ fn the_table_lists_every_command_and_route() {
         ("bunqueue", command_patterns("adaptors/bunqueue/src/commands/table.rs", r#""(\w+)" =>"#)),
         ("bunqueue-http", job_routes.iter().map(|[method, path]| route(method, path)).collect()),
         ("messagex", command_patterns("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"(\w+)""#)),
+        ("mqtt", command_patterns("adaptors/mqtt/src/session/mod.rs", r"\n +Packet::([A-Z]\w+)")),
         ("stomp", command_patterns("adaptors/stomp/src/codec.rs", r#""([A-Z]+)" => Self::"#)),
         ("lines", command_patterns("docs/examples/lines.rs", r#"\("([A-Z]+)", "#)),
         ("messagex-http", routes("adaptors/messagex/src/http.rs", ".route(", "")),

@@ -176,7 +176,7 @@ fn administrator_of_another_vhost_is_denied_access() {
         },
     );
     // In the user's own vhost, the same names refer to different objects.
-    let names_vhost = |row: &Row| matches!(row.transport, "amqp" | "messagex" | "stomp");
+    let names_vhost = |row: &Row| matches!(row.transport, "amqp" | "messagex" | "mqtt" | "stomp");
     check_rows(&Client { vhost: "other", ..client }, "alice.queue", names_vhost, |_, outcome| {
         !is_refused(outcome)
     });

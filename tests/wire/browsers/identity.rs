@@ -6,6 +6,7 @@ use harness::eventmesh::{EventMesh, Generation, user_agent};
 use harness::http::{self, Response};
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::mqtt;
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
@@ -115,6 +116,11 @@ const FORGERIES: [(&str, Forgery); 13] = [
         client.write_frame(command.as_bytes()).expect("sent");
         Box::new(client.try_response("x").expect("a response").expect("accepted"))
     }),
+    ("MQTT", |gateway, token| {
+        let forged = SPELLINGS.into_iter().fold(mqtt::message("t", "1"), |m, name| m.with_pair(name, FORGED));
+        mqtt::v5("").with_login("", token).open(gateway).publish(&forged);
+        Box::new(())
+    }),
     ("STOMP", |gateway, token| {
         let headers = [&SPELLINGS.map(|name| (name, FORGED))[..], &[("destination", "/topic/t")]].concat();
         stomp(gateway, token).call("SEND", &headers, b"1");
@@ -153,6 +159,8 @@ fn no_protocol_lets_a_client_set_the_identity() {
     over_messagex.consume("messagex", 100);
     let mut over_stomp = stomp(&gateway, BACKEND);
     over_stomp.call("SUBSCRIBE", &[("id", "1"), ("destination", "/topic/t")], b"");
+    let mut over_mqtt = mqtt::v5("").with_login("", BACKEND).open(&gateway);
+    over_mqtt.subscribe("t", 0);
 
     for (token, user) in [(ann(), Some("jwt:ann")), (BACKEND.to_owned(), None)] {
         for (form, forge) in FORGERIES {
@@ -160,7 +168,9 @@ fn no_protocol_lets_a_client_set_the_identity() {
             let (event, packet) = (events.next_event().json(), over_stomp.expect("MESSAGE"));
             let headers = over_messagex.delivery()["headers"].clone();
             let properties = String::from_utf8_lossy(&over_amqp.delivery().2.properties).into_owned();
-            let seen = format!("{form}: {event} {headers} {:?} {properties:?}", packet.headers);
+            let message = over_mqtt.take();
+            let seen = format!("{form}: {event} {headers} {:?} {properties:?} {message:?}", packet.headers);
+            assert_eq!(message.pair("framegateuser"), user, "{seen}");
             assert!(!seen.contains(FORGED), "{seen}");
             assert_eq!(
                 [event["framegateuser"].as_str(), headers["framegateuser"].as_str()],

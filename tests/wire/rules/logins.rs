@@ -93,6 +93,7 @@ fn vhost_connection_limit_refuses_every_protocol_and_is_reported() {
     let client = Client::new(&fixture, "root");
     let attempts = [
         ("amqp", "BasicQos"),
+        ("mqtt", "CONNECT"),
         ("stomp", "CONNECT"),
         ("messagex", "AUTH"),
         ("bunqueue", "Ping"),

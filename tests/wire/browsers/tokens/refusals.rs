@@ -28,7 +28,7 @@ const ROUTES: [(&str, &str); 10] = [
 ];
 
 fn all_listeners(config: &str) -> Fixture {
-    let listeners = ["amqp-http", "messagex-http", "eventmesh-admin", "stomp"];
+    let listeners = ["amqp-http", "messagex-http", "eventmesh-admin", "mqtt", "stomp"];
     let listeners = listeners.map(|name| format!("{name}.addr = '127.0.0.1:0'\n")).concat();
     Fixture::with(start(&format!(
         "{config}[listeners]\n{listeners}[protocols.amqp]\nlogin_refusal_delay_ms = 0\n"
@@ -46,6 +46,7 @@ fn session_errors(fixture: &Fixture, token: &str) -> Vec<String> {
     amqp.send_method(0, CONNECTION_START_OK, start_ok);
     let logins = [
         ("messagex", "AUTH"),
+        ("mqtt", "CONNECT"),
         ("stomp", "CONNECT"),
         ("bunqueue", "Ping"),
         ("eventmesh", "HELLO_REQUEST"),

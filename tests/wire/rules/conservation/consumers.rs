@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use harness::amqp_spec::*;
 use harness::bunqueue::Value as Packed;
 use harness::peers::amqp::{Field, args};
+use harness::peers::mqtt;
 use harness::sse::Sse;
 use serde_json::{Value, json};
 
@@ -73,6 +74,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("lines/tcp", &[Queue, Jobs, NewEvents, Pattern], lines),
     Consumer::new("messagex/topic", &[NewEvents, History, Pattern], messagex_topic),
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
+    Consumer::new("mqtt/session", &[NewEvents, Pattern], mqtt_session),
     Consumer::new("stateful/commit", &[Queue], stateful),
     Consumer::new("stomp/tcp", &[Queue, Jobs, NewEvents, Pattern], stomp),
 ];
@@ -208,6 +210,21 @@ fn messagex(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Ref
         let delivery = client.delivery();
         ids.push(Id::of_delivery(&delivery.to_string()));
         client.ack(&delivery);
+    }))
+}
+
+/// Is offline while the messages are published, and resumes its session for each of them.
+fn mqtt_session(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal> {
+    let mut connect = mqtt::v5("").expiring(60).with_login("", login.user);
+    let (mut client, address) = (connect.open(login.gateway), login.gateway.address("mqtt"));
+    connect.client_id = client.connack.text(mqtt::ASSIGNED_CLIENT_ID).expect("a client id").to_owned();
+    let reply = client.try_subscribe(&[(&mqtt::topic_of(name), 1)], &[]);
+    accepted_if(reply.payload == [1], reply)?;
+    client.disconnect();
+    Ok(Box::new(move |ids| {
+        let mut client = connect.over(mqtt::tcp(&address)).expect("the session");
+        ids.push(Id::of_delivery(&client.take().body()));
+        client.disconnect();
     }))
 }
 

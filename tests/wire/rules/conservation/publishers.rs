@@ -3,6 +3,7 @@
 use harness::amqp_spec::*;
 use harness::peers::a2a::text_message;
 use harness::peers::amqp::args;
+use harness::peers::mqtt;
 use serde_json::{Value, json};
 
 use super::ledger::Kind::{self, Jobs, Queue, Topic};
@@ -47,6 +48,8 @@ pub(super) const PUBLISHERS: &[Publisher] = &[
     Publisher::new("lines/tcp", ANY, &[Queue, Topic], lines),
     Publisher::new("messagex/topic", &[Topic], &[Topic], messagex_topic),
     Publisher::new("messagex/tcp", ANY, &[], messagex),
+    Publisher::new("mqtt/qos-1", &[Topic], &[], mqtt_qos_1),
+    Publisher::new("mqtt/qos-2", &[Topic], &[], mqtt_qos_2),
     Publisher::new("stateful/commit", &[Queue, Jobs], &[], stateful),
     Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
 ];
@@ -129,6 +132,19 @@ fn messagex_topic(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal
 fn messagex(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
     let message = json!({"exchangeName": exchange(place), "routingKey": place.name, "body": id.body(), "persistent": true});
     login.messagex().call("PUBLISH", message).map(drop).map_err(|failure| format!("{failure:?}"))
+}
+
+fn mqtt_qos_1(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let mut client = mqtt::v3("").with_login(login.user, login.user).open(login.gateway);
+    let message = mqtt::message(&mqtt::topic_of(&place.name), id.body());
+    client.try_publish(&message).map_err(|refusal| format!("{refusal:?}"))
+}
+
+/// A stored session commits the packet id with the message.
+fn mqtt_qos_2(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let mut client = mqtt::v5("").expiring(1).with_login("", login.user).open(login.gateway);
+    let message = mqtt::message(&mqtt::topic_of(&place.name), id.body()).with_qos(2);
+    client.try_publish(&message).map_err(|refusal| format!("{refusal:?}"))
 }
 
 fn lines(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {

@@ -43,6 +43,7 @@ login_cookie = "login"
 [auth]
 anonymous_read = ["page.#"]
 [listeners]
+mqtt.addr = "127.0.0.1:0"
 stomp.addr = "127.0.0.1:0"
 lines.addr = "127.0.0.1:0"
 stateful.addr = "127.0.0.1:0"

@@ -54,6 +54,7 @@ mod replies;
 pub(super) mod rig;
 mod route_steps;
 mod schedules;
+mod sessions;
 mod single_active;
 mod sizes;
 mod split_blocks;

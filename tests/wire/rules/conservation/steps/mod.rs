@@ -7,6 +7,7 @@ mod names;
 mod pages;
 mod restarts;
 mod rules;
+mod sessions;
 mod traffic;
 
 use super::world::World;
@@ -46,4 +47,5 @@ pub(super) const STEPS: &[Step] = &[
     step("stop", 1, restarts::stop),
     step("import", 1, restarts::import),
     step("restore", 1, restarts::restore),
+    step("offline-session", 1, sessions::wait_through_restart),
 ];

@@ -1,0 +1,156 @@
+//! The deadlines of stored sessions, wills and retained messages, through restarts and steps of the clock.
+
+use super::rig::{Peer, Rig, consumer, frame, name};
+use crate::clock::{ClockOffset, Now};
+use crate::destination::Authorized;
+use crate::shard::command::{Command, StoreCommand, StoreStep};
+use crate::types::ids::RequestId;
+use crate::types::internal::SESSION_QUEUE;
+use crate::types::principal::Principal;
+use crate::types::request::{Consume, Effect, Publish, Reply};
+use crate::types::session::{Retain, SessionRequest, SessionSpec, SessionSubscription, Will};
+use crate::types::session_store::NAMESPACE_PREFIX;
+
+const DEADLINE_MS: u64 = 60_000;
+const DOWNTIME_MS: u64 = 5000;
+const STEP_MS: u64 = 365 * 86_400_000;
+
+fn send(rig: &mut Rig, peer: &Peer, request: SessionRequest) {
+    let (namespace, user) = (name(&format!("{NAMESPACE_PREFIX}test")), Principal::unrestricted(name("test")));
+    let step = StoreStep::Session(RequestId(1), namespace, user, Authorized::unchecked(request));
+    rig.shard.handle(Command::Store(Box::new(StoreCommand { connection: peer.id, step })), rig.now);
+    rig.run_until_idle();
+}
+
+/// Opens a session, and returns whether it was resumed.
+fn open(rig: &mut Rig, id: &str, expiry_ms: u64, will: Option<Will>) -> (Peer, bool) {
+    let (mut peer, spec) = (rig.connect(), SessionSpec { expiry_ms, will, ..SessionSpec::new(id, 100, 100) });
+    send(rig, &peer, SessionRequest::Open(Box::new(spec)));
+    let effects = peer.effects();
+    let [Effect::Reply(_, Ok(Reply::Session(resumed)))] = &effects[..] else { panic!("{effects:?}") };
+    (peer, resumed.is_some())
+}
+
+/// Returns a will that becomes the retained message of its key.
+fn will(delay_ms: u64, ttl_ms: Option<u64>) -> Option<Will> {
+    let publish = Publish::new(name(crate::AMQ_TOPIC), name("wills"), frame("gone"));
+    Some(Will::new(Publish { persistent: true, ttl_ms, ..publish }, delay_ms, Retain::Replace))
+}
+
+fn leave(rig: &mut Rig, expiry_ms: u64, will: Option<Will>) {
+    let (peer, _) = open(rig, "device", expiry_ms, will);
+    rig.disconnect(peer);
+}
+
+fn has_session(rig: &mut Rig) -> bool {
+    rig.shard.logged().queues().any(|queue| queue.spec.name == SESSION_QUEUE)
+}
+
+/// Returns whether a new subscription finds the will.
+fn has_retained(rig: &mut Rig) -> bool {
+    let (mut peer, _) = open(rig, "probe", 0, None);
+    send(rig, &peer, SessionRequest::Consume(Consume { auto_ack: true, ..consumer(1, "", None) }, None));
+    let subscription = SessionSubscription::new(name("#"), name(""), 0);
+    send(
+        rig,
+        &peer,
+        SessionRequest::Subscribe(vec![SessionSubscription { wants_retained: true, ..subscription }]),
+    );
+    let found = peer.texts();
+    rig.disconnect(peer);
+    found == ["gone"]
+}
+
+fn restart(rig: &Rig, ahead_ms: u64) -> Rig {
+    Rig::on(&rig.store, Now { wall_ms: rig.now.wall_ms + ahead_ms, mono_ms: 10 })
+}
+
+fn wait(rig: &mut Rig, ms: u64) {
+    rig.wait(ms);
+    rig.run_until_idle();
+}
+
+/// Asserts that a condition holds for exactly `remaining_ms`, and that a restart does not bring it back.
+#[track_caller]
+fn assert_lasts(mut rig: Rig, remaining_ms: u64, condition: fn(&mut Rig) -> bool) {
+    wait(&mut rig, remaining_ms - 1);
+    assert!(condition(&mut rig), "it ended early");
+    wait(&mut rig, 1);
+    assert!(!condition(&mut rig), "it ended late");
+    rig.assert_log_matches_state();
+    assert!(!condition(&mut restart(&rig, 0)));
+}
+
+/// Checks that what `prepare` starts lasts for [`DEADLINE_MS`], counting downtime but no step of the clock.
+fn assert_deadline(prepare: fn(&mut Rig), condition: fn(&mut Rig) -> bool) {
+    let prepared = |step_ms: u64| {
+        let mut rig = Rig::new();
+        rig.shard.set_clock_offset(rig.now, ClockOffset(-step_ms.cast_signed()));
+        prepare(&mut rig);
+        rig
+    };
+    assert_lasts(prepared(0), DEADLINE_MS, condition);
+    assert_lasts(restart(&prepared(0), DOWNTIME_MS), DEADLINE_MS - DOWNTIME_MS, condition);
+    assert!(!condition(&mut restart(&prepared(0), DEADLINE_MS)));
+    assert_lasts(restart(&prepared(STEP_MS), STEP_MS + DOWNTIME_MS), DEADLINE_MS - DOWNTIME_MS, condition);
+
+    let mut rig = prepared(STEP_MS);
+    rig.shard.start_snapshot();
+    rig.wait_for_snapshot();
+    assert_lasts(restart(&restart(&rig, STEP_MS), DOWNTIME_MS), DEADLINE_MS - DOWNTIME_MS, condition);
+}
+
+#[test]
+fn offline_session_expires() {
+    assert_deadline(|rig| leave(rig, DEADLINE_MS, None), has_session);
+}
+
+#[test]
+fn will_waits_for_its_delay() {
+    assert_deadline(|rig| leave(rig, SessionSpec::NEVER, will(DEADLINE_MS, None)), |rig| !has_retained(rig));
+}
+
+#[test]
+fn expiry_cuts_the_delay_of_a_will_short() {
+    assert_deadline(|rig| leave(rig, DEADLINE_MS, will(STEP_MS, None)), |rig| !has_retained(rig));
+}
+
+#[test]
+fn retained_message_expires() {
+    assert_deadline(|rig| leave(rig, 0, will(0, Some(DEADLINE_MS))), has_retained);
+}
+
+#[test]
+fn connection_that_a_crash_ends_counts_from_the_first_restart() {
+    let mut rig = Rig::new();
+    let _connected = open(&mut rig, "device", DEADLINE_MS, None);
+    wait(&mut rig, 2 * DEADLINE_MS);
+    assert_lasts(
+        restart(&restart(&rig, 2 * DEADLINE_MS), DOWNTIME_MS),
+        DEADLINE_MS - DOWNTIME_MS,
+        has_session,
+    );
+}
+
+#[test]
+fn resuming_cancels_the_will_and_restarts_the_expiry() {
+    let mut rig = Rig::new();
+    leave(&mut rig, 2 * DEADLINE_MS, will(DEADLINE_MS, None));
+    let mut rig = restart(&rig, DEADLINE_MS - 1);
+    let (peer, is_resumed) = open(&mut rig, "device", STEP_MS, None);
+    assert!(is_resumed);
+    wait(&mut rig, 2 * DEADLINE_MS);
+    send(&mut rig, &peer, SessionRequest::SetExpiry(DEADLINE_MS));
+    rig.disconnect(peer);
+    assert!(!has_retained(&mut rig));
+    assert_lasts(restart(&rig, 0), DEADLINE_MS, |rig| has_session(rig) || has_retained(rig));
+}
+
+#[test]
+fn expired_retained_message_is_deleted_without_a_subscriber() {
+    let mut rig = Rig::new();
+    leave(&mut rig, 0, will(0, Some(DEADLINE_MS)));
+    assert_eq!(rig.shard.logged().kv.retained_counts().len(), 1);
+    wait(&mut rig, 2 * DEADLINE_MS);
+    assert_eq!(rig.shard.logged().kv.retained_bytes(), 0);
+}

@@ -1,0 +1,79 @@
+//! The listeners' defaults, WebSocket, and the configuration.
+
+use harness::gateway::run;
+use harness::peers::mqtt::*;
+use harness::{Gateway, Options};
+
+use super::{start, subscriber};
+use crate::tls_authority::{Authority, tls_setting};
+
+#[test]
+fn http_serves_mqtt_only_while_a_tcp_listener_is_on() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let tls = tls_setting(&Authority::new(dir.path(), "ours").certify("server"), None);
+    let (secure, plain) =
+        (format!("mqtts = {{ addr = '127.0.0.1:0', tls = {tls} }}"), "mqtt.addr = '127.0.0.1:0'");
+    let table: [(&str, &[&str], Option<&str>); 7] = [
+        ("", &[], None),
+        (plain, &["mqtt"], Some("http")),
+        (&secure, &["mqtts"], Some("http")),
+        ("mqtt-2 = { kind = 'mqtt', addr = '127.0.0.1:0' }", &["mqtt-2"], Some("http")),
+        (&format!("{plain}\nmqtt-ws.addr = 'off'"), &["mqtt"], None),
+        (&format!("{plain}\nmqtt-ws.addr = '127.0.0.1:0'"), &["mqtt", "mqtt-ws"], Some("mqtt-ws")),
+        ("mqtt-ws.addr = '127.0.0.1:0'", &["mqtt-ws"], Some("mqtt-ws")),
+    ];
+    for (config, listeners, host) in table {
+        let gateway = Gateway::start_with(Options::default().config(&format!("[listeners]\n{config}")));
+        let started: Vec<_> = gateway.listeners().keys().filter(|name| name.starts_with("mqtt")).collect();
+        assert_eq!(started, listeners, "{config}");
+        if let Some(host) = host {
+            v5("").over(websocket(&gateway.address(host), &[]).expect(config)).expect("accepted").ping();
+        }
+        if host != Some("http") {
+            assert_eq!(websocket(&gateway.address("http"), &[]).err(), Some(404), "{config}");
+        }
+    }
+}
+
+#[test]
+fn page_of_another_origin_must_be_listed() {
+    let gateway = start("protocols.mqtt.cors_origins = ['https://app.example']");
+    let open = |origin| websocket(&gateway.address("http"), &[("Origin", origin)]);
+    v5("").over(open("https://app.example").expect("an upgrade")).expect("accepted").ping();
+    assert_eq!(open("https://other.example").err(), Some(403));
+}
+
+#[test]
+fn websocket_messages_may_split_and_join_packets() {
+    let gateway = start("");
+    let mut watcher = subscriber(&gateway, &v5(""), "t", 1);
+    let (subscribe, body) = (framed(0x82, &[&[0, 1, 0], &string("t"), &[0]]), "x".repeat(300));
+    let input = [v5("").encode(), subscribe, message("t", &body).encode(true), vec![0xc0, 0]].concat();
+    for size in [1, 2, 7, 200, input.len()] {
+        let mut client = Mqtt::new(websocket(&gateway.address("http"), &[]).expect("an upgrade"), true);
+        input.chunks(size).for_each(|chunk| client.write(chunk));
+        let mut kinds = [(); 4].map(|()| client.reply().expect("a reply").kind);
+        kinds.sort_unstable();
+        assert_eq!(kinds, [CONNACK, PUBACK, SUBACK, PINGRESP], "{size}");
+        assert_eq!([client.take().body(), watcher.take().body()], [body.as_str(); 2]);
+        client.write(&[0, 0]);
+        assert_eq!(client.closed().code, 0x81);
+    }
+}
+
+#[test]
+fn invalid_setting_is_named() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    for (key, value) in [
+        ("sessions_max", "0"),
+        ("queued_messages_max", "0"),
+        ("session_expiry_seconds_max", "4294967296"),
+        ("keep_alive_seconds_max", "65536"),
+        ("receive_max", "0"),
+        ("inflight_max", "4097"),
+    ] {
+        std::fs::write(dir.path().join("c.toml"), format!("protocols.mqtt.{key} = {value}")).expect("a file");
+        let (code, _, error) = run(&["--config", "c.toml", "--check"], &[], dir.path());
+        assert!(code != Some(0) && error.contains(key) && error.contains(value), "{key}: {error}");
+    }
+}

@@ -1,0 +1,53 @@
+//! MQTT 3.1.1 and 5.0, as `docs/mqtt.md` describes them.
+
+mod compliance;
+mod crossing;
+mod delivery;
+mod limits;
+mod listeners;
+mod logins;
+mod malformed;
+mod permissions;
+mod restarts;
+mod retained;
+mod sessions;
+mod shared;
+mod stream;
+mod wills;
+
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{Connect, Mqtt, v3, v5};
+use harness::{Gateway, Options, http};
+use serde_json::Value;
+
+const VERSIONS: [fn(&str) -> Connect; 2] = [v3, v5];
+const NONE: [&str; 0] = [];
+
+fn start(config: &str) -> Gateway {
+    Gateway::start_with(with_optional_listeners(Options::default().config(config)))
+}
+
+/// Connects and subscribes.
+#[track_caller]
+fn subscriber(gateway: &Gateway, connect: &Connect, filter: &str, options: u8) -> Mqtt {
+    let mut client = connect.open(gateway);
+    client.subscribe(filter, options);
+    client
+}
+
+/// Sends `METHOD /path` with a JSON body, and with a token unless that is empty.
+#[track_caller]
+fn call(gateway: &Gateway, token: &str, route: &str, body: &Value) -> Value {
+    let (method, path) = route.split_once(' ').expect("a method and a path");
+    let (bearer, body) =
+        (format!("Bearer {token}"), if body.is_null() { String::new() } else { body.to_string() });
+    let headers = [("Content-Type", "application/json"), ("Authorization", &bearer)];
+    let headers = &headers[..if token.is_empty() { 1 } else { 2 }];
+    let response = http::request(&gateway.address("http"), method, path, headers, body.as_bytes());
+    assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
+    serde_json::from_slice(&response.body).unwrap_or_default()
+}
+
+fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
+    range.map(|number| number.to_string()).collect()
+}

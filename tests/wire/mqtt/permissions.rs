@@ -1,0 +1,169 @@
+//! Permissions on publishes, subscriptions, deliveries, retained messages and wills.
+
+use harness::Gateway;
+use harness::peers::mqtt::*;
+use serde_json::json;
+
+use super::{NONE, call, start, subscriber};
+use crate::access::fixture::{Fixture, jwt};
+
+/// No user but `root` has a permission on a queue. Each name is also the password.
+const USERS: &str = r"
+[[auth.tokens]]
+name = 'root'
+token = 'root'
+tags = ['administrator']
+permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]
+[[auth.users]]
+name = 'names'
+password = 'names'
+permissions = [{ vhost = '/', write = 'own\..*', read = 'own\..*' }]
+[[auth.users]]
+name = 'ann'
+password = 'ann'
+permissions = [{ vhost = '/', write = 'amq\.topic', read = 'amq\.topic' }]
+topic_permissions = [{ write = '^users\.{username}\..*', read = '^users\.{username}\..*' }]
+[[auth.users]]
+name = 'fleet'
+password = 'fleet'
+permissions = [{ vhost = '/', write = 'amq\.topic', read = 'amq\.topic' }]
+topic_permissions = [{ write = '^devices\.{client_id}\..*', read = '^devices\.{client_id}\..*' }]
+[[auth.users]]
+name = 'writer'
+password = 'writer'
+permissions = [{ vhost = '/', write = '.*' }]
+";
+
+fn root() -> Connect {
+    v5("").with_login("", "root")
+}
+
+/// Checks that a login may use the topic `allowed` in every way, and `forbidden` in none.
+fn assert_confined(gateway: &Gateway, connect: &Connect, allowed: &str, forbidden: &str) {
+    let mut root = subscriber(gateway, &root(), "#", 1 | NO_RETAINED | NO_LOCAL);
+    [forbidden, allowed].iter().for_each(|topic| root.publish(&message(topic, "retained").retained()));
+
+    let mut client = connect.open(gateway);
+    let shared = format!("$share/g/{forbidden}");
+    assert_eq!(client.try_subscribe(&[(forbidden, 1), ("#", 1), (&shared, 1)], &[]).payload, [0x87, 1, 0x87]);
+    assert_eq!(client.take().topic, allowed);
+    let skipped = gateway.metric("framegate_mqtt_skipped_forbidden_total");
+    [forbidden, allowed].iter().for_each(|topic| root.publish(&message(topic, "live")));
+    assert_eq!(client.take().with_id(1), message(allowed, "live"));
+    assert!(gateway.metric("framegate_mqtt_skipped_forbidden_total") > skipped);
+
+    for (qos, retain) in [(1, false), (2, false), (1, true), (2, true)] {
+        let refusal =
+            client.try_publish(&Packet { qos, retain, ..message(forbidden, "") }).expect_err(forbidden);
+        assert_eq!((refusal.kind, refusal.code), (PUBLISH + qos, 0x87), "{refusal:?}");
+    }
+    // The refusals have left the packet id free.
+    client.publish(&message(allowed, "published").with_qos(2));
+    client.send(&message(forbidden, "x").with_qos(0));
+    assert_eq!(client.closed().code, 0x87);
+
+    let mut old = Connect { is_v5: false, ..connect.clone() }.open(gateway);
+    assert_eq!(old.try_subscribe(&[(forbidden, 1)], &[]).payload, [0x80]);
+    assert_eq!(old.try_publish(&message(forbidden, "x")), Err(Packet::default()));
+
+    assert_eq!(connect.clone().with_will(message(forbidden, "will")).code(gateway), 0x87);
+    drop(connect.clone().with_will(message(allowed, "will")).open(gateway));
+    assert_eq!([(); 2].map(|()| root.take().body()), ["published", "will"]);
+    root.subscribe(forbidden, 1);
+    assert_eq!(root.bodies(), ["retained"]);
+    [forbidden, allowed].iter().for_each(|topic| root.publish(&message(topic, "").retained()));
+}
+
+#[test]
+fn permission_on_names_confines_a_user() {
+    assert_confined(&start(USERS), &v5("c").with_login("names", "names"), "own/a", "own.a");
+}
+
+#[test]
+fn username_variable_confines_a_user() {
+    assert_confined(&start(USERS), &v5("bob").with_login("ann", "ann"), "users/ann/a", "users/bob/a");
+}
+
+#[test]
+fn client_id_variable_matches_only_the_id() {
+    let gateway = start(USERS);
+    for (id, forbidden) in [("d1", "d2"), ("v1.2", "v1/2"), (".*", "d1"), ("a|b", "a"), ("d1/x", "d1")] {
+        let [allowed, forbidden] = [id, forbidden].map(|level| format!("devices/{level}/t"));
+        assert_confined(&gateway, &v5(id).with_login("fleet", "fleet"), &allowed, &forbidden);
+    }
+}
+
+#[test]
+fn topic_scopes_confine_a_jwt() {
+    let token = jwt("ann", "read:topic:users.ann.# write:topic:users.ann.#", 3600.0);
+    assert_confined(&Fixture::empty().gateway, &v5("c").with_login("", &token), "users/ann/a", "users/bob/a");
+}
+
+#[test]
+fn user_who_may_read_nothing_cannot_subscribe() {
+    let gateway = start(USERS);
+    let mut client = v5("").with_login("writer", "writer").open(&gateway);
+    assert_eq!(client.try_subscribe(&[("#", 0), ("$share/g/+", 0), ("t", 0)], &[]).payload, [0x87; 3]);
+}
+
+#[test]
+fn restricted_member_does_not_consume_what_it_may_not_read() {
+    let gateway = start(USERS);
+    let mut member = subscriber(&gateway, &v5("").with_login("ann", "ann"), "$share/g/users/#", 1);
+    let mut root = root().open(&gateway);
+    ["users/bob/a", "users/ann/a"].iter().for_each(|topic| root.publish(&message(topic, "x")));
+    assert_eq!(member.take().topic, "users/ann/a");
+    member.ping();
+    root.subscribe("$share/g/users/#", 1);
+    assert_eq!(root.take().topic, "users/bob/a");
+}
+
+fn put_user(gateway: &Gateway, pattern: &str) {
+    let permissions = json!([{"vhost": "/", "configure": "", "write": pattern, "read": pattern}]);
+    call(gateway, "root", "PUT /admin/v1/users/eve", &json!({"password": "eve", "permissions": permissions}));
+}
+
+#[test]
+fn resumed_session_has_the_current_permissions() {
+    let (gateway, connect) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
+    put_user(&gateway, "a|b");
+    let mut client = subscriber(&gateway, &connect, "a", 1);
+    client.subscribe("b", 1);
+    client.disconnect();
+    ["a", "b"].iter().for_each(|topic| root().open(&gateway).publish(&message(topic, "x")));
+    put_user(&gateway, "b");
+    assert_eq!(connect.resume(&gateway).take().topic, "b");
+}
+
+#[test]
+fn will_is_dropped_when_its_user_is_deleted_or_loses_a_permission() {
+    let revocations: [fn(&Gateway); 2] = [
+        |gateway| put_user(gateway, "other"),
+        |gateway| drop(call(gateway, "root", "DELETE /admin/v1/users/eve", &json!(null))),
+    ];
+    for revoke in revocations {
+        let gateway = start(USERS);
+        put_user(&gateway, "wills");
+        let watcher = Connect { client_id: "watcher".to_owned(), ..root() }.stored();
+        subscriber(&gateway, &watcher, "wills", 1).disconnect();
+        let eve = |id: &str, delay| {
+            let will = message("wills", id).with_number(WILL_DELAY, delay);
+            v5(id).stored().with_login("eve", "eve").with_will(will)
+        };
+        let mut online = eve("online", 0).open(&gateway);
+        drop(eve("offline", 2).open(&gateway));
+        revoke(&gateway);
+        assert_eq!(online.closed().code, 0x87);
+        drop(root().stored().with_will(message("wills", "later").with_number(WILL_DELAY, 2)).open(&gateway));
+        let mut watcher = watcher.resume(&gateway);
+        assert_eq!(watcher.take().body(), "later");
+        assert_eq!(watcher.bodies(), NONE);
+    }
+}
+
+#[test]
+fn expired_token_closes_the_connection() {
+    let gateway = Fixture::empty().gateway;
+    let open = || v5("").with_login("", &jwt("ann", "read:topic:t", 1.0)).try_open(&gateway).ok();
+    assert_eq!(harness::wait_until("a login within the token's lifetime", open).closed().code, 0xa0);
+}

@@ -1,0 +1,121 @@
+//! Retained messages.
+
+use std::collections::BTreeMap;
+
+use harness::peers::mqtt::*;
+use serde_json::json;
+
+use super::{NONE, VERSIONS, call, numbers, start, subscriber};
+
+fn flags(client: &mut Mqtt) -> Vec<(String, bool)> {
+    client.take_all().iter().map(|message| (message.body(), message.retain)).collect()
+}
+
+#[test]
+fn new_subscription_finds_the_last_retained_message() {
+    let gateway = start("");
+    for version in VERSIONS {
+        let (mut live, mut publisher) =
+            (subscriber(&gateway, &version(""), "t", 1), version("").open(&gateway));
+        publisher.publish(&message("t", "old").retained());
+        publisher.publish(&message("t", "new").retained().with_qos(2));
+        publisher.publish(&message("t", "passing"));
+        for qos in [0, 1, 2] {
+            let [found] = &subscriber(&gateway, &version(""), "t", qos).take_all()[..] else {
+                panic!("not one")
+            };
+            assert_eq!((found.body().as_str(), found.retain, found.qos), ("new", true, qos));
+        }
+        publisher.publish(&message("t", "").retained());
+        assert_eq!(subscriber(&gateway, &version(""), "#", 1).bodies(), NONE);
+        assert_eq!(flags(&mut live), ["old", "new", "passing", ""].map(|body| (body.to_owned(), false)));
+    }
+}
+
+#[test]
+fn options_decide_which_retained_messages_and_flags_are_sent() {
+    let gateway = start("");
+    let mut publisher = v5("").open(&gateway);
+    publisher.publish(&message("t", "x").retained());
+    for (options, expected) in [(0, [1, 1]), (RETAINED_IF_NEW, [1, 0]), (NO_RETAINED, [0, 0])] {
+        let mut client = v5("").open(&gateway);
+        let counts = [(); 2].map(|()| {
+            client.subscribe("t", options);
+            client.take_all().len()
+        });
+        assert_eq!(counts, expected, "{options:#x}");
+    }
+    let mut client = subscriber(&gateway, &v5(""), "t", NO_RETAINED | RETAIN_AS_PUBLISHED);
+    publisher.publish(&message("t", "kept").retained());
+    publisher.publish(&message("t", "passing"));
+    assert_eq!(flags(&mut client), [("kept".to_owned(), true), ("passing".to_owned(), false)]);
+}
+
+#[test]
+fn suback_precedes_the_retained_messages_and_a_resumed_session_gets_none() {
+    let (gateway, connect) = (start(""), v3("c").stored());
+    v5("").open(&gateway).publish(&message("t", "x").retained());
+    let mut client = connect.open(&gateway);
+    client.write(&framed(0x82, &[&[0, 1], &string("t"), &[1]]));
+    client.expect(SUBACK);
+    assert_eq!(client.bodies(), ["x"]);
+    client.disconnect();
+    assert_eq!(connect.resume(&gateway).bodies(), NONE);
+}
+
+#[test]
+fn other_protocols_neither_set_nor_receive_retained_messages() {
+    let gateway = start("");
+    v5("").open(&gateway).publish(&message("t", "retained").retained());
+    call(&gateway, "", "POST /v1/topics/t/events", &json!("event"));
+    assert_eq!(subscriber(&gateway, &v5(""), "t", 1).bodies(), ["retained"]);
+    let history = call(&gateway, "", "GET /v1/topics/t/history", &json!(null));
+    assert_eq!((history.as_array().map(Vec::len), &history[0]["data"]), (Some(1), &json!("event")));
+}
+
+/// A replay examines 4,096 keys per pass, and here its queue holds 10 messages.
+#[test]
+fn retained_set_is_larger_than_a_queue_and_a_slice() {
+    const COUNT: usize = 4500;
+    let gateway = start("protocols.mqtt.queued_messages_max = 10");
+    let (mut publisher, names) = (v5("").open(&gateway), numbers(10_000..10_000 + COUNT));
+    let retain = |name: &String| message(&format!("t/{name}/v"), name).retained().with_qos(0).encode(true);
+    publisher.write(&names.iter().flat_map(retain).collect::<Vec<_>>());
+    publisher.publish(&message("t/last/w", "last").retained());
+
+    let mut client = subscriber(&gateway, &v5(""), "t/+/v", 1);
+    assert_eq!(names.iter().map(|_| client.take().body()).collect::<Vec<_>>(), names);
+    assert_eq!(client.bodies(), NONE);
+    assert_eq!(subscriber(&gateway, &v5(""), "+/+/w", 0).take().body(), "last");
+}
+
+#[test]
+fn replay_never_sends_an_older_value_after_a_newer_one() {
+    let gateway = start("");
+    let (mut publisher, names) = (v5("").open(&gateway), numbers(1000..1600));
+    let retain = |name: &String, body| message(&format!("t/{name}"), body).retained();
+    publisher.write(&names.iter().flat_map(|name| retain(name, "old").encode(true)).collect::<Vec<_>>());
+    names.iter().for_each(|_| drop(publisher.expect(PUBACK)));
+
+    // The replay waits for this client, while the values change on both sides of its position.
+    let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+    let changed = [&names[0], &names[100], &names[500]];
+    changed.iter().for_each(|name| publisher.publish(&retain(name, "new")));
+    let mut latest = BTreeMap::new();
+    while latest.len() < names.len() {
+        let received = client.take();
+        let earlier = latest.insert(received.topic.clone(), received.body());
+        assert!(earlier.is_none() || received.body() == "new", "{received:?}");
+    }
+    assert_eq!(latest.values().filter(|body| *body == "new").count(), changed.len());
+}
+
+#[test]
+fn replay_continues_after_a_reconnect() {
+    let (gateway, connect) = (start("protocols.mqtt.queued_messages_max = 10"), v5("c").stored());
+    let (mut publisher, names) = (v5("").open(&gateway), numbers(10..50));
+    names.iter().for_each(|name| publisher.publish(&message(&format!("t/{name}"), name).retained()));
+    subscriber(&gateway, &connect.clone().with_number(RECEIVE_MAX, 1), "t/+", 1).disconnect();
+    let mut client = connect.resume(&gateway);
+    assert_eq!(names.iter().map(|_| client.take().body()).collect::<Vec<_>>(), names);
+}

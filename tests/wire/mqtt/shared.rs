@@ -1,0 +1,85 @@
+//! Shared subscriptions.
+
+use harness::peers::mqtt::*;
+
+use super::{NONE, VERSIONS, numbers, start, subscriber};
+
+#[test]
+fn each_message_goes_to_one_member_of_each_group() {
+    let gateway = start("");
+    let mut members = VERSIONS.map(|version| subscriber(&gateway, &version(""), "$share/g/t/+", 1));
+    let others =
+        ["$share/h/t/+", "$share/g/t/#", "t/+"].map(|filter| subscriber(&gateway, &v5(""), filter, 1));
+    let mut publisher = v5("").open(&gateway);
+    numbers(10..30).iter().for_each(|body| publisher.publish(&message("t/a", body)));
+    let shares = members.each_mut().map(Mqtt::bodies);
+    assert!(shares.iter().all(|share| !share.is_empty()), "{shares:?}");
+    let mut all = shares.concat();
+    all.sort();
+    assert_eq!(all, numbers(10..30));
+    others.into_iter().for_each(|mut client| assert_eq!(client.bodies(), all));
+}
+
+#[test]
+fn unacknowledged_message_goes_to_another_member() {
+    let gateway = start("");
+    let mut first = v5("first").stored().open(&gateway);
+    assert_eq!(first.try_subscribe(&[("$share/g/t", 2)], &[]).payload, [1]);
+    v5("").open(&gateway).publish(&message("t", "x").with_qos(2));
+    assert_eq!(first.expect(PUBLISH).qos, 1);
+    let mut second = subscriber(&gateway, &v3(""), "$share/g/t", 1);
+    drop(first);
+    assert_eq!(second.take().body(), "x");
+}
+
+#[test]
+fn message_that_is_too_large_for_one_member_goes_to_another() {
+    let gateway = start("");
+    let mut small = subscriber(&gateway, &v5("").with_number(PACKET_SIZE_MAX, 100), "$share/g/t", 1);
+    let (mut publisher, large) = (v5("").open(&gateway), "x".repeat(200));
+    [&large, "small"].iter().for_each(|body| publisher.publish(&message("t", body)));
+    assert_eq!(small.take().body(), "small");
+    assert_eq!(subscriber(&gateway, &v5(""), "$share/g/t", 1).take().body(), large);
+}
+
+#[test]
+fn group_keeps_messages_until_its_last_member_leaves() {
+    let gateway = start("");
+    let mut publisher = v5("").open(&gateway);
+    let leaves: [fn(&harness::Gateway); 2] = [
+        |gateway| assert_eq!(v5("a").stored().resume(gateway).unsubscribe("$share/g/t"), [0]),
+        |gateway| v5("a").open(gateway).disconnect(),
+    ];
+    for leave in leaves {
+        subscriber(&gateway, &v5("a").stored(), "$share/g/t", 1).disconnect();
+        publisher.publish(&message("t", "kept"));
+        let mut visitor = subscriber(&gateway, &v5(""), "$share/g/t", 1);
+        assert_eq!(visitor.take().body(), "kept");
+        visitor.unsubscribe("$share/g/t");
+
+        publisher.publish(&message("t", "discarded"));
+        leave(&gateway);
+        visitor.subscribe("$share/g/t", 1);
+        publisher.publish(&message("t", "new"));
+        assert_eq!(visitor.take().body(), "new");
+        visitor.unsubscribe("$share/g/t");
+    }
+}
+
+#[test]
+fn shared_subscription_gets_no_retained_message() {
+    let gateway = start("");
+    v5("").open(&gateway).publish(&message("t", "x").retained());
+    assert_eq!(subscriber(&gateway, &v5(""), "$share/g/t", 1).bodies(), NONE);
+}
+
+#[test]
+fn own_and_shared_subscription_each_deliver_a_copy() {
+    let gateway = start("");
+    let mut client = subscriber(&gateway, &v5(""), "t", 1);
+    client.subscribe("$share/g/t", 1);
+    client.subscribe("$share/h/t", 1);
+    v5("").open(&gateway).publish(&message("t", "x"));
+    let ids = std::collections::BTreeSet::from([(); 3].map(|()| client.expect(PUBLISH).id));
+    assert_eq!(ids.len(), 3, "{ids:?}");
+}

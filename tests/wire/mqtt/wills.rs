@@ -1,0 +1,80 @@
+//! Wills, and their delays.
+
+use harness::peers::mqtt::*;
+
+use super::{NONE, VERSIONS, start, subscriber};
+
+#[test]
+fn will_is_published_on_every_end_but_a_normal_disconnect() {
+    let gateway = start("");
+    let mut watcher = subscriber(&gateway, &v5(""), "wills", 2);
+    for version in VERSIONS {
+        let open = |body: &str| version("c").with_will(message("wills", body)).open(&gateway);
+        open("normal").disconnect();
+        drop(open("dropped"));
+        assert_eq!(watcher.take().body(), "dropped");
+        let mut client = open("malformed");
+        client.write(&[0, 0]);
+        assert_eq!(watcher.take().body(), "malformed");
+        let _holder = open("taken over");
+        open("normal").disconnect();
+        assert_eq!(watcher.bodies(), ["taken over"]);
+    }
+    for code in [0x04, 0x80] {
+        let mut client = v5("c").stored().with_will(message("wills", [code])).open(&gateway);
+        client.write(&[0xe0, 1, code]);
+        assert_eq!(watcher.take().payload, [code]);
+    }
+    assert_eq!(watcher.bodies(), NONE);
+}
+
+#[test]
+fn will_keeps_its_qos_properties_and_retain_flag() {
+    let gateway = start("");
+    let mut watcher = subscriber(&gateway, &v5(""), "wills", 2 | RETAIN_AS_PUBLISHED);
+    let will = message("wills", "gone").with_qos(2).retained().with_text(CONTENT_TYPE, "text/plain");
+    let will = will.with_pair("a", "1").with_text(RESPONSE_TOPIC, "r");
+    drop(v5("").with_will(will.clone().with_number(WILL_DELAY, 0)).open(&gateway));
+    assert_eq!(watcher.take().with_id(1), will);
+    assert_eq!(subscriber(&gateway, &v5(""), "wills", 2).take().with_id(1), will);
+
+    drop(v3("").with_will(message("wills", "").retained()).open(&gateway));
+    assert_eq!(watcher.take().body(), "");
+    assert_eq!(subscriber(&gateway, &v5(""), "wills", 2).bodies(), NONE);
+}
+
+#[test]
+fn delayed_will_waits_for_its_delay_or_the_end_of_its_session() {
+    let gateway = start("");
+    let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);
+    let leave = |connect: Connect, delay| {
+        let will = message("wills", &connect.client_id).with_number(WILL_DELAY, delay);
+        let mut client = connect.with_will(will).open(&gateway);
+        client.write(&[0xe0, 1, 0x04]);
+        client.closed();
+    };
+    leave(v5("resumed").stored(), 1000);
+    leave(v5("replaced").stored(), 1000);
+    leave(v5("delayed").stored(), 1);
+    assert_eq!(watcher.take().body(), "delayed");
+    leave(v5("expired").expiring(1), 1000);
+    assert_eq!(watcher.take().body(), "expired");
+    leave(v5("not stored"), 1000);
+    assert_eq!(watcher.take().body(), "not stored");
+
+    v5("resumed").stored().resume(&gateway).disconnect();
+    for id in ["resumed", "replaced", "delayed"] {
+        v5(id).open(&gateway).disconnect();
+    }
+    assert_eq!(watcher.bodies(), ["replaced"]);
+}
+
+#[test]
+fn invalid_will_refuses_the_connection_and_spares_the_holder() {
+    let gateway = start("");
+    let mut holder = v5("c").open(&gateway);
+    for (topic, code) in [("a/+", 0x82), ("", 0x82), (&"t".repeat(256), 0x90)] {
+        assert_eq!(v5("c").with_will(message(topic, "x")).code(&gateway), code, "{topic}");
+    }
+    holder.ping();
+}
