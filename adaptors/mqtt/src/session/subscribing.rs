@@ -185,12 +185,8 @@ impl MqttSession {
 
     /// Restores the subscriptions of a stored session, and starts to receive what has waited for it.
     pub(super) fn resume(&mut self, subscriptions: Vec<SessionSubscription>, out: &mut Outbound) {
-        let own = || subscriptions.iter().filter(|stored| stored.group.is_empty());
-        // Without subscriptions, there may still be messages to repeat.
-        self.consume_own(
-            own().next().is_none() || own().any(|stored| Options(stored.options).qos() > 0),
-            out,
-        );
+        // Whatever its QoS is now, the session may have to repeat the messages of a subscription that has ended.
+        self.consume_own(true, out);
         for stored in subscriptions {
             let filter = Filter { group: stored.group.clone(), pattern: stored.pattern.clone() };
             let consumer = (!filter.group.is_empty()).then(|| self.subscriptions.next_consumer());
