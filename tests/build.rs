@@ -7,7 +7,8 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let adaptors =
         PathBuf::from(env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?).join("../adaptors");
-    // Adding a protocol always changes the bundle's manifest, so that is the only file to watch.
+    // Adding a protocol always changes the bundle's manifest, and listing its client changes the matrix.
+    println!("cargo::rerun-if-changed=harness/matrix.rs");
     println!("cargo::rerun-if-changed=../adaptors/bundle/Cargo.toml");
     let mut peers = Vec::new();
     for entry in fs::read_dir(&adaptors)? {
