@@ -50,7 +50,7 @@ impl Claims {
             }
             let (user, on_takeover, reply) = (user.clone(), Some(on_takeover), Some(reply));
             claimants.push_back(Claimant { connection, user, on_takeover, reply });
-            self.by_connection.entry(connection).or_default().push(name.clone());
+            self.by_connection.entry(connection).or_insert_with(|| Vec::with_capacity(1)).push(name.clone());
         }
         self.due.insert(name);
     }

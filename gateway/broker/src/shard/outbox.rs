@@ -223,6 +223,8 @@ impl Outboxes {
             *last_gate = gate.max(*last_gate);
             return;
         }
+        // An effect is large, and many connections never wait for more than one.
+        outbox.gated.reserve_exact(usize::from(outbox.gated.is_empty()));
         outbox.gated.push_back(GatedEffect { gate, receipt: None, effect });
         self.gated.insert(id);
     }

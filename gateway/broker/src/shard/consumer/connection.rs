@@ -86,7 +86,8 @@ impl Consumer {
 }
 
 pub(super) struct ConnectionConsumers {
-    pub(super) consumers: IdMap<ConsumerId, Consumer>,
+    /// Boxed, because the smallest table has four slots.
+    pub(super) consumers: IdMap<ConsumerId, Box<Consumer>>,
     pub(super) window: Arc<Window>,
     /// Set if the connection's protocol may fail to encode a message. A message that is not known to be
     /// encodable is leased even in auto-ack mode, so that an encoding failure does not lose it.
@@ -119,7 +120,7 @@ impl ConnectionConsumers {
         let mode = DeliveryMode { auto_ack, lease_ms, tokens };
         let consumer =
             Consumer { priority, pool, prefetch, mode, is_active: true, ..Consumer::holder(queue) };
-        self.consumers.insert(request.consumer, consumer);
+        self.consumers.insert(request.consumer, Box::new(consumer));
     }
 
     pub(super) fn set_credit(&mut self, credit: &Credit) {
@@ -153,6 +154,7 @@ impl ConnectionConsumers {
     pub(super) fn consumer_to_wake(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
         self.consumers
             .get_mut(&id)
+            .map(|consumer| &mut **consumer)
             .filter(|c| c.is_active && c.is_confirmed && !c.is_waiting && c.has_credit(&self.pools))
     }
 

@@ -75,11 +75,11 @@ pub(crate) struct Consumers {
 
 impl Consumers {
     fn get(&self, (connection, id): ConsumerKey) -> Option<&Consumer> {
-        self.connections.get(&connection)?.consumers.get(&id)
+        self.connections.get(&connection)?.consumers.get(&id).map(|consumer| &**consumer)
     }
 
     fn get_mut(&mut self, (connection, id): ConsumerKey) -> Option<&mut Consumer> {
-        self.connections.get_mut(&connection)?.consumers.get_mut(&id)
+        self.connections.get_mut(&connection)?.consumers.get_mut(&id).map(|consumer| &mut **consumer)
     }
 
     pub(crate) fn add_connection(&mut self, id: ConnectionId, window: Arc<Window>) {
@@ -390,7 +390,7 @@ impl Consumers {
         if let Some(list) = self.wait_lists.get_mut(&queue) {
             list.consumers.insert(key);
         }
-        Some(connection.consumers.entry(key.1).or_insert_with(|| Consumer::holder(queue)))
+        Some(connection.consumers.entry(key.1).or_insert_with(|| Box::new(Consumer::holder(queue))))
     }
 
     pub(crate) fn pull(&self, id: PullId) -> Option<&Pull> {
@@ -485,7 +485,7 @@ impl Consumers {
                 self.tokens.remove(&token);
             }
         }
-        let Consumer { queue, pool, .. } = *consumer;
+        let Consumer { queue, pool, .. } = **consumer;
         connection.refund(pool, count);
         Some(Released { queue, count, pool })
     }

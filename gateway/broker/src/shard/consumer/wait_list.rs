@@ -83,6 +83,10 @@ impl WaitList {
     pub(super) fn unregister(&mut self, key: ConsumerKey, priority: i32) -> Option<ConsumerKey> {
         self.remove(WaitEntry::consumer(key, priority));
         self.active_count -= 1;
+        if self.consumers.is_empty() && self.waiters.values().all(VecDeque::is_empty) {
+            // Emptied trees keep a node each, which adds up over many offline sessions.
+            (self.consumers, self.waiters) = Default::default();
+        }
         self.exclusive.take_if(|exclusive| *exclusive == key);
         self.single_active.as_mut()?.leave(key)
     }

@@ -73,7 +73,8 @@ struct GatedMessage {
 /// All queues and consumer groups, and the work lists for dispatch, overflow and durability.
 #[derive(Default)]
 pub(crate) struct Queues {
-    queues: IdMap<QueueId, Queue>,
+    /// Boxed, because the table has up to twice as many slots as entries.
+    queues: IdMap<QueueId, Box<Queue>>,
     volatile_ids: VolatileIds,
     /// The exclusive queues of each connection, oldest first.
     exclusive: IdMap<ConnectionId, Vec<QueueId>>,
@@ -104,11 +105,11 @@ pub(crate) struct Queues {
 
 impl Queues {
     pub(crate) fn get(&self, id: QueueId) -> Option<&Queue> {
-        self.queues.get(&id)
+        self.queues.get(&id).map(|queue| &**queue)
     }
 
     pub(crate) fn get_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
-        self.queues.get_mut(&id)
+        self.queues.get_mut(&id).map(|queue| &mut **queue)
     }
 
     pub(crate) fn contains(&self, id: QueueId) -> bool {
@@ -130,7 +131,7 @@ impl Queues {
         if let Some(owner) = queue.owner() {
             self.exclusive.entry(owner).or_default().push(id);
         }
-        self.queues.insert(id, queue);
+        self.queues.insert(id, Box::new(queue));
         let bytes = log.queue(id).map_or(0, |state| footprint::of_queue(&state.spec.properties));
         self.argument_bytes = self.argument_bytes + bytes - self.arguments.insert(id, bytes).unwrap_or(0);
     }
@@ -141,7 +142,7 @@ impl Queues {
 
     /// Returns the memory that tracks the messages which routes and consumers have skipped.
     pub(crate) fn skipped_bytes(&self) -> u64 {
-        self.queues.values().map(Queue::skipped_bytes).sum()
+        self.queues.values().map(|queue| queue.skipped_bytes()).sum()
     }
 
     pub(crate) fn remove(&mut self, id: QueueId) {
