@@ -210,7 +210,7 @@ fn foreign_messages_get_amqp_properties_and_headers() {
         "time": RFC3339_TIME, "datacontenttype": "text/plain", "data": "x", "emcorrelationid": "corr", "extension": "v"})
     };
     let mut assert_received = |id: &'static str| {
-        let headers = [
+        let mut headers = vec![
             ("cloudEvents:source", Field::Text("/shop")),
             ("cloudEvents:subject", Field::Text("in")),
             ("extension", Field::Text("v")),
@@ -229,6 +229,12 @@ fn foreign_messages_get_amqp_properties_and_headers() {
             ("ce-extension", Field::Text("v")),
             ("cloudEvents:extension", Field::Text("v")),
         ];
+        if id == "eventmesh" {
+            // EventMesh records the format of a publish in an attribute.
+            let format = |name: &'static str| (name, Field::Text("cloudevents"));
+            headers.insert(3, format("protocoltype"));
+            headers.extend(["ce-protocoltype", "cloudEvents:protocoltype"].map(format));
+        }
         let expected = args()
             .short(EVENT_FLAGS)
             .text("text/plain")

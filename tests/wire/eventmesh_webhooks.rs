@@ -158,6 +158,13 @@ fn form_has_the_whole_event_only_if_it_was_published_as_cloudevents() {
     assert_whole(&event);
     assert_eq!(post(&gateway, "/events/publish?topic=t", &event).status, 202);
     assert_eq!(content(), r#"{"cups":2}"#);
+
+    // The Go example publishes this type, and can read its data only as base64.
+    event.as_object_mut().expect("an object").remove("data");
+    event["datacontenttype"] = json!("application/cloudevents+json");
+    event["data_base64"] = json!("eyJjdXBzIjoyfQ==");
+    assert_eq!(send(&gateway, "104", "cloudevents", &[("content", &event.to_string())])["retCode"], 0);
+    assert_whole(&event);
 }
 
 #[test]

@@ -186,7 +186,7 @@ public final class Scenarios {
             equal(form.contains("content=hello&") && form.contains("bizseqno=b1") && form.contains("uniqueId=u1"), true);
             producer.publish(event(topic, "h2"));
             form = take(got);
-            equal(form.contains("{\"n\":\"h2\"}"), true);
+            equal(form.contains("\"data_base64\":\"eyJuIjoiaDIifQ==\""), true);
             equal(form.startsWith("content={") && form.contains("\"source\":\"/java\""), true);
             consumer.unsubscribe(List.of(topic), url);
             receiver.stop(0);

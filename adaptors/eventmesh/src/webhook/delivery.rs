@@ -1,9 +1,12 @@
 //! Configures the shared webhook worker with EventMesh's request formats and retry rules.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::webhook::{
@@ -14,6 +17,7 @@ use framegate_broker::{Access, Delivery, Kind, Name, Principal};
 use framegate_frame::names;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use tokio::task::AbortHandle;
 
 use super::{BodyFormat, Webhook};
@@ -96,6 +100,31 @@ impl Encoder {
         Some(payload(&headers, head)?.append(tail))
     }
 
+    /// Returns the structured event, percent-encoded and in two parts, of which the second may be shared.
+    fn form_event(&self, delivery: &Delivery) -> Option<[Bytes; 2]> {
+        let escape = |json: &[u8]| Bytes::from(percent_encode(json, ESCAPED).to_string());
+        let payloads = &self.converter.payloads;
+        let [head, tail] = self.converter.encode_split(delivery).ok()?;
+        let event = self.converter.convert(Format::CloudEvents, &delivery.frame);
+        let media_type = event.attr(names::DATACONTENTTYPE).and_then(|text| text.split(';').next());
+        let has_json_suffix =
+            media_type.is_some_and(|text| text.trim().to_ascii_lowercase().ends_with("+json"));
+        if !has_json_suffix || event.data().is_empty() {
+            let tail = payloads.encode_shared(&tail, "eventmesh/form-event", || Some(escape(&tail)))?;
+            return Some([escape(&head), tail]);
+        }
+        // With such a type, EventMesh's Go SDK fails to parse a JSON value in `data`. Every SDK reads base64.
+        let json = [&head[..], &tail[..]].concat();
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(&json).ok()?;
+        members.remove("data");
+        members.remove("data_base64");
+        let mut head = serde_json::to_vec(&members).ok()?;
+        head.pop();
+        head.extend_from_slice(br#","data_base64":""#);
+        let encode = || Some(escape((STANDARD.encode(event.data()) + "\"}").as_bytes()));
+        Some([escape(&head), payloads.encode_shared(&event.data_bytes(), "eventmesh/form-base64", encode)?])
+    }
+
     fn form(&self, delivery: &Delivery) -> Option<Payload> {
         let frame = self.converter.convert(Format::Mesh, &delivery.frame);
         let attribute = |name| frame.attr(name).filter(|value| !value.is_empty());
@@ -103,9 +132,7 @@ impl Encoder {
         let message: Value = serde_json::from_slice(&json).ok()?;
         let payloads = &self.converter.payloads;
         let [head, tail] = if is_marked_as_cloudevent(&delivery.frame) {
-            let [head, tail] = self.converter.encode_split(delivery).ok()?;
-            let escape = |json: &[u8]| Bytes::from(percent_encode(json, ESCAPED).to_string());
-            [escape(&head), payloads.encode_shared(&tail, "eventmesh/form-event", || Some(escape(&tail)))?]
+            self.form_event(delivery)?
         } else {
             let escape = || Some(utf8_percent_encode(message["body"].as_str()?, ESCAPED).to_string().into());
             [Bytes::new(), payloads.encode_shared(&frame.data_bytes(), "eventmesh/form", escape)?]
