@@ -61,7 +61,7 @@ fn forged_headers() -> Value {
 /// Publishes one message with a forged identity to the topic `t`, and returns the connection that must stay open.
 type Forgery = fn(&Gateway, token: &str) -> Box<dyn Send>;
 
-const FORGERIES: [(&str, Forgery); 13] = [
+const FORGERIES: [(&str, Forgery); 14] = [
     ("structured", |gateway, token| {
         let event = forged_event(&format!("structured-{}", token.len()));
         Box::new(post(gateway, token, "/v1/topics/t/events", &[("Content-Type", STRUCTURED)], &event))
