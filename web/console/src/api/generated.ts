@@ -259,7 +259,7 @@ export type FlowEdge = {
 };
 
 /** What a `FlowNode` stands for. */
-export type FlowKind = "publisher" | "exchange" | "topic" | "queue" | "group" | "subscription" | "route" | "consumer";
+export type FlowKind = "publisher" | "exchange" | "topic" | "queue" | "group" | "subscription" | "route" | "consumer" | "sessions";
 
 /** A protocol's clients, or an object of the broker. */
 export type FlowNode = {
@@ -752,6 +752,14 @@ export type Route = {
   forwarded: number;
   skipped: number;
   pending: number;
+  from_url?: string;
+  to_url?: string;
+  from_vhost?: string;
+  to_vhost?: string;
+  from_key?: string;
+  to_key?: string;
+  prefetch?: number;
+  until_empty?: boolean;
 };
 
 /** A job schedule, which has either a cron `pattern` or an interval. */
@@ -765,6 +773,66 @@ export type Schedule = {
   next_ms: number;
   runs: number;
   runs_max: number | null;
+};
+
+/** A client's subscriptions and waiting messages, which can outlive its connection. */
+export type Session = {
+  /** The protocol that opened the session. */
+  protocol: string;
+  /** The client's id, which is unique within the protocol and the vhost. */
+  id: string;
+  /** The user who created the session. */
+  user: string;
+  /** The id of the connection that holds the session, or null if the client is offline. */
+  connection: number | null;
+  /** How long the client has been offline. */
+  offline_ms: number | null;
+  /** How long the session outlives its connection, or null if it never expires. */
+  expiry_ms: number | null;
+  /** The first 100 subscriptions. */
+  subscriptions: SessionSubscription[];
+  /** The number of subscriptions. */
+  subscription_count: number;
+  /** Messages that wait for delivery, without those of shared subscriptions. */
+  ready: number;
+  /** Messages that wait for an acknowledgement, without those of shared subscriptions. */
+  unacked: number;
+  /** Messages that the session's full queue has dropped since the shard started. */
+  dropped: number;
+  /** Whether the session has a will that is not published yet. */
+  has_will: boolean;
+};
+
+/** A page of sessions, sorted by protocol and id. */
+export type SessionPage = {
+  /** The sessions of this page. */
+  sessions: Session[];
+  /** The number of matching sessions on all pages. */
+  total: number;
+};
+
+/** A session's subscription to keys of `amq.topic`. */
+export type SessionSubscription = {
+  /** The pattern, in the syntax of bindings. */
+  pattern: string;
+  /** The name under which sessions share the subscription. */
+  group: string | null;
+};
+
+/** The sessions and retained messages of a vhost. */
+export type SessionTotals = {
+  /** Sessions, connected or not. */
+  sessions: number;
+  /** Sessions that have a connection. */
+  connected: number;
+  /** The subscriptions of all sessions. */
+  subscriptions: number;
+  /** Messages in the queues of sessions and shared subscriptions. */
+  messages: number;
+  /** Messages that those queues have dropped since the shard started, because they were full. */
+  dropped: number;
+  /** Retained messages. */
+  retained: number;
 };
 
 export type Taken = {
