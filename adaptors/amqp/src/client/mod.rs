@@ -15,7 +15,7 @@ use framegate_broker::routes::relay::RelayPlugin;
 pub(crate) use self::url::local_vhost;
 use crate::headers::ADAPTOR;
 
-framegate_adaptor_api::submit_bundled! {
+inventory::submit! {
     RelayPlugin {
         protocol: ADAPTOR,
         schemes: [("amqp", "amqp"), ("amqps", "amqp/ssl")],
