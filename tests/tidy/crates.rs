@@ -89,7 +89,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     // Used by the listeners and the webhook client.
     ("hyper", &["framegate", "framegate-adaptor-api"]),
     ("hyper-util", &["framegate", "framegate-adaptor-api"]),
-    ("rustls", &["framegate", "framegate-adaptor-api", "framegate-client"]),
+    ("rustls", &["framegate", "framegate-adaptor-api", "framegate-amqp", "framegate-client"]),
     (
         "aws-lc-rs",
         &[
