@@ -103,7 +103,7 @@ impl MqttSession {
                 omission = Omission::Skipped(Skipped::Unnamed);
             } else if self.restricted.as_ref().is_some_and(|user| !user.may_receive(key, &self.vhost)) {
                 omission = Omission::Skipped(Skipped::Forbidden);
-            } else if qos > 0 || !redelivered {
+            } else if published_qos > 0 || !redelivered {
                 let retain = retained_for.is_some() || (retain && selection.keeps_retain);
                 return Ok(Plan { key, qos, retain, subscription_ids: selection.subscription_ids });
             }
@@ -155,7 +155,8 @@ impl MqttSession {
         };
 
         let buffer = out.buffer();
-        let flags = (u8::from(delivery.redelivered) << 3) | (plan.qos << 1) | u8::from(plan.retain);
+        let flags =
+            (u8::from(delivery.redelivered && plan.qos > 0) << 3) | (plan.qos << 1) | u8::from(plan.retain);
         put_header(buffer, 0x30 | flags, remaining);
         buffer.put_u16(topic_len as u16);
         let start = buffer.len();

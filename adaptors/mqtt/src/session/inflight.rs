@@ -140,7 +140,7 @@ impl MqttSession {
                 self.acks.push_finished((Ack::Released, id), Ok(()));
                 return self.acknowledge(request::IGNORED, None, out);
             }
-            (Ack::Received, None) if code < reason::UNSPECIFIED => {
+            (Ack::Received, None) if code < reason::UNSPECIFIED && !self.is_stored => {
                 self.writer.ack(out, Ack::Released, id, Some(&Fault::new(reason::PACKET_ID_NOT_FOUND, "")));
             }
             // A client may acknowledge a message of its previous connection, which is then sent again.

@@ -152,7 +152,7 @@ fn find_targets(
         // The reply address of a session is a key of `amq.topic`, but many responders assume a queue.
         if let Some(key) = publish.keys.first().filter(|_| targets.is_empty() && !creates_queue(publish))
             && reply_address::is_reply(&publish.frame, key)
-            && principal.check_key(Access::Write, AMQ_TOPIC, Some(key), vhost).is_ok()
+            && principal.may_send_to_sessions(key, vhost)
         {
             topology.route_reply_to_sessions(vhost, key, targets);
         }

@@ -10,6 +10,8 @@ use super::route::Matches;
 use super::targets::Targets;
 use super::topology::{Topology, Vhost};
 use crate::types::ids::QueueId;
+use crate::types::job_message::JOB_REPLY_PREFIX;
+use crate::types::reply_address::has_reply_prefix;
 
 impl TopologyEditor {
     /// Routes a pattern to a session's queue. `order` must exceed that of every earlier call.
@@ -39,7 +41,10 @@ impl Topology {
     /// Adds the sessions that wait for a reply under `key`. A pattern that starts with a wildcard does not
     /// count, because it would also catch the replies to every client that has gone.
     pub(crate) fn route_reply_to_sessions(&self, vhost: &str, key: &str, out: &mut Targets) {
-        let Some(tables) = self.vhosts.get(vhost) else { return };
+        // A generated name belongs to a queue that has gone, and its replies to nobody else.
+        let is_generated =
+            key.starts_with("amq.") || key.starts_with(JOB_REPLY_PREFIX) || has_reply_prefix(key);
+        let Some(tables) = self.vhosts.get(vhost).filter(|_| !is_generated) else { return };
         let mut matches = Matches::default();
         tables.sessions.find_by_first_word(key, &mut matches);
         add_matches(&matches, out);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use framegate_frame::Frame;
+use framegate_storage::Lsn;
 
 use super::context::Context;
 use super::ids::IdMap;
@@ -28,6 +29,8 @@ pub(crate) struct Session {
     pub(crate) offline_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
     pub(crate) dropped: u64,
+    /// The record of the newest logged message in the queue. Deliveries wait until it is durable.
+    pub(crate) last_queued: Lsn,
     /// Sorted by group and pattern.
     subscriptions: Vec<Subscription>,
     due_ms: Option<u64>,
@@ -62,6 +65,8 @@ pub(crate) struct Replay {
     pub(crate) pattern: Name,
     /// The last stored key that was examined.
     pub(crate) after: Option<Arc<str>>,
+    /// The newest record at the time of the subscription.
+    pub(crate) started_at: Lsn,
 }
 
 impl Subscription {
@@ -73,7 +78,18 @@ impl Subscription {
 impl Session {
     pub(crate) fn new(key: ScopedKey, user: Name, expiry_ms: u64, offline_since_ms: u64) -> Self {
         let (connection, will, subscriptions, due_ms) = (None, None, Vec::new(), None);
-        Self { key, user, expiry_ms, connection, offline_since_ms, will, dropped: 0, subscriptions, due_ms }
+        Self {
+            key,
+            user,
+            expiry_ms,
+            connection,
+            offline_since_ms,
+            will,
+            dropped: 0,
+            last_queued: Lsn(0),
+            subscriptions,
+            due_ms,
+        }
     }
 
     pub(crate) fn subscriptions(&self) -> &[Subscription] {
@@ -119,6 +135,8 @@ pub(crate) struct Sessions {
     parked: BTreeSet<QueueId>,
     /// The last retained message that was checked for expiry.
     pub(crate) sweep_after: Option<ScopedKey>,
+    /// While sessions exceed their share of the index, the queue length at which they refuse messages.
+    pub(crate) crowded_length: Option<u64>,
     last_order: u64,
     subscription_bytes: u64,
 }
@@ -253,6 +271,14 @@ impl Sessions {
         self.subscription_bytes
     }
 
+    pub(crate) fn on_queued(&mut self, queue: QueueId, lsn: Lsn) {
+        if lsn > Lsn(0)
+            && let Some(session) = self.get_mut(queue)
+        {
+            session.last_queued = lsn;
+        }
+    }
+
     /// Counts the messages that the full queue of a session or group has dropped.
     pub(crate) fn count_dropped(&mut self, queue: QueueId, vhost: &Name, count: u64) {
         *self.dropped.entry(vhost.clone()).or_default() += count;
@@ -297,14 +323,14 @@ impl Sessions {
     }
 
     /// Starts a replay after the session's other ones, or restarts that of the same pattern.
-    pub(crate) fn add_replay(&mut self, queue: QueueId, pattern: Name) {
+    pub(crate) fn add_replay(&mut self, queue: QueueId, pattern: Name, started_at: Lsn) {
         let replays = self.replays.entry(queue).or_insert_with(|| {
             self.runnable.push_back(queue);
             VecDeque::new()
         });
         match replays.iter_mut().find(|replay| replay.pattern == pattern) {
-            Some(replay) => replay.after = None,
-            None => replays.push_back(Replay { pattern, after: None }),
+            Some(replay) => (replay.after, replay.started_at) = (None, started_at),
+            None => replays.push_back(Replay { pattern, after: None, started_at }),
         }
     }
 

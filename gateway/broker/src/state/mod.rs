@@ -120,7 +120,7 @@ impl State {
 
     /// Returns the memory used by the indexes, in bytes. Bodies are not included.
     pub(crate) fn index_bytes(&self) -> u64 {
-        let queues = self.queues().map(|q| q.slots.stored_bytes() + q.envelopes.stored_bytes());
+        let queues = self.queues().map(QueueState::index_bytes);
         queues.sum::<u64>()
             + self.all_topic_totals().memory_bytes
             + self.jobs.stored_bytes()

@@ -265,6 +265,10 @@ impl QueueState {
         })
     }
 
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.slots.stored_bytes() + self.envelopes.stored_bytes()
+    }
+
     /// Returns whether the queue has a length or byte limit.
     pub(crate) fn is_limited(&self) -> bool {
         self.properties().length_max.is_some() || self.properties().bytes_max.is_some()

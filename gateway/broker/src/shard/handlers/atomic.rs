@@ -41,6 +41,7 @@ pub(super) fn handle(
     for task in tasks {
         match task {
             Task::Publish(mut routed) => {
+                session::retained::reroute(shard, vhost, &mut routed);
                 if let Ok(outcome) = publish::apply(shard, to, connection, vhost, &mut routed) {
                     gate = gate.max(outcome.gate);
                     if !outcome.published.duplicate {

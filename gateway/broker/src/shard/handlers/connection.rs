@@ -98,7 +98,8 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
     for queue in shard.queues.take_exclusive(id) {
         define::remove_queue(shard, queue, RemovalReason::QueueAutoDeleted);
     }
-    if shard.consumers.has_refused(id) {
+    // This concerns pulls, which a session does not make.
+    if shard.consumers.has_refused(id) && shard.sessions.of_connection(id).is_none() {
         for queue in shard.queues.ids() {
             undeliverable::forget_recipient(shard, queue, (id, None));
         }

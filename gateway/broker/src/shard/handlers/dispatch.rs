@@ -4,6 +4,7 @@
 //! *skipped* message is hidden from the consumers whose protocol cannot carry it.
 
 use framegate_frame::Frame;
+use framegate_storage::Lsn;
 
 use super::{
     Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, settle, undeliverable,
@@ -152,10 +153,9 @@ fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, frame: Fr
     match entry.waiter {
         Waiter::Consumer(key) => {
             // A session recognizes a repeated delivery by its position, which a crash must therefore not change.
-            let gate = match shard.sessions.get(queue) {
-                Some(_) => shard.log.durable_delivery_gate(queue, seq),
-                None => shard.log.delivery_gate(queue, seq),
-            };
+            let queued = shard.sessions.get(queue).map(|session| session.last_queued);
+            let queued = queued.filter(|lsn| *lsn > shard.log.durable_lsn());
+            let gate = queued.unwrap_or(Lsn(0)).max(shard.log.delivery_gate(queue, seq));
             shard.outboxes.delay_deliveries(key.0, gate);
             let frame = if kind == QueueKind::Job {
                 job::frame_for_consumer(shard, queue, seq, frame)

@@ -37,6 +37,7 @@ pub(super) fn expire_skipped_messages(shard: &mut Shard, id: QueueId) {
 pub(super) fn schedule_head_expiry(shard: &mut Shard, id: QueueId) {
     if let Some(seq) = next_unexpired(shard, id)
         && let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id))
+        && !queue.is_sent_by_session(state, seq)
     {
         queue.arm_expiry_timer(state.times(Seq(seq)).expires_at_ms, &mut shard.ctx);
     }

@@ -29,9 +29,10 @@ pub(super) fn admit_definition(shard: &Shard, bytes: u64) -> Result<(), BrokerEr
     Ok(())
 }
 
-/// Like `admit_definition`, for subscriptions of sessions. They too leave a quarter of the budget.
-pub(super) fn admit_subscriptions(shard: &Shard, bytes: u64) -> Result<(), BrokerError> {
-    let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * 3;
+/// Like `admit_definition`, for sessions and their subscriptions. They too leave a quarter of the budget, and
+/// those of users who may only read leave half.
+pub(super) fn admit_subscriptions(shard: &Shard, bytes: u64, may_write: bool) -> Result<(), BrokerError> {
+    let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * if may_write { 3 } else { 2 };
     if bytes > 0 && definition_bytes(shard) + bytes > max {
         return Err(BrokerError::Limit { what: "bytes of session subscriptions and other definitions", max });
     }

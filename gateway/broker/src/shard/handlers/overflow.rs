@@ -105,7 +105,11 @@ pub(super) fn enforce_limits(shard: &mut Shard) {
 
 fn drop_head(shard: &mut Shard, id: QueueId) {
     let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
-    let excess = queue.take_excess(state);
+    let excess = if shard.sessions.get(id).is_some() {
+        queue.take_unsent_excess(state)
+    } else {
+        queue.take_excess(state)
+    };
     if !excess.is_empty() {
         session::count_dropped(shard, id, excess.len() as u64);
         dead_letter::handle(shard, id, &SeqSet::from_unsorted(excess), DeathReason::MaxLen);

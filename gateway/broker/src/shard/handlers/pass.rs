@@ -43,6 +43,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
             Timer::Retention => {
                 topic::apply_retention(shard);
                 session::retained::remove_expired(shard);
+                session::check_share(shard);
                 bodies::retry_unreadable(shard);
             }
             Timer::Snapshot => shard.compactor.on_snapshot_timer(&mut shard.log, &shard.ctx),

@@ -221,18 +221,9 @@ impl ShardLog {
     /// The owner of a shared store may have been replaced without knowing it. It must not deliver a message
     /// that the new owner will never see.
     pub(crate) fn delivery_gate(&self, queue: QueueId, seq: Seq) -> Lsn {
-        if self.is_store_shared { self.body_gate(queue, seq) } else { Lsn(0) }
-    }
-
-    /// Like `delivery_gate`, but on any store, a logged message waits for its block.
-    pub(crate) fn durable_delivery_gate(&self, queue: QueueId, seq: Seq) -> Lsn {
-        match self.queue(queue).and_then(|state| state.slots.get(seq.0)) {
-            Some(slot) if !slot.is_transient() => self.body_gate(queue, seq),
-            _ => self.delivery_gate(queue, seq),
+        if !self.is_store_shared {
+            return Lsn(0);
         }
-    }
-
-    fn body_gate(&self, queue: QueueId, seq: Seq) -> Lsn {
         let slot = self.queue(queue).and_then(|state| state.slots.get(seq.0));
         match slot.map_or(NO_BLOCK, |slot| slot.block) {
             NO_BLOCK => Lsn(0),

@@ -3,6 +3,8 @@
 //! A *skipped* message is ready, but hidden from each *recipient* (a consumer, or the pulls of a connection)
 //! whose protocol cannot carry it.
 
+mod sent;
+
 use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
@@ -434,7 +436,9 @@ impl Queue {
             return false;
         }
         let expires_ms = state.times(Seq(seq)).expires_at_ms;
-        expires_ms != 0 && (expires_ms < now_ms || (expires_ms == now_ms && seq < self.first_zero_ttl_seq))
+        expires_ms != 0
+            && (expires_ms < now_ms || (expires_ms == now_ms && seq < self.first_zero_ttl_seq))
+            && !self.is_sent_by_session(state, seq)
     }
 
     /// Schedules a dispatch for the broker time `expires_ms`, unless that is zero.

@@ -186,6 +186,20 @@ impl Ready {
         }
     }
 
+    /// Takes the oldest message of a FIFO queue that is neither requeued nor `is_sent`.
+    pub(super) fn take_unsent(&mut self, queue: &QueueState, is_sent: impl Fn(u64) -> bool) -> Option<u64> {
+        loop {
+            let (seq, _) = queue.slots.at_or_after(self.cursor)?;
+            self.cursor = seq + 1;
+            if !self.delayed.contains(seq) {
+                if !is_sent(seq) {
+                    return Some(seq);
+                }
+                self.requeued.insert(seq);
+            }
+        }
+    }
+
     /// Advances past a message that is still leased after a restart, and keeps earlier ones ready. Must be
     /// called in ascending order.
     pub(super) fn exclude(&mut self, queue: &QueueState, seq: u64) {

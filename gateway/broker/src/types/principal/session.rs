@@ -48,6 +48,13 @@ impl Principal {
         }
     }
 
+    /// Returns whether the user may publish to the sessions that subscribe to this key.
+    pub(crate) fn may_send_to_sessions(&self, key: &str, vhost: &str) -> bool {
+        let allows = |kind, name| self.allows_name(Access::Write, kind, name, vhost);
+        (allows(Kind::Topic, key) || allows(Kind::Exchange, AMQ_TOPIC))
+            && self.allows_key(Access::Write, AMQ_TOPIC, Some(key), vhost)
+    }
+
     fn may_bind_topics(&self, vhost: &str) -> bool {
         self.allows_name(Access::Read, Kind::Exchange, AMQ_TOPIC, vhost)
     }

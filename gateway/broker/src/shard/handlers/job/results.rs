@@ -66,9 +66,7 @@ fn try_send_reply(
         ..Envelope::default()
     };
     let mut targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
-    if targets.is_empty()
-        && worker.check_key(Access::Write, crate::AMQ_TOPIC, Some(&to.address), vhost).is_ok()
-    {
+    if targets.is_empty() && worker.may_send_to_sessions(&to.address, vhost) {
         topology.route_reply_to_sessions(vhost, &to.address, &mut targets);
     }
     let is_accepted =

@@ -10,11 +10,13 @@ mod stored;
 mod subscriptions;
 mod will;
 
+use std::sync::atomic::Ordering;
+
 use framegate_frame::Frame;
 
 pub(super) use self::recovery::recover;
 use super::publish::PublishOutcome;
-use super::{Shard, consume, define, enqueue, reply};
+use super::{Shard, consume, define, enqueue, memory, reply};
 use crate::record::{Body, Record};
 use crate::routing::Targets;
 use crate::shard::command::ReplyTo;
@@ -54,7 +56,9 @@ pub(super) fn handle(
         }
         (SessionRequest::Open(_), Some(_)) => Err(invalid("already has a session")),
         (_, None) => Err(invalid("has no session")),
-        (SessionRequest::Subscribe(list), Some(queue)) => subscriptions::add_all(shard, queue, list),
+        (SessionRequest::Subscribe(list), Some(queue)) => {
+            subscriptions::add_all(shard, queue, list, principal)
+        }
         (SessionRequest::Unsubscribe(list), Some(queue)) => {
             list.iter().for_each(|ended| subscriptions::remove(shard, queue, &ended.group, &ended.pattern));
             Ok(Reply::Done)
@@ -104,6 +108,9 @@ fn open(
     if existing.is_none() && shard.sessions.count(&key.vhost) >= spec.sessions_max {
         return Err(BrokerError::Limit { what: "sessions per vhost", max: spec.sessions_max });
     }
+    if existing.is_none() {
+        memory::admit_subscriptions(shard, 2 * key.key.len() as u64 + 1, principal.may_write(&key.vhost))?;
+    }
     let new_will = spec.will.map(|will| will::admit(shard, &key, will, principal)).transpose()?;
 
     let resumed = existing.filter(|_| !spec.is_fresh);
@@ -130,6 +137,11 @@ fn open(
     Ok(Reply::Session(
         resumed.map(|session| session.subscriptions().iter().map(Subscription::describe).collect()),
     ))
+}
+
+/// The part of the sessions' store that subscriptions and wills leave for the state of deliveries.
+fn reserved_bytes(shard: &Shard) -> u64 {
+    shard.ctx.shared.limits.session_store_bytes_max() / 4
 }
 
 fn create(shard: &mut Shard, session: Session, messages_max: u64) -> Result<QueueId, BrokerError> {
@@ -250,10 +262,13 @@ pub(super) fn distribute(
                 Some(session) => session.connection.is_some(),
                 None => shard.consumers.active_count(queue) > 0,
             };
-            if is_present || (envelope.persistent && shard.queues.contains(queue)) {
+            if shard.sessions.crowded_length.is_some_and(|max| shard.log.message_count(queue) >= max) {
+                count_dropped(shard, queue, u64::from(is_present || envelope.persistent));
+            } else if is_present || (envelope.persistent && shard.queues.contains(queue)) {
                 let mut envelope = envelope.clone();
                 hide_moves(&mut envelope);
                 let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
+                shard.sessions.on_queued(queue, lsn);
                 (outcome.gate, body) = (outcome.gate.max(lsn), stored);
                 outcome.published.queues += 1;
             }
@@ -280,6 +295,22 @@ pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
     if shard.ctx.should_warn("session_full") {
         let (vhost, max) = (&state.vhost, state.spec.properties.length_max);
         let session = shard.sessions.get(queue).map_or("(shared)", |session| &*session.key.key);
-        tracing::warn!(?vhost, ?session, max, "a session's queue is full; dropping its oldest messages");
+        tracing::warn!(?vhost, ?session, max, "a session's queue is full; dropping messages");
     }
+}
+
+/// Keeps the messages of sessions within half of the index, so that absent clients cannot block publishers.
+/// Above that, the queues that are longer than the average stop growing.
+pub(super) fn check_share(shard: &mut Shard) {
+    let shared = &shard.ctx.shared;
+    let max = shared.limits.index_bytes_max as u64 / 2;
+    let (mut bytes, mut messages, mut queues) = (0, 0, 0);
+    if shared.metrics.index_bytes.load(Ordering::Relaxed) > max {
+        for state in shard.log.queues().filter(|state| state.count > 0 && state.spec.name == SESSION_QUEUE) {
+            (bytes, messages, queues) = (bytes + state.index_bytes(), messages + state.count, queues + 1);
+        }
+    }
+    // The length does not rise with the average, which would let the total grow.
+    let earlier = shard.sessions.crowded_length.unwrap_or(u64::MAX);
+    shard.sessions.crowded_length = (bytes > max).then(|| earlier.min(messages / queues));
 }

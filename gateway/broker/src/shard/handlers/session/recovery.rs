@@ -8,6 +8,9 @@ use crate::types::internal::SESSION_QUEUE;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 
+/// The number of unacknowledged messages that a connection is assumed to have had at a crash.
+const SENT_MAX: usize = 4096;
+
 /// Call this after the queues are registered. Stored times move forward by `shift_ms`.
 pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
     let now_ms = shard.ctx.now.wall_ms;
@@ -21,6 +24,11 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
                 session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
                 let has_changed = session.offline_since_ms != stored_ms;
                 shard.sessions.insert(queue, session);
+                if stored_ms == 0
+                    && let (Some(state), Some(queue)) = (shard.log.queue(queue), shard.queues.get_mut(queue))
+                {
+                    queue.assume_sent(state, SENT_MAX);
+                }
                 if has_changed {
                     save(shard, queue, None);
                 }

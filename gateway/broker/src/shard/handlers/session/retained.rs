@@ -69,6 +69,17 @@ pub(crate) fn admit(
     Ok(())
 }
 
+/// Routes a publish that changes a retained message to the sessions as they are now. One that has subscribed
+/// since the publish was routed would otherwise keep the earlier value.
+pub(crate) fn reroute(shard: &Shard, vhost: &Name, routed: &mut RoutedPublish) {
+    if routed.retain != Retain::Unchanged
+        && routed.targets.via_amq_topic
+        && let [key] = &routed.publish.keys[..]
+    {
+        routed.targets.sessions = shard.topology.current().sessions(vhost, key);
+    }
+}
+
 /// Applies the effect of a publish on its key's retained message. Returns the LSN at which that is durable.
 pub(crate) fn apply(shard: &mut Shard, vhost: &Name, routed: &RoutedPublish) -> Lsn {
     let RoutedPublish { publish, blob, retain, .. } = routed;
@@ -126,17 +137,19 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
     let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
     let ready_max = READY_MAX.min(state.spec.properties.length_max.unwrap_or(READY_MAX).div_ceil(2));
     let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
-    while let Some(Replay { pattern, after }) = replays.front_mut().filter(|_| *budget > 0) {
+    while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
         *budget -= 1;
         let range = KeyRange::Prefix { prefix: scoped(&vhost, key_prefix(pattern)), after: after.clone() };
         let (mut found, mut is_blocked, mut is_done) = (Vec::new(), false, true);
         for value in shard.log.logged().kv.range(&range) {
-            let retained = RetainedKey::parse(&value.key.key);
+            // A body has no location until its block is handed to the store. If that block is newer than the
+            // subscription, the session has received the message live.
+            let is_unwritten = value.body.block.0 == OPEN_BLOCK;
+            let is_live = is_unwritten && shard.log.open_lsn() > *started_at;
+            let retained = RetainedKey::parse(&value.key.key).filter(|_| !is_live);
             if let Some(retained) =
                 retained.filter(|r| !r.has_expired(now_ms) && pattern_matches(pattern, r.key))
             {
-                // A body has no location until its block is handed to the store.
-                let is_unwritten = value.body.block.0 == OPEN_BLOCK;
                 if is_unwritten {
                     shard.ctx.schedule_after(1, Timer::Dispatch(queue));
                 }
@@ -155,7 +168,9 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
             }
         }
         for (mut envelope, body) in found {
-            enqueue::enqueue(shard, queue, &mut envelope, None, Some(Body::At(body)), body.len);
+            let (_, lsn, _) =
+                enqueue::enqueue(shard, queue, &mut envelope, None, Some(Body::At(body)), body.len);
+            shard.sessions.on_queued(queue, lsn);
         }
         if is_blocked {
             return true;

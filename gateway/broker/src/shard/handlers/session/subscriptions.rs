@@ -1,7 +1,7 @@
 //! Adds and removes the subscriptions of sessions. A shared one has a queue until its last member leaves.
 
 use super::super::{Shard, kv, memory, not_found, session_store};
-use super::{create_queue, delete_queue, stored};
+use super::{create_queue, delete_queue, reserved_bytes, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::shard::ids::is_volatile;
 use crate::shard::sessions::{Group, Subscription};
@@ -10,6 +10,7 @@ use crate::types::footprint;
 use crate::types::ids::QueueId;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
 use crate::types::session::SessionSubscription;
@@ -18,8 +19,9 @@ pub(super) fn add_all(
     shard: &mut Shard,
     queue: QueueId,
     subscriptions: Vec<SessionSubscription>,
+    principal: &Principal,
 ) -> Result<Reply, BrokerError> {
-    admit(shard, queue, &subscriptions)?;
+    admit(shard, queue, &subscriptions, principal)?;
     for SessionSubscription { pattern, group, options, wants_retained } in subscriptions {
         let Some(session) = shard.sessions.get(queue) else { break };
         let (owner, earlier) =
@@ -34,16 +36,21 @@ pub(super) fn add_all(
             && group.is_empty()
             && shard.log.logged().kv.retained_counts().contains_key(&owner.vhost)
         {
-            shard.sessions.add_replay(queue, pattern);
+            shard.sessions.add_replay(queue, pattern, shard.log.last_lsn());
         }
     }
     Ok(Reply::Done)
 }
 
 /// Checks that the new ones among some subscriptions fit the limits.
-fn admit(shard: &Shard, queue: QueueId, subscriptions: &[SessionSubscription]) -> Result<(), BrokerError> {
+fn admit(
+    shard: &Shard,
+    queue: QueueId,
+    subscriptions: &[SessionSubscription],
+    principal: &Principal,
+) -> Result<(), BrokerError> {
     let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
-    let (mut count, mut bytes, mut growth) = (session.subscriptions().len(), 0, 0);
+    let (mut count, mut bytes, mut growth) = (session.subscriptions().len(), 0, reserved_bytes(shard));
     for new in subscriptions.iter().filter(|new| session.subscription(&new.group, &new.pattern).is_none()) {
         count += 1;
         if count > SESSION_SUBSCRIPTIONS_MAX {
@@ -56,7 +63,7 @@ fn admit(shard: &Shard, queue: QueueId, subscriptions: &[SessionSubscription]) -
             session_store::admit_write(shard, &stored::marker(key), &mut growth)?;
         }
     }
-    memory::admit_subscriptions(shard, bytes)
+    memory::admit_subscriptions(shard, bytes, principal.may_write(&session.key.vhost))
 }
 
 /// Routes a subscription, or replaces its options. The caller stores it.

@@ -29,7 +29,8 @@ pub(super) fn admit(
         retain,
         source: Some((publish.frame, principal.clone())),
     };
-    session_store::admit_write(shard, &to_write(session, &will), &mut 0).map(|()| will)
+    session_store::admit_write(shard, &to_write(session, &will), &mut super::reserved_bytes(shard))
+        .map(|()| will)
 }
 
 fn to_write(session: &ScopedKey, will: &PendingWill) -> KvWrite {

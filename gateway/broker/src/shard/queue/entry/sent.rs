@@ -1,0 +1,34 @@
+//! Protects the messages that a session has sent. Its client may hold state for them until they are settled, so
+//! they neither expire nor make room for newer ones.
+
+use super::Queue;
+use crate::limits::WORK_BATCH_MAX;
+use crate::state::QueueState;
+use crate::types::ids::Seq;
+use crate::types::internal::SESSION_QUEUE;
+
+fn is_sent(state: &QueueState, delivered_before_restart: u64, seq: u64) -> bool {
+    seq <= delivered_before_restart || state.slots.get(seq).is_some_and(|slot| slot.attempts > 0)
+}
+
+impl Queue {
+    pub(crate) fn is_sent_by_session(&self, state: &QueueState, seq: u64) -> bool {
+        state.spec.name == SESSION_QUEUE && is_sent(state, self.delivered_before_restart, seq)
+    }
+
+    /// Treats the first `count` messages as delivered, because a crash loses the latest delivery marks.
+    pub(crate) fn assume_sent(&mut self, state: &QueueState, count: usize) {
+        let last = state.slots.iter().take(count).last().map_or(0, |(seq, _)| seq);
+        self.delivered_before_restart = self.delivered_before_restart.max(last);
+    }
+
+    /// Like `take_excess`, for the queue of a session.
+    pub(crate) fn take_unsent_excess(&mut self, state: &QueueState) -> Vec<Seq> {
+        let ready = state.count.saturating_sub(self.unavailable());
+        let excess = state.properties().length_max.map_or(0, |max| ready.saturating_sub(max));
+        let delivered = self.delivered_before_restart;
+        let unsent =
+            std::iter::from_fn(|| self.ready.take_unsent(state, |seq| is_sent(state, delivered, seq)));
+        unsent.take(WORK_BATCH_MAX.min(excess as usize)).map(Seq).collect()
+    }
+}
