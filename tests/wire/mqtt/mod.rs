@@ -8,6 +8,7 @@ mod listeners;
 mod logins;
 mod malformed;
 mod permissions;
+mod pressure;
 mod restarts;
 mod retained;
 mod sessions;

@@ -137,6 +137,8 @@ pub(crate) struct Sessions {
     pub(crate) sweep_after: Option<ScopedKey>,
     /// While sessions exceed their share of the index, the queue length at which they refuse messages.
     pub(crate) crowded_length: Option<u64>,
+    /// The number of messages that were added since that share was checked.
+    pub(crate) unchecked_messages: usize,
     last_order: u64,
     subscription_bytes: u64,
 }

@@ -36,6 +36,9 @@ use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
 use crate::types::session::{SessionRequest, SessionSpec};
 
+/// A message takes about 32 bytes of the index, so sessions add about 3 % of it between two checks of their share.
+const INDEX_BYTES_PER_CHECK: usize = 1024;
+
 /// The number of sessions that expire, or publish their wills, in one pass.
 const DUE_PER_PASS: usize = 256;
 
@@ -255,6 +258,12 @@ pub(super) fn distribute(
     outcome: &mut PublishOutcome,
 ) -> Option<Body> {
     let mut add = |shard: &mut Shard, queues: &[QueueId], envelope: &Envelope| {
+        // A wide fan-out can fill the index between two periodic checks.
+        shard.sessions.unchecked_messages += queues.len();
+        if shard.sessions.unchecked_messages > shard.ctx.shared.limits.index_bytes_max / INDEX_BYTES_PER_CHECK
+        {
+            check_share(shard);
+        }
         for &queue in queues {
             outcome.published.routed = true;
             // Transient messages must not displace the confirmed ones that wait for an absent client.
@@ -302,6 +311,7 @@ pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
 /// Keeps the messages of sessions within half of the index, so that absent clients cannot block publishers.
 /// Above that, the queues that are longer than the average stop growing.
 pub(super) fn check_share(shard: &mut Shard) {
+    shard.sessions.unchecked_messages = 0;
     let shared = &shard.ctx.shared;
     let max = shared.limits.index_bytes_max as u64 / 2;
     let (mut bytes, mut messages, mut queues) = (0, 0, 0);
