@@ -49,7 +49,12 @@ const COLUMNS: Column<Session>[] = [
     secondary: true,
     cell: ({ expiry_ms }) => (expiry_ms === null ? "never" : expiry_ms ? duration(expiry_ms) : "on close"),
   },
-  { title: "Subscriptions", kind: "text", secondary: true, cell: (session) => <Subscriptions session={session} /> },
+  {
+    title: "Subscriptions",
+    kind: "text",
+    secondary: true,
+    cell: (session) => <Subscriptions session={session} />,
+  },
   amount("Ready", "ready"),
   amount("Unacked", "unacked"),
   amount("Dropped", "dropped"),
@@ -59,7 +64,8 @@ const COLUMNS: Column<Session>[] = [
       name: truncate(id, 100),
       path: () => "sessions",
       params: { protocol, id },
-      consequence: "Its subscriptions and messages are discarded, its connection is closed, and its will is published.",
+      consequence:
+        "Its subscriptions and messages are discarded, its connection is closed, and its will is published.",
     }),
   ]),
 ];
@@ -67,14 +73,17 @@ const COLUMNS: Column<Session>[] = [
 export function SessionsPage(): JSX.Element {
   const totals = useResource<SessionTotals>("sessions/totals").data;
   return (
-    <Page title="Sessions" description="Subscriptions and messages that are kept for a client while it is away.">
+    <Page
+      title="Sessions"
+      description="Subscriptions and messages that are kept for a client while it is away."
+    >
       <Stats
         items={[
           ["Sessions", count(totals?.sessions)],
           ["Connected", count(totals?.connected)],
-          ["Queued messages", count(totals?.messages)],
-          ["Dropped messages", count(totals?.dropped)],
-          ["Retained messages", count(totals?.retained)],
+          ["Queued", count(totals?.messages)],
+          ["Dropped", count(totals?.dropped)],
+          ["Retained", count(totals?.retained)],
         ]}
       />
       <List
