@@ -140,6 +140,12 @@ pub fn websocket(address: &str, headers: &[(&str, &str)]) -> Result<WebSocket, u
     }
 }
 
+impl WebSocket {
+    pub fn send_text(&mut self, text: &str) {
+        self.0.send(tungstenite::Message::text(text)).expect("sent");
+    }
+}
+
 impl Read for WebSocket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.1.is_empty() {

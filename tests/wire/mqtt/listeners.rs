@@ -62,6 +62,14 @@ fn websocket_messages_may_split_and_join_packets() {
 }
 
 #[test]
+fn websocket_text_message_closes_the_connection() {
+    let gateway = start("");
+    let mut socket = websocket(&gateway.address("http"), &[]).expect("an upgrade");
+    socket.send_text(str::from_utf8(&v3("c").encode()).expect("an ASCII packet"));
+    assert_eq!(Mqtt::new(socket, false).reply(), None);
+}
+
+#[test]
 fn invalid_setting_is_named() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     for (key, value) in [

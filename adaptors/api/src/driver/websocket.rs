@@ -227,7 +227,9 @@ where
             let input: &[u8] = match (&message, self.format) {
                 (Message::Text(text), MessageFormat::Text) => text.as_bytes(),
                 (Message::Binary(bytes), MessageFormat::Binary) => bytes,
-                (Message::Text(text), _) if self.stream.is_some() => text.as_bytes(),
+                (Message::Text(text), _) if self.stream.is_some() && session.accepts_text_messages() => {
+                    text.as_bytes()
+                }
                 (Message::Binary(bytes), _) if self.stream.is_some() => bytes,
                 (Message::Text(_), MessageFormat::Binary) => {
                     return self.end_input(total, unsupported("expected a binary message"));

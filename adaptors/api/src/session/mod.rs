@@ -169,6 +169,11 @@ pub trait Session: Send {
         false
     }
 
+    /// Returns whether WebSocket text messages may carry parts of a byte stream. If not, one closes the connection.
+    fn accepts_text_messages(&self) -> bool {
+        true
+    }
+
     /// Returns the id of a client that will open a [stored session](Outbound::session), in the form that it has
     /// in routing keys. Called when the session requests a login; see [`Principal::with_client_id`].
     fn client_id(&self) -> Option<String> {

@@ -264,6 +264,10 @@ impl Session for MqttSession {
         matches!(self.state, State::New)
     }
 
+    fn accepts_text_messages(&self) -> bool {
+        false
+    }
+
     fn client_id(&self) -> Option<String> {
         Some(topic::swapped(&self.client_id))
     }
