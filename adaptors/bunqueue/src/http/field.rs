@@ -218,7 +218,7 @@ pub(super) const CONCURRENCY: &[Field] = &[
 pub(super) const ACK_BATCH: &[Field] =
     &[IDS, body("results", Kind::List, "The results, in the order of `ids`"), TOKENS];
 pub(super) const EXTEND_LOCKS: &[Field] =
-    &[IDS, TOKENS, body("durations", Kind::Schema("Durations"), "The new lock durations in ms")];
+    &[IDS, TOKENS, body("durations", Kind::List, "The new lock durations in ms")];
 pub(super) const FAILURE: &[Field] = &[
     body("error", Kind::Any, "The error message; a value that is not a string is stored as JSON"),
     TOKEN,

@@ -88,7 +88,7 @@ fn numeric(number: Value, pattern: &str) -> Value {
 }
 
 /// Returns the named schemas that fields refer to.
-pub(super) fn named_schemas() -> [(&'static str, Value); 20] {
+pub(super) fn named_schemas() -> [(&'static str, Value); 19] {
     let batch: Vec<Field> = JOB
         .iter()
         .map(|field| match field.name {
@@ -119,7 +119,6 @@ pub(super) fn named_schemas() -> [(&'static str, Value); 20] {
         ("Key", key()),
         ("Numeric", numeric(json!({"type": "number"}), SIGNED)),
         ("Duration", numeric(json!({"type": "number", "minimum": 0}), UNSIGNED)),
-        ("Durations", list(or_null(json!({"type": "number"})))),
         ("Limit", numeric(json!({"type": "number", "minimum": 1, "maximum": u32::MAX}), AT_LEAST_ONE)),
         ("LogMessage", json!({"type": ["string", "number", "boolean", "array", "object"]})),
         ("GroupId", json!({"type": "string", "pattern": format!("^[^\\u0000]{{1,{GROUP_ID_UNITS_MAX}}}$")})),
