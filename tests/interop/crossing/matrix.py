@@ -9,6 +9,7 @@ import traceback
 
 from clients import CLIENTS, Bunqueue, BunqueueHttp, job_queue_for
 from common import BINARY, TEXT, TIMEOUT, Message
+from mqtt_client import Mqtt
 
 SEED = int(os.environ.get("CROSSING_SEED", "1"))
 TOPIC = "orders.eu"
@@ -122,8 +123,8 @@ def reply_matrix(callers, producer, responders):
         for caller in callers:
             check(f"request: {caller.name} to {responder.name}", gets_reply, caller.request, topic, caller.uses_doubles)
         check(f"routed job result from {responder.name}", gets_reply, BunqueueHttp().stored_result, topic, True)
-        # A producer can wait only for a consumer of the job's own queue, and EventMesh has no queues.
-        if not responder.name.startswith("EventMesh"):
+        # A producer can wait only for a consumer of the job's own queue, and EventMesh and MQTT have no queues.
+        if not responder.name.startswith(("EventMesh", "Mqtt")):
             check(f"job result from {responder.name}", gets_reply, producer.request_queue, responder.queue, True)
 
 
@@ -135,7 +136,7 @@ def abort(failure):
 
 def main():
     threading.excepthook = abort
-    clients = [client() for client in CLIENTS]
+    clients = [client() for client in [*CLIENTS, Mqtt]]
     publishers, consumers, callers, responders = (
         [client for client in clients if getattr(client, method, None)]
         for method in ("publish", "subscribe", "request", "serve")
