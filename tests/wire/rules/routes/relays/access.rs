@@ -14,7 +14,7 @@ const SECRET: &str = "s3cret-word";
 fn the_password_survives_a_restart_and_appears_in_no_output() {
     let remote = Gateway::start_with(Options::default().config(&format!(
         "protocols.amqp.login_refusal_delay_ms = 0\n[[auth.users]]\nname = 'ann'\npassword = '{SECRET}'\n\
-         permissions = [{{ vhost = '/', configure = '^ann', write = '^ann', read = '^ann' }}]\n"
+         permissions = [{{ vhost = '/', configure = 'ann.*', write = 'ann.*|amq.default', read = 'ann.*' }}]\n"
     )));
     let (gateway, address) = (Gateway::start(), remote.address("amqp"));
     let mut shown = String::new();
