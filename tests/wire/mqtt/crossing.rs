@@ -171,8 +171,11 @@ const RESPONDERS: [(&str, Responder); 6] = [
         client.consume(topic, 1);
         Box::new(move || {
             let request = client.delivery();
-            let (key, id) = (&request["replyTo"], &request["correlationId"]);
-            client.ok("PUBLISH", json!({"routingKey": key, "correlationId": id, "body": "pong"}));
+            let (key, id) = (&request["properties"]["replyTo"], &request["properties"]["correlationId"]);
+            client.ok(
+                "PUBLISH",
+                json!({"routingKey": key, "properties": {"correlationId": id}, "body": "pong"}),
+            );
         })
     }),
     ("stomp", |gateway, topic| {

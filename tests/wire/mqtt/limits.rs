@@ -148,8 +148,9 @@ fn retained_messages_have_a_quarter_of_the_index() {
 
 #[test]
 fn stored_state_has_an_eighth_of_the_index() {
+    // A quarter of that is reserved for the state of deliveries.
     let gateway = start("limits.index_bytes_max = 1048576");
-    let with_will = || v5("").with_will(message("wills", [7; 50_000]));
+    let with_will = || v5("").with_will(message("wills", [7; 40_000]));
     let mut clients = vec![with_will().open(&gateway), with_will().open(&gateway)];
     assert_eq!(with_will().code(&gateway), 0x97);
 

@@ -31,7 +31,7 @@ fn password_token_and_jwt_log_in() {
         let actual = VERSIONS.map(|version| version("").with_login(user, password).code(&gateway));
         assert_eq!(actual, codes, "{user:?} with {password:?}");
     }
-    assert_eq!(VERSIONS.map(|version| version("").code(&gateway)), [4, 0x86]);
+    assert_eq!(VERSIONS.map(|version| version("").code(&gateway)), [5, 0x87]);
     assert_eq!(Connect { password: Some("bob".into()), ..v5("") }.code(&gateway), 0);
     assert_eq!(Connect { password: Some(vec![0xff]), ..v5("").with_login("bob", "") }.code(&gateway), 0x86);
     let properties = vec![(AUTHENTICATION_METHOD, Value::Text("SCRAM-SHA-1".to_owned()))];

@@ -151,12 +151,18 @@ fn will_is_dropped_when_its_user_is_deleted_or_loses_a_permission() {
             v5(id).stored().with_login("eve", "eve").with_will(will)
         };
         let mut online = eve("online", 0).open(&gateway);
-        drop(eve("offline", 2).open(&gateway));
+        drop(eve("offline", 1000).open(&gateway));
         revoke(&gateway);
         assert_eq!(online.closed().code, 0x87);
-        drop(root().stored().with_will(message("wills", "later").with_number(WILL_DELAY, 2)).open(&gateway));
+        // The end of a session publishes its will, if it still has one.
+        let _root = Connect { client_id: "root".to_owned(), ..root() }
+            .with_will(message("wills", "root"))
+            .open(&gateway);
+        for id in ["online", "offline", "root"] {
+            call(&gateway, "root", &format!("DELETE /admin/v1/sessions?protocol=mqtt&id={id}"), &json!(null));
+        }
         let mut watcher = watcher.resume(&gateway);
-        assert_eq!(watcher.take().body(), "later");
+        assert_eq!(watcher.take().body(), "root");
         assert_eq!(watcher.bodies(), NONE);
     }
 }

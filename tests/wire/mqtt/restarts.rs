@@ -127,9 +127,9 @@ fn assert_populated(gateway: &Gateway) {
     device.publish(&message("commands/5", "own"));
     let commands = device.take_all();
     assert!(commands.iter().all(|command| command.numbers(SUBSCRIPTION_ID) == [7]), "{commands:?}");
-    let commands: Vec<_> =
-        commands.iter().map(|m| format!("{} {} {} {}", m.id, m.qos, m.dup, m.body())).collect();
-    assert_eq!(commands, ["2 2 true sent", "3 2 true unreleased", "4 1 false new"]);
+    let commands: Vec<_> = commands.iter().map(|m| (m.body(), m.qos, m.dup.then_some(m.id))).collect();
+    let expected = [("sent", 2, Some(2)), ("unreleased", 2, Some(3)), ("new", 1, None)];
+    assert_eq!(commands, expected.map(|(body, qos, repeated_id)| (body.to_owned(), qos, repeated_id)));
     assert_eq!(gateway.metric("framegate_invariant_violations_total"), 0.0);
 }
 
@@ -159,12 +159,17 @@ fn everything_survives_snapshots_and_compaction() {
     let _clients = populate(&gateway);
     let first_segment = gateway.home().join("data/seg-00000000000000000001.log");
     assert!(first_segment.exists());
-    let mut filler = v5("").open(&gateway);
+    // Each later segment keeps a little more than the first, so compaction selects that one.
+    let (mut filler, mut topics) = (v5("").open(&gateway), vec!["filler".to_owned()]);
     wait_until("the first segment to be recycled", || {
-        filler.publish(&message("filler", [b'x'; 20_000]).retained());
+        let kept = format!("filler/{}", topics.len());
+        for topic in [kept.as_str(), "filler", "filler", "filler"] {
+            filler.publish(&message(topic, [b'x'; 10_000]).retained());
+        }
+        topics.push(kept);
         (!first_segment.exists()).then_some(())
     });
-    filler.publish(&message("filler", "").retained());
+    topics.iter().for_each(|topic| filler.publish(&message(topic, "").retained()));
     assert_populated(&gateway.kill_and_restart());
 }
 

@@ -77,7 +77,7 @@ fn other_protocols_neither_set_nor_receive_retained_messages() {
 #[test]
 fn retained_set_is_larger_than_a_queue_and_a_slice() {
     const COUNT: usize = 4500;
-    let gateway = start("protocols.mqtt.queued_messages_max = 10");
+    let gateway = start("protocols.mqtt.queued_messages_max = 10\nstorage.backend = 'memory'");
     let (mut publisher, names) = (v5("").open(&gateway), numbers(10_000..10_000 + COUNT));
     let retain = |name: &String| message(&format!("t/{name}/v"), name).retained().with_qos(0).encode(true);
     publisher.write(&names.iter().flat_map(retain).collect::<Vec<_>>());
@@ -91,7 +91,7 @@ fn retained_set_is_larger_than_a_queue_and_a_slice() {
 
 #[test]
 fn replay_never_sends_an_older_value_after_a_newer_one() {
-    let gateway = start("");
+    let gateway = start("storage.backend = 'memory'");
     let (mut publisher, names) = (v5("").open(&gateway), numbers(1000..1600));
     let retain = |name: &String, body| message(&format!("t/{name}"), body).retained();
     publisher.write(&names.iter().flat_map(|name| retain(name, "old").encode(true)).collect::<Vec<_>>());
