@@ -72,6 +72,9 @@ fn churn_counts_all_shards_and_the_channels_of_a_lost_connection() {
     }
     server.expect(204, "DELETE queues/billing/q", Value::Null);
     let expected = [
+        // Where anonymous access is allowed, a handshake connects to the broker before its login too.
+        ("connection_created", 4),
+        ("connection_closed", 4),
         ("channel_created", 2),
         ("channel_closed", 2),
         ("queue_declared", 4),
@@ -82,10 +85,7 @@ fn churn_counts_all_shards_and_the_channels_of_a_lost_connection() {
         let now = server.get("overview")["churn_rates"].clone();
         let grew =
             |(name, by): &(&str, u64)| now[name].as_u64() == before[name].as_u64().map(|count| count + by);
-        // An AMQP handshake can open a second connection to the broker.
-        let opened = now["connection_created"].as_u64();
-        let are_closed = opened >= Some(2) && opened == now["connection_closed"].as_u64();
-        (are_closed && expected.iter().all(grew)).then_some(())
+        expected.iter().all(grew).then_some(())
     });
 }
 
