@@ -1,9 +1,12 @@
 """Migrates a real RabbitMQ while the command and both servers are killed in turn, and accounts for every message."""
 
 import argparse
+import contextlib
 import json
 import os
+import socket
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
 
@@ -16,6 +19,37 @@ QUEUES = {"classic.a": "classic", "classic.b": "classic", "quorum.a": "quorum", 
 WINDOW = 1000
 # Quorum queues add these to a redelivery.
 REDELIVERY_HEADERS = ("x-delivery-count", "x-acquired-count")
+
+
+class Gate:
+    """A proxy that holds new connections while it is closed. Otherwise the move could end during a restart."""
+
+    def __init__(self, port: int) -> None:
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.url = f"amqp://{USER}@127.0.0.1:{self.listener.getsockname()[1]}"
+        self.is_open = threading.Event()
+        threading.Thread(target=self.accept, args=[port], daemon=True).start()
+
+    def accept(self, port: int) -> None:
+        while True:
+            client = self.listener.accept()[0]
+            self.is_open.wait()
+            try:
+                server = socket.create_connection(("127.0.0.1", port))
+            except OSError:
+                client.close()
+                continue
+            for ends in (client, server), (server, client):
+                ends[1].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                threading.Thread(target=self.copy, args=ends, daemon=True).start()
+
+    @staticmethod
+    def copy(source: socket.socket, target: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                target.sendall(data)
+        with contextlib.suppress(OSError):
+            target.shutdown(socket.SHUT_RDWR)
 
 
 def message(queue: str, number: int) -> tuple[pika.BasicProperties, bytes]:
@@ -48,7 +82,7 @@ def read_all(node: Node, queue: str) -> Iterator[tuple[pika.BasicProperties, byt
             yield properties, body
 
 
-def verify(node: Node, queue: str, origin: str, count: int, failures: int) -> int:
+def verify(node: Node, queue: str, origin: str, count: int, duplicates_max: int) -> int:
     """Checks that first arrivals are complete, in order and unchanged. Returns the number of duplicates."""
     expected = duplicates = 0
     for properties, body in read_all(node, queue):
@@ -64,15 +98,31 @@ def verify(node: Node, queue: str, origin: str, count: int, failures: int) -> in
             duplicates += 1
     assert expected == count, f"{queue}: {expected} of {count} messages arrived"
     print(f"{node.name} {queue}: all {count} messages in order and unchanged, {duplicates} duplicates")
-    assert duplicates <= failures * WINDOW, f"{queue}: more than {WINDOW} duplicates for each of {failures} failures"
+    assert duplicates <= duplicates_max, f"{queue}: expected at most {duplicates_max} duplicates"
     return duplicates
 
 
-def migrate(rabbit: Node, gateway: Node, total: int) -> int:
-    """Runs the command until it succeeds. Returns the number of server kills."""
+def surplus(rabbit: Node, gateway: Node, each: int) -> dict[str, int]:
+    """Returns how many more messages each queue has in both servers together than were published, at rest."""
+    readings: list[dict[str, int]] = []
+
+    def is_stable() -> bool:
+        time.sleep(0.4)
+        readings.append({queue: ready(rabbit, queue) + ready(gateway, queue) - each for queue in QUEUES})
+        return readings[-2:] == [readings[-1]] * 2 and min(readings[-1].values()) >= 0
+
+    wait_for("every message to be in one of the servers", is_stable)
+    return readings[-1]
+
+
+def migrate(rabbit: Node, gateway: Node, each: int) -> dict[str, int]:
+    """Runs the command until it succeeds. Returns the duplicates that the kills have caused in each queue."""
+    total, repeated = each * len(QUEUES), dict.fromkeys(QUEUES, 0)
     command = [os.environ["FRAMEGATE_BIN"], "import", "rabbitmq", "--move-messages", "--json", "--user", USER]
     command += ["--from", f"http://{USER}@127.0.0.1:{rabbit.api_port}", "--url", f"127.0.0.1:{gateway.api_port}"]
     env = {**os.environ, "FRAMEGATE_PASSWORD": PASSWORD, "FRAMEGATE_REMOTE_PASSWORD": PASSWORD, "NO_PROXY": "*"}
+
+    gate = Gate(rabbit.amqp_port)
 
     def arrived() -> int:
         return sum(queue["ready"] for queue in gateway.call("GET", "/admin/v1/queues")["queues"])
@@ -80,18 +130,20 @@ def migrate(rabbit: Node, gateway: Node, total: int) -> int:
     def wait_for_share(share: float) -> None:
         """Polls quickly, because the move is fast. A kill after its end would prove nothing."""
         before, deadline = arrived(), time.monotonic() + 90
+        gate.is_open.set()
         while (count := arrived()) <= max(before, share * total):
             assert time.monotonic() < deadline, f"no progress beyond {count} messages"
             time.sleep(0.005)
+        gate.is_open.clear()
         assert count < total, "the move ended before the kill; use more messages"
 
     subprocess.run([*command, "--dry-run"], env=env, check=True, stdout=subprocess.DEVNULL)
     assert arrived() == 0, "the dry run moved messages"
     victims = [gateway, rabbit, gateway, rabbit]
-    client = subprocess.Popen(command, env=env, stdout=subprocess.PIPE)
+    client = subprocess.Popen([*command, "--broker-url", gate.url], env=env, stdout=subprocess.PIPE)
     try:
         for index, victim in enumerate(victims):
-            wait_for_share(0.1 * (index + 1))
+            wait_for_share(0.15 * (index + 1))
             victim.kill()
             print(f"killed {victim.name}")
             if index == 2:
@@ -100,6 +152,13 @@ def migrate(rabbit: Node, gateway: Node, total: int) -> int:
                 print("killed the command")
             victim.start()
             victim.wait_until_ready()
+            before, repeated = repeated, surplus(rabbit, gateway, each)
+            added = {queue: repeated[queue] - before[queue] for queue in QUEUES}
+            print(f"messages that will be repeated: {added}")
+            # RabbitMQ delivers at most WINDOW messages beyond the acknowledged ones. If it has more after its own
+            # crash, it has lost acknowledgements, which no client can prevent.
+            assert victim is rabbit or max(added.values()) <= WINDOW, "the kill repeats more than the window"
+        # The second run finds RabbitMQ's port by itself.
         client = subprocess.Popen(command, env=env, stdout=subprocess.PIPE)
         output = client.communicate(timeout=150)[0]
     finally:
@@ -108,7 +167,7 @@ def migrate(rabbit: Node, gateway: Node, total: int) -> int:
     results = {row["queue"]: row["result"] for row in json.loads(output)["queues"]}
     assert results == dict.fromkeys(QUEUES, "drained"), results
     assert gateway.call("GET", "/admin/v1/routes")["routes"] == []
-    return len(victims)
+    return repeated
 
 
 def route_back(rabbit: Node, gateway: Node, count: int) -> None:
@@ -121,7 +180,7 @@ def route_back(rabbit: Node, gateway: Node, count: int) -> None:
     gateway.kill()
     gateway.start()
     wait_for("the route to finish", lambda: gateway.call("GET", "/admin/v1/routes/back")["state"] == "finished")
-    verify(rabbit, "quorum.a", "back", count, 1)
+    verify(rabbit, "quorum.a", "back", count, WINDOW)
 
 
 def main() -> None:
@@ -135,14 +194,14 @@ def main() -> None:
         for queue, kind in QUEUES.items():
             rabbit.call("PUT", f"/api/queues/%2F/{queue}", {"durable": True, "arguments": {"x-queue-type": kind}})
             rabbit.fill(queue, (message(queue, number) for number in range(each)))
-        kills = migrate(rabbit, gateway, each * len(QUEUES))
+        repeated = migrate(rabbit, gateway, each)
         left = {queue: ready(rabbit, queue) for queue in QUEUES}
         assert not any(left.values()), f"left in RabbitMQ: {left}"
-        duplicates = sum(verify(gateway, queue, queue, each, kills) for queue in QUEUES)
+        duplicates = sum(verify(gateway, queue, queue, each, repeated[queue]) for queue in QUEUES)
         route_back(rabbit, gateway, each)
         assert PASSWORD not in (gateway.home / "log").read_text(), "the log contains the password"
     seconds = time.monotonic() - started
-    print(f"ok: {each * len(QUEUES)} messages, {kills} kills, {duplicates} duplicates, {seconds:.0f} s")
+    print(f"ok: {each * len(QUEUES)} messages, {duplicates} duplicates, {seconds:.0f} s")
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ import base64
 import contextlib
 import json
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -14,11 +15,21 @@ from pathlib import Path
 from typing import Any
 
 import pika
-from brokers import CONFIG, OPENER, PASSWORD, RABBITMQ, USER, free_ports, process, wait_for
+from brokers import CONFIG, OPENER, PASSWORD, RABBITMQ, USER, process, wait_for
 from pika import frame, spec
 
 PLUGINS = "[rabbitmq_management,rabbitmq_shovel]."
 FILL_BATCH = 2000
+# Below the ephemeral range, from which another process could get a port while its server is down.
+PORTS = iter(random.sample(range(20_000, 32_000), 12_000))
+
+
+def free_ports(count: int) -> list[int]:
+    ports: list[int] = []
+    while len(ports) < count:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", next(PORTS))) as listener:
+            ports.append(listener.getsockname()[1])
+    return ports
 
 
 class Node:
@@ -164,4 +175,5 @@ def configure_rabbitmq(node: Node) -> None:
         "RABBITMQ_MNESIA_BASE": f"{home}/data",
         "RABBITMQ_LOG_BASE": f"{home}/logs",
         "RABBITMQ_LOGS": "-",
+        "ERL_CRASH_DUMP": f"{home}/crash.dump",
     }
