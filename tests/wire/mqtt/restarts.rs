@@ -161,6 +161,7 @@ fn everything_survives_snapshots_and_compaction() {
     assert!(first_segment.exists());
     // Each later segment keeps a little more than the first, so compaction selects that one.
     let (mut filler, mut topics) = (v5("").open(&gateway), vec!["filler".to_owned()]);
+    (0..8).for_each(|_| filler.publish(&message("filler", [b'x'; 10_000]).retained()));
     wait_until("the first segment to be recycled", || {
         let kept = format!("filler/{}", topics.len());
         for topic in [kept.as_str(), "filler", "filler", "filler"] {

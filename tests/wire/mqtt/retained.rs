@@ -80,8 +80,10 @@ fn retained_set_is_larger_than_a_queue_and_a_slice() {
     let gateway = start("protocols.mqtt.queued_messages_max = 10\nstorage.backend = 'memory'");
     let (mut publisher, names) = (v5("").open(&gateway), numbers(10_000..10_000 + COUNT));
     let retain = |name: &String| message(&format!("t/{name}/v"), name).retained().with_qos(0).encode(true);
-    publisher.write(&names.iter().flat_map(retain).collect::<Vec<_>>());
-    publisher.publish(&message("t/last/w", "last").retained());
+    for chunk in names.chunks(100) {
+        publisher.write(&chunk.iter().flat_map(retain).collect::<Vec<_>>());
+        publisher.publish(&message("t/last/w", "last").retained());
+    }
 
     let mut client = subscriber(&gateway, &v5(""), "t/+/v", 1);
     assert_eq!(names.iter().map(|_| client.take().body()).collect::<Vec<_>>(), names);

@@ -3,6 +3,7 @@
 use super::super::Shard;
 use super::stored::{self, QueueOwner, SessionKey};
 use super::{create, retained, save, subscriptions};
+use crate::record::Record;
 use crate::shard::sessions::Session;
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::kv::ScopedKey;
@@ -25,9 +26,11 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
                 let has_changed = session.offline_since_ms != stored_ms;
                 shard.sessions.insert(queue, session);
                 if stored_ms == 0
-                    && let (Some(state), Some(queue)) = (shard.log.queue(queue), shard.queues.get_mut(queue))
+                    && let (Some(state), Some(entry)) = (shard.log.queue(queue), shard.queues.get_mut(queue))
+                    && let Some(upto) = entry.assume_sent(state, SENT_MAX)
                 {
-                    queue.assume_sent(state, SENT_MAX);
+                    // The next start finds the session offline, and so assumes nothing.
+                    shard.log.append(Record::Delivered { queue, upto });
                 }
                 if has_changed {
                     save(shard, queue, None);

@@ -17,9 +17,11 @@ impl Queue {
     }
 
     /// Treats the first `count` messages as delivered, because a crash loses the latest delivery marks.
-    pub(crate) fn assume_sent(&mut self, state: &QueueState, count: usize) {
+    /// Returns the new mark, unless the log already covers it.
+    pub(crate) fn assume_sent(&mut self, state: &QueueState, count: usize) -> Option<Seq> {
         let last = state.slots.iter().take(count).last().map_or(0, |(seq, _)| seq);
         self.delivered_before_restart = self.delivered_before_restart.max(last);
+        (last > state.delivered).then_some(Seq(last))
     }
 
     /// Like `take_excess`, for the queue of a session.
