@@ -362,7 +362,7 @@ pub fn peers() -> Vec<Peer> {
             protocol: "mqtt",
             transport: "3.1.1 over websocket",
             publish: Some(|gateway, topic, sample| {
-                in_page(gateway).publish(&event(topic, sample).with_qos(2))
+                in_page(gateway).publish(&event(topic, sample).with_qos(2));
             }),
             subscribe: Some(|gateway, topic| subscribe(in_page(gateway), topic)),
             preserves: PreservedParts::LineOfText,
