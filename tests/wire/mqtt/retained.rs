@@ -121,3 +121,46 @@ fn replay_continues_after_a_reconnect() {
     let mut client = connect.resume(&gateway);
     assert_eq!(names.iter().map(|_| client.take().body()).collect::<Vec<_>>(), names);
 }
+
+/// Retains `old` under more topics than a replay queues at once.
+fn retain_many(gateway: &harness::Gateway) -> Vec<String> {
+    let topics: Vec<_> = numbers(100..140).iter().map(|number| format!("t/{number}")).collect();
+    let mut publisher = v5("").open(gateway);
+    topics.iter().for_each(|topic| publisher.publish(&message(topic, "old").retained()));
+    topics
+}
+
+#[test]
+fn retained_set_continues_after_a_restart() {
+    let mut gateway = start("protocols.mqtt.queued_messages_max = 10");
+    let (topics, connect) = (retain_many(&gateway), v5("c").stored().with_number(RECEIVE_MAX, 1));
+    subscriber(&gateway, &connect, "t/+", 1).expect(PUBLISH);
+    gateway = gateway.kill_and_restart();
+    let mut client = connect.resume(&gateway);
+    assert_eq!(topics.iter().map(|_| client.take().topic).collect::<Vec<_>>(), topics);
+    assert_eq!(client.bodies(), NONE);
+    // A confirmed write makes the acknowledgements before it durable.
+    client.subscribe("other", 1);
+    gateway = gateway.kill_and_restart();
+    assert_eq!(connect.resume(&gateway).bodies(), NONE);
+}
+
+#[test]
+fn retained_message_precedes_the_live_ones_of_its_topic() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 20");
+    let topics = retain_many(&gateway);
+    let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+    let mut publisher = v5("").open(&gateway);
+    for live in
+        [message("t/130", "new"), message("t/131", "new").retained(), message("t/2", "new").retained()]
+    {
+        publisher.publish(&live);
+    }
+    let mut received = BTreeMap::<_, Vec<_>>::new();
+    for message in (0..topics.len() + 3).map(|_| client.take()) {
+        received.entry(message.topic.clone()).or_default().push(message.body());
+    }
+    assert_eq!(client.bodies(), NONE);
+    assert_eq!([&received["t/130"][..], &received["t/131"][..]], [["old", "new"]; 2]);
+    assert_eq!(received["t/2"], ["new"]);
+}

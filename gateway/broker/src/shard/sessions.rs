@@ -19,6 +19,9 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::session::{Retain, SessionSubscription};
 
+/// The most keys that all replays of a shard skip.
+const OVERTAKEN_MAX: usize = 65_536;
+
 pub(crate) struct Session {
     /// The vhost, the protocol's namespace and the id.
     pub(crate) key: ScopedKey,
@@ -129,6 +132,9 @@ pub(crate) struct Sessions {
     deadlines: BTreeSet<(u64, QueueId)>,
     timer: Deadline,
     replays: IdMap<QueueId, VecDeque<Replay>>,
+    /// The keys that a replay skips, because a live message has reached its session first.
+    overtaken: BTreeMap<(QueueId, Name), BTreeSet<Name>>,
+    overtaken_count: usize,
     /// The sessions whose replays can continue.
     runnable: VecDeque<QueueId>,
     /// Those that wait for their queue's next dispatch.
@@ -259,6 +265,9 @@ impl Sessions {
         group: &Name,
         pattern: &Name,
     ) -> Option<Subscription> {
+        if group.is_empty() {
+            self.clear_overtaken(queue, pattern);
+        }
         let session = self.by_queue.get_mut(&queue)?;
         let index = session.position(group, pattern).ok()?;
         self.subscription_bytes -= footprint::of_subscription(pattern, group);
@@ -325,15 +334,41 @@ impl Sessions {
     }
 
     /// Starts a replay after the session's other ones, or restarts that of the same pattern.
-    pub(crate) fn add_replay(&mut self, queue: QueueId, pattern: Name, started_at: Lsn) {
+    pub(crate) fn add_replay(&mut self, queue: QueueId, new: Replay) {
+        self.clear_overtaken(queue, &new.pattern);
         let replays = self.replays.entry(queue).or_insert_with(|| {
             self.runnable.push_back(queue);
             VecDeque::new()
         });
-        match replays.iter_mut().find(|replay| replay.pattern == pattern) {
-            Some(replay) => (replay.after, replay.started_at) = (None, started_at),
-            None => replays.push_back(Replay { pattern, after: None, started_at }),
+        match replays.iter_mut().find(|replay| replay.pattern == new.pattern) {
+            Some(replay) => *replay = new,
+            None => replays.push_back(new),
         }
+    }
+
+    #[inline]
+    pub(crate) fn has_replays(&self, queue: QueueId) -> bool {
+        !self.replays.is_empty() && self.replays.contains_key(&queue)
+    }
+
+    pub(crate) fn replays(&self, queue: QueueId) -> impl Iterator<Item = &Replay> {
+        self.replays.get(&queue).into_iter().flatten()
+    }
+
+    /// Makes a replay skip a key. Returns `false` if it already does, or if too many keys are marked.
+    pub(crate) fn mark_overtaken(&mut self, queue: QueueId, pattern: &Name, key: &Name) -> bool {
+        let is_new = self.overtaken_count < OVERTAKEN_MAX
+            && self.overtaken.entry((queue, pattern.clone())).or_default().insert(key.clone());
+        self.overtaken_count += usize::from(is_new);
+        is_new
+    }
+
+    pub(crate) fn is_overtaken(&self, queue: QueueId, pattern: &Name, key: &str) -> bool {
+        self.overtaken.get(&(queue, pattern.clone())).is_some_and(|keys| keys.contains(key))
+    }
+
+    pub(crate) fn clear_overtaken(&mut self, queue: QueueId, pattern: &Name) {
+        self.overtaken_count -= self.overtaken.remove(&(queue, pattern.clone())).map_or(0, |keys| keys.len());
     }
 
     pub(crate) fn has_runnable_replays(&self) -> bool {

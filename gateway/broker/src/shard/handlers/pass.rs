@@ -66,7 +66,7 @@ pub(super) fn end(shard: &mut Shard) {
         policy::continue_work(shard);
         pull::end_abandoned(shard);
         continue_work(shard);
-        session::retained::continue_replays(shard);
+        session::replay::continue_replays(shard);
         dispatch::run_pending(shard);
         session_store::grant_claims(shard);
         publish::flush_events(shard);

@@ -4,6 +4,7 @@
 //! with its connection has a volatile queue, and stores only its will.
 
 mod recovery;
+pub(super) mod replay;
 pub(super) mod retained;
 pub(super) mod status;
 mod stored;
@@ -274,6 +275,9 @@ pub(super) fn distribute(
             if shard.sessions.crowded_length.is_some_and(|max| shard.log.message_count(queue) >= max) {
                 count_dropped(shard, queue, u64::from(is_present || envelope.persistent));
             } else if is_present || (envelope.persistent && shard.queues.contains(queue)) {
+                if shard.sessions.has_replays(queue) {
+                    envelope.keys.iter().for_each(|key| replay::overtake(shard, queue, key));
+                }
                 let mut envelope = envelope.clone();
                 hide_moves(&mut envelope);
                 let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);

@@ -64,7 +64,11 @@ fn restore(shard: &mut Shard, owner: ScopedKey, meaning: SessionKey) {
         (SessionKey::Subscription(stored), Some(queue)) => {
             subscriptions::add(shard, queue, &stored.group, &stored.pattern, stored.options)
         }
-        (SessionKey::Subscription(_), None) => Ok(()),
+        (SessionKey::Replay(replay), Some(queue)) => {
+            shard.sessions.add_replay(queue, replay);
+            Ok(())
+        }
+        (SessionKey::Subscription(_) | SessionKey::Replay(_), None) => Ok(()),
         (SessionKey::Will(will), queue) => {
             // The session of this will was not stored. Its replacement ends at once, and so publishes it.
             let expired = Session::new(owner.clone(), Name::default(), 0, shard.ctx.now.wall_ms);

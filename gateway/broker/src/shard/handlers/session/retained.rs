@@ -1,35 +1,25 @@
 //! Retained messages: the last one that a publisher has marked, for each key of `amq.topic`.
 //!
-//! Each is an entry of the key-value store. A replay adds references to their frames to a session's queue,
-//! so it reads no body, and they are delivered in order with later messages.
+//! Each is an entry of the key-value store.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Lsn, StoredBody};
 
-use super::super::{Shard, enqueue, kv};
+use super::super::{Shard, kv};
 use super::stored::{self, RetainedKey};
 use crate::record::{Body, Record};
-use crate::routing::pattern_matches;
 use crate::shard::command::RoutedPublish;
 use crate::shard::log::frame_len;
-use crate::shard::sessions::Replay;
-use crate::shard::timers::Timer;
-use crate::state::OPEN_BLOCK;
 use crate::types::error::BrokerError;
-use crate::types::ids::QueueId;
 use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
-use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::session::{RETAINED_EXCHANGE, Retain};
+use crate::types::session::Retain;
 use crate::types::session_store::RETAINED_NAMESPACE;
 
 /// The number of keys that the replays of one pass, or one search for expired messages, examine.
-const KEYS_PER_PASS: usize = 4096;
-/// A replay waits while its queue has this many messages, so that it cannot overflow it.
-const READY_MAX: u64 = 256;
+pub(super) const KEYS_PER_PASS: usize = 4096;
 
 /// The frame of a message, with its blob if it has one, or else its location in the store.
 #[derive(Clone, Copy)]
@@ -47,7 +37,7 @@ impl Content<'_> {
     }
 }
 
-fn scoped(vhost: &Name, key: impl Into<Arc<str>>) -> ScopedKey {
+pub(super) fn scoped(vhost: &Name, key: impl Into<Arc<str>>) -> ScopedKey {
     ScopedKey { vhost: vhost.clone(), namespace: Name::from_static(RETAINED_NAMESPACE), key: key.into() }
 }
 
@@ -117,90 +107,6 @@ pub(super) fn change(
         (Some(key), Content::Stored(body)) => {
             _ = shard.log.append_synced(Record::Put { key, body: Body::At(body) });
         }
-    }
-}
-
-/// Continues the replays that can, within the work of one pass.
-pub(crate) fn continue_replays(shard: &mut Shard) {
-    let mut budget = KEYS_PER_PASS;
-    while budget > 0
-        && let Some((queue, mut replays)) = shard.sessions.next_replays()
-    {
-        let is_blocked = replay(shard, queue, &mut replays, &mut budget);
-        shard.sessions.put_replays(queue, replays, is_blocked);
-    }
-}
-
-/// Runs a session's replays until the budget is spent. Returns `true` if they must wait for its queue.
-fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, budget: &mut usize) -> bool {
-    let Some(state) = shard.log.queue(queue) else { return true };
-    let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
-    let ready_max = READY_MAX.min(state.spec.properties.length_max.unwrap_or(READY_MAX).div_ceil(2));
-    let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
-    while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
-        *budget -= 1;
-        let range = KeyRange::Prefix { prefix: scoped(&vhost, key_prefix(pattern)), after: after.clone() };
-        let (mut found, mut is_blocked, mut is_done) = (Vec::new(), false, true);
-        for value in shard.log.logged().kv.range(&range) {
-            // A body has no location until its block is handed to the store. If that block is newer than the
-            // subscription, the session has received the message live.
-            let is_unwritten = value.body.block.0 == OPEN_BLOCK;
-            let is_live = is_unwritten && shard.log.open_lsn() > *started_at;
-            let retained = RetainedKey::parse(&value.key.key).filter(|_| !is_live);
-            if let Some(retained) =
-                retained.filter(|r| !r.has_expired(now_ms) && pattern_matches(pattern, r.key))
-            {
-                if is_unwritten {
-                    shard.ctx.schedule_after(1, Timer::Dispatch(queue));
-                }
-                is_blocked = room == 0 || is_unwritten;
-                if is_blocked {
-                    break;
-                }
-                room -= 1;
-                found.push((envelope(retained, pattern, now_ms), value.body));
-            }
-            *after = Some(Arc::clone(&value.key.key));
-            *budget = budget.saturating_sub(1);
-            if *budget == 0 {
-                is_done = false;
-                break;
-            }
-        }
-        for (mut envelope, body) in found {
-            let (_, lsn, _) =
-                enqueue::enqueue(shard, queue, &mut envelope, None, Some(Body::At(body)), body.len);
-            shard.sessions.on_queued(queue, lsn);
-        }
-        if is_blocked {
-            return true;
-        }
-        if is_done {
-            replays.pop_front();
-        }
-    }
-    false
-}
-
-/// Returns the start of every stored key that a pattern can match.
-fn key_prefix(pattern: &str) -> String {
-    match pattern.split('.').position(|word| matches!(word, "*" | "#")) {
-        // The last dot is left out, because `a.#` also matches `a`.
-        Some(words) => pattern.split('.').take(words).collect::<Vec<_>>().join("."),
-        None => format!("{pattern}\0"),
-    }
-}
-
-fn envelope(retained: RetainedKey<'_>, pattern: &Name, now_ms: u64) -> Envelope {
-    let RetainedKey { key, persistent, ttl_ms, expires_at_ms } = retained;
-    Envelope {
-        exchange: Name::from_static(RETAINED_EXCHANGE),
-        keys: smallvec::smallvec![Name::new(key).unwrap_or_default(), pattern.clone()],
-        persistent,
-        ttl_ms,
-        expires_at_ms,
-        time_ms: now_ms,
-        ..Envelope::default()
     }
 }
 

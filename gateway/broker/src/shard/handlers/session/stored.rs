@@ -8,15 +8,17 @@
 //! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]` |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
+//! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
 //! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain` |
 //! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0` |
 
 use framegate_frame::{Frame, FrameKind, Limits};
+use framegate_storage::Lsn;
 use serde_json::json;
 
 use super::super::{Shard, kv};
 use crate::invariant::Invariant as _;
-use crate::shard::sessions::{PendingWill, Session};
+use crate::shard::sessions::{PendingWill, Replay, Session};
 use crate::state::QueueState;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::internal::SESSION_QUEUE;
@@ -38,6 +40,7 @@ pub(super) enum QueueOwner {
 pub(super) enum SessionKey {
     Subscription(SessionSubscription),
     Will(PendingWill),
+    Replay(Replay),
 }
 
 /// What the key of a retained message holds.
@@ -98,6 +101,11 @@ pub(super) fn subscription_key(session: &ScopedKey, group: &str, pattern: &str, 
     session.sibling(format!("{}\0s1\0{group}\0{pattern}\0{options}", session.key))
 }
 
+/// Returns the start of the key of a replay.
+pub(super) fn replay_owner(session: &ScopedKey, pattern: &str) -> ScopedKey {
+    session.sibling(format!("{}\0r1\0{pattern}", session.key))
+}
+
 pub(super) fn will_key(session: &ScopedKey, will: &PendingWill) -> ScopedKey {
     let PendingWill { key, delay_ms, .. } = will;
     let (ttl, persistent) = (format_ttl(will.ttl_ms), u8::from(will.persistent));
@@ -114,6 +122,11 @@ pub(super) fn parse_session_key(text: &str) -> Option<(&str, SessionKey)> {
                 id,
                 SessionKey::Subscription(SessionSubscription::new(pattern, group, options.parse().ok()?)),
             ))
+        }
+        [id, "r1", pattern, ref after @ ..] => {
+            let (pattern, after) = (Name::new(pattern).ok()?, after.join("\0"));
+            let after = (!after.is_empty()).then(|| after.into());
+            Some((id, SessionKey::Replay(Replay { pattern, after, started_at: Lsn(0) })))
         }
         [id, "w1", key, delay_ms, ttl_ms, persistent, retain] => {
             let will = PendingWill {

@@ -1,7 +1,7 @@
 //! Adds and removes the subscriptions of sessions. A shared one has a queue until its last member leaves.
 
 use super::super::{Shard, kv, memory, not_found, session_store};
-use super::{create_queue, delete_queue, reserved_bytes, stored};
+use super::{create_queue, delete_queue, replay, reserved_bytes, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::shard::ids::is_volatile;
 use crate::shard::sessions::{Group, Subscription};
@@ -36,7 +36,7 @@ pub(super) fn add_all(
             && group.is_empty()
             && shard.log.logged().kv.retained_counts().contains_key(&owner.vhost)
         {
-            shard.sessions.add_replay(queue, pattern, shard.log.last_lsn());
+            replay::start(shard, queue, pattern);
         }
     }
     Ok(Reply::Done)
@@ -114,6 +114,7 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &
         stored::delete(shard, stored::subscription_key(&owner, group, pattern, removed.options));
     }
     if group.is_empty() {
+        replay::store_position(shard, queue, pattern, None);
         return shard.topology.remove_session_pattern(&owner.vhost, pattern, removed.order);
     }
     let key = stored::group_key(&owner, group, pattern);

@@ -1,0 +1,158 @@
+//! Queues the retained messages of a new subscription, at the pace of its session.
+//!
+//! A replay adds references to their frames, so it reads no body. A durable session stores its position.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use framegate_storage::BodyRef;
+
+use super::super::{Shard, enqueue, kv};
+use super::retained::{KEYS_PER_PASS, scoped};
+use super::stored::{self, RetainedKey};
+use crate::record::Body;
+use crate::routing::pattern_matches;
+use crate::shard::ids::is_volatile;
+use crate::shard::sessions::Replay;
+use crate::shard::timers::Timer;
+use crate::state::OPEN_BLOCK;
+use crate::types::ids::QueueId;
+use crate::types::kv::KeyRange;
+use crate::types::message::Envelope;
+use crate::types::name::Name;
+use crate::types::session::RETAINED_EXCHANGE;
+
+/// A replay waits while its queue has this many messages, so that it cannot overflow it.
+const READY_MAX: u64 = 256;
+
+/// Starts a replay after the session's other ones, or restarts that of the same pattern.
+pub(super) fn start(shard: &mut Shard, queue: QueueId, pattern: Name) {
+    store_position(shard, queue, &pattern, Some(""));
+    shard.sessions.add_replay(queue, Replay { pattern, after: None, started_at: shard.log.last_lsn() });
+}
+
+/// Stores the last key that a replay has examined, or with `None`, that it has ended.
+pub(super) fn store_position(shard: &mut Shard, queue: QueueId, pattern: &str, after: Option<&str>) {
+    let Some(session) = shard.sessions.get(queue).filter(|_| !is_volatile(queue)) else { return };
+    let owner = stored::replay_owner(&session.key, pattern);
+    stored::delete_keys(shard, &owner);
+    if let Some(after) = after {
+        kv::write(shard, stored::marker(owner.sibling(format!("{}\0{after}", owner.key))), None);
+    }
+}
+
+/// Queues a key's retained message ahead of a live one, if a replay has yet to reach it. Otherwise the older
+/// value would arrive last, or the newer one twice.
+pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
+    let Some(vhost) = shard.sessions.get(queue).map(|session| session.key.vhost.clone()) else { return };
+    let (prefix, now_ms) = (scoped(&vhost, format!("{key}\0")), shard.ctx.now.wall_ms);
+    let is_ahead = |replay: &&Replay| {
+        pattern_matches(&replay.pattern, key) && replay.after.as_ref().is_none_or(|after| *after < prefix.key)
+    };
+    let patterns: Vec<_> =
+        shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
+    let range = KeyRange::Prefix { prefix, after: None };
+    for pattern in patterns {
+        if shard.sessions.mark_overtaken(queue, &pattern, key) {
+            let value = shard.log.logged().kv.range(&range).find(|value| value.body.block.0 != OPEN_BLOCK);
+            let found = value.and_then(|value| {
+                let retained = RetainedKey::parse(&value.key.key).filter(|key| !key.has_expired(now_ms))?;
+                Some((envelope(retained, &pattern, now_ms), value.body))
+            });
+            if let Some((envelope, body)) = found {
+                add(shard, queue, envelope, body);
+            }
+        }
+    }
+}
+
+fn add(shard: &mut Shard, queue: QueueId, mut envelope: Envelope, body: BodyRef) {
+    let (_, lsn, _) = enqueue::enqueue(shard, queue, &mut envelope, None, Some(Body::At(body)), body.len);
+    shard.sessions.on_queued(queue, lsn);
+}
+
+/// Continues the replays that can, within the work of one pass.
+pub(crate) fn continue_replays(shard: &mut Shard) {
+    let mut budget = KEYS_PER_PASS;
+    while budget > 0
+        && let Some((queue, mut replays)) = shard.sessions.next_replays()
+    {
+        let is_blocked = replay(shard, queue, &mut replays, &mut budget);
+        shard.sessions.put_replays(queue, replays, is_blocked);
+    }
+}
+
+/// Runs a session's replays until the budget is spent. Returns `true` if they must wait for its queue.
+fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, budget: &mut usize) -> bool {
+    let Some(state) = shard.log.queue(queue) else { return true };
+    let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
+    let ready_max = READY_MAX.min(state.spec.properties.length_max.unwrap_or(READY_MAX).div_ceil(2));
+    let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
+    while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
+        *budget -= 1;
+        let range = KeyRange::Prefix { prefix: scoped(&vhost, key_prefix(pattern)), after: after.clone() };
+        let (mut found, mut is_blocked, mut is_done) = (Vec::new(), false, true);
+        for value in shard.log.logged().kv.range(&range) {
+            // A body has no location until its block is handed to the store. If that block is newer than the
+            // subscription, the session has received the message live.
+            let is_unwritten = value.body.block.0 == OPEN_BLOCK;
+            let is_live = is_unwritten && shard.log.open_lsn() > *started_at;
+            let retained = RetainedKey::parse(&value.key.key).filter(|_| !is_live);
+            let retained = retained.filter(|r| !r.has_expired(now_ms) && pattern_matches(pattern, r.key));
+            if let Some(retained) = retained.filter(|r| !shard.sessions.is_overtaken(queue, pattern, r.key)) {
+                if is_unwritten {
+                    shard.ctx.schedule_after(1, Timer::Dispatch(queue));
+                }
+                is_blocked = room == 0 || is_unwritten;
+                if is_blocked {
+                    break;
+                }
+                room -= 1;
+                found.push((envelope(retained, pattern, now_ms), value.body));
+            }
+            *after = Some(Arc::clone(&value.key.key));
+            *budget = budget.saturating_sub(1);
+            if *budget == 0 {
+                is_done = false;
+                break;
+            }
+        }
+        let (has_found, is_done) = (!found.is_empty(), is_done && !is_blocked);
+        for (envelope, body) in found {
+            add(shard, queue, envelope, body);
+        }
+        if has_found || is_done {
+            store_position(shard, queue, pattern, after.as_deref().filter(|_| !is_done));
+        }
+        if is_blocked {
+            return true;
+        }
+        if is_done {
+            shard.sessions.clear_overtaken(queue, pattern);
+            replays.pop_front();
+        }
+    }
+    false
+}
+
+/// Returns the start of every stored key that a pattern can match.
+fn key_prefix(pattern: &str) -> String {
+    match pattern.split('.').position(|word| matches!(word, "*" | "#")) {
+        // The last dot is left out, because `a.#` also matches `a`.
+        Some(words) => pattern.split('.').take(words).collect::<Vec<_>>().join("."),
+        None => format!("{pattern}\0"),
+    }
+}
+
+fn envelope(retained: RetainedKey<'_>, pattern: &Name, now_ms: u64) -> Envelope {
+    let RetainedKey { key, persistent, ttl_ms, expires_at_ms } = retained;
+    Envelope {
+        exchange: Name::from_static(RETAINED_EXCHANGE),
+        keys: smallvec::smallvec![Name::new(key).unwrap_or_default(), pattern.clone()],
+        persistent,
+        ttl_ms,
+        expires_at_ms,
+        time_ms: now_ms,
+        ..Envelope::default()
+    }
+}
