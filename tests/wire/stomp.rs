@@ -1,7 +1,9 @@
 //! STOMP against the server: acknowledgements, transactions, destinations and other protocols.
 
+use harness::amqp_spec::{CONNECTION_OPEN_OK, property};
 use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::stomp::{Packet, Stomp};
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
@@ -173,4 +175,41 @@ fn another_protocol_sees_the_headers_and_replies_to_a_temporary_queue() {
 #[test]
 fn the_listeners_are_off_by_default() {
     assert!(Gateway::start().listeners().keys().all(|name| !name.starts_with("stomp")));
+}
+
+#[test]
+fn user_id_is_only_ever_the_authenticated_publisher() {
+    let config = "auth.allow_anonymous = true\n[[auth.users]]\nname = 'ann'\npassword = 'p'\n\
+                  permissions = [{ vhost = '/', configure = '.*', write = '.*', read = '.*' }]\n";
+    let gateway = Gateway::start_with(with_optional_listeners(Options::default().config(config)));
+    let ann = || {
+        let mut client = Stomp::open(&gateway.address("stomp"));
+        client.send("CONNECT", &[("accept-version", "1.2"), ("login", "ann"), ("passcode", "p")], b"");
+        client.expect("CONNECTED");
+        client
+    };
+    let mut consumer = Stomp::connect(&gateway);
+    for destination in ["/queue/q", "/topic/t"] {
+        consumer.call("SUBSCRIBE", &[("id", destination), ("destination", destination)], b"");
+        let mut forger = ann();
+        forger.send("SEND", &[("destination", destination), ("user-id", "admin")], b"forged");
+        let error = forger.expect("ERROR");
+        assert!(error.header("message").contains("authenticated user"), "{error:?}");
+        ann().call("SEND", &[("destination", destination), ("user-id", "ann")], b"own");
+        assert_eq!(message(&mut consumer, "own").header("user-id"), "ann");
+    }
+
+    let mut amqp = Amqp::login_as(&gateway.address("amqp"), "/", b"\0ann\0p");
+    amqp.expect_method(CONNECTION_OPEN_OK);
+    amqp.open(1);
+    let genuine = args().short(property::USER_ID).text("ann").0;
+    amqp.publish(1, "", "q", 0, &genuine, b"property");
+    assert_eq!(message(&mut consumer, "property").header("user-id"), "ann");
+    let posing = args().short(property::HEADERS).table(&[("user-id", Field::Text("admin"))]).0;
+    amqp.publish(1, "", "q", 0, &posing, b"header");
+    assert_eq!(message(&mut consumer, "header").header("user-id"), "");
+
+    ann().call("SEND", &[("destination", "/queue/other"), ("user-id", "ann")], b"");
+    let (_, content) = amqp.get("other").expect("a message");
+    assert_eq!(content.text(property::USER_ID).as_deref(), Some("ann"));
 }

@@ -28,8 +28,11 @@ const ATTRIBUTES: [(&str, &str); 6] = [
     ("reply-to", names::REPLYTO),
 ];
 
+/// The header that names the verified publisher, like AMQP's property.
+pub(crate) const USER_ID: &str = "user-id";
+
 /// The headers that describe a packet or a delivery. They are not stored, and a publisher cannot forge them.
-const RESERVED: [&str; 12] = [
+const RESERVED: [&str; 13] = [
     "destination",
     "content-length",
     "receipt",
@@ -42,6 +45,7 @@ const RESERVED: [&str; 12] = [
     "priority",
     "expiration",
     "x-delay",
+    USER_ID,
 ];
 
 /// The longest expiration or delay: ten years.
@@ -134,6 +138,9 @@ fn visit_message_headers(message: Egress<'_>, visit: &mut dyn FnMut(&str, &str))
     }
     if let Some(ttl_ms) = envelope.ttl_ms {
         visit("expiration", &ttl_ms.to_string());
+    }
+    if let Some(user) = &envelope.publisher {
+        visit(USER_ID, user.as_str());
     }
     let death = Death::first(&envelope.deaths);
     if let Some(death) = death {

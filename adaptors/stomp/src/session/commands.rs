@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use framegate_adaptor_api::broker::{Outcome, Request};
+use framegate_adaptor_api::broker::{Name, Outcome, Principal, Publish, Request};
 use framegate_adaptor_api::bytes::BytesMut;
 use framegate_adaptor_api::{Credentials, Login, Outbound, WireRef};
 
@@ -11,6 +11,7 @@ use super::receipts::Status;
 use super::subscriptions::Source;
 use super::transactions::Action;
 use super::{State, StompSession};
+use crate::adaptor::USER_ID;
 use crate::codec::{Command, Head, Headers, Version, invalid, put_header};
 use crate::destination::{Destination, REPLY_QUEUE, TEMP_QUEUE};
 use crate::heartbeat::{self, Heartbeat};
@@ -117,6 +118,7 @@ impl StompSession {
         if let Some(id) = headers.get("message-id") {
             return Err(invalid("message-id", id, "the server sets this header; use amqp-message-id"));
         }
+        let publisher = headers.get(USER_ID).map(|claimed| self.verify_user(claimed)).transpose()?;
         let mut head = BytesMut::new();
         for (name, value) in headers.iter() {
             if name == "reply-to" && value.starts_with(TEMP_QUEUE) {
@@ -131,7 +133,15 @@ impl StompSession {
             }
         }
         let message = self.adaptor.decode(WireRef::new(&head, body)).map_err(|error| error.to_string())?;
-        Ok(Action::Publish(Box::new(destination.publish(message))))
+        Ok(Action::Publish(Box::new(Publish { publisher, ..destination.publish(message) })))
+    }
+
+    /// Returns the user's name if `claimed` is that name. Consumers trust the `user-id` of a message.
+    fn verify_user(&self, claimed: &str) -> Result<Name, String> {
+        let user = self.topic_access.principal.as_ref().map(Principal::name);
+        user.filter(|user| user.as_str() == claimed)
+            .cloned()
+            .ok_or_else(|| invalid(USER_ID, claimed, "expected the name of the authenticated user"))
     }
 
     /// Submits an action, or adds it to the transaction that the command names.
