@@ -291,7 +291,11 @@ impl RouteSpec {
         }
     }
 
-    pub(super) fn authorize(&self, principal: &Principal) -> Result<(), BrokerError> {
+    /// Checks the permissions on both ends that [`Routes::add`](super::Routes::add) requires.
+    ///
+    /// # Errors
+    /// Fails if `principal` lacks one, or if a name is invalid.
+    pub fn authorize(&self, principal: &Principal) -> Result<(), BrokerError> {
         self.source().authorize(principal, Access::Read)?;
         self.target().authorize(principal, Access::Write)
     }

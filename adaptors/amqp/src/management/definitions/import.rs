@@ -52,6 +52,10 @@ pub(super) async fn import(
     for (name, mut entries) in vhosts {
         let stored = || directory.vhost(&name)?.default_queue_type.clone();
         entries.default_queue_type = entries.default_queue_type.or_else(stored);
+        if !entries.shovels.is_empty() {
+            let own = Name::new(&name)?;
+            shovels::retain_permitted(caller.principal(), &own, &mut entries.shovels, &mut findings);
+        }
         calls.entry(shards.shard_of(&name)).or_default().vhosts.push((name, entries));
     }
 

@@ -1,7 +1,7 @@
 //! Imports dynamic shovels as routes. Their URIs contain passwords, so no message quotes one.
 
-use framegate_broker::Name;
 use framegate_broker::routes::{Endpoint, RemoteUrl, RouteError, RouteSpec, Routes, validate};
+use framegate_broker::{Name, Principal};
 use framegate_management::{Error, Management};
 use serde_json::Value;
 
@@ -33,8 +33,28 @@ const KNOWN: [&str; 17] = [
     "dest-predeclared",
 ];
 
+/// Removes, with a warning, the shovels whose routes `principal` may not add. They do not fail the import,
+/// because its file may be what grants the permissions.
+pub(super) fn retain_permitted(
+    principal: &Principal,
+    vhost: &Name,
+    shovels: &mut Vec<Value>,
+    findings: &mut Findings,
+) {
+    shovels.retain(|shovel| {
+        let name = shovel["name"].as_str().unwrap_or_default();
+        // `import` reports a shovel that cannot be converted.
+        let Ok(spec) = convert(name, vhost, Fields(&shovel["value"]), &mut Vec::new()) else { return true };
+        let result = principal.check_vhost(vhost).and_then(|()| spec.authorize(principal));
+        if let Err(error) = &result {
+            findings.warnings.push(format_args!("shovel '{name:.255}' in vhost '{vhost}': skipped: {error}"));
+        }
+        result.is_ok()
+    });
+}
+
 /// Checks the shovels of a vhost and, with `apply`, adds their routes. One that no route can express is
-/// skipped with a warning.
+/// skipped with a warning. The shovels must have passed [`retain_permitted`].
 pub(super) async fn import(
     shard: &Management,
     vhost: &Name,

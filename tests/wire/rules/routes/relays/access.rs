@@ -144,3 +144,50 @@ fn each_end_needs_the_permissions_of_its_own_vhost_and_a_remote_one_an_administr
     }
     assert_eq!(add("ann", json!({"from": "queue:ann", "from_vhost": "shared", "to": "queue:in"})), 403);
 }
+
+#[test]
+fn an_imported_shovel_needs_the_permissions_of_its_route() {
+    let gateway = Gateway::start_with(Options::default().config(
+        "vhosts = ['/', 'shared', 'closed']\nauth.allow_anonymous = true\n\
+         [listeners.amqp-http]\naddr = '127.0.0.1:0'\n\
+         [[auth.tokens]]\nname = 'ann'\ntoken = 'ann-token-0123456789'\ntags = ['administrator']\n\
+         permissions = [{ vhost = '/', configure = 'ann.*', write = 'ann.*', read = 'ann.*' }, \
+         { vhost = 'shared', configure = 'ann', write = 'ann' }]\n",
+    ));
+    let shovel = |name: &str, vhost: &str, from: (&str, &str), to: (&str, &str)| {
+        json!({"component": "shovel", "vhost": vhost, "name": name, "value": {
+            "src-uri": format!("amqp://{}", from.0), "src-queue": from.1,
+            "dest-uri": format!("amqp://{}", to.0), "dest-queue": to.1,
+        }})
+    };
+    let routes = |vhost: &str| {
+        let reply = get(&gateway, &format!("/routes?vhost={vhost}"));
+        Vec::from_iter(reply["routes"].as_array().into_iter().flatten().map(|route| route["name"].clone()))
+    };
+    let login = [("Authorization", "Bearer ann-token-0123456789")];
+    for (listener, path, home) in [
+        ("http", "/admin/v1/definitions?vhost=%2F", "/"),
+        ("http", "/admin/v1/definitions", "closed"),
+        ("amqp-http", "/api/definitions/%2F", "/"),
+        ("amqp-http", "/api/definitions", "closed"),
+    ] {
+        let file = json!({"parameters": [
+            shovel("closed-source", "/", ("/closed", "ann"), ("", "ann.1")),
+            shovel("unreadable", "/", ("/shared", "ann"), ("", "ann.2")),
+            shovel("unwritable", "/", ("", "ann.3"), ("/shared", "bob")),
+            shovel("own-vhost", "/", ("", "bob"), ("", "ann.4")),
+            shovel("stored-elsewhere", home, ("/closed", "a"), ("/closed", "b")),
+            shovel("allowed", "/", ("", "ann.5"), ("/shared", "ann")),
+        ]});
+        let response =
+            http::request(&gateway.address(listener), "POST", path, &login, file.to_string().as_bytes());
+        let text = response.text();
+        assert!(response.status < 300, "{path}: {text}");
+        if listener == "http" {
+            assert_eq!(text.matches(": skipped: ").count(), 5, "{path}: {text}");
+        }
+        assert_eq!(routes("%2F"), ["allowed"], "{path}");
+        assert!(routes("closed").is_empty(), "{path}");
+        admin(&gateway, "DELETE /routes/allowed", Value::Null);
+    }
+}
