@@ -335,3 +335,63 @@ fn failures_have_the_codes_of_messagex() {
         assert_eq!(client.fails(command, payload.clone()), code, "{command} {payload}");
     }
 }
+
+/// Gets the next message of a queue, and requeues it.
+fn fail_one(client: &mut MessageX, queue: &str) {
+    let delivery = wait_until("a message", || {
+        let reply = client.ok("GET", json!({"queueName": queue, "autoAck": false}));
+        Some(reply["message"].clone()).filter(|message| !message.is_null())
+    });
+    client.ok("NACK", json!({"deliveryTag": delivery["deliveryTag"], "requeue": true}));
+}
+
+#[test]
+fn an_exhausted_message_prevents_a_deletion_if_empty() {
+    let gateway = Gateway::start();
+    let mut client = log_in(&gateway);
+    client.ok("QUEUE_DECLARE", json!({"name": "q", "maxDeliveryCount": 1}));
+    let mut standard = MessageX::connect(&gateway.address("messagex"));
+    standard.publish("q", &json!(1));
+    fail_one(&mut standard, "q");
+    assert_eq!(standard.get("q"), None);
+    let delete = |path| http::request(&gateway.address("http"), "DELETE", path, &[], b"");
+    let refusal = delete("/admin/v1/queues/q?if_empty=true");
+    assert_eq!(refusal.status, 409, "{}", refusal.text());
+    assert_eq!(client.ok("QUEUE_DELETE", json!({"queueName": "q"}))["messageCount"], 1);
+}
+
+#[test]
+fn exported_definitions_keep_the_retry_rules() {
+    let (old, new) = (Gateway::start(), Gateway::start());
+    let definitions = |gateway: &Gateway, method: &str, body: &str| {
+        let response =
+            http::request(&gateway.address("http"), method, "/admin/v1/definitions", &[], body.as_bytes());
+        assert_eq!(response.status, 200, "{}", response.text());
+        serde_json::from_str::<Value>(&response.text()).expect("JSON")
+    };
+    let limited = json!({"name": "a", "maxDeliveryCount": 2, "deadLetterQueue": "dead"});
+    let mut client = log_in(&old);
+    for queue in [
+        json!({"name": "dead"}),
+        json!({"name": "gone"}),
+        limited.clone(),
+        json!({"name": "orphan", "deadLetterQueue": "gone"}),
+    ] {
+        client.ok("QUEUE_DECLARE", queue);
+    }
+    client.ok("QUEUE_DELETE", json!({"queueName": "gone"}));
+    let file = definitions(&old, "GET", "");
+    for _ in 0..2 {
+        assert_eq!(definitions(&new, "POST", &file.to_string())["warnings"], json!([]));
+    }
+    let new = new.kill_and_restart();
+    assert_eq!(definitions(&new, "GET", "")["queues"], file["queues"]);
+    assert_eq!(log_in(&new).ok("QUEUE_DECLARE", limited)["queue"]["maxDeliveryCount"], 2);
+
+    let mut standard = MessageX::connect(&new.address("messagex"));
+    standard.publish("a", &json!(1));
+    for _ in 0..2 {
+        fail_one(&mut standard, "a");
+    }
+    assert_eq!(wait_until("a dead letter", || standard.get("dead"))["body"], 1);
+}

@@ -9,6 +9,8 @@ use crate::types::name::Name;
 /// The default delivery limit of a queue that retains exhausted messages. It is not stored as a limit, because
 /// release 0.1.1 would discard them.
 pub(crate) const RETAINING_DELIVERY_LIMIT: u32 = 4;
+/// The value of [`RETAINS_EXHAUSTED`] in a declaration that restores a queue.
+const RESTORED: &str = "restored";
 
 /// How a queue orders messages by priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -127,6 +129,18 @@ impl QueueProperties {
         self.set_argument(RETAINS_EXHAUSTED, String::new());
     }
 
+    /// Like [`retain_exhausted`](Self::retain_exhausted), for a queue that is restored from an export. Its
+    /// dead-letter queue need not exist, because that may have been deleted or be restored later.
+    pub fn restore_retain_exhausted(&mut self) {
+        self.set_argument(RETAINS_EXHAUSTED, RESTORED.to_owned());
+    }
+
+    /// Returns whether the queue [retains exhausted messages](Self::retain_exhausted).
+    #[must_use]
+    pub fn retains_exhausted(&self) -> bool {
+        self.argument(RETAINS_EXHAUSTED).is_some()
+    }
+
     /// Returns the delivery limit, or the default of a queue that [retains exhausted messages](Self::retain_exhausted).
     #[must_use]
     pub fn delivery_limit_or_default(&self) -> Option<u32> {
@@ -135,7 +149,7 @@ impl QueueProperties {
 
     /// Returns the dead-letter queue that must exist when a queue is created with these properties.
     pub(crate) fn required_dead_letter_queue(&self) -> Option<&Name> {
-        self.argument(RETAINS_EXHAUSTED)?;
+        self.argument(RETAINS_EXHAUSTED).filter(|value| *value != RESTORED)?;
         self.dead_letter_exchange.as_ref().filter(|exchange| exchange.is_empty())?;
         self.dead_letter_key.as_ref()
     }

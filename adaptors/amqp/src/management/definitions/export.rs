@@ -8,7 +8,7 @@ use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardServ
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Objects, RESERVED_PREFIX};
+use super::{Objects, RESERVED_PREFIX, retries};
 use crate::arguments::QUEUE_TYPE;
 use crate::management::bindings::destination;
 use crate::management::policies::VhostPolicies;
@@ -121,12 +121,10 @@ impl VhostExport {
         let (mut queues, mut names) = (Vec::new(), HashSet::new());
         for queue in objects.queues.iter().filter(|queue| !queue.exclusive && is_declarable(&queue.name)) {
             names.insert(queue.name.as_str());
-            queues.push(queue_entry(
-                &queue.name,
-                queue.durable,
-                queue.auto_delete,
-                queue.properties.declared_arguments(),
-            ));
+            let arguments = queue.properties.declared_arguments();
+            let mut entry = queue_entry(&queue.name, queue.durable, queue.auto_delete, arguments);
+            retries::export(&queue.properties, &mut entry);
+            queues.push(entry);
         }
         let store = shard.broker().policies(vhost);
         for topic in &objects.topics {

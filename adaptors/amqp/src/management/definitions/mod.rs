@@ -8,6 +8,7 @@ mod document;
 mod export;
 mod files;
 mod import;
+mod retries;
 mod shovels;
 mod topology;
 

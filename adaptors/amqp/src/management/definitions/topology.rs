@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::document::{Findings, VhostEntries};
 use super::files::origin;
-use super::{Objects, RESERVED_PREFIX, unrestricted};
+use super::{Objects, RESERVED_PREFIX, retries, unrestricted};
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
@@ -250,14 +250,20 @@ impl<'a> Planner<'a> {
     fn add_queue(&mut self, entry: Fields<'_>) -> Result<(), String> {
         let Some(name) = self.name(entry)? else { return Ok(()) };
         let vhost = &self.plan.vhost;
-        let define = parse_queue(
+        let plain = retries::without_argument(entry);
+        let mut define = parse_queue(
             vhost,
             &name,
-            entry,
+            Fields(&plain),
             DEFAULT_DURABLE,
             self.default_type,
             &mut note_ignored(&mut self.notes),
         )?;
+        if define.declared_topic().is_none()
+            && let Define::Queue(spec) = &mut define
+        {
+            retries::import(entry, &mut spec.properties)?;
+        }
         let check_name = |access, name: &Name| {
             let allowed = unrestricted().check(access, Kind::Queue, name, vhost);
             allowed.map_err(|_| format!("the name '{name}' is reserved"))

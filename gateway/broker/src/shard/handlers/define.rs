@@ -11,6 +11,7 @@ use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::Queue;
 use crate::shared::ObjectKind;
 use crate::state::GROUP_BIT;
+use crate::types::arguments::RETAINS_EXHAUSTED;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
@@ -69,7 +70,11 @@ fn apply(
             if if_unused && shard.consumers.active_count(queue) > 0 {
                 return Err(BrokerError::InUse { kind: Kind::Queue, name });
             }
-            let messages = shard.queues.ready_count(queue, &shard.log);
+            let mut messages = shard.queues.ready_count(queue, &shard.log);
+            // Exhausted messages are not ready, but this queue holds their only copy.
+            if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) {
+                messages += shard.queues.get(queue).map_or(0, Queue::withheld);
+            }
             if if_empty && messages > 0 {
                 return Err(BrokerError::NotEmpty { name, messages });
             }

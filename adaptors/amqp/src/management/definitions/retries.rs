@@ -1,0 +1,47 @@
+//! Exports and imports the retry rules that RabbitMQ's arguments cannot express, as members of a queue's entry
+//! that RabbitMQ ignores.
+
+use std::borrow::Cow;
+
+use framegate_broker::QueueProperties;
+use serde_json::Value;
+
+use crate::management::fields::Fields;
+
+/// The delivery limit of a classic queue, on which AMQP ignores [`ARGUMENT`].
+const LIMIT: &str = "framegate_delivery_limit";
+/// Whether the queue has the rules of a MessageX SDK.
+const RETAINS: &str = "framegate_retains_exhausted";
+const ARGUMENT: &str = "x-delivery-limit";
+
+/// Adds the rules of a queue to its entry.
+pub(super) fn export(properties: &QueueProperties, entry: &mut Value) {
+    if let Some(limit) = properties.delivery_limit.filter(|_| !properties.is_quorum()) {
+        entry[LIMIT] = limit.into();
+    }
+    if properties.retains_exhausted() {
+        entry[RETAINS] = true.into();
+    }
+}
+
+/// Returns the entry without the argument that its rules replace, which would be reported as not enforced.
+pub(super) fn without_argument(entry: Fields<'_>) -> Cow<'_, Value> {
+    let mut value = Cow::Borrowed(entry.0);
+    if entry.get(LIMIT).is_some()
+        && let Some(Value::Object(arguments)) = value.to_mut().get_mut("arguments")
+    {
+        arguments.shift_remove(ARGUMENT);
+    }
+    value
+}
+
+/// Applies the rules of an entry to its queue.
+pub(super) fn import(entry: Fields<'_>, properties: &mut QueueProperties) -> Result<(), String> {
+    if let Some(limit) = entry.integer::<u32>(LIMIT, "an integer from 0 to 4294967295")? {
+        properties.delivery_limit = Some(limit);
+    }
+    if entry.flag(RETAINS)? == Some(true) {
+        properties.restore_retain_exhausted();
+    }
+    Ok(())
+}
