@@ -180,6 +180,11 @@ fn expiration(short: Short<'_>) -> Result<u64, InvalidMessage> {
     }
 }
 
+/// Returns whether a publish may have this value in its `CC` header.
+pub(crate) fn is_key_list(value: &Value<'_>) -> bool {
+    add_keys(CC, value, &mut Keys::new()).is_ok()
+}
+
 fn add_keys(header: &'static str, value: &Value<'_>, keys: &mut Keys) -> Result<(), InvalidMessage> {
     let Value::Array(array) = value else {
         return Err(InvalidMessage::Keys { header, actual: value.type_name() });

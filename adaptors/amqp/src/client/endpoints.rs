@@ -1,13 +1,16 @@
 //! Opens the source and the target of a route, and declares the queues that they lack.
 
+use bytes::BytesMut;
 use framegate_broker::Name;
 use framegate_broker::routes::relay::{Dialer, Relay, Source};
 
 use super::connection::{Closed, Connection};
-use crate::codec::{Method, Short, Table};
+use crate::adaptor::X_REFUSE_STREAM;
+use crate::codec::{Method, Short, Table, TableWriter};
 
 const ACCESS_REFUSED: u16 = 403;
 const NOT_FOUND: u16 = 404;
+const PRECONDITION_FAILED: u16 = 406;
 
 pub(super) fn declare(queue: &Name, passive: bool) -> Method<'_> {
     Method::QueueDeclare {
@@ -55,6 +58,14 @@ pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Clo
     connection
         .call(Method::BasicQos { prefetch_size: 0, prefetch_count: relay.prefetch, global: false })
         .await?;
+    // A stream does not remember what was acknowledged, so a new connection would skip messages. RabbitMQ
+    // refuses a priority for streams only, and 0 is the default.
+    let mut encoded = BytesMut::new();
+    let mut table = TableWriter::begin(&mut encoded);
+    table.int("x-priority", 0);
+    table.flag(X_REFUSE_STREAM, true);
+    table.end();
+    let arguments = Table::parse(encoded.get(4..).unwrap_or_default()).unwrap_or_default();
     let consume = Method::BasicConsume {
         reserved_1: 0,
         queue,
@@ -65,8 +76,12 @@ pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Clo
         nowait: false,
         arguments,
     };
-    connection.call(consume).await?;
-    Ok((connection, may_inspect))
+    match connection.call(consume).await {
+        Err(Closed { code: PRECONDITION_FAILED, reason }) if reason.contains("invalid arg") => {
+            Err(format!("'{name}' is a stream, in which a route cannot keep its position ({reason})").into())
+        }
+        result => result.map(|()| (connection, may_inspect)),
+    }
 }
 
 /// Opens a channel with publisher confirms.

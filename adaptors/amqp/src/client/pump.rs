@@ -8,13 +8,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use framegate_broker::Name;
 use framegate_broker::routes::relay::{Relay, Task};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::connection::{Closed, Connection, Input};
 use super::endpoints::{declare, open_source, open_target};
 use super::window::{Message, Window};
-use crate::codec::{Method, Properties, Short, Table, TableWriter, Value, properties_bytes_max};
+use crate::adaptor::REPLY_TO;
+use crate::codec::{Entry, Method, Properties, Short, Table, TableWriter, properties_bytes_max};
+use crate::incoming::is_key_list;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -188,10 +191,12 @@ impl Pump {
             && let Some(input) = connection.next()?
         {
             match (input, &mut queue.partial) {
-                (Input::Method(Method::BasicDeliver { delivery_tag: tag, routing_key, .. }), None) => {
-                    let key =
-                        if self.relay.target.key.is_some() { Vec::new() } else { routing_key.0.to_vec() };
-                    queue.partial = Some((Message { tag, key, ..Message::default() }, None));
+                (
+                    Input::Method(Method::BasicDeliver { delivery_tag: tag, exchange, routing_key, .. }),
+                    None,
+                ) => {
+                    let (exchange, key) = (exchange.0.to_vec(), routing_key.0.to_vec());
+                    queue.partial = Some((Message { tag, exchange, key, ..Message::default() }, None));
                     (queue.ready, queue.empty_since) = (queue.ready.saturating_sub(1), None);
                 }
                 (Input::Header(header), Some(_)) if header.body_bytes > BODY_BYTES_MAX => {
@@ -237,21 +242,32 @@ impl Pump {
 
     fn publish(&mut self) {
         let (Some(connection), target) = (&mut self.target.connection, &self.relay.target) else { return };
+        let is_local_queue = connection.user.is_none() && target.exchange.is_empty() && target.key.is_some();
         while connection.unsent_bytes() < OUTPUT_BYTES_MAX
             && let Some(message) = self.window.send()
         {
-            let adapted = connection.user.as_deref().and_then(|user| adapt(&message.properties, user));
+            let adapted = adapt(&message.properties, connection.user.as_deref());
             let properties = adapted.as_deref().unwrap_or(&message.properties);
             if properties.len() > properties_bytes_max(connection.frame_max) {
                 let reason = format!("{} bytes of properties do not fit a frame", properties.len());
                 return self.lose_target(reason.into());
             }
+            // With `immediate`, this server puts the message into the declared queue, and keeps its address.
+            let immediate = is_local_queue && is_name(&message.exchange) && is_name(&message.key);
+            let (exchange, routing_key) = if immediate {
+                (Short(&message.exchange), Short(&message.key))
+            } else {
+                (
+                    Short::text(&target.exchange),
+                    target.key.as_deref().map_or(Short(&message.key), Short::text),
+                )
+            };
             connection.send(&Method::BasicPublish {
                 reserved_1: 0,
-                exchange: Short::text(&target.exchange),
-                routing_key: target.key.as_deref().map_or(Short(&message.key), Short::text),
+                exchange,
+                routing_key,
                 mandatory: true,
-                immediate: false,
+                immediate,
             });
             connection.send_content(properties, &message.body);
         }
@@ -355,43 +371,46 @@ impl Pump {
     }
 }
 
-/// Renames what a remote broker would refuse or act on: another user's `user-id`, and the `CC` header.
-/// Returns `None` if the properties need no change.
-fn adapt(encoded: &[u8], user: &str) -> Option<BytesMut> {
-    let properties = Properties::parse(encoded).ok()?;
+fn is_name(bytes: &[u8]) -> bool {
+    std::str::from_utf8(bytes).is_ok_and(|text| Name::new(text).is_ok())
+}
+
+/// Moves what the target would refuse or act on to `x-original-` headers. `user` is the login at a remote
+/// broker. Returns `None` if the properties need no change.
+fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
+    let mut properties = Properties::parse(encoded).ok()?;
     let headers = properties.headers.unwrap_or_default();
-    let other_user = properties.user_id.filter(|claimed| claimed.0 != user.as_bytes());
-    let copies = headers.get("CC");
-    if other_user.is_none() && copies.is_none() {
+    let other_user = properties.user_id.take_if(|id| user.is_some_and(|user| id.0 != user.as_bytes()));
+    let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
+    let new_name = |entry: &Entry<'_>| match entry.key {
+        b"CC" if user.is_some() || !is_key_list(&entry.value) => Some("x-original-cc"),
+        b"BCC" => Some("x-original-bcc"),
+        _ => None,
+    };
+    let moved = [("x-original-user-id", other_user), ("x-original-reply-to", reply_to)];
+    let mut added: Vec<&str> = headers.iter().filter_map(|entry| new_name(&entry)).collect();
+    added.extend(moved.iter().filter_map(|(name, value)| value.map(|_| *name)));
+    if added.is_empty() {
         return None;
     }
-    let renamed = [
-        ("x-original-user-id", other_user.is_some()),
-        ("x-original-cc", copies.is_some()),
-        ("CC", copies.is_some()),
-    ];
+    added.sort_unstable();
+    added.dedup();
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
+    for (name, value) in moved {
+        if let Some(value) = value {
+            writer.text(name, value.0);
+        }
+    }
     for entry in headers.iter() {
-        if !renamed.iter().any(|(name, applies)| *applies && name.as_bytes() == entry.key) {
+        if let Some(name) = new_name(&entry) {
+            writer.copy_as(name, &entry);
+        } else if !added.iter().any(|name| name.as_bytes() == entry.key) {
             writer.copy(&entry);
         }
     }
-    if let Some(other) = other_user {
-        writer.text("x-original-user-id", other.0);
-    }
-    if let Some(Value::Array(keys)) = copies {
-        let mut array = writer.array("x-original-cc");
-        for key in keys.iter() {
-            if let Value::Str(key) = key {
-                array.item_text(key);
-            }
-        }
-        array.end();
-    }
     writer.end();
     let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
-    Properties { headers, user_id: properties.user_id.filter(|_| other_user.is_none()), ..properties }
-        .put(&mut out);
+    Properties { headers, ..properties }.put(&mut out);
     Some(out)
 }

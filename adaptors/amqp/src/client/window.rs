@@ -12,6 +12,7 @@ const BYTES_MAX: usize = 8 * 1024 * 1024;
 #[derive(Default)]
 pub(super) struct Message {
     pub(super) tag: u64,
+    pub(super) exchange: Vec<u8>,
     pub(super) key: Vec<u8>,
     pub(super) properties: Vec<u8>,
     pub(super) body: Vec<u8>,
@@ -19,7 +20,7 @@ pub(super) struct Message {
 
 impl Message {
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.key.len() + self.properties.len() + self.body.len()
+        size_of::<Self>() + self.exchange.len() + self.key.len() + self.properties.len() + self.body.len()
     }
 }
 

@@ -17,4 +17,4 @@ pub(crate) use frame::{
 };
 pub(crate) use methods::{Method, MethodId};
 pub(crate) use properties::Properties;
-pub(crate) use table::{Table, TableWriter, Value};
+pub(crate) use table::{Entry, Table, TableWriter, Value};

@@ -198,6 +198,12 @@ impl<'b> TableWriter<'b> {
         self.out.put_slice(entry.encoded);
     }
 
+    /// Appends the value of an entry under another key.
+    pub(crate) fn copy_as(&mut self, key: &str, entry: &Entry<'_>) {
+        put_short(self.out, key.as_bytes());
+        self.out.put_slice(entry.encoded.get(1 + entry.key.len()..).unwrap_or_default());
+    }
+
     pub(crate) fn void(&mut self, key: &str) {
         self.key(key, b'V');
     }

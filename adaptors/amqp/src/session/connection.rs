@@ -47,6 +47,8 @@ pub(super) struct Consumer {
     /// The start position, if the queue turns out to be a stream.
     pub(super) from: Option<feed::From>,
     pub(super) filter: Option<StreamFilter>,
+    /// Whether the consumer fails if the queue turns out to be a stream.
+    pub(super) refuses_stream: bool,
     /// The flow control state. It is set once the queue is known to be a stream.
     pub(super) stream: Option<Stream>,
 }

@@ -15,11 +15,11 @@ use super::pending::{Continuation, LocalReply, Pending};
 use super::queue::{QueueName, REPLY_PREFIX};
 use super::stream::parse_start;
 use super::stream_filter::StreamFilter;
-use crate::adaptor::{DeliveryFormat, REPLY_TO};
+use crate::adaptor::{DeliveryFormat, REPLY_TO, X_REFUSE_STREAM};
 use crate::arguments::{
     ArgumentReader, consumer_timeout, consumer_timeout_override, report_unsupported, warn_once,
 };
-use crate::codec::{FRAME_OVERHEAD_BYTES, Method, MethodId, Short, Table, put_content};
+use crate::codec::{FRAME_OVERHEAD_BYTES, Method, MethodId, Short, Table, Value, put_content};
 use crate::failure::{Code, Failure};
 use crate::outgoing::QueueHeaders;
 use crate::representation::{Representation, X_ACCEPT, X_EVENT_PREFIX};
@@ -28,9 +28,10 @@ use crate::representation::{Representation, X_ACCEPT, X_EVENT_PREFIX};
 const HEADER_SLACK_BYTES: usize = 512;
 
 /// The supported arguments of `basic.consume`.
-const ARGUMENTS: [&str; 7] = [
+const ARGUMENTS: [&str; 8] = [
     X_ACCEPT,
     X_EVENT_PREFIX,
+    X_REFUSE_STREAM,
     "x-consumer-timeout",
     "x-priority",
     "x-stream-filter",
@@ -147,6 +148,7 @@ impl Channel {
                 is_reply_consumer,
                 from,
                 filter,
+                refuses_stream: args.arguments.get(X_REFUSE_STREAM) == Some(Value::Bool(true)),
                 stream: None,
             }),
         );

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use framegate_adaptor_api::{AdaptError, Outbound, PartialInbound, WireField, WireRef};
 use framegate_broker::{Answer, Keys, Name, Publish};
 
-use super::channel::{Channel, Mode};
+use super::channel::{Channel, LastQueue, Mode};
 use super::connection::{ConnectionState, name};
 use super::queue::is_reply_to;
 use crate::adaptor::{REPLY_QUEUE_FIELD, REPLY_TO};
@@ -22,6 +22,8 @@ pub(super) struct Content {
     exchange: Name,
     key: Name,
     mandatory: bool,
+    /// Whether the message goes to the queue that was declared last, instead of being routed.
+    is_direct: bool,
     body: Option<Body>,
 }
 
@@ -50,7 +52,8 @@ impl Content {
 }
 
 impl Channel {
-    /// Handles `basic.publish`.
+    /// Handles `basic.publish`. A route sets `immediate` to send a message to the queue that it declared last,
+    /// with the exchange and key that the message had in its source.
     pub(super) fn begin_publish(
         &mut self,
         connection: &mut ConnectionState,
@@ -59,12 +62,12 @@ impl Channel {
         mandatory: bool,
         immediate: bool,
     ) -> Result<(), Failure> {
-        if immediate {
+        if immediate && !connection.decode_context.is_route {
             return Err(Failure::not_implemented(PUBLISH, "immediate=true"));
         }
         let exchange = connection.exchange(exchange, PUBLISH)?;
         let key = connection.key(key, PUBLISH)?;
-        self.content = Some(Content { exchange, key, mandatory, body: None });
+        self.content = Some(Content { exchange, key, mandatory, is_direct: immediate, body: None });
         Ok(())
     }
 
@@ -138,7 +141,8 @@ impl Channel {
     }
 
     fn finish(&mut self, connection: &mut ConnectionState, out: &mut Outbound) -> Result<(), Failure> {
-        let Some(Content { exchange, key, mandatory, body: Some(body) }) = self.content.take() else {
+        let Some(Content { mut exchange, key, mandatory, is_direct, body: Some(body) }) = self.content.take()
+        else {
             return Ok(());
         };
         connection.unfinished -= body.reserved;
@@ -148,8 +152,15 @@ impl Channel {
         };
         let is_confirmed = matches!(self.mode, Mode::Confirm { .. });
         let mut keys = Keys::from_buf([key]);
-        // A route keeps the CC header, but a publisher must not choose further targets with its permissions.
-        if !(inbound.keys.is_empty() || connection.decode_context.is_route) {
+        if is_direct && let LastQueue::Named(queue) = &self.last_queue {
+            // `relay::USER` describes this form.
+            keys.insert(0, std::mem::take(&mut exchange));
+            keys.insert(0, queue.clone());
+            keys.extend(inbound.keys);
+        } else if is_direct {
+            return Err(Failure::precondition(PUBLISH, "no previously declared queue"));
+        } else if !(inbound.keys.is_empty() || connection.decode_context.is_route) {
+            // A route keeps the CC header, but a publisher must not choose further targets with its permissions.
             keys.extend(inbound.keys);
         }
         let build = || Publish {

@@ -134,6 +134,9 @@ impl Channel {
             self.declare_pseudo_queue(&name, nowait, out);
             return Ok(true);
         }
+        if connection.decode_context.is_route {
+            self.last_queue = LastQueue::Named(name.clone());
+        }
         let continuation = Continuation::Declared { nowait, requested_name: name.as_str().into() };
         self.request(connection, id, continuation, Request::Define(Define::QueuePassive(name)), out);
         Ok(true)

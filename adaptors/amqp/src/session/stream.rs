@@ -12,6 +12,7 @@ use framegate_broker::{
 use super::channel::Channel;
 use super::connection::{ConnectionState, Stream};
 use super::pending::{Continuation, Pending};
+use crate::adaptor::X_REFUSE_STREAM;
 use crate::codec::{Method, MethodId, Short, Table, Value};
 use crate::failure::{Code, Failure, as_queue};
 use crate::outgoing::QueueHeaders;
@@ -185,6 +186,10 @@ impl Channel {
             return abort(self, connection, failure);
         }
         let Some(entry) = connection.consumers.get_mut(&consumer) else { return Ok(()) };
+        if entry.refuses_stream {
+            let text = format!("invalid arg '{X_REFUSE_STREAM}' for stream '{name}' in vhost '{vhost}'");
+            return abort(self, connection, Failure::precondition(method, text));
+        }
         if entry.no_ack {
             let text = format!(
                 "automatic acknowledgement not supported by stream queues queue '{name}' in vhost '{vhost}'"

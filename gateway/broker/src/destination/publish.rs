@@ -10,6 +10,7 @@ use super::identity::identify;
 use crate::AMQ_TOPIC;
 use crate::limits::DEATHS_MAX;
 use crate::metrics::Metrics;
+use crate::routes::relay;
 use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shared::Shared;
 use crate::state::VOLATILE_BIT;
@@ -41,6 +42,8 @@ pub(crate) struct RoutedPublish {
     pub(crate) source: MessageSource,
     /// Only a publish of an atomic request changes a retained message.
     pub(crate) retain: Retain,
+    /// Whether a relay publishes to a queue. See [`relay::USER`].
+    pub(crate) is_relayed: bool,
 }
 
 /// Authorizes and routes a client's publish.
@@ -60,11 +63,51 @@ pub(crate) fn resolve_publish(
         }
     }
     let mut targets = Targets::default();
-    find_targets(shared, principal, vhost, &mut publish, &mut targets, false)?;
+    let is_relayed =
+        principal.is_internal() && publish.exchange.is_empty() && principal.name().as_str() == relay::USER;
+    if is_relayed {
+        find_relay_targets(shared, principal, vhost, &mut publish, &mut targets)?;
+    } else {
+        find_targets(shared, principal, vhost, &mut publish, &mut targets, false)?;
+    }
     Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
     let creator = Creator(creates_queue(&publish).then(|| principal.clone()));
     let (deaths, source, retain) = (Vec::new(), MessageSource::Publish, Retain::Unchanged);
-    Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source, retain })
+    Ok(RoutedPublish {
+        publish,
+        targets,
+        creator,
+        blob: None,
+        receipt: None,
+        deaths,
+        source,
+        retain,
+        is_relayed,
+    })
+}
+
+/// Routes a relay's publish by its first key, and then restores the exchange and keys that follow that.
+/// Dead-lettering depends on them. A stream keeps the first key, because its subscribers are matched by it.
+#[cold]
+fn find_relay_targets(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    publish: &mut Publish,
+    targets: &mut Targets,
+) -> Result<(), BrokerError> {
+    let exchange = publish.keys.get(1).cloned();
+    let keys: Keys = publish.keys.iter().skip(2).cloned().collect();
+    publish.keys.truncate(1);
+    find_targets(shared, principal, vhost, publish, targets, false)?;
+    if let Some(exchange) = exchange
+        && !keys.is_empty()
+        && targets.only_queue().is_some()
+        && targets.external.is_empty()
+    {
+        (publish.exchange, publish.keys) = (exchange, keys);
+    }
+    Ok(())
 }
 
 /// Authorizes and routes a message that was read from an engine. The reader vouches for the attribute
@@ -87,8 +130,18 @@ pub(crate) fn resolve_external(
         // The exchange marks a broker event, whose delivery must not cause another event.
         publish.exchange = Name::from_static(AMQ_EVENT);
     }
-    let (creator, retain) = (Creator(None), Retain::Unchanged);
-    Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source, retain })
+    let (creator, retain, is_relayed) = (Creator(None), Retain::Unchanged, false);
+    Ok(RoutedPublish {
+        publish,
+        targets,
+        creator,
+        blob: None,
+        receipt: None,
+        deaths,
+        source,
+        retain,
+        is_relayed,
+    })
 }
 
 /// Returns whether the client addresses a topic, rather than the exchange `amq.topic`.

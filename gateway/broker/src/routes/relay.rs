@@ -19,6 +19,12 @@ use crate::types::name::Name;
 /// The listener name of a relay's connections to this server. No configured listener has it.
 pub const LISTENER: &str = "(route)";
 
+/// The name of the internal principal of those connections.
+///
+/// Its publishes to the default exchange name one queue, and are refused if that is full, whatever its overflow
+/// setting. Further keys are not routed: they are the exchange and the routing keys that the message keeps.
+pub const USER: &str = "routes";
+
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

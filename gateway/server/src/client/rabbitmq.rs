@@ -12,7 +12,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::admin::{Admin, path};
+use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
 use super::output::{Columns, counted, escape, items, table};
@@ -55,6 +55,8 @@ struct Queue {
     name: String,
     /// RabbitMQ's count before the move, which may be some seconds old.
     found: u64,
+    /// How many of them this run must move. The route of an earlier run may have moved the others.
+    expected: u64,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
     counted: u64,
@@ -82,7 +84,8 @@ pub(crate) fn import(
     };
     let (login, address) = rest.rsplit_once('@').unwrap_or(("guest:guest", rest));
     let rabbit = Api::anonymous(format!("{scheme}://{address}")).with_login(login);
-    let scope = selected_vhost(target.vhost.as_deref()).map(|vhost| format!("/{}", segment(&vhost)));
+    let vhost = selected_vhost(target.vhost.as_deref());
+    let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
     let mut moves = None;
@@ -97,7 +100,18 @@ pub(crate) fn import(
 
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
-    let mut report = definitions::send(&admin, &file, dry_run)?;
+    let server = Admin::new(&target.server)?.or_login(login);
+    let mut report = match vhost.as_deref() {
+        Some(vhost) if server.find(&path(&["vhosts", vhost]))?.is_none() => {
+            if dry_run {
+                definitions::send(&server, &with_vhost(file, vhost), true)?
+            } else {
+                server.put(&path(&["vhosts", vhost]), &json!({}))?;
+                definitions::send(&admin, &file, false)?
+            }
+        }
+        _ => definitions::send(&admin, &file, dry_run)?,
+    };
     let Some((url, mut queues)) = moves else {
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
@@ -115,10 +129,22 @@ pub(crate) fn import(
     match queues.iter().filter(|queue| matches!(queue.result, Some(Err(_)))).count() {
         0 => Ok(Exit::Success),
         failed => Err(FatalError::failed(format!(
-            "{} could not be drained; the routes keep trying, and the command can be repeated",
+            "{} could not be drained completely; unfinished routes keep trying, and the command can be repeated",
             counted(failed as u64, "queue")
         ))),
     }
+}
+
+/// Turns the definitions of one vhost into those of a server, which can be checked without creating the vhost.
+fn with_vhost(mut file: Value, vhost: &str) -> Value {
+    let Some(sections) = file.as_object_mut() else { return file };
+    let entries = sections.values_mut().filter_map(Value::as_array_mut).flatten();
+    for entry in entries.filter_map(Value::as_object_mut) {
+        entry.insert("vhost".to_owned(), vhost.into());
+    }
+    let entry = without_nulls(json!({"name": vhost, "metadata": sections.remove("metadata")}));
+    sections.insert("vhosts".to_owned(), json!([entry]));
+    file
 }
 
 fn read(rabbit: &Api, path: &str) -> Result<Value, FatalError> {
@@ -193,10 +219,12 @@ impl Queue {
         } else {
             None
         };
+        let found = listed["messages"].as_u64().unwrap_or(0);
         Self {
             vhost,
             name,
-            found: listed["messages"].as_u64().unwrap_or(0),
+            found,
+            expected: found,
             moved: 0,
             counted: 0,
             is_started: false,
@@ -215,29 +243,50 @@ impl Queue {
         format!("import:{}", self.name)
     }
 
+    /// Adds the queue's route, or takes over `earlier`. A route that holds messages is never replaced, because
+    /// returning them would count against the delivery limit of the source.
+    fn start(&mut self, admin: &Admin, url: &str, earlier: Option<&Value>) -> Result<Value, FatalError> {
+        let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let (name, endpoint) = (self.route_name(), format!("queue:{}", self.name));
+        let route = json!({
+            "name": name,
+            "from": endpoint,
+            "from_url": format!("{}/{}{query}", base.trim_end_matches('/'), segment(&self.vhost)),
+            "to": endpoint,
+            "until_empty": true,
+        });
+        if let Some(earlier) = earlier {
+            let [forwarded, pending] = ["forwarded", "pending"].map(|key| earlier[key].as_u64().unwrap_or(0));
+            self.expected = self.found.saturating_sub(forwarded).max(self.found.min(pending));
+            let has_lost_source = earlier["error"].as_str().is_some_and(|error| error.starts_with("source:"));
+            if earlier["state"] != "finished" {
+                // Adding an equal route has no effect. One that differs may have an outdated password.
+                match admin.post("routes", &route) {
+                    Ok(route) => {
+                        (self.is_started, self.counted) = (true, forwarded);
+                        return Ok(route);
+                    }
+                    Err(error) if !error.message.contains("answered 409") => return Err(error),
+                    Err(error) if pending > 0 && !has_lost_source => {
+                        let hint = "it has other settings and is still moving messages";
+                        return Err(FatalError::failed(format!("{}; {hint}", error.message)));
+                    }
+                    Err(_) => {}
+                }
+            }
+            admin.delete(&path(&["routes", &name]))?;
+        }
+        let route = admin.post("routes", &route)?;
+        (self.is_started, self.counted) = (true, 0);
+        Ok(route)
+    }
+
     /// Starts the queue's route or reads its progress, and deletes it when it has finished.
     fn poll(&mut self, admin: &Admin, url: &str) -> Result<(), FatalError> {
         let route_path = path(&["routes", &self.route_name()]);
         let route = match admin.find(&route_path)? {
             Some(route) if self.is_started => route,
-            found => {
-                // The route of an earlier run may have finished long ago, or have an outdated password.
-                if found.is_some() {
-                    admin.delete(&route_path)?;
-                }
-                let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
-                let endpoint = format!("queue:{}", self.name);
-                let route = json!({
-                    "name": self.route_name(),
-                    "from": endpoint,
-                    "from_url": format!("{}/{}{query}", base.trim_end_matches('/'), segment(&self.vhost)),
-                    "to": endpoint,
-                    "until_empty": true,
-                });
-                let route = admin.post("routes", &route)?;
-                (self.is_started, self.counted) = (true, 0);
-                route
-            }
+            earlier => self.start(admin, url, earlier.as_ref())?,
         };
         let forwarded = route["forwarded"].as_u64().unwrap_or(0);
         self.moved += forwarded.checked_sub(self.counted).unwrap_or(forwarded);
@@ -246,7 +295,13 @@ impl Queue {
             let queue = admin.get(&path(&["queues", &self.name]))?;
             self.messages = Some(["ready", "unacked"].iter().filter_map(|count| queue[count].as_u64()).sum());
             admin.delete(&route_path)?;
-            self.result = Some(Ok("drained".to_owned()));
+            self.result = Some(match self.expected.saturating_sub(self.moved) {
+                0 => Ok("drained".to_owned()),
+                missing => Err(format!(
+                    "{} not seen arriving: held or taken by a consumer, expired, or over the delivery limit",
+                    counted(missing, "message")
+                )),
+            });
         }
         route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
     }

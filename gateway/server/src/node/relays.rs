@@ -11,7 +11,7 @@ use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{
     Authenticator, Credentials, DriverDeps, LoginError, ProtocolPlugin, Serve, SessionContext, task,
 };
-use framegate_broker::routes::relay::{Dialer, LISTENER, RelayPlugin, Stream};
+use framegate_broker::routes::relay::{Dialer, LISTENER, RelayPlugin, Stream, USER};
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::io::duplex;
@@ -94,6 +94,6 @@ impl Authenticator for RouteLogin {
         _: &'a Credentials,
         _: bool,
     ) -> BoxFuture<'a, Result<Principal, LoginError>> {
-        Box::pin(std::future::ready(Ok(Principal::internal(Name::from_static("routes")))))
+        Box::pin(std::future::ready(Ok(Principal::internal(Name::from_static(USER)))))
     }
 }

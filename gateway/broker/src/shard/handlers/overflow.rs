@@ -81,6 +81,16 @@ pub(super) fn reserve(
     Ok(())
 }
 
+/// Fails if a target is full, even if it would make space by dropping its head.
+pub(super) fn require_space(shard: &mut Shard, targets: &Targets, frame: &Frame) -> Result<(), BrokerError> {
+    for &queue in &targets.queues {
+        if is_full(shard, queue, 1, data_bytes(frame).into()) {
+            return Err(full_error(shard, queue));
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn full_error(shard: &Shard, queue: QueueId) -> BrokerError {
     BrokerError::QueueFull {
         name: shard.log.queue(queue).map(|state| state.spec.name.clone()).unwrap_or_default(),

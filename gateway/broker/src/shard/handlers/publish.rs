@@ -103,9 +103,12 @@ pub(super) fn handle(
 /// Refuses an event as a whole if one of its queues is full, so that retries leave no copies in the others.
 ///
 /// An event has a deduplication key, or is published to a topic by a call. Any other message still reaches
-/// the queues that have space, as in RabbitMQ.
+/// the queues that have space, as in RabbitMQ. A relay keeps a refused message, so it displaces no other.
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
-    let RoutedPublish { publish, targets, .. } = routed;
+    let RoutedPublish { publish, targets, is_relayed, .. } = routed;
+    if *is_relayed {
+        return overflow::require_space(shard, targets, &publish.frame);
+    }
     let is_new_event = match &publish.dedup {
         Some(dedup) => shard.log.logged().original_publish(&dedup.key, shard.ctx.now.wall_ms).is_none(),
         None => publish.create_topic && matches!(to, AnswerTo::Call(_)),

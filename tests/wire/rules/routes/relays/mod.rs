@@ -3,6 +3,7 @@
 mod access;
 mod failures;
 mod import;
+mod losses;
 
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, CONNECTION_OPEN_OK, PERSISTENT};
 use harness::peers::amqp::{Amqp, Content, Field, args};

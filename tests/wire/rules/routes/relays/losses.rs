@@ -1,0 +1,159 @@
+//! Relays and `--move-messages` keep what a message needs, displace nothing, and report what they cannot move.
+
+use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
+use harness::gateway::run;
+use harness::peers::amqp::{Field, args};
+use harness::peers::stomp::Stomp;
+use harness::sharding::TWO_SHARDS;
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
+
+use super::{
+    add, admin, call, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
+    wait_for_ready,
+};
+
+fn start_old() -> Gateway {
+    Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"))
+}
+
+/// Prepares `framegate import rabbitmq --from`, which returns its exit code and output.
+fn importer(gateway: &Gateway, old: &Gateway) -> impl Fn(&[&str]) -> (Option<i32>, String) + Sync + use<> {
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let home = gateway.home().to_owned();
+    move |flags: &[&str]| {
+        let words = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags];
+        let (code, out, error) = run(&words.concat(), &[], &home);
+        (code, out + &error)
+    }
+}
+
+#[test]
+fn a_moved_message_is_dead_lettered_by_its_original_key() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    let bind = |exchange, queue| {
+        json!({
+            "vhost": "/", "source": exchange, "destination": queue, "destination_type": "queue",
+            "routing_key": "order.created",
+        })
+    };
+    let definitions = json!({
+        "queues": [
+            {"vhost": "/", "name": "orders"},
+            {"vhost": "/", "name": "wait", "arguments": {"x-dead-letter-exchange": "amq.direct"}},
+        ],
+        "bindings": [bind("amq.direct", "orders"), bind("amq.topic", "wait")],
+    });
+    admin(&old, "POST /definitions", definitions);
+    publish(connect(&old, "/"), "amq.topic", "order.created", &numbered(20));
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(0), "{output}");
+
+    let mut client = connect(&gateway, "/");
+    for _ in 0..20 {
+        let (delivery, _) = client.get("wait").expect("a moved message");
+        assert_eq!([delivery.text_at(9), delivery.text_at(19)], ["amq.topic", "order.created"]);
+        // `basic.reject` without requeueing.
+        client.send(1, 60, 90, args().longlong(delivery.longlong_at(0)).octet(0));
+    }
+    wait_for_ready(&gateway, "orders", 20);
+}
+
+#[test]
+fn a_full_drop_head_queue_stops_a_move_and_the_next_run_takes_the_relay_over() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    let arguments = json!({"x-queue-type": "quorum", "x-delivery-limit": 0});
+    admin(
+        &old,
+        "POST /definitions",
+        json!({"queues": [{"vhost": "/", "name": "a", "arguments": arguments}]}),
+    );
+    fill(connect(&old, "/"), "z", &numbered(1));
+    let (import, messages) = (importer(&gateway, &old), numbered(10));
+    assert_eq!(import(&[]).0, Some(0));
+    admin(&gateway, "PUT /policies/full", json!({"pattern": "^a$", "definition": {"max-length": 4}}));
+    publish(connect(&gateway, "/"), "", "a", &messages[..3]);
+    publish(connect(&old, "/"), "", "a", &messages[3..]);
+    let broker_url = url(&old);
+    let route = json!({
+        "name": "import:a", "from": "queue:a", "from_url": format!("{broker_url}/%2F"), "to": "queue:a",
+        "until_empty": true,
+    });
+    admin(&gateway, "POST /routes", route);
+    let route = wait_until("the relay to be blocked", || {
+        Some(get(&gateway, "/routes/import:a")).filter(|route| route["state"] == "blocked")
+    });
+    assert_eq!(route["forwarded"], 1);
+
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| import(&["--move-messages", "--broker-url", &broker_url]));
+        // The command reaches `z` after `a`.
+        wait_for_ready(&gateway, "z", 1);
+        admin(&gateway, "DELETE /policies/full", Value::Null);
+        let (code, output) = command.join().expect("the command's thread");
+        assert_eq!(code, Some(0), "{output}");
+    });
+    let arrived = contents(connect(&gateway, "/"), "a");
+    assert!(arrived.iter().map(|message| &message.body).eq(messages.iter().map(|message| &message.body)));
+}
+
+#[test]
+fn a_queue_whose_messages_do_not_all_arrive_is_not_reported_as_drained() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    fill(connect(&old, "/"), "q", &numbered(3));
+    let mut holder = connect(&old, "/");
+    assert!(holder.get("q").is_some());
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("failed: 1 message not seen arriving"), "{output}");
+    wait_for_ready(&gateway, "q", 2);
+}
+
+#[test]
+fn an_import_of_one_vhost_creates_it_except_in_a_dry_run() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    admin(&old, "PUT /vhosts/shop", json!({}));
+    fill(connect(&old, "shop"), "q", &numbered(2));
+    let import = importer(&gateway, &old);
+    let (code, output) = import(&["--vhost", "shop", "--move-messages", "--dry-run"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(call(&gateway, "http", "GET /admin/v1/vhosts/shop", &Value::Null).0, 404);
+    let (code, output) = import(&["--vhost", "shop", "--move-messages"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(contents(connect(&gateway, "shop"), "q"), numbered(2));
+}
+
+#[test]
+fn a_stream_is_refused_as_a_source() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let mut client = connect(&remote, "/");
+    client.send_declare(1, "log", DURABLE, &[("x-queue-type", Field::Text("stream"))]);
+    client.expect_method(QUEUE_DECLARE_OK);
+    add(&gateway, json!({"from": "queue:log", "from_url": url(&remote), "to": "queue:q"}));
+    wait_for_error(&gateway, "source: 'log' is a stream");
+}
+
+#[test]
+fn values_that_a_target_would_refuse_arrive_as_other_headers() {
+    let (gateway, remote) = (Gateway::start_with(Options::default().config(TWO_SHARDS)), Gateway::start());
+    let cases = [("CC", "x"), ("BCC", "y"), ("reply-to", "amq.rabbitmq.reply-to")];
+    let mut sender = Stomp::connect(&gateway);
+    for (member, value, server, vhost) in
+        [("to_url", url(&remote), &remote, "/"), ("to_vhost", "billing".to_owned(), &gateway, "billing")]
+    {
+        let mut route = json!({"from": "queue:q", "to": "queue:q"});
+        route[member] = value.into();
+        add(&gateway, route);
+        for header in cases {
+            sender.call("SEND", &[("destination", "/queue/q"), header], b"odd");
+        }
+        wait_for(&gateway, "forwarded", 3);
+        let arrived = contents(connect(server, vhost), "q");
+        assert_eq!(arrived.len(), cases.len());
+        for (message, (name, value)) in arrived.iter().zip(cases) {
+            let name = format!("x-original-{}", name.to_lowercase());
+            let entry = args().text(&name).octet(b'S').long_text(value.as_bytes()).0;
+            assert!(message.properties.windows(entry.len()).any(|bytes| bytes == entry), "{name}");
+        }
+    }
+}
