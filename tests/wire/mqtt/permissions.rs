@@ -85,6 +85,13 @@ fn username_variable_confines_a_user() {
 }
 
 #[test]
+fn username_with_a_dot_is_one_level() {
+    let (gateway, connect) =
+        (start(&USERS.replace("'ann'", "'ann.lee'")), v5("c").with_login("ann.lee", "ann.lee"));
+    assert_confined(&gateway, &connect, "users/ann.lee/a", "users/ann/lee/a");
+}
+
+#[test]
 fn client_id_variable_matches_only_the_id() {
     let gateway = start(USERS);
     for (id, forbidden) in [("d1", "d2"), ("v1.2", "v1/2"), (".*", "d1"), ("a|b", "a"), ("d1/x", "d1")] {

@@ -72,12 +72,16 @@ impl TopicGrant {
         allows(&self.keys, access, key)
     }
 
-    /// Returns the patterns for one client, or `None` if they do not depend on its id.
+    /// Returns the patterns for one client, or `None` if they are the same as for the user's other logins.
     pub(super) fn for_client(&self, user: &str, vhost: &str, client_id: &str) -> Option<AccessRules> {
         let patterns = [Access::Write, Access::Read].map(|access| self.keys.pattern(access));
-        if !patterns.iter().flatten().any(|pattern| pattern.as_str().contains(CLIENT_ID)) {
+        let uses =
+            |variable: &str| patterns.iter().flatten().any(|pattern| pattern.as_str().contains(variable));
+        if !(uses(CLIENT_ID) || (user.contains('.') && uses(USERNAME))) {
             return None;
         }
+        // As two words, `ann.lee` would reach into the keys of `ann`.
+        let user = &user.replace('.', "/");
         let [write, read] = patterns.map(|pattern| {
             let text = pattern?.as_str().replace(CLIENT_ID, &escape(client_id));
             NamePattern::new(&substitute(&text, user, vhost)).ok()

@@ -39,7 +39,7 @@ pub struct Principal {
     is_internal: bool,
     protocol: Option<&'static str>,
     has_client_id: bool,
-    /// The topic permission on `amq.topic` with the client id substituted, if it has that variable.
+    /// The topic permission on `amq.topic` for this client, if it differs from the user's.
     client_keys: Option<Arc<AccessRules>>,
 }
 

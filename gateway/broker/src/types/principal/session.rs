@@ -9,8 +9,9 @@ use crate::types::error::{Access, Kind};
 impl Principal {
     /// Marks the login of a client that has a stored session in `vhost`, and uses no other vhost.
     ///
-    /// `{client_id}` in its topic permission on `amq.topic` then matches exactly `client_id`, and its
-    /// permission to write a topic also covers that key of `amq.topic`.
+    /// `{client_id}` in its topic permission on `amq.topic` then matches exactly `client_id`, and `{username}`
+    /// is one word, with a slash for each dot. Its permission to write a topic also covers that key of
+    /// `amq.topic`.
     #[must_use]
     pub fn with_client_id(mut self, client_id: &str, vhost: &str) -> Self {
         let grant = self.topic_grant(vhost, AMQ_TOPIC);
