@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use framegate_broker::routes::RemoteUrl;
-use framegate_broker::routes::relay::RelayPlugin;
+use framegate_broker::routes::relay::{LISTENER, RelayPlugin};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::admin::{Admin, path, without_nulls};
+use super::admin::{Admin, path, rows, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
 use super::output::{Columns, counted, escape, items, table};
@@ -289,6 +289,12 @@ impl Queue {
             earlier => self.start(admin, url, earlier.as_ref())?,
         };
         let forwarded = route["forwarded"].as_u64().unwrap_or(0);
+        if self.moved == 0 && forwarded > 0 && self.is_own_source(admin)? {
+            admin.delete(&route_path)?;
+            self.result =
+                Some(Err("the AMQP address leads to framegate itself; pass --broker-url".to_owned()));
+            return Ok(());
+        }
         self.moved += forwarded.checked_sub(self.counted).unwrap_or(forwarded);
         self.counted = forwarded;
         if route["state"] == "finished" {
@@ -298,12 +304,19 @@ impl Queue {
             self.result = Some(match self.expected.saturating_sub(self.moved) {
                 0 => Ok("drained".to_owned()),
                 missing => Err(format!(
-                    "{} not seen arriving: held or taken by a consumer, expired, or over the delivery limit",
+                    "{} not seen arriving: held or taken by a consumer, expired, over the delivery limit, \
+                     or --broker-url is wrong",
                     counted(missing, "message")
                 )),
             });
         }
         route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
+    }
+
+    /// Returns whether the route's connection to RabbitMQ has arrived at a listener of framegate.
+    fn is_own_source(&self, admin: &Admin) -> Result<bool, FatalError> {
+        let (name, connections) = (format!("route {}", self.route_name()), admin.get("connections")?);
+        Ok(rows(&connections).iter().any(|row| row["name"] == name && row["listener"] != LISTENER))
     }
 
     fn row(&self) -> Value {

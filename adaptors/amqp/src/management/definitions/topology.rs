@@ -123,6 +123,8 @@ struct Planner<'a> {
     default_type: QueueType,
     exchanges: HashMap<Name, ExchangeSpec>,
     queues: HashMap<Name, Declared>,
+    /// The topics that were created on first use. They do not keep a queue from having their name.
+    implicit_topics: HashSet<Name>,
     bindings: HashSet<String>,
     findings: &'a mut Findings,
     /// The warnings about the entry that is being checked.
@@ -167,7 +169,9 @@ impl<'a> Planner<'a> {
                 arguments: info.arguments,
             })
         });
+        let topics = current.topics.iter().map(|topic| topic.name.clone());
         Self {
+            implicit_topics: topics.filter(|name| store.declared_retention(name).is_none()).collect(),
             exchanges: built_in.chain(exchanges).map(|spec| (spec.name.clone(), spec)).collect(),
             queues: streams.chain(queues).collect(),
             bindings: bindings.collect(),
@@ -282,7 +286,11 @@ impl<'a> Planner<'a> {
             }
             _ => return Ok(()),
         };
-        match self.queues.get(&name) {
+        let is_unrelated = |current: &Declared| {
+            matches!((current, &declared), (Declared::Stream(_), Declared::Queue(_)))
+                && self.implicit_topics.contains(&name)
+        };
+        match self.queues.get(&name).filter(|current| !is_unrelated(current)) {
             Some(current) => self.note_if_different(current.accepts(&declared)),
             None => {
                 if let Define::Queue(spec) = &define {

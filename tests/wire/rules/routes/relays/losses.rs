@@ -157,3 +157,38 @@ fn values_that_a_target_would_refuse_arrive_as_other_headers() {
         }
     }
 }
+
+#[test]
+fn a_move_fails_if_its_address_leads_to_the_target() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    for queue in ["empty", "used"] {
+        fill(connect(&old, "/"), queue, &numbered(3));
+    }
+    fill(connect(&gateway, "/"), "used", &numbered(2));
+    let (code, output) = importer(&gateway, &old)(&["--move-messages", "--broker-url", &url(&gateway)]);
+    assert_eq!(code, Some(1), "{output}");
+    for reason in
+        ["failed: 3 messages not seen arriving", "failed: the AMQP address leads to framegate itself"]
+    {
+        assert!(output.contains(reason), "{output}");
+    }
+    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+}
+
+#[test]
+fn a_topic_that_was_created_on_first_use_does_not_replace_an_imported_queue() {
+    let gateway = Gateway::start();
+    Stomp::connect(&gateway).call("SEND", &[("destination", "/topic/orders")], b"event");
+    get(&gateway, "/topics/orders");
+    let definitions = json!({
+        "queues": [{"vhost": "/", "name": "orders", "arguments": {"x-max-priority": 5}}],
+        "bindings": [{
+            "vhost": "/", "source": "amq.direct", "destination": "orders", "destination_type": "queue",
+            "routing_key": "new",
+        }],
+    });
+    assert_eq!(admin(&gateway, "POST /definitions", definitions)["warnings"], json!([]));
+    publish(connect(&gateway, "/"), "amq.direct", "new", &numbered(1));
+    let queue = get(&gateway, "/queues/orders");
+    assert_eq!((&queue["ready"], &queue["max_priority"]), (&json!(1), &json!(5)));
+}
