@@ -31,6 +31,8 @@ pub(crate) struct Session {
     /// The broker time at which the last connection ended.
     pub(crate) offline_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
+    /// The last login, if it may not receive every message. A restart forgets it.
+    pub(crate) reader: Option<Box<Principal>>,
     pub(crate) dropped: u64,
     /// The record of the newest logged message in the queue. Deliveries wait until it is durable.
     pub(crate) last_queued: Lsn,
@@ -88,6 +90,7 @@ impl Session {
             connection,
             offline_since_ms,
             will,
+            reader: None,
             dropped: 0,
             last_queued: Lsn(0),
             subscriptions,

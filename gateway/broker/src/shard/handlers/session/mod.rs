@@ -128,6 +128,10 @@ fn open(
         }
     };
     shard.sessions.attach(queue, connection);
+    if let Some(session) = shard.sessions.get_mut(queue) {
+        session.reader =
+            (!principal.may_receive_all(&session.key.vhost)).then(|| Box::new(principal.clone()));
+    }
     if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
         session.expiry_ms = spec.expiry_ms;
         save(shard, queue, Some(spec.messages_max));
@@ -269,6 +273,7 @@ pub(super) fn distribute(
             outcome.published.routed = true;
             // Transient messages must not displace the confirmed ones that wait for an absent client.
             let is_present = match shard.sessions.get(queue) {
+                Some(session) if is_forbidden_filler(shard, queue, session, envelope) => continue,
                 Some(session) => session.connection.is_some(),
                 None => shard.consumers.active_count(queue) > 0,
             };
@@ -299,6 +304,16 @@ pub(super) fn distribute(
         }
     }
     body
+}
+
+/// Returns whether a message that a session may not receive would take more than half of its queue. The protocol
+/// checks and counts the others, with the permissions at the time of delivery.
+#[inline]
+fn is_forbidden_filler(shard: &Shard, queue: QueueId, session: &Session, envelope: &Envelope) -> bool {
+    let Some(reader) = &session.reader else { return false };
+    let length_max = shard.log.properties(queue).and_then(|properties| properties.length_max);
+    length_max.is_some_and(|max| shard.log.message_count(queue) >= max / 2)
+        && !envelope.keys.iter().any(|key| reader.may_receive(key, &session.key.vhost))
 }
 
 /// Counts and logs the messages that a full queue drops, if it is that of a session or a shared subscription.
