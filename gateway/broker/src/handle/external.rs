@@ -1,6 +1,5 @@
 //! Sends publishes to topic engines before their tasks reach the shard.
 
-use std::mem;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::oneshot;
@@ -110,7 +109,7 @@ fn take_messages<'s>(shared: &'s Shared, routed: &mut RoutedPublish) -> Vec<(&'s
     let dedup = publish.dedup.take();
     let expires_at_ms = publish.ttl_ms.map(|ttl_ms| system_time_ms().saturating_add(ttl_ms));
     let mut messages = Vec::with_capacity(targets.external.len());
-    for target in mem::take(&mut targets.external) {
+    for target in targets.external.take() {
         targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);
         let message = ExternalMessage::new(target.topic, publish.frame.clone());
         let message = ExternalMessage { priority: publish.priority, expires_at_ms, dedup, ..message };

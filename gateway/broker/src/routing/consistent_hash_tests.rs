@@ -178,7 +178,7 @@ fn delayed_exchange_holds_only_delayed_messages() {
             RoutingInput { keys: &keys, headers: &|_| {}, property: &|_| None, delayed, from_engine: false };
         let mut out = Targets::default();
         editor.current().route_message(VHOST, exchange, &input, &mut out).unwrap();
-        (out.queues.to_vec(), out.delayed_exchanges)
+        (out.queues.to_vec(), out.delayed_exchanges.to_vec())
     };
     for exchange in ["x", "amq.fanout"] {
         assert_eq!(route(exchange, false), (vec![QueueId(3)], vec![]));

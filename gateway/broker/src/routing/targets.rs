@@ -1,5 +1,7 @@
 //! The result of routing a message.
 
+use std::ops::Deref;
+
 use smallvec::SmallVec;
 
 use super::seen::VisitedSet;
@@ -13,6 +15,41 @@ pub(crate) struct ExternalTarget {
     pub(crate) engine: usize,
     pub(crate) topic: Name,
     pub(crate) outbound_queue: Option<QueueId>,
+}
+
+/// A list that is usually empty. It takes one word, because every message is moved with its targets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RareList<T>(Option<Box<SmallVec<[T; 1]>>>);
+
+impl<T> RareList<T> {
+    pub(super) fn push(&mut self, item: T) {
+        self.0.get_or_insert_default().push(item);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0 = None;
+    }
+
+    pub(crate) fn take(&mut self) -> SmallVec<[T; 1]> {
+        self.0.take().map_or_else(SmallVec::new, |items| *items)
+    }
+}
+
+impl<T> Default for RareList<T> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<T> Deref for RareList<T> {
+    type Target = [T];
+
+    fn deref(&self) -> &[T] {
+        match &self.0 {
+            Some(items) => items.as_slice(),
+            None => &[],
+        }
+    }
 }
 
 /// The distinct destinations of a message. Queues and topics are listed by exchange, in binding order.
@@ -34,10 +71,10 @@ pub(crate) struct Targets {
     /// Whether an exchange looked at more of the message than its routing keys.
     pub(crate) depends_on_content: bool,
     /// Delayed exchanges that hold the message and route it later.
-    pub(crate) delayed_exchanges: Vec<Name>,
+    pub(crate) delayed_exchanges: RareList<Name>,
     /// Topics that engines store. Their outbound queues are also in `queues`, for messages that the shard
     /// routes itself. A client's publish goes straight to the engine instead, which removes both entries.
-    pub(crate) external: Vec<ExternalTarget>,
+    pub(crate) external: RareList<ExternalTarget>,
     /// The topology version used for routing.
     pub(crate) version: u64,
     /// The number of lookups and comparisons made.

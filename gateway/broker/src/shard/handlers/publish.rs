@@ -315,7 +315,7 @@ pub(super) fn distribute(
         let mut envelope = Envelope { persistent: true, ..envelope.clone() };
         (_, body) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope, frame, body);
     }
-    for exchange in &targets.delayed_exchanges {
+    for exchange in &targets.delayed_exchanges[..] {
         if let Some((lsn, stored)) = delayed_exchange::store(shard, vhost, exchange, &envelope, frame, body) {
             (outcome.gate, body) = (outcome.gate.max(lsn), stored);
         }

@@ -91,7 +91,10 @@ fn assert_deadline(prepare: fn(&mut Rig), condition: fn(&mut Rig) -> bool) {
     };
     assert_lasts(prepared(0), DEADLINE_MS, condition);
     assert_lasts(restart(&prepared(0), DOWNTIME_MS), DEADLINE_MS - DOWNTIME_MS, condition);
-    assert!(!condition(&mut restart(&prepared(0), DEADLINE_MS)));
+    // What is overdue at a start runs on the first timer.
+    let mut overdue = restart(&prepared(0), DEADLINE_MS);
+    wait(&mut overdue, 1);
+    assert!(!condition(&mut overdue));
     assert_lasts(restart(&prepared(STEP_MS), STEP_MS + DOWNTIME_MS), DEADLINE_MS - DOWNTIME_MS, condition);
 
     let mut rig = prepared(STEP_MS);
