@@ -10,7 +10,6 @@ use super::identity::identify;
 use crate::AMQ_TOPIC;
 use crate::limits::DEATHS_MAX;
 use crate::metrics::Metrics;
-use crate::routes::relay;
 use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shared::Shared;
 use crate::state::VOLATILE_BIT;
@@ -42,7 +41,7 @@ pub(crate) struct RoutedPublish {
     pub(crate) source: MessageSource,
     /// Only a publish of an atomic request changes a retained message.
     pub(crate) retain: Retain,
-    /// Whether a relay publishes to a queue. See [`relay::USER`].
+    /// Whether a relay publishes to a queue. It never makes that queue drop its head.
     pub(crate) is_relayed: bool,
 }
 
@@ -63,8 +62,9 @@ pub(crate) fn resolve_publish(
         }
     }
     let mut targets = Targets::default();
-    let is_relayed =
-        principal.is_internal() && publish.exchange.is_empty() && principal.name().as_str() == relay::USER;
+    let is_relayed = principal.is_internal()
+        && publish.exchange.is_empty()
+        && principal.name().as_str() == internal::RELAY_USER;
     if is_relayed {
         find_relay_targets(shared, principal, vhost, &mut publish, &mut targets)?;
     } else {

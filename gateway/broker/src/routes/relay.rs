@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::error::RouteError;
 pub use super::status::Progress;
 use super::url::RemoteUrl;
+use crate::types::internal::RELAY_USER;
 use crate::types::name::Name;
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
@@ -23,7 +24,7 @@ pub const LISTENER: &str = "(route)";
 ///
 /// Its publishes to the default exchange name one queue, and are refused if that is full, whatever its overflow
 /// setting. Further keys are not routed: they are the exchange and the routing keys that the message keeps.
-pub const USER: &str = "routes";
+pub const USER: &str = RELAY_USER;
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;

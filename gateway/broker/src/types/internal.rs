@@ -15,6 +15,9 @@ pub struct InternalQueue {
 
 inventory::collect!(InternalQueue);
 
+/// The name of the internal principal as which relays publish.
+pub(crate) const RELAY_USER: &str = "routes";
+
 impl InternalQueue {
     /// A queue that clients cannot use at all and that no exchange routes to.
     #[must_use]

@@ -292,7 +292,7 @@ impl Queue {
         if self.moved == 0 && forwarded > 0 && self.is_own_source(admin)? {
             admin.delete(&route_path)?;
             self.result =
-                Some(Err("the AMQP address leads to framegate itself; pass --broker-url".to_owned()));
+                Some(Err("the broker's address leads to framegate itself; pass --broker-url".to_owned()));
             return Ok(());
         }
         self.moved += forwarded.checked_sub(self.counted).unwrap_or(forwarded);

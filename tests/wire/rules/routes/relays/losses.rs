@@ -13,6 +13,8 @@ use super::{
     wait_for_ready,
 };
 
+const STOMP: &str = "[listeners.stomp]\naddr = '127.0.0.1:0'\n";
+
 fn start_old() -> Gateway {
     Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"))
 }
@@ -135,7 +137,8 @@ fn a_stream_is_refused_as_a_source() {
 
 #[test]
 fn values_that_a_target_would_refuse_arrive_as_other_headers() {
-    let (gateway, remote) = (Gateway::start_with(Options::default().config(TWO_SHARDS)), Gateway::start());
+    let config = format!("{TWO_SHARDS}\n{STOMP}");
+    let (gateway, remote) = (Gateway::start_with(Options::default().config(&config)), Gateway::start());
     let cases = [("CC", "x"), ("BCC", "y"), ("reply-to", "amq.rabbitmq.reply-to")];
     let mut sender = Stomp::connect(&gateway);
     for (member, value, server, vhost) in
@@ -168,7 +171,7 @@ fn a_move_fails_if_its_address_leads_to_the_target() {
     let (code, output) = importer(&gateway, &old)(&["--move-messages", "--broker-url", &url(&gateway)]);
     assert_eq!(code, Some(1), "{output}");
     for reason in
-        ["failed: 3 messages not seen arriving", "failed: the AMQP address leads to framegate itself"]
+        ["failed: 3 messages not seen arriving", "failed: the broker's address leads to framegate itself"]
     {
         assert!(output.contains(reason), "{output}");
     }
@@ -177,7 +180,7 @@ fn a_move_fails_if_its_address_leads_to_the_target() {
 
 #[test]
 fn a_topic_that_was_created_on_first_use_does_not_replace_an_imported_queue() {
-    let gateway = Gateway::start();
+    let gateway = Gateway::start_with(Options::default().config(STOMP));
     Stomp::connect(&gateway).call("SEND", &[("destination", "/topic/orders")], b"event");
     get(&gateway, "/topics/orders");
     let definitions = json!({
