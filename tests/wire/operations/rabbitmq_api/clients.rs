@@ -72,9 +72,9 @@ fn churn_counts_all_shards_and_the_channels_of_a_lost_connection() {
     }
     server.expect(204, "DELETE queues/billing/q", Value::Null);
     let expected = [
-        // Where anonymous access is allowed, a handshake connects to the broker before its login too.
-        ("connection_created", 4),
-        ("connection_closed", 4),
+        // With anonymous access, the handshake on the default vhost's shard also connects before its login.
+        ("connection_created", 3),
+        ("connection_closed", 3),
         ("channel_created", 2),
         ("channel_closed", 2),
         ("queue_declared", 4),
