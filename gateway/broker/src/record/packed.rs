@@ -19,6 +19,7 @@ use super::job_state::{
 };
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobId};
+use crate::types::job_message::MaxBackoff;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
@@ -42,7 +43,7 @@ pub(crate) struct JobEntry {
     pub(crate) reply_to: Option<Box<ReplyTo>>,
     /// The job's own maximum backoff. It is copied from the frame, which may not be in memory when the job
     /// fails.
-    pub(crate) max_backoff_ms: Option<u32>,
+    pub(crate) max_backoff: Option<MaxBackoff>,
 }
 
 /// Where the outcome of a job is sent. It is copied from the frame, which may not be in memory when the job
@@ -117,7 +118,7 @@ impl PackedJob {
                 encode_text(&mut bytes, text);
             }
         }
-        encode_job_state(&mut bytes, job, entry.max_backoff_ms, log);
+        encode_job_state(&mut bytes, job, entry.max_backoff.map(MaxBackoff::ms), log);
         if let Some(to) = &entry.reply_to {
             encode_text(&mut bytes, &to.address);
             encode_optional_text(&mut bytes, to.correlation_id.as_deref());
@@ -168,7 +169,7 @@ pub(crate) fn unpack_job<'a>(
     let mut f = Fields { rest: packed };
     let (home, id) = decode_home(&mut f)?;
     let names = home_of(home).ok_or_else(|| DecodeError(format!("queue {home} has no jobs")))?;
-    let (job, max_backoff_ms) = decode_job_state(&mut f, id.into(), names.queue.clone())?;
+    let (job, max_backoff) = decode_job_state(&mut f, id.into(), names.queue.clone())?;
     let reply_to = match f.rest {
         [] => None,
         _ => Some(Box::new(ReplyTo {
@@ -176,7 +177,8 @@ pub(crate) fn unpack_job<'a>(
             correlation_id: decode_optional_text(&mut f, "correlation id")?,
         })),
     };
-    Ok(JobEntry { vhost: names.vhost.clone(), home, location, job, reply_to, max_backoff_ms })
+    let max_backoff = max_backoff.map(MaxBackoff::new);
+    Ok(JobEntry { vhost: names.vhost.clone(), home, location, job, reply_to, max_backoff })
 }
 
 /// Encodes the envelope of a message in the queue or topic called `name`.

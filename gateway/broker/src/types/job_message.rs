@@ -1,5 +1,7 @@
 //! Connects jobs with the messages of other protocols: job options in headers, and results as replies.
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 use framegate_frame::Frame;
 
@@ -14,6 +16,20 @@ pub(crate) const JOB_PRIORITY_HEADER: &str = "jobpriority";
 /// The attribute of a pushed job's frame that replaces `limits::JOB_BACKOFF_MS_MAX` for that job. Its value
 /// is a number of milliseconds that fits in 31 bits.
 pub const JOB_MAX_BACKOFF_ATTRIBUTE: &str = "jobmaxbackoff";
+/// A job's maximum backoff. It holds the milliseconds plus one, so that an `Option` of it takes four bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MaxBackoff(NonZeroU32);
+
+impl MaxBackoff {
+    pub(crate) fn new(ms: u32) -> Self {
+        Self(NonZeroU32::MIN.saturating_add(ms))
+    }
+
+    pub(crate) fn ms(self) -> u32 {
+        self.0.get() - 1
+    }
+}
+
 /// The attribute of a pushed job's frame that moves its due time into the past by this many milliseconds.
 /// The job then runs before the jobs of its priority that became due later.
 pub const JOB_OVERDUE_ATTRIBUTE: &str = "joboverdue";

@@ -15,7 +15,7 @@ use crate::types::job::{
     JobStep,
 };
 use crate::types::job_group::JobGroup;
-use crate::types::job_message::{JOB_MAX_BACKOFF_ATTRIBUTE, JOB_OVERDUE_ATTRIBUTE};
+use crate::types::job_message::{JOB_MAX_BACKOFF_ATTRIBUTE, JOB_OVERDUE_ATTRIBUTE, MaxBackoff};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
@@ -209,8 +209,8 @@ pub(crate) fn trim_history(job: &mut Job) {
 }
 
 /// Returns the maximum backoff that a job's frame sets.
-pub(crate) fn max_backoff_ms(frame: &Frame) -> Option<u32> {
-    frame.attr(JOB_MAX_BACKOFF_ATTRIBUTE)?.parse().ok()
+pub(crate) fn max_backoff(frame: &Frame) -> Option<MaxBackoff> {
+    frame.attr(JOB_MAX_BACKOFF_ATTRIBUTE)?.parse().ok().map(MaxBackoff::new)
 }
 
 /// Returns how far a new job's frame moves its due time into the past.

@@ -45,7 +45,7 @@ pub(crate) fn entry(state: &State, location: Location) -> Option<JobEntry> {
         location,
         job,
         reply_to: None,
-        max_backoff_ms: None,
+        max_backoff: None,
     })
 }
 

@@ -154,7 +154,7 @@ impl Script {
             location,
             job,
             reply_to: None,
-            max_backoff_ms: None,
+            max_backoff: None,
         })));
     }
 }

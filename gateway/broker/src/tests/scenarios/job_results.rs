@@ -8,6 +8,7 @@ use crate::record::{JobHome, unpack_job};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{BackoffStrategy, JobBackoff, JobOptions, JobState};
 use crate::types::job_message::JOB_MAX_BACKOFF_ATTRIBUTE;
+use crate::types::job_message::MaxBackoff;
 use crate::types::request::{JobReply, JobRequest, NewJob};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -54,7 +55,7 @@ fn maximum_backoff_changes_only_the_unused_bits_of_the_presence_mask() {
         unpack_job(&packed, (QueueId(1), Seq(0)), |_| Some(&home)).expect("a job")
     };
     let (old, new) = (decode(b"\x00"), decode(b"\x80\x80\x80\x80\xD0\x3E"));
-    assert_eq!((old.max_backoff_ms, new.max_backoff_ms), (None, Some(500)));
+    assert_eq!((old.max_backoff, new.max_backoff), (None, Some(MaxBackoff::new(500))));
     assert_eq!(old.job, new.job);
 }
 

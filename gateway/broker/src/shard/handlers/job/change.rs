@@ -95,10 +95,10 @@ pub(super) fn change_job(
         }
         JobChange::Message(frame) if entry.job.phase.is_unfinished() => {
             let body = publish::blob_reference(shard, blobs.first().and_then(Option::as_ref));
-            let max_backoff_ms = lifecycle::max_backoff_ms(&frame);
+            let max_backoff = lifecycle::max_backoff(&frame);
             replace_data(shard, entry.location, frame, body);
-            if max_backoff_ms != entry.max_backoff_ms {
-                entry.max_backoff_ms = max_backoff_ms;
+            if max_backoff != entry.max_backoff {
+                entry.max_backoff = max_backoff;
                 update_job(&mut shard.log, &entry, |_| {});
             }
         }

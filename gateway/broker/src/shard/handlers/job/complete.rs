@@ -160,8 +160,8 @@ fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, mut mess
     let queue = previous.home;
     expire_key_if_held(shard.log.logged(), queue, &mut job);
     let location = message.enqueue(shard, queue);
-    let (vhost, max_backoff_ms) = (previous.vhost.clone(), previous.max_backoff_ms);
-    let entry = JobEntry { vhost, home: queue, location, job, reply_to: None, max_backoff_ms };
+    let (vhost, max_backoff) = (previous.vhost.clone(), previous.max_backoff);
+    let entry = JobEntry { vhost, home: queue, location, job, reply_to: None, max_backoff };
     insert_job(&mut shard.log, &entry);
     emit_pushed(shard, &entry);
 }

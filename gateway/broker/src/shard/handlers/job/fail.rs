@@ -19,7 +19,7 @@ use crate::shard::timers::Timer;
 use crate::state::JobEntry;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason, JobState, JobStep};
-use crate::types::job_message::JobOutcome;
+use crate::types::job_message::{JobOutcome, MaxBackoff};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::removal::RemovalReason;
@@ -115,7 +115,8 @@ fn fail_attempt(shard: &mut Shard, entry: &JobEntry, attempt: Option<Attempt>, m
 }
 
 pub(super) fn requeue_with_backoff(shard: &mut Shard, entry: &JobEntry, job: Job) {
-    let delay_ms = lifecycle::backoff_ms(&job, entry.max_backoff_ms, shard.ctx.ids.next_u64());
+    let delay_ms =
+        lifecycle::backoff_ms(&job, entry.max_backoff.map(MaxBackoff::ms), shard.ctx.ids.next_u64());
     requeue_job(shard, entry, job, shard.ctx.now.wall_ms.saturating_add(delay_ms));
 }
 

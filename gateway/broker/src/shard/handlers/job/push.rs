@@ -198,9 +198,9 @@ fn store_new(
     let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
     let mut job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
     (job.phase, job.is_named, job.run_ms) = (phase, is_named, run_ms);
-    let max_backoff_ms = lifecycle::max_backoff_ms(&new.frame);
+    let max_backoff = lifecycle::max_backoff(&new.frame);
     let location = JobMessage::new(envelope, new.frame, body).enqueue(shard, target);
-    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff_ms };
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff };
     insert_new_job(shard, &entry);
     if let Some(links) = links {
         write_links(&mut shard.log, &entry, links);

@@ -62,9 +62,9 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
     if target == archive {
         (envelope.deliver_at_ms, envelope.expires_at_ms, envelope.ttl_ms) = (0, 0, None);
     }
-    let max_backoff_ms = lifecycle::max_backoff_ms(&frame);
+    let max_backoff = lifecycle::max_backoff(&frame);
     let location = JobMessage::new(envelope, frame, None).enqueue(shard, target);
-    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff_ms };
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job, reply_to: None, max_backoff };
     insert_new_job(shard, &entry);
 
     // A dependency that was pending on the other server may have completed on this one.
