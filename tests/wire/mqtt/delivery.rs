@@ -114,7 +114,7 @@ fn acknowledgements_keep_the_order_of_the_publishes() {
     let gateway = start("");
     let mut stored = subscriber(&gateway, &v5("s").stored(), "stored", 1);
     let (mut publisher, long) = (v5("p").stored().open(&gateway), "x".repeat(256));
-    // Some wait for the log, some reach nobody, and some are refused without a request.
+    // Some wait for the log, some have no subscriber, and the adaptor itself refuses some.
     let messages = (1..=120_u16).map(|id| {
         let topic = ["stored", "nobody", &long][usize::from(id % 3)];
         let message = message(topic, id.to_string()).with_id(id).with_qos(1 + u8::from(id % 4 == 0));

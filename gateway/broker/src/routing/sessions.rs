@@ -41,7 +41,7 @@ impl Topology {
     /// Adds the sessions that wait for a reply under `key`. A pattern that starts with a wildcard does not
     /// count, because it would also catch the replies to every client that has gone.
     pub(crate) fn route_reply_to_sessions(&self, vhost: &str, key: &str, out: &mut Targets) {
-        // A generated name belongs to a queue that has gone, and its replies to nobody else.
+        // A generated name belonged to a deleted queue, so no session may receive its replies.
         let is_generated =
             key.starts_with("amq.") || key.starts_with(JOB_REPLY_PREFIX) || has_reply_prefix(key);
         let Some(tables) = self.vhosts.get(vhost).filter(|_| !is_generated) else { return };

@@ -90,7 +90,7 @@ fn send(shard: &mut Shard, vhost: &Name, will: &PendingWill, content: Content<'_
     if retain == Retain::Replace
         && let Err(error) = retained::admit(shard, vhost, &will.key, content.len(), &mut 0)
     {
-        // Nobody is left to tell. No retained message is better than one that the will was meant to correct.
+        // The client cannot be told. Clear the old retained message, because the will was meant to replace it.
         shard.ctx.shared.refusals.observe(&error);
         retain = Retain::Clear;
     }
