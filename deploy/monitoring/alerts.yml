@@ -1,4 +1,4 @@
-# Prometheus alert rules for framegate. Adjust the thresholds to your workload. See docs/monitoring.md.
+# Prometheus alert rules for framegate. Adjust the thresholds to your workload. See docs/operations/monitoring.md.
 groups:
   - name: framegate
     rules:

@@ -1,4 +1,4 @@
-# Scrapes a local framegate. See docs/monitoring.md.
+# Scrapes a local framegate. See docs/operations/monitoring.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

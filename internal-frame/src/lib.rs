@@ -10,7 +10,7 @@
 //!
 //! The format is that of Apache EventMesh, but this crate rejects trailing bytes, unknown message types and
 //! invalid UTF-8. Views are lossy: stream views omit unknown attributes, and the event view omits private
-//! attributes that are not first. See `docs/frame.md` for the byte layout.
+//! attributes that are not first. See `docs/reference/frame.md` for the byte layout.
 
 mod attrs;
 mod builder;

@@ -1,5 +1,5 @@
 //! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
-//! docs/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/records.md,
+//! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/reference/records.md,
 //! and a plugin of each release, which replace the bundled protocols of the same names.
 
 use std::collections::BTreeMap;
@@ -144,7 +144,7 @@ fn write_external_project(project: &Path, patch: &str) {
     fs::create_dir_all(project.join("src")).expect("directory");
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
     fs::create_dir_all(project.join("lines/src")).expect("directory");
-    let files = code_blocks("docs/plugins.md", "file");
+    let files = code_blocks("docs/guides/plugins.md", "file");
     assert_eq!(files.len(), 3);
     for (path, text) in files {
         let others = if path == "src/main.rs" {
@@ -154,7 +154,9 @@ fn write_external_project(project: &Path, patch: &str) {
         };
         fs::write(project.join(path), format!("{others}{text}")).expect("write failed");
     }
-    let [(_, codec)] = &code_blocks("docs/records.md", "file")[..] else { panic!("expected one example") };
+    let [(_, codec)] = &code_blocks("docs/reference/records.md", "file")[..] else {
+        panic!("expected one example")
+    };
     write_crate(project, "marked", codec);
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
     write_crate(project, "sequence", include_str!("../../docs/examples/sequence.rs"));

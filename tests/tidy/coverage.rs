@@ -11,7 +11,7 @@ use crate::workspace::{files, root};
 
 /// Returns the code spans in the first column of each table between `<!-- tested -->` and the next heading.
 fn documented_names(page: &str) -> BTreeSet<String> {
-    let text = fs::read_to_string(root().join("docs").join(page)).expect("page");
+    let text = fs::read_to_string(root().join("docs/protocols").join(page)).expect("page");
     let mut names = BTreeSet::new();
     let mut tested = false;
     for line in text.lines() {
@@ -68,7 +68,7 @@ fn documented_messagex_names_are_tested() {
 fn documented_cloudevents_names_are_tested() {
     let own = ["wire/cloudevents", "wire/sse", "wire/polling", "wire/groups", "wire/web", "wire/browsers"];
     let shared = ["wire/crossing/events", "wire/engines", "wire/flow_control", "wire/openapi"];
-    let pages = ["cloudevents.md", "subscriptions.md", "websocket.md", "webhooks.md"];
+    let pages = ["cloudevents.md", "subscriptions.md", "websocket.md", "../guides/webhooks.md"];
     assert_tested(&pages, 110, &literals(&[&own[..], &shared].concat()));
 }
 

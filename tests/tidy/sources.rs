@@ -201,7 +201,7 @@ fn required_documents_exist() {
             .map(ToString::to_string)
             .collect();
     let protocols = framegate_adaptor_api::protocols().expect("registry");
-    required.extend(protocols.iter().map(|p| format!("docs/{}.md", p.name)));
+    required.extend(protocols.iter().map(|p| format!("docs/protocols/{}.md", p.name)));
     for name in required {
         let text = fs::read_to_string(root().join(&name)).unwrap_or_default();
         assert!(text.len() > 200, "{name} is missing or empty");

@@ -1,5 +1,5 @@
 //! Checks the mapping of AMQP properties and headers to and from other protocols, as listed in
-//! `docs/amqp.md`.
+//! `docs/protocols/amqp.md`.
 
 use harness::amqp_spec::*;
 use harness::bunqueue::Bunqueue;

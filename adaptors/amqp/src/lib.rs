@@ -1,4 +1,4 @@
-//! AMQP 0-9-1 with RabbitMQ's extensions. `docs/amqp.md` lists the supported features.
+//! AMQP 0-9-1 with RabbitMQ's extensions. `docs/protocols/amqp.md` lists the supported features.
 //!
 //! `codec` encodes frames and methods, `session` is the connection state machine, `adaptor` converts
 //! messages, `management` serves RabbitMQ's management API, and `client` runs the routes that leave a vhost.

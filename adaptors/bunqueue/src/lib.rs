@@ -1,7 +1,7 @@
 //! The bunqueue job protocol: MessagePack over TCP, and JSON over HTTP and WebSocket.
 //!
 //! Linking this crate registers its listeners and its adaptor. `commands/table.rs` lists the commands and
-//! `http/table.rs` the routes. `docs/bunqueue.md` describes how they differ from the bunqueue server.
+//! `http/table.rs` the routes. `docs/protocols/bunqueue.md` describes how they differ from the bunqueue server.
 //!
 //! ```
 //! use framegate_adaptor_api::{Adaptors, WireRef};

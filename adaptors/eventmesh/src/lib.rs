@@ -1,6 +1,6 @@
 //! Apache EventMesh: the TCP protocol, the HTTP API with SSE and WebSocket, and the `meshmessage` adaptor.
 //!
-//! `docs/eventmesh.md` describes the supported commands and routes. Conversion loses the following, which
+//! `docs/protocols/eventmesh.md` describes the supported commands and routes. Conversion loses the following, which
 //! `tests/cross_protocol.rs` asserts:
 //!
 //! - MeshMessage to MeshMessage: reserved property names such as `id` and `source`, `null` values, whether a

@@ -1,6 +1,6 @@
 //! MessageX protocol version 1: length-prefixed JSON over TCP.
 //!
-//! `docs/messagex.md` describes the commands, the dialect of the MessageX SDKs, and the read-only HTTP API.
+//! `docs/protocols/messagex.md` describes the commands, the dialect of the MessageX SDKs, and the read-only HTTP API.
 //!
 //! A message must fit a packet of 1 MiB.
 //!

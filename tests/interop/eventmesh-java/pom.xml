@@ -1,4 +1,4 @@
-<!-- Only names what is fetched; javac compiles. No release before 1.10 can be resolved (docs/eventmesh.md). -->
+<!-- Only names what is fetched; javac compiles. No release before 1.10 can be resolved (docs/protocols/eventmesh.md). -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>framegate</groupId>

@@ -215,7 +215,7 @@ export async function checkPages(context) {
 
   await inPage("the manual's page works with the default settings", async (page) => {
     const plain = await new Server(`${home}/plain`, "").start();
-    const [, html] = /```html\n(.*?)```/s.exec(fs.readFileSync(`${root}/docs/javascript.md`, "utf8"));
+    const [, html] = /```html\n(.*?)```/s.exec(fs.readFileSync(`${root}/docs/guides/javascript.md`, "utf8"));
     site.pages.set("/chat", html.replace("http://127.0.0.1:8080", plain.url));
     await page.goto(`${site.url}/chat`);
     await page.getByText("connected").waitFor();

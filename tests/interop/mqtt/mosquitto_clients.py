@@ -1,4 +1,4 @@
-"""Checks mosquitto_pub and mosquitto_sub with both protocol versions, and the example in docs/mqtt.md."""
+"""Checks mosquitto_pub and mosquitto_sub with both protocol versions, and the example in docs/protocols/mqtt.md."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from brokers import UNUSED, WAIT_SECONDS, Ports, running, until
 
-MANUAL = Path(__file__).resolve().parents[3] / "docs/mqtt.md"
+MANUAL = Path(__file__).resolve().parents[3] / "docs/protocols/mqtt.md"
 
 
 class Clients(ExitStack):

@@ -12,8 +12,8 @@ DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 LINES_MAX = 30
 TIMEOUT_SECONDS = 60
 CLIENTS = {
-    "json_client.py": ("FRAMEGATE_MESSAGEX", "messagex.md"),
-    "msgpack_client.py": ("FRAMEGATE_BUNQUEUE", "bunqueue.md"),
+    "json_client.py": ("FRAMEGATE_MESSAGEX", "protocols/messagex.md"),
+    "msgpack_client.py": ("FRAMEGATE_BUNQUEUE", "protocols/bunqueue.md"),
 }
 
 

@@ -1,4 +1,4 @@
-//! MQTT 3.1.1 and 5.0, as `docs/mqtt.md` describes them.
+//! MQTT 3.1.1 and 5.0, as `docs/protocols/mqtt.md` describes them.
 
 mod compliance;
 mod crossing;

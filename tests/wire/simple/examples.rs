@@ -25,7 +25,8 @@ fn the_guide_opens_with_the_whole_line_protocol_and_both_examples_are_short() {
         (include_str!("../../../docs/examples/lines.rs"), include_str!("../../../docs/examples/redis.rs"));
     assert!(lines.lines().count() <= 100, "{} lines", lines.lines().count());
     assert!(redis.lines().count() <= 200, "{} lines", redis.lines().count());
-    let first_block = include_str!("../../../docs/plugins.md").split("```").nth(1).expect("a code block");
+    let first_block =
+        include_str!("../../../docs/guides/plugins.md").split("```").nth(1).expect("a code block");
     assert_eq!(first_block.split_once('\n').expect("a fence").1, lines);
 }
 

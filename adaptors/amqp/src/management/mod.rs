@@ -1,4 +1,4 @@
-//! RabbitMQ's management HTTP API, as a layer over the management service. See `docs/rabbitmq.md`.
+//! RabbitMQ's management HTTP API, as a layer over the management service. See `docs/guides/rabbitmq.md`.
 //!
 //! `routes` is the table of endpoints. A request whose path names a vhost runs on that vhost's shard, so its
 //! handler can use the broker directly. Handlers without a vhost gather their rows from all shards.

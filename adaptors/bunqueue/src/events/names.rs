@@ -1,6 +1,6 @@
 //! Event names and subscription patterns (`*`, or a prefix such as `queue:*`).
 
-/// The names that clients may subscribe to. Those missing from `docs/bunqueue.md` are never emitted.
+/// The names that clients may subscribe to. Those missing from `docs/protocols/bunqueue.md` are never emitted.
 #[rustfmt::skip]
 const NAMES: &[(&str, &[&str])] = &[
     ("job", &[

@@ -1,4 +1,4 @@
-//! The mapping between the broker's messages and an engine's records. See `docs/records.md`.
+//! The mapping between the broker's messages and an engine's records. See `docs/reference/records.md`.
 
 mod attributes;
 mod binary;

@@ -1,4 +1,4 @@
-//! Tokens and key sets in the shapes that the providers document, with the settings of `docs/jwt.md`.
+//! Tokens and key sets in the shapes that the providers document, with the settings of `docs/operations/jwt.md`.
 
 use std::sync::LazyLock;
 

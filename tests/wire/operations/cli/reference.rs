@@ -1,4 +1,4 @@
-//! Compares `docs/cli.md` and `docs/configuration.md` with the commands and keys that the binary accepts.
+//! Compares `docs/reference/cli.md` and `docs/reference/configuration.md` with the commands and keys that the binary accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ fn the_command_reference_matches_the_help() {
     let mut actual = BTreeMap::new();
     collect_commands("", &mut actual);
     let mut documented: BTreeMap<String, Names> = BTreeMap::new();
-    let page = page("cli");
+    let page = page("reference/cli");
     let cells = first_cells(&page);
     for usage in
         cells.iter().filter(|(table, _)| *table == "Command").flat_map(|(_, c)| captures("`(.+?)`", c))
@@ -69,7 +69,11 @@ fn the_command_reference_matches_the_help() {
         documented.entry(command).or_default().extend(captures("(--[a-z-]+)", &usage));
     }
     for command in actual.keys().chain(documented.keys()) {
-        assert_eq!(documented.get(command), actual.get(command), "docs/cli.md and `{command} --help`");
+        assert_eq!(
+            documented.get(command),
+            actual.get(command),
+            "docs/reference/cli.md and `{command} --help`"
+        );
     }
     let known: Names = actual.into_values().flatten().chain(["--help".to_owned()]).collect();
     assert_eq!(&captures("(--[a-z][a-z-]*)", &page) - &known, Names::new(), "flags that do not exist");
@@ -139,7 +143,7 @@ fn the_configuration_reference_matches_the_accepted_keys() {
         collect_keys(key, &format!("{key} = @"), &plain, &mut actual);
     }
     let mut documented = Names::new();
-    for (table, cell) in first_cells(&page("configuration")) {
+    for (table, cell) in first_cells(&page("reference/configuration")) {
         let mut prefixes =
             Vec::from_iter(captures(r"\[([\w.]+)\]", table).into_iter().map(|name| name + "."));
         prefixes.extend((table == "Top-level key").then(String::new));
@@ -147,7 +151,7 @@ fn the_configuration_reference_matches_the_accepted_keys() {
             documented.extend(prefixes.iter().map(|prefix| format!("{prefix}{key}")));
         }
     }
-    assert_eq!(&actual - &documented, Names::new(), "keys that docs/configuration.md lacks");
+    assert_eq!(&actual - &documented, Names::new(), "keys that docs/reference/configuration.md lacks");
     assert_eq!(&documented - &actual, Names::new(), "keys that do not exist");
 }
 
@@ -158,7 +162,7 @@ fn each_protocol_page_names_the_keys_of_its_section() {
     for protocol in names.filter(|name| !harness::lines::EXAMPLES.contains(name)) {
         let (keys, _) = accepted_keys(&format!("protocols.{protocol} = @"));
         assert!(!keys.is_empty(), "{protocol} lists no keys");
-        let missing = &keys - &captures(r"(\w+)", &page(protocol));
-        assert_eq!(missing, Names::new(), "keys that docs/{protocol}.md lacks");
+        let missing = &keys - &captures(r"(\w+)", &page(&format!("protocols/{protocol}")));
+        assert_eq!(missing, Names::new(), "keys that docs/protocols/{protocol}.md lacks");
     }
 }
