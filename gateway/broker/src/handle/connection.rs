@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::transfers::Metered;
@@ -15,7 +14,7 @@ use crate::destination;
 use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
-use crate::shared::{Meter, Shared, Window};
+use crate::shared::{Meter, Shared, Window, mailbox};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
@@ -76,7 +75,7 @@ impl Connection {
             Role::Client => executor.shared().admission.open_connection()?,
             Role::Internal => executor.shared().admission.next_connection_id(),
         };
-        let (sender, effects) = unbounded_channel();
+        let (sender, effects) = mailbox::channel();
         let window =
             Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
         let peer = Peer { vhost: vhost.clone(), user: principal.name().clone(), label: label.to_owned() };
@@ -322,7 +321,7 @@ impl Submitter {
 
 /// Receives the replies, confirms and deliveries of a [`Connection`].
 pub struct Outbox {
-    effects: UnboundedReceiver<Vec<Effect>>,
+    effects: mailbox::Receiver<Vec<Effect>>,
     /// The batch that waits for the fence to open. Empty if there is none.
     held: Vec<Effect>,
     fence: Fence,
@@ -347,7 +346,7 @@ impl Outbox {
     /// Receives the next batch of effects if one is available.
     pub fn try_recv(&mut self) -> Option<Vec<Effect>> {
         if self.held.is_empty() {
-            self.held = self.effects.try_recv().ok()?;
+            self.held = self.effects.try_recv()?;
         }
         self.fence.is_open().then(|| self.take_held())
     }

@@ -8,7 +8,6 @@ use std::thread::Thread;
 
 use bytes::Bytes;
 use framegate_storage::{BodyRef, Report, StoreError, StoredBody};
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::ids::AnswerTo;
@@ -17,7 +16,7 @@ use super::log::segment_usage::LiveBody;
 pub(crate) use crate::destination::RoutedPublish;
 use crate::destination::{Authorized, AuthorizedSubscribe};
 use crate::feed::{Page, PageQuery};
-use crate::shared::{Permit, Window};
+use crate::shared::{Permit, Window, mailbox};
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
@@ -233,7 +232,7 @@ pub(crate) struct Peer {
 pub(crate) struct NewConnection {
     pub(crate) id: ConnectionId,
     pub(crate) peer: Peer,
-    pub(crate) outbox: UnboundedSender<Vec<Effect>>,
+    pub(crate) outbox: mailbox::Sender<Vec<Effect>>,
     pub(crate) window: Arc<Window>,
 }
 

@@ -10,13 +10,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
 use framegate_storage::Lsn;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use super::command::{Peer, ReplyTo};
 use super::flow_control::FlowControl;
 use super::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap};
 use super::log::ShardLog;
+use crate::shared::mailbox;
 use crate::types::error::BrokerError;
 use crate::types::external::Receipt;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
@@ -56,7 +56,7 @@ impl GatedEffect {
 struct ConnectionOutbox {
     peer: Peer,
     /// `None` for the detached connection, and after a storage failure.
-    sender: Option<UnboundedSender<Vec<Effect>>>,
+    sender: Option<mailbox::Sender<Vec<Effect>>>,
     /// Sent at the end of the pass.
     ready: Vec<Effect>,
     /// The size of the previous batch, which predicts the next one.
@@ -124,7 +124,7 @@ impl Outboxes {
         &mut self,
         id: ConnectionId,
         peer: Peer,
-        sender: Option<UnboundedSender<Vec<Effect>>>,
+        sender: Option<mailbox::Sender<Vec<Effect>>>,
     ) {
         let outbox = ConnectionOutbox {
             peer,
@@ -345,7 +345,7 @@ impl Outboxes {
             outbox.last_batch_len = effects.len();
             if let Some(sender) = &outbox.sender {
                 // If the receiver was dropped, a disconnect command follows.
-                let _ = sender.send(effects);
+                sender.send(effects);
             }
         }
         for listener in self.flush_listeners.drain(..) {

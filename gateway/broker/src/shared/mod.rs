@@ -2,6 +2,7 @@
 
 mod admission;
 mod arguments;
+pub(crate) mod mailbox;
 mod meter;
 mod policies;
 mod read_alarm;

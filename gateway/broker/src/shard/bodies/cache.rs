@@ -67,6 +67,21 @@ struct QueueBodies {
     read: ReadState,
 }
 
+/// Allocates the state of a queue when it first changes. Many queues, such as those of sessions, stay empty.
+#[derive(Default)]
+struct QueueTable(IdMap<QueueId, Option<Box<QueueBodies>>>);
+
+impl QueueTable {
+    /// Returns `None` for a queue that does not exist or has never had a body.
+    fn get(&self, queue: QueueId) -> Option<&QueueBodies> {
+        self.0.get(&queue)?.as_deref()
+    }
+
+    fn get_mut(&mut self, queue: QueueId) -> Option<&mut QueueBodies> {
+        Some(self.0.get_mut(&queue)?.get_or_insert_default())
+    }
+}
+
 /// The frames that count against one budget.
 #[derive(Default)]
 struct EvictionList {
@@ -98,7 +113,7 @@ pub(crate) struct ReadOutcome {
 }
 
 pub(crate) struct BodyCache {
-    queues: IdMap<QueueId, QueueBodies>,
+    queues: QueueTable,
     cached: EvictionList,
     prefetched: EvictionList,
     budget: ReadBudget,
@@ -111,7 +126,7 @@ pub(crate) struct BodyCache {
 impl BodyCache {
     pub(crate) fn start(log: &ShardLog, shared: Arc<Shared>, commands: CommandSender) -> io::Result<Self> {
         Ok(Self {
-            queues: IdMap::default(),
+            queues: QueueTable::default(),
             cached: EvictionList::default(),
             prefetched: EvictionList::default(),
             budget: ReadBudget::new(shared.limits.read_ahead_bytes_max),
@@ -128,7 +143,7 @@ impl BodyCache {
 
     /// Makes a queue try its next delivery again soon. Returns `false` if it is waiting already.
     pub(crate) fn wait_for_memory(&mut self, queue: QueueId, ctx: &mut Context) -> bool {
-        let idle = self.queues.get_mut(&queue).filter(|bodies| bodies.read == ReadState::Idle);
+        let idle = self.queues.get_mut(queue).filter(|bodies| bodies.read == ReadState::Idle);
         let Some(bodies) = idle else { return false };
         bodies.read = ReadState::Backoff;
         ctx.schedule_after(MEMORY_RETRY_MS, Timer::Reload(queue));
@@ -136,16 +151,16 @@ impl BodyCache {
     }
 
     pub(crate) fn add_queue(&mut self, queue: QueueId) {
-        self.queues.insert(queue, QueueBodies::default());
+        self.queues.0.insert(queue, None);
     }
 
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
         self.clear(queue);
-        self.queues.remove(&queue);
+        self.queues.0.remove(&queue);
     }
 
     pub(crate) fn frame(&self, queue: QueueId, seq: u64) -> Option<&Frame> {
-        self.queues.get(&queue)?.frames.get(seq)
+        self.queues.get(queue)?.frames.get(seq)
     }
 
     pub(crate) fn contains(&self, queue: QueueId, seq: u64) -> bool {
@@ -153,7 +168,7 @@ impl BodyCache {
     }
 
     pub(crate) fn insert(&mut self, queue: QueueId, seq: Seq, frame: Frame) {
-        let Some(bodies) = self.queues.get_mut(&queue) else { return };
+        let Some(bodies) = self.queues.get_mut(queue) else { return };
         let bytes = cost(&frame);
         if bodies.frames.insert(seq.0, frame) {
             bodies.cached_bytes += bytes;
@@ -163,7 +178,7 @@ impl BodyCache {
 
     /// Replaces a message's frame, and invalidates any read of the old one.
     pub(crate) fn replace(&mut self, queue: QueueId, seq: Seq, frame: Frame) {
-        if let Some(bodies) = self.queues.get_mut(&queue).filter(|bodies| bodies.read != ReadState::Idle) {
+        if let Some(bodies) = self.queues.get_mut(queue).filter(|bodies| bodies.read != ReadState::Idle) {
             bodies.replaced.insert(seq.0);
         }
         self.remove(queue, seq);
@@ -171,7 +186,7 @@ impl BodyCache {
     }
 
     pub(crate) fn remove(&mut self, queue: QueueId, seq: Seq) {
-        let Some(bodies) = self.queues.get_mut(&queue) else { return };
+        let Some(bodies) = self.queues.get_mut(queue) else { return };
         let Some(frame) = bodies.frames.remove(seq.0) else { return };
         let bytes = cost(&frame);
         if !bodies.prefetched.is_empty() && bodies.prefetched.remove(&seq.0) {
@@ -192,11 +207,11 @@ impl BodyCache {
 
     /// Returns the sequence numbers of a queue's frames, in arbitrary order.
     pub(crate) fn seqs(&self, queue: QueueId) -> impl Iterator<Item = u64> {
-        self.queues.get(&queue).into_iter().flat_map(|bodies| bodies.frames.iter().map(|(seq, _)| seq))
+        self.queues.get(queue).into_iter().flat_map(|bodies| bodies.frames.iter().map(|(seq, _)| seq))
     }
 
     pub(crate) fn clear(&mut self, queue: QueueId) {
-        let Some(bodies) = self.queues.get_mut(&queue) else { return };
+        let Some(Some(bodies)) = self.queues.0.get_mut(&queue) else { return };
         bodies.prefetched.clear();
         self.prefetched.bytes -= mem::take(&mut bodies.prefetched_bytes);
         self.cached.bytes -= mem::take(&mut bodies.cached_bytes);
@@ -206,7 +221,7 @@ impl BodyCache {
     /// Moves a prefetched frame to the main budget, where it stays in case the message is requeued.
     pub(crate) fn mark_delivered(&mut self, queue: QueueId, seq: u64) {
         if self.prefetched.bytes > 0
-            && let Some(bodies) = self.queues.get_mut(&queue)
+            && let Some(bodies) = self.queues.get_mut(queue)
             && bodies.prefetched.remove(&seq)
         {
             let bytes = bodies.frames.get(seq).map_or(0, cost);
@@ -225,7 +240,7 @@ impl BodyCache {
         }
         for owner in stored {
             if let BodyOwner::Queue(queue, seq) = *owner
-                && self.queues.get(&queue).is_some_and(|bodies| bodies.cached_bytes > share)
+                && self.queues.get(queue).is_some_and(|bodies| bodies.cached_bytes > share)
                 && is_idle(queue)
             {
                 self.remove(queue, seq);
@@ -245,7 +260,7 @@ impl BodyCache {
         let budget = self.shared.limits.read_ahead_bytes_max;
         for _ in 0..self.prefetched.order.len() {
             let Some((queue, seq)) = self.prefetched.pop_excess(budget) else { break };
-            if !self.queues.get(&queue).is_some_and(|bodies| bodies.prefetched.contains(&seq)) {
+            if !self.queues.get(queue).is_some_and(|bodies| bodies.prefetched.contains(&seq)) {
                 continue;
             }
             let is_removed = !is_group(queue) && !log.contains(queue, seq);
@@ -304,7 +319,7 @@ impl BodyCache {
 
     /// Returns whether a read for the queue is in flight or scheduled.
     pub(crate) fn is_loading(&self, queue: QueueId) -> bool {
-        self.queues.get(&queue).is_some_and(|bodies| bodies.read != ReadState::Idle)
+        self.queues.get(queue).is_some_and(|bodies| bodies.read != ReadState::Idle)
     }
 
     /// Starts reading the first missing bodies of `upcoming`, unless the queue is already loading.
@@ -316,7 +331,7 @@ impl BodyCache {
         upcoming: impl Iterator<Item = u64>,
         log: &ShardLog,
     ) -> bool {
-        let Some(bodies) = self.queues.get_mut(&queue) else { return false };
+        let Some(bodies) = self.queues.get_mut(queue) else { return false };
         if bodies.read != ReadState::Idle {
             return true;
         }
@@ -356,8 +371,7 @@ impl BodyCache {
     ) -> ReadOutcome {
         self.budget.release(requested_bytes);
         let mut outcome = ReadOutcome::default();
-        let (Some(bodies), Some((vhost, name))) = (self.queues.get_mut(&queue), log.source_name(queue))
-        else {
+        let (Some(bodies), Some((vhost, name))) = (self.queues.get_mut(queue), log.source_name(queue)) else {
             return outcome;
         };
         let (alarm, source) = (&self.shared.read_alarm, BodySource::Queue(queue));
@@ -395,14 +409,14 @@ impl BodyCache {
 
     /// Lets the queue start its next read.
     pub(crate) fn allow_reads(&mut self, queue: QueueId) {
-        if let Some(bodies) = self.queues.get_mut(&queue) {
+        if let Some(bodies) = self.queues.get_mut(queue) {
             bodies.read = ReadState::Idle;
         }
     }
 
     /// Suspends the queue's reads until a retry timer fires.
     pub(crate) fn retry_later(&mut self, queue: QueueId, ctx: &mut Context) {
-        if let Some(bodies) = self.queues.get_mut(&queue) {
+        if let Some(bodies) = self.queues.get_mut(queue) {
             bodies.read = ReadState::Backoff;
             ctx.schedule_after(READ_RETRY_MS, Timer::Reload(queue));
         }
@@ -429,18 +443,24 @@ impl BodyCache {
     }
 
     pub(crate) fn has_pending_reads(&self) -> bool {
-        self.queues.values().any(|bodies| bodies.read == ReadState::Pending)
+        self.queues.0.values().flatten().any(|bodies| bodies.read == ReadState::Pending)
     }
 
     pub(crate) fn simulate_pending_read(&mut self, queue: QueueId) {
-        self.queues.get_mut(&queue).expect("the queue exists").read = ReadState::Pending;
+        self.queues.get_mut(queue).expect("the queue exists").read = ReadState::Pending;
     }
 
     pub(crate) fn check_invariants(&self) {
-        let total: usize =
-            self.queues.values().flat_map(|bodies| bodies.frames.iter()).map(|(_, frame)| cost(frame)).sum();
+        let total: usize = self
+            .queues
+            .0
+            .values()
+            .flatten()
+            .flat_map(|bodies| bodies.frames.iter())
+            .map(|(_, frame)| cost(frame))
+            .sum();
         assert_eq!(self.cached.bytes + self.prefetched.bytes, total, "bytes in memory");
-        let prefetched: usize = self.queues.values().map(|bodies| bodies.prefetched_bytes).sum();
+        let prefetched: usize = self.queues.0.values().flatten().map(|bodies| bodies.prefetched_bytes).sum();
         assert_eq!(self.prefetched.bytes, prefetched, "prefetched bytes");
     }
 }

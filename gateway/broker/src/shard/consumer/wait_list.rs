@@ -1,7 +1,7 @@
 //! The consumers of one queue, and the order in which they receive messages.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use super::single_active::SingleActive;
 use crate::shard::ids::{ConsumerKey, PullId};
@@ -38,7 +38,8 @@ impl WaitEntry {
 pub(super) struct WaitList {
     /// All consumers of the queue, including those that only hold leases or have a pending pull.
     pub(super) consumers: BTreeSet<ConsumerKey>,
-    waiters: BTreeMap<Reverse<i32>, VecDeque<Waiter>>,
+    /// Sorted. Most queues have one priority, for which a tree would be ten times as large.
+    waiters: Vec<(Reverse<i32>, VecDeque<Waiter>)>,
     active_count: u32,
     exclusive: Option<ConsumerKey>,
     single_active: Option<Box<SingleActive>>,
@@ -83,8 +84,8 @@ impl WaitList {
     pub(super) fn unregister(&mut self, key: ConsumerKey, priority: i32) -> Option<ConsumerKey> {
         self.remove(WaitEntry::consumer(key, priority));
         self.active_count -= 1;
-        if self.consumers.is_empty() && self.waiters.values().all(VecDeque::is_empty) {
-            // Emptied trees keep a node each, which adds up over many offline sessions.
+        if self.consumers.is_empty() && self.waiters.iter().all(|(_, list)| list.is_empty()) {
+            // Emptied collections keep their memory, which adds up over many offline sessions.
             (self.consumers, self.waiters) = Default::default();
         }
         self.exclusive.take_if(|exclusive| *exclusive == key);
@@ -99,12 +100,25 @@ impl WaitList {
         self.single_active.as_ref().is_some_and(|single| !single.is_active(key))
     }
 
+    fn position(&self, priority: i32) -> Result<usize, usize> {
+        self.waiters.binary_search_by_key(&Reverse(priority), |(other, _)| *other)
+    }
+
+    fn list(&mut self, priority: i32) -> &mut VecDeque<Waiter> {
+        let index = self.position(priority).unwrap_or_else(|index| {
+            self.waiters.reserve_exact(1);
+            self.waiters.insert(index, (Reverse(priority), VecDeque::with_capacity(1)));
+            index
+        });
+        &mut self.waiters[index].1
+    }
+
     pub(super) fn push_back(&mut self, entry: WaitEntry) {
-        self.waiters.entry(Reverse(entry.priority)).or_default().push_back(entry.waiter);
+        self.list(entry.priority).push_back(entry.waiter);
     }
 
     pub(super) fn push_front(&mut self, entry: WaitEntry) {
-        self.waiters.entry(Reverse(entry.priority)).or_default().push_front(entry.waiter);
+        self.list(entry.priority).push_front(entry.waiter);
     }
 
     pub(super) fn pop(&mut self) -> Option<WaitEntry> {
@@ -115,17 +129,18 @@ impl WaitList {
     }
 
     pub(super) fn remove(&mut self, entry: WaitEntry) {
-        if let Some(list) = self.waiters.get_mut(&Reverse(entry.priority)) {
+        if let Ok(index) = self.position(entry.priority) {
+            let list = &mut self.waiters[index].1;
             list.retain(|waiter| *waiter != entry.waiter);
             // The list for the default priority is likely to be needed again.
             if list.is_empty() && entry.priority != 0 {
-                self.waiters.remove(&Reverse(entry.priority));
+                self.waiters.remove(index);
             }
         }
     }
 
     pub(super) fn pulls(&self) -> impl Iterator<Item = PullId> {
-        self.waiters.values().flatten().filter_map(|waiter| match waiter {
+        self.waiters.iter().flat_map(|(_, list)| list).filter_map(|waiter| match waiter {
             Waiter::Pull(id) => Some(*id),
             Waiter::Consumer(_) => None,
         })

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{Claim, Report, ShardId};
 use framegate_storage_memory::MemoryStore;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::store::Store;
 use crate::clock::Now;
@@ -19,7 +19,7 @@ use crate::limits::Limits;
 use crate::shard::Shard;
 use crate::shard::command::{self, Batch, Command, CommandSender, NewConnection, Task};
 use crate::shard::log::recovery;
-use crate::shared::{Shared, Window};
+use crate::shared::{Shared, Window, mailbox};
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::group::History;
@@ -57,7 +57,7 @@ pub(crate) struct StateHashes {
 /// The client side of a connection.
 pub(crate) struct Peer {
     pub(crate) id: ConnectionId,
-    outbox: mpsc::UnboundedReceiver<Vec<Effect>>,
+    outbox: mailbox::Receiver<Vec<Effect>>,
     window: Arc<Window>,
     last_request_id: u64,
     /// Effects that were received while waiting for a specific reply.
@@ -296,7 +296,7 @@ impl Rig {
     /// Opens a connection with a delivery window of `window` bytes.
     pub(crate) fn connect_with_window(&mut self, window: usize) -> Peer {
         self.next_connection += 1;
-        let (sender, outbox) = mpsc::unbounded_channel();
+        let (sender, outbox) = mailbox::channel();
         let window = Arc::new(Window::new(window));
         let id = ConnectionId(self.next_connection);
         let connection = NewConnection {
@@ -457,7 +457,7 @@ impl Peer {
     /// Takes all received effects.
     pub(crate) fn effects(&mut self) -> Vec<Effect> {
         let mut all = std::mem::take(&mut self.buffered);
-        while let Ok(more) = self.outbox.try_recv() {
+        while let Some(more) = self.outbox.try_recv() {
             all.extend(more);
         }
         all
