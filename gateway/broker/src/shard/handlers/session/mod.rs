@@ -267,7 +267,7 @@ pub(super) fn distribute(
         shard.sessions.unchecked_messages += queues.len();
         if shard.sessions.unchecked_messages > shard.ctx.shared.limits.index_bytes_max / INDEX_BYTES_PER_CHECK
         {
-            check_share(shard);
+            measure_share(shard);
         }
         for &queue in queues {
             outcome.published.routed = true;
@@ -327,17 +327,24 @@ pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
     }
 }
 
+/// Checks the sessions' share of the index periodically, unless the whole index was below it when last measured.
+pub(super) fn check_share(shard: &mut Shard) {
+    let shared = &shard.ctx.shared;
+    let is_large =
+        shared.metrics.index_bytes.load(Ordering::Relaxed) > shared.limits.index_bytes_max as u64 / 2;
+    if is_large || shard.sessions.crowded_length.is_some() {
+        measure_share(shard);
+    }
+}
+
 /// Keeps the messages of sessions within half of the index, so that absent clients cannot block publishers.
 /// Above that, the queues that are longer than the average stop growing.
-pub(super) fn check_share(shard: &mut Shard) {
+fn measure_share(shard: &mut Shard) {
     shard.sessions.unchecked_messages = 0;
-    let shared = &shard.ctx.shared;
-    let max = shared.limits.index_bytes_max as u64 / 2;
+    let max = shard.ctx.shared.limits.index_bytes_max as u64 / 2;
     let (mut bytes, mut messages, mut queues) = (0, 0, 0);
-    if shared.metrics.index_bytes.load(Ordering::Relaxed) > max {
-        for state in shard.log.queues().filter(|state| state.count > 0 && state.spec.name == SESSION_QUEUE) {
-            (bytes, messages, queues) = (bytes + state.index_bytes(), messages + state.count, queues + 1);
-        }
+    for state in shard.log.queues().filter(|state| state.count > 0 && state.spec.name == SESSION_QUEUE) {
+        (bytes, messages, queues) = (bytes + state.index_bytes(), messages + state.count, queues + 1);
     }
     // The length does not rise with the average, which would let the total grow.
     let earlier = shard.sessions.crowded_length.unwrap_or(u64::MAX);
