@@ -185,6 +185,8 @@ impl<'a> Document<'a> {
             None => entry.required_text("vhost")?,
         };
         if !self.vhosts.contains_key(name) && self.directory.vhost(name).is_none() {
+            // The file may well define a vhost with an invalid name.
+            Name::declared(name).map_err(|error| format!("invalid vhost: {error}"))?;
             return Err(format!("vhost '{name:.255}' does not exist, and the file does not define it"));
         }
         Ok((name.to_owned(), self.vhosts.entry(name.to_owned()).or_default()))

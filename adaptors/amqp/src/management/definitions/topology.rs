@@ -126,6 +126,8 @@ struct Planner<'a> {
     /// The topics that were created on first use. They do not keep a queue from having their name.
     implicit_topics: HashSet<Name>,
     bindings: HashSet<String>,
+    /// The kind and name of each entry that has an error.
+    invalid: HashSet<(&'static str, String)>,
     findings: &'a mut Findings,
     /// The warnings about the entry that is being checked.
     notes: Vec<String>,
@@ -175,6 +177,7 @@ impl<'a> Planner<'a> {
             exchanges: built_in.chain(exchanges).map(|spec| (spec.name.clone(), spec)).collect(),
             queues: streams.chain(queues).collect(),
             bindings: bindings.collect(),
+            invalid: HashSet::new(),
             plan,
             default_type: QueueType::default(),
             findings,
@@ -183,7 +186,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans each entry, and prefixes its error and warnings with its name.
-    fn check(&mut self, noun: &str, entries: &[Value], add: fn(&mut Self, Fields<'_>) -> Result<(), String>) {
+    fn check(
+        &mut self,
+        noun: &'static str,
+        entries: &[Value],
+        add: fn(&mut Self, Fields<'_>) -> Result<(), String>,
+    ) {
         for entry in entries {
             let result = add(self, Fields(entry));
             let text = |key| entry.get(key).and_then(Value::as_str).unwrap_or_default();
@@ -202,6 +210,7 @@ impl<'a> Planner<'a> {
             if let Err(error) = result {
                 let origin = origin(entry).map(|origin| format!("{origin}: ")).unwrap_or_default();
                 self.findings.errors.push(format_args!("{origin}{}: {error}", subject()));
+                self.invalid.insert((noun, text("name").to_owned()));
             }
         }
     }
@@ -336,6 +345,10 @@ impl<'a> Planner<'a> {
             Some(_) => (kind, name),
             None => ("exchange", source),
         };
+        // The import already fails with the error of that entry.
+        if self.invalid.contains(&(kind, missing.to_string())) {
+            return Ok(());
+        }
         // Such objects belong to RabbitMQ's plugins or to its clients' connections.
         if missing.starts_with(RESERVED_PREFIX) {
             self.notes.push(format!("skipped, because {kind} '{missing}' does not exist"));
