@@ -24,7 +24,7 @@ impl ShardCall for ListConnections {
         let caller = shard.caller(self.principal);
         let Some(vhost) = self.vhost else { return caller.shard_connections().await };
         caller.vhost(&Name::new(&vhost)?)?;
-        caller.select_connections(|_, candidate| candidate == vhost).await
+        caller.select_connections(None, |candidate| candidate == vhost).await
     }
 }
 
@@ -114,7 +114,7 @@ impl Caller {
     /// # Errors
     /// As for [`Self::connections`].
     pub async fn shard_connections(&self) -> Result<Vec<Connection>, Error> {
-        self.select_connections(|_, _| true).await
+        self.select_connections(None, |_| true).await
     }
 
     /// Closes a client's connection, which returns its unsettled messages to their queues.
@@ -128,27 +128,30 @@ impl Caller {
         self.management().call_vhost(vhost, call).await
     }
 
-    /// Lists the visible connections of this shard for whose id and vhost `select` returns `true`.
+    /// Lists the visible connections of this shard in the vhosts that `select` accepts, or the one with `id`.
     async fn select_connections(
         &self,
-        select: impl Fn(u64, &str) -> bool + Sync,
+        id: Option<u64>,
+        select: impl Fn(&str) -> bool + Sync,
     ) -> Result<Vec<Connection>, Error> {
         self.require(Role::Viewer)?;
         let (shard, sees_all) = (self.management(), self.has_role(Role::Monitor));
-        let is_listed = |id, user: &Name, vhost: &Name| {
-            (sees_all || user == self.principal().name()) && select(id, vhost)
-        };
+        let is_listed =
+            |user: &Name, vhost: &Name| (sees_all || user == self.principal().name()) && select(vhost);
         let mut infos = broker_connections(shard).await?;
         let is_selected = |client: &ConnectionStatus| {
             let login = client.principal.as_ref().zip(client.vhost.as_ref());
-            login.is_some_and(|(user, vhost)| is_listed(Connection::id_of(client), user.name(), vhost))
+            id.is_none_or(|id| Connection::has_id(client, id))
+                && login.is_some_and(|(user, vhost)| is_listed(user.name(), vhost))
         };
         let mut connections = Vec::new();
         for client in shard.state().get::<Connections>().list(is_selected).await {
             let info = infos.remove(&Connection::id_of(&client));
             connections.extend(Connection::of_client(client, info));
         }
-        let internal = infos.into_values().filter(|info| is_listed(info.id.0, &info.user, &info.vhost));
+        let internal = infos
+            .into_values()
+            .filter(|info| id.is_none_or(|id| id == info.id.0) && is_listed(&info.user, &info.vhost));
         connections.extend(internal.map(Connection::of_broker));
         for connection in &mut connections {
             shard.shards().node_name().clone_into(&mut connection.node);
@@ -159,14 +162,13 @@ impl Caller {
 }
 
 impl VhostAdmin {
-    /// Returns one connection of the vhost.
+    /// Returns one connection of the vhost, by its `id` or its `log_id`.
     ///
     /// # Errors
     /// 404 if it does not exist, or if [`Caller::connections`] would not list it.
     pub async fn connection(&self, id: u64) -> Result<Connection, Error> {
-        let select = |candidate, vhost: &str| candidate == id && self.name() == vhost;
         self.caller()
-            .select_connections(select)
+            .select_connections(Some(id), |vhost| self.name() == vhost)
             .await?
             .pop()
             .ok_or_else(|| unknown_connection(id, self.name()))

@@ -27,6 +27,7 @@ pub(crate) enum LoginStage {
     Final,
 }
 
+type IdSource = Box<dyn Fn() -> u64 + Send + Sync>;
 type VhostLimit = Box<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
 /// The open client connections of one shard. Get it with [`ServerState::get`](crate::ServerState::get).
@@ -34,6 +35,8 @@ pub struct Connections {
     table: Mutex<Table>,
     /// The distance between two ids.
     step: u64,
+    /// The source only counts, so a panic in it cannot expose a broken state.
+    id_source: AssertUnwindSafe<Option<IdSource>>,
     pub(super) log: ConnectionLog,
     /// The lookup only reads, so a panic in it cannot expose a broken state.
     limits: AssertUnwindSafe<OnceLock<(VhostLimit, LimitRefusals)>>,
@@ -67,9 +70,18 @@ impl Connections {
         Self {
             table: Mutex::new(table),
             step: shards.max(1).into(),
+            id_source: AssertUnwindSafe(None),
             log: ConnectionLog::default(),
             limits: AssertUnwindSafe(OnceLock::new()),
         }
+    }
+
+    /// Takes the ids from [`Broker::connection_id_source`](framegate_broker::Broker::connection_id_source), so that
+    /// a number never names both a client and the broker connection of another.
+    #[must_use]
+    pub fn with_id_source(mut self, next: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        self.id_source.0 = Some(Box::new(next));
+        self
     }
 
     /// Logs failed logins within a limit that others share.
@@ -151,10 +163,21 @@ impl Connections {
 
     pub(super) fn insert(&self, endpoint: Endpoint, transport: Transport) -> Arc<Entry> {
         let mut table = self.table();
-        table.last_id += self.step;
+        table.last_id = self.id_after(table.last_id);
         let entry = Arc::new(Entry::new(ClientId(table.last_id), endpoint, transport));
         table.entries.insert(entry.id, Arc::clone(&entry));
         entry
+    }
+
+    /// Allocates an id with the same remainder as `last`, which identifies the shard.
+    fn id_after(&self, last: u64) -> u64 {
+        let Some(next) = &self.id_source.0 else { return last + self.step };
+        loop {
+            let id = next();
+            if id % self.step == last % self.step {
+                return id;
+            }
+        }
     }
 
     pub(super) fn remove(&self, entry: &Entry) {

@@ -135,6 +135,12 @@ impl Broker {
         self.open(principal, vhost, label, role)
     }
 
+    /// Returns a function that allocates numbers which this broker never uses as a [`ConnectionId`]. It does not
+    /// keep the broker running.
+    pub fn connection_id_source(&self) -> impl Fn() -> u64 + Send + Sync + 'static + use<> {
+        self.shared().admission.id_source()
+    }
+
     /// Sets the backlog that pacing allows an overloaded queue, as the time that its consumers need to take it.
     /// Zero disables pacing. The default is [`PACING_LATENCY_MS`](crate::limits::PACING_LATENCY_MS).
     pub fn set_pacing_latency_ms(&self, latency_ms: u64) {

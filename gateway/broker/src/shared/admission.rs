@@ -24,7 +24,7 @@ pub(crate) struct Admission {
     permits_max: u32,
     connections: AtomicU64,
     connections_max: u64,
-    next_connection: AtomicU64,
+    next_connection: Arc<AtomicU64>,
 }
 
 impl Admission {
@@ -37,7 +37,7 @@ impl Admission {
             permits_max,
             connections: AtomicU64::new(0),
             connections_max: limits.connections_max as u64,
-            next_connection: AtomicU64::new(1),
+            next_connection: Arc::new(AtomicU64::new(1)),
         }
     }
 
@@ -68,6 +68,12 @@ impl Admission {
     /// Allocates an id without counting the connection against the limit.
     pub(crate) fn next_connection_id(&self) -> ConnectionId {
         ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Returns a function that allocates ids like [`Self::next_connection_id`].
+    pub(crate) fn id_source(&self) -> impl Fn() -> u64 + Send + Sync + 'static + use<> {
+        let next = Arc::clone(&self.next_connection);
+        move || next.fetch_add(1, Ordering::Relaxed)
     }
 
     pub(crate) fn close_connection(&self) {

@@ -7,10 +7,6 @@ use framegate_broker::{ConnectionInfo, ConsumerInfo};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The first id of clients that have no broker connection, such as topic event streams. It is far above the
-/// broker's ids, and JSON clients still read it exactly.
-const SUBSCRIBER_ID_BASE: u64 = 1 << 48;
-
 /// A client that has logged in, or a connection that the server itself holds, such as that of a route.
 ///
 /// The server's own connections have no protocol, transport or addresses.
@@ -65,14 +61,15 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Returns the id of the broker connection, or the client's own if it has none, as a topic event stream.
+    /// The server takes both from one sequence.
     pub(crate) fn id_of(status: &ConnectionStatus) -> u64 {
-        status.broker_connection.map_or(SUBSCRIBER_ID_BASE + status.id.0, |id| id.0)
+        status.broker_connection.map_or(status.id.0, |id| id.0)
     }
 
-    /// Returns whether `id` names the client. The id that it had before it opened a broker connection stays
-    /// valid, because a listing may have shown it.
+    /// Returns whether `id` names the client. Its own id is always valid, because the log shows it.
     pub(crate) fn has_id(status: &ConnectionStatus, id: u64) -> bool {
-        id == Self::id_of(status) || id == SUBSCRIBER_ID_BASE + status.id.0
+        id == Self::id_of(status) || id == status.id.0
     }
 
     pub(crate) fn of_broker(info: ConnectionInfo) -> Self {

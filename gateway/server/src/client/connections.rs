@@ -22,10 +22,13 @@ const CONNECTIONS: &Columns = &[
     ("connected", "connected_ms", Time),
     ("consumers", "consumers", Right),
     ("unacked", "unacked", Right),
-    ("log id", "log_id", Right),
 ];
-const CONNECTION_DETAILS: &Columns =
-    &[("node", "node", Left), ("received", "bytes_in", Size), ("sent", "bytes_out", Size)];
+const CONNECTION_DETAILS: &Columns = &[
+    ("log id", "log_id", Left),
+    ("node", "node", Left),
+    ("received", "bytes_in", Size),
+    ("sent", "bytes_out", Size),
+];
 const CONSUMERS: &Columns = &[
     ("queue", "queue", Left),
     ("topic", "topic", Left),
@@ -52,12 +55,12 @@ enum ConnectionAction {
     List(ListOptions),
     /// Show a connection with its client properties.
     Show {
-        /// Id of the connection.
+        /// Id of the connection, from the list or from `connection=` in the log.
         id: u64,
     },
     /// Close a connection; its unacknowledged messages are requeued.
     Close {
-        /// Id of the connection.
+        /// Id of the connection, from the list or from `connection=` in the log.
         id: u64,
         /// Reason that the client receives.
         #[arg(long, value_name = "TEXT")]

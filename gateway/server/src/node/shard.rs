@@ -66,7 +66,9 @@ impl LocalShard {
         let adaptors = collect_adaptors(config)?;
         let state = adaptors.state().clone();
         state.get_or_init(|| {
-            Connections::for_shard(index, config.shards).with_login_log(Arc::clone(&node.login_log))
+            Connections::for_shard(index, config.shards)
+                .with_id_source(broker.connection_id_source())
+                .with_login_log(Arc::clone(&node.login_log))
         });
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));

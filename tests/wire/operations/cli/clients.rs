@@ -39,6 +39,29 @@ fn a_stuck_consumer_is_found_and_closed() {
 }
 
 #[test]
+fn the_id_in_the_log_shows_and_closes_a_connection() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    let mut client = Amqp::connect(&gateway.address("amqp"));
+    let _stream = Sse::open(&gateway.address("http"), "topic=t", &[]);
+    let logged_id = |listener: &str| {
+        wait_until("the log line", || {
+            let log = gateway.log();
+            let line = log.lines().find(|line| line.contains(&format!("listener={listener:?}")))?;
+            line.split(' ').find_map(|word| word.strip_prefix("connection=")?.parse::<u64>().ok())
+        })
+    };
+    let (amqp, stream) = (logged_id("amqp"), logged_id("http"));
+    cli.prints("connections", &format!("{stream} cloudevents"));
+    assert!(!cli.ok("connections").contains("log id"));
+    assert_eq!(cli.json(&format!("connections show {stream}"))["transport"], "sse");
+    assert_eq!(cli.json(&format!("connections show {amqp}"))["protocol"], "amqp");
+    cli.ok(&format!("connections close {amqp}"));
+    client.expect_method(CONNECTION_CLOSE);
+    cli.prints("connections", &format!("{stream} cloudevents"));
+}
+
+#[test]
 fn a_group_is_listed_moved_and_deleted() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);
