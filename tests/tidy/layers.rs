@@ -37,11 +37,11 @@ const PLUGIN_API: Layers<'_> = &[
 
 #[rustfmt::skip]
 const SERVER: Layers<'_> = &[
-    "exit", "files", "config", "log", "engines", "client",
+    "exit", "terminal", "files", "config", "log", "engines", "client",
     "auth cluster http link listeners management metrics node rolling shutdown storage",
     "definitions", "startup", "reload", "gateway",
     "backup cli import migrate offline serve",
-    "entry",
+    "help", "entry",
 ];
 
 /// A path relative to the crate root.

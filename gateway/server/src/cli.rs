@@ -8,7 +8,7 @@ use crate::client::{ClientCommand, HashPasswordArgs, RabbitArgs};
 pub(crate) use crate::client::{Target, VhostTarget};
 use crate::config::{Flags, LogLevel};
 
-/// A message broker that existing clients of many protocols connect to unchanged.
+/// A message broker whose queues, topics and jobs are shared by many protocols.
 ///
 /// Without a command, it runs the server on loopback and stores its data in ./framegate-data.
 #[derive(Debug, Parser)]
@@ -36,9 +36,11 @@ pub(crate) enum Command {
     Repair(RepairArgs),
     /// Create a lost shard again, without its data.
     RecreateShard(crate::storage::RecreateShardArgs),
-    /// Copy all shards or one to other storage, or one vhost to another shard, while framegate is stopped.
+    /// Copy shards or a vhost to other storage while framegate is stopped.
     Migrate(MigrateArgs),
-    /// Import another server's database while framegate is stopped, or RabbitMQ's definitions and messages while it runs.
+    /// Import the data of another server.
+    ///
+    /// A database is imported while framegate is stopped, and RabbitMQ's definitions and messages while it runs.
     Import(ImportArgs),
     /// Print the hash of a password, for `password_hash` in the configuration.
     HashPassword(HashPasswordArgs),

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::{CommandFactory as _, FromArgMatches as _};
 
 use crate::cli::{Cli, Command, ImportArgs, VhostTarget};
 use crate::client;
 use crate::exit::{Exit, FatalError};
-use crate::{import, migrate, offline, serve};
+use crate::{help, import, migrate, offline, serve, terminal};
 
 /// Runs the command line of this process and returns its exit code.
 ///
@@ -17,18 +17,22 @@ use crate::{import, migrate, offline, serve};
 /// - 70: storage failed
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match help::command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => {
+        Err(error) if error.use_stderr() => {
+            terminal::write_stderr(&error.to_string());
+            return Exit::Usage.into();
+        }
+        Err(page) => {
             // A closed output stream must not change the exit code.
-            let _ = error.print();
-            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Success.into() };
+            let _ = page.print();
+            return Exit::Success.into();
         }
     };
     match run(&cli) {
         Ok(exit) => exit.into(),
         Err(FatalError { exit, message }) => {
-            eprintln!("framegate: {message}");
+            terminal::report(message);
             exit.into()
         }
     }

@@ -13,12 +13,13 @@ use crate::listeners::plan;
 use crate::offline::print_line;
 use crate::serve::configuration;
 use crate::storage::{self, Location, Surplus, failure_message};
+use crate::terminal;
 
 pub(crate) fn import(args: &ImportArgs, path: &Path) -> Result<Exit, FatalError> {
     let open = find(&imports(), &args.protocol)?;
     let flags = Flags { data_dir: args.data_dir.clone(), ..Flags::default() };
     let (config, origins) = configuration(args.config.as_deref(), &flags)?;
-    origins.warnings(&config).iter().for_each(|warning| eprintln!("framegate: warning: {warning}"));
+    origins.warnings(&config).iter().for_each(terminal::warn);
     if config.storage.backend == Backend::Memory {
         return Err(FatalError::usage(
             "storage.backend = \"memory\" is not durable; import requires \"journal\" or \"jetstream\"",

@@ -23,6 +23,7 @@ mod entry;
 mod exit;
 mod files;
 mod gateway;
+mod help;
 mod http;
 mod import;
 mod link;
@@ -39,6 +40,7 @@ mod serve;
 mod shutdown;
 mod startup;
 mod storage;
+mod terminal;
 
 #[cfg(feature = "bundle")]
 use framegate_adaptors as _;

@@ -1,7 +1,7 @@
 //! Logging to standard error. Standard output is reserved for command output.
 
 use std::fmt;
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _};
 
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -10,6 +10,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 use crate::config::{LogFormat, LogLevel};
+use crate::terminal;
 
 /// Changes the level of the installed subscriber.
 pub(crate) struct LogHandle(reload::Handle<Targets, Registry>);
@@ -26,13 +27,13 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) -> LogHandle {
     let (filter, handle) = reload::Layer::new(filter(level));
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer()
-        .with_ansi(std::io::stderr().is_terminal())
+        .with_ansi(io::stderr().is_terminal())
         // After a hangup the terminal is gone, and reporting that on standard error would panic.
         .log_internal_errors(false)
-        .with_writer(std::io::stderr);
+        .with_writer(io::stderr);
     let started = match format {
         LogFormat::Human => registry.with(layer.fmt_fields(EscapedFields).with_target(false)).try_init(),
-        LogFormat::Json => registry.with(layer.json()).try_init(),
+        LogFormat::Json => registry.with(layer.json().with_writer(|| SanitizedStderr)).try_init(),
     };
     // This fails only if an embedding program or test has installed its own subscriber.
     drop(started);
@@ -59,13 +60,22 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        text.chars().try_for_each(|c| {
-            if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {
-                write!(writer, "{}", c.escape_default())
-            } else {
-                writer.write_char(c)
-            }
-        })
+        writer.write_str(&terminal::escape(&text))
+    }
+}
+
+/// Standard error for JSON lines, whose serializer escapes only ASCII control characters.
+struct SanitizedStderr;
+
+impl io::Write for SanitizedStderr {
+    /// The subscriber passes whole lines, so no character is split.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        terminal::write_stderr(&String::from_utf8_lossy(line));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

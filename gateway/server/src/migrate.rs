@@ -19,6 +19,7 @@ use crate::offline::print_line;
 use crate::serve::configuration;
 use crate::startup::{Components, Setup};
 use crate::storage::{self, Location};
+use crate::terminal;
 
 const PROGRESS_TEMPLATE: &str = "{prefix} {msg:9} [{wide_bar}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
 
@@ -158,13 +159,13 @@ fn check_result(
         message: format!("the data is copied, but a server would not start with {file} yet: {message}"),
     })?;
     if let Some(vhost) = vhost.filter(|vhost| !served.vhosts.iter().any(|known| known == vhost)) {
-        eprintln!(
-            "framegate: warning: the target does not have the vhost {vhost:?}; add it to reach the data"
-        );
+        terminal::warn(format_args!(
+            "the target does not have the vhost {vhost:?}; add it to reach the data"
+        ));
     }
     // Only a warning, because the server may have secrets and certificates that this command cannot read.
     if let Err(error) = Setup::new(config, origins, Components::default()) {
-        eprintln!("framegate: warning: {file} does not pass framegate --check here: {}", error.message);
+        terminal::warn(format_args!("{file} does not pass framegate --check here: {}", error.message));
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use crate::config::{Config, Flags, SHARDS_MAX};
 use crate::exit::{Exit, FatalError};
 use crate::serve::configuration;
 use crate::storage::{self, Location, shard_directory, startup_error};
+use crate::terminal;
 
 /// A running broker may replace a file while it is being read, so inspection is retried.
 const ATTEMPTS_MAX: usize = 5;
@@ -90,11 +91,11 @@ pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, FatalError> {
     })?;
     for shard in storage::record_repaired(&args.dir, &args.new_dir)? {
         let [from, to] = [&args.dir, &args.new_dir].map(|dir| shard_directory(dir, shard));
-        eprintln!(
-            "framegate: warning: shard {shard} was not copied; also run: framegate repair {} {}",
+        terminal::warn(format_args!(
+            "shard {shard} was not copied; also run: framegate repair {} {}",
             from.display(),
             to.display()
-        );
+        ));
     }
     // Verify that the new directory opens.
     let check = || -> Result<_, StartError> {
@@ -199,7 +200,7 @@ fn to_json(store: &dyn ShardStore, report: &Inspection) -> Value {
 }
 
 fn format_report(report: &Value) -> Vec<String> {
-    let display = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let display = |value: &Value| value.as_str().map_or_else(|| value.to_string(), terminal::escape);
     let items = |name: &str| report[name].as_array().cloned().unwrap_or_default();
     let snapshot = match &report["snapshot"] {
         Value::Null => "none".to_owned(),
@@ -257,5 +258,5 @@ fn read_error(error: &StartError) -> FatalError {
 /// Prints a line, ignoring a closed standard output.
 pub(crate) fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}");
+    let _ = writeln!(out, "{}", terminal::sanitize(line));
 }

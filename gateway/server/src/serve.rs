@@ -18,6 +18,7 @@ use crate::http::console_url;
 use crate::log::{self, LogHandle};
 use crate::reload;
 use crate::shutdown::blocking;
+use crate::terminal;
 
 /// How long the remaining tasks may run after the broker has stopped.
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,7 +56,7 @@ pub(crate) fn configuration(file: Option<&Path>, flags: &Flags) -> Result<(Confi
 /// Validates the configuration and prints it with its defaults.
 fn check(builder: Builder) -> Result<Exit, FatalError> {
     let setup = builder.prepare()?;
-    setup.warnings().iter().for_each(|warning| eprintln!("framegate: warning: {warning}"));
+    setup.warnings().iter().for_each(terminal::warn);
     let text = setup.into_effective_config().to_toml().map_err(FatalError::usage)?;
     // The configuration is valid even if standard output is closed.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());

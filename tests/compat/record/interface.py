@@ -90,7 +90,8 @@ def flags(binary: str, *command: str) -> Iterator[str]:
     sections = dict(re.findall(r"^(\w[\w ]*):\n((?: .*\n)+)", page, re.MULTILINE))
     options = re.findall(r"^ +(?:(-\w), )?(--[\w-]+)", "".join(sections.values()), re.MULTILINE)
     yield " ".join([*command, *(flag for pair in options for flag in pair if flag not in ["", "-h", "--help"])])
-    for name in re.findall(r"^  ([\w-]+)", sections.get("Commands", ""), re.MULTILINE):
+    commands = "".join(text for heading, text in sections.items() if heading.lower().endswith("commands"))
+    for name in re.findall(r"^  ([\w-]+)", commands, re.MULTILINE):
         if name != "help":
             yield from flags(binary, *command, name)
 

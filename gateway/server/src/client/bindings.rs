@@ -7,6 +7,7 @@ use super::VhostTarget;
 use super::admin::{Admin, ListOptions, rows};
 use super::api::with_query;
 use super::input::{parse_object, parse_pair};
+use super::list::ListWord;
 use super::output::Columns;
 use super::output::Format::Left;
 use crate::exit::{Exit, FatalError};
@@ -21,6 +22,8 @@ const COLUMNS: &Columns = &[
 
 #[derive(Debug, Args)]
 pub(crate) struct BindingsArgs {
+    #[command(flatten)]
+    _list: ListWord,
     /// List only the bindings of this exchange.
     #[arg(long)]
     exchange: Option<String>,

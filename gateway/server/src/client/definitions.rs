@@ -14,6 +14,7 @@ use super::api::with_query;
 use super::input::read_json;
 use super::output::{field, items, members, print_lines, text};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 #[derive(Debug, Args)]
 pub(crate) struct DefinitionsArgs {
@@ -69,7 +70,7 @@ pub(crate) fn import(target: &VhostTarget, file: &Path, dry_run: bool) -> Result
 pub(super) fn send(admin: &Admin, definitions: &impl Serialize, dry_run: bool) -> Result<Value, FatalError> {
     let report = admin.post(&with_query("definitions", &[("dry_run", flag(dry_run))]), definitions)?;
     for warning in items(&report["warnings"]) {
-        eprintln!("framegate: warning: {}", text(warning));
+        terminal::warn(text(warning));
     }
     Ok(report)
 }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use crate::config::{Unit, decode_text};
 use crate::exit::FatalError;
 
-const INPUT_BYTES_MAX: u64 = 256 * 1024 * 1024;
+pub(super) const INPUT_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Parses a size such as `512MiB`. A plain integer is a number of bytes.
 pub(super) fn parse_bytes(text: &str) -> Result<u64, String> {

@@ -61,17 +61,17 @@ enum Action {
     Queues,
     /// List the jobs of a queue, newest first.
     List {
-        /// Name of the queue.
-        queue: String,
+        /// Name of the queue [default: list the job queues instead].
+        queue: Option<String>,
         /// waiting, prioritized, delayed, dependent, active, completed or failed.
-        #[arg(long, value_parser = parse_keyword)]
+        #[arg(long, value_parser = parse_keyword, requires = "queue")]
         state: Option<String>,
         /// List at most N jobs.
-        #[arg(long, value_name = "N", default_value_t = 50)]
+        #[arg(long, value_name = "N", default_value_t = 50, requires = "queue")]
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         max: u32,
         /// Skip the N newest jobs.
-        #[arg(long, value_name = "N", default_value_t = 0)]
+        #[arg(long, value_name = "N", default_value_t = 0, requires = "queue")]
         offset: u32,
     },
     /// Show a job with its data, result, failures and log.
@@ -111,7 +111,7 @@ struct NewJob {
     /// Name of the job.
     #[arg(long)]
     name: Option<String>,
-    /// Id of the job [default: generated].
+    /// Id of the job, which must be new [default: generated].
     #[arg(long)]
     id: Option<String>,
     /// Jobs with a higher priority run first.
@@ -164,8 +164,8 @@ pub(super) fn jobs(args: &JobsArgs) -> Result<Exit, FatalError> {
         )
     };
     match &args.action {
-        None | Some(Action::Queues) => admin.list("job-queues", QUEUES),
-        Some(Action::List { queue, state, max, offset }) => {
+        None | Some(Action::Queues | Action::List { queue: None, .. }) => admin.list("job-queues", QUEUES),
+        Some(Action::List { queue: Some(queue), state, max, offset }) => {
             let page = format!("{}?max={max}&offset={offset}", path(&["job-queues", queue, "jobs"]));
             admin.list(&with_query(&page, &[("state", state.as_deref())]), JOBS)
         }

@@ -44,7 +44,7 @@ use crate::exit::{Exit, FatalError};
 /// The commands that connect to a running server.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
-    /// Publish one event to a topic, queue or exchange.
+    /// Publish events to a topic, queue or exchange.
     Pub(publish::PubArgs),
     /// Print events from topics or a queue, one JSON event per line.
     Sub(subscribe::SubArgs),
@@ -57,7 +57,7 @@ pub(crate) enum ClientCommand {
     /// Check that the server is ready; needs no credentials.
     Health(status::HealthArgs),
     /// List the nodes with their shards, resources and alarms.
-    Nodes(Target),
+    Nodes(status::NodesArgs),
     /// List the queues.
     Queues(list::ListArgs),
     /// List the topics.
@@ -121,7 +121,7 @@ impl ClientCommand {
             Self::Move(args) => transfer::move_messages(args),
             Self::Status(target) => status::status(target),
             Self::Health(args) => status::health(args),
-            Self::Nodes(target) => status::nodes(target),
+            Self::Nodes(args) => status::nodes(args),
             Self::Queues(args) => list::queues(args),
             Self::Topics(args) => list::topics(args),
             Self::Exchanges(args) => list::exchanges(args),

@@ -8,6 +8,8 @@ use console::measure_text_width;
 use serde_json::Value;
 
 use crate::exit::{Exit, FatalError};
+pub(super) use crate::terminal::escape;
+use crate::terminal::sanitize;
 
 /// The heading, JSON member and format of each column.
 pub(super) type Columns = [(&'static str, &'static str, Format)];
@@ -69,19 +71,6 @@ pub(super) fn text(value: &Value) -> String {
     }
 }
 
-/// Escapes the characters that could move the cursor, break a line or reorder text.
-pub(super) fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
-            escaped.extend(c.escape_default());
-        } else {
-            escaped.push(c);
-        }
-    }
-    escaped
-}
-
 /// Formats a count, such as `1 message` or `2 messages`.
 pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
@@ -125,10 +114,10 @@ pub(super) fn details(object: &Value, fields: &Columns) -> Vec<String> {
     values.filter(|(_, value)| value != "-").map(|(label, value)| field(label, &value)).collect()
 }
 
-/// Prints one line. Returns false if the reader has closed the pipe, as `head` does.
+/// Prints one sanitized line. Returns false if the reader has closed the pipe, as `head` does.
 pub(crate) fn print_line(line: &str) -> Result<bool, FatalError> {
     let mut out = std::io::stdout().lock();
-    match writeln!(out, "{line}").and_then(|()| out.flush()) {
+    match writeln!(out, "{}", sanitize(line)).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(FatalError::failed(format!("cannot write to standard output: {error}"))),

@@ -8,8 +8,9 @@ use console::Term;
 use framegate_management::identity::PasswordHash;
 
 use super::print_line;
-use crate::config::{decode_text, read_text};
+use crate::config::{decode_text, read_text, secret_warning};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 const PASSWORD_BYTES_MAX: usize = 4096;
 
@@ -47,6 +48,9 @@ pub(super) fn read(file: &Path, label: &str) -> Result<String, FatalError> {
         (file.display().to_string(), read_text(file))
     };
     let text = text.map_err(|e| FatalError::usage(format!("cannot read a password from {source}: {e}")))?;
+    if let Some(warning) = secret_warning(&text, &source) {
+        terminal::warn(warning);
+    }
     check(text.lines().next().unwrap_or_default(), &source)
 }
 

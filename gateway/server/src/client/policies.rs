@@ -10,6 +10,7 @@ use super::output::Format::{Left, Pattern, Right};
 use super::output::{Columns, items, text};
 use crate::config::Unit;
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 const COLUMNS: &Columns = &[
     ("name", "name", Left),
@@ -74,7 +75,7 @@ pub(super) fn policies(args: &PoliciesArgs) -> Result<Exit, FatalError> {
             });
             let policy = admin.put(&path(&[list, name]), &without_nulls(body))?;
             for key in items(&policy["ignored_keys"]) {
-                eprintln!("framegate: warning: {} has no effect", text(key));
+                terminal::warn(format_args!("{} has no effect", text(key)));
             }
             admin.report(&policy, format!("set {noun} {name:?}"))
         }

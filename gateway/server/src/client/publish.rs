@@ -1,6 +1,6 @@
-//! `framegate pub`: publishes one CloudEvent in binary mode.
+//! `framegate pub`: publishes one CloudEvent, or one for each line of standard input.
 
-use std::io::Read as _;
+use std::io::{BufRead as _, Read as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,12 +9,14 @@ use clap::Args;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::api::segment;
-use super::input::parse_pair;
+use super::input::{INPUT_BYTES_MAX, parse_pair};
 use super::{Api, VhostTarget, print_line};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 const DEFAULT_TYPE: &str = "framegate.cli";
 const DEFAULT_SOURCE: &str = "/framegate/cli";
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// Characters that a CloudEvents header value escapes.
 const HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
@@ -29,6 +31,10 @@ pub(crate) struct PubArgs {
     topic: Option<String>,
     /// Data of the event; `-` reads standard input.
     data: Option<String>,
+    /// Publish each line of standard input as an event, and skip empty lines. The line's number is appended to
+    /// the id.
+    #[arg(long)]
+    lines: bool,
     /// Publish to a queue instead of a topic.
     #[arg(long, conflicts_with = "exchange")]
     queue: Option<String>,
@@ -55,56 +61,99 @@ pub(crate) struct PubArgs {
     target: VhostTarget,
 }
 
-/// Publishes the event and prints the broker's response.
+/// Publishes the events and prints the broker's response to each.
 pub(super) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     let (path, data) = path_and_data(args)?;
+    if let Some(data) = data.filter(|data| args.lines && *data != "-") {
+        return Err(FatalError::usage(format!("unexpected argument {data:?}: --lines reads standard input")));
+    }
     // The password precedes the data on standard input.
     let api = Api::for_vhost(&args.target)?;
-    let data = match data {
+    let id = args.id.clone().unwrap_or_else(new_id);
+    let receipt = if args.lines {
+        publish_lines(&api, &path, args, &id)?
+    } else {
+        send(&api, &path, args, &id, read_data(data, args)?.as_deref())?
+    };
+    if let (Some(topic), None, None) = (&args.topic, &args.queue, &args.exchange)
+        && is_queue_name(&api, topic, &receipt)
+    {
+        terminal::report(format_args!(
+            "hint: published to the topic {topic:?}; use --queue for the queue of that name"
+        ));
+    }
+    Ok(Exit::Success)
+}
+
+fn read_data(argument: Option<&str>, args: &PubArgs) -> Result<Option<Vec<u8>>, FatalError> {
+    match argument {
         None => {
             if stdin_is_redirected() {
-                eprintln!(
-                    "framegate: warning: standard input is not read; pass `-` as the data to publish it"
-                );
+                terminal::warn("standard input is not read; pass `-` as the data to publish it, or --lines");
             }
-            None
+            Ok(None)
         }
         Some("-") => {
             let mut bytes = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut bytes);
-            read.map_err(|e| FatalError::failed(format!("standard input cannot be read: {e}")))?;
-            Some(bytes)
+            std::io::stdin().lock().read_to_end(&mut bytes).map_err(unreadable_input)?;
+            if args.content_type.is_none() && is_json_lines(&bytes) {
+                terminal::warn(
+                    "the input is published as one text event; pass --lines for one event per line",
+                );
+            }
+            Ok(Some(bytes))
         }
-        Some(text) => Some(text.as_bytes().to_vec()),
-    };
+        Some(text) => Ok(Some(text.as_bytes().to_vec())),
+    }
+}
+
+/// Publishes each line as it arrives, and stops at the first failure. Returns the last response.
+fn publish_lines(api: &Api, path: &str, args: &PubArgs, id: &str) -> Result<String, FatalError> {
+    let (mut receipt, mut line, mut number) = (String::new(), Vec::new(), 0_u64);
+    let mut input = std::io::stdin().lock();
+    while (&mut input).take(INPUT_BYTES_MAX + 1).read_until(b'\n', &mut line).map_err(unreadable_input)? > 0 {
+        number += 1;
+        let stopped = |reason: &str| FatalError::failed(format!("stopped at line {number}: {reason}"));
+        if line.len() as u64 > INPUT_BYTES_MAX {
+            return Err(stopped(&format!("it is longer than {INPUT_BYTES_MAX} bytes")));
+        }
+        let data = line.strip_prefix(BYTE_ORDER_MARK).filter(|_| number == 1).unwrap_or(&line);
+        let data = data.strip_suffix(b"\n").unwrap_or(data);
+        let data = data.strip_suffix(b"\r").unwrap_or(data);
+        if !data.is_empty() {
+            let sent = send(api, path, args, &format!("{id}-{number}"), Some(data));
+            receipt = sent.map_err(|error| stopped(&error.message))?;
+        }
+        line.clear();
+    }
+    Ok(receipt)
+}
+
+/// Publishes one event in binary mode, and prints and returns the response.
+fn send(api: &Api, path: &str, args: &PubArgs, id: &str, data: Option<&[u8]>) -> Result<String, FatalError> {
     let header = |text: &str| utf8_percent_encode(text, HEADER).to_string();
-    let id = args.id.clone().unwrap_or_else(new_id);
     let mut request = api
-        .post(&path)
+        .post(path)
         .header("ce-specversion", "1.0")
-        .header("ce-id", header(&id))
+        .header("ce-id", header(id))
         .header("ce-source", header(args.source.as_deref().unwrap_or(DEFAULT_SOURCE)))
         .header("ce-type", header(args.event_type.as_deref().unwrap_or(DEFAULT_TYPE)));
     for (name, value) in &args.header {
         request = request.header("framegate-header", format!("{}={}", segment(name), segment(value)));
     }
-    let content_type = args.content_type.as_deref().or_else(|| data.as_deref().map(media_type));
-    if let Some(content_type) = content_type {
+    if let Some(content_type) = args.content_type.as_deref().or_else(|| data.map(media_type)) {
         request = request.header("content-type", content_type);
     }
-    let receipt = api.read_body(request.send(data.unwrap_or_default().as_slice()))?;
+    let receipt = api.read_body(request.send(data.unwrap_or_default()))?;
     if !receipt.is_empty() {
         // The event is already published, so a failed write is not an error.
         let _ = print_line(receipt.trim_end());
     }
-    if let (Some(topic), None, None) = (&args.topic, &args.queue, &args.exchange)
-        && is_queue_name(&api, topic, &receipt)
-    {
-        eprintln!(
-            "framegate: hint: published to the topic {topic:?}; use --queue for the queue of that name"
-        );
-    }
-    Ok(Exit::Success)
+    Ok(receipt)
+}
+
+fn unreadable_input(error: impl std::fmt::Display) -> FatalError {
+    FatalError::failed(format!("standard input cannot be read: {error}"))
 }
 
 /// Returns the request path and the data argument. With `--queue`, the data is the only positional argument.
@@ -145,8 +194,19 @@ fn new_id() -> String {
     format!("cli-{nanos:x}-{:x}", std::process::id())
 }
 
+fn is_json(data: &[u8]) -> bool {
+    serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok()
+}
+
+/// Returns whether `data` is several JSON values, one per line.
+fn is_json_lines(data: &[u8]) -> bool {
+    let data = data.strip_prefix(BYTE_ORDER_MARK).unwrap_or(data);
+    let lines = || data.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+    lines().nth(1).is_some() && lines().all(is_json)
+}
+
 fn media_type(data: &[u8]) -> &'static str {
-    if serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok() {
+    if is_json(data) {
         "application/json"
     } else if std::str::from_utf8(data).is_ok() {
         "text/plain; charset=utf-8"

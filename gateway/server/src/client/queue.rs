@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::api::segment;
 use super::{Api, print_line};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 /// Messages per request.
 const BATCH_MAX: u64 = 64;
@@ -31,7 +32,7 @@ pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit
             Ok(events) => events,
             Err(error) if refused || !connected => return Err(error),
             Err(error) => {
-                eprintln!("framegate: {}; retrying in {RETRY_DELAY:?}", error.message);
+                terminal::report(format_args!("{}; retrying in {RETRY_DELAY:?}", error.message));
                 std::thread::park_timeout(RETRY_DELAY);
                 continue;
             }
@@ -65,7 +66,7 @@ fn print_and_settle(api: &Api, events: &[Box<RawValue>]) -> Result<bool, FatalEr
         Err(error) => Some(error.message),
     };
     if let Some(reason) = failure {
-        eprintln!("framegate: warning: printed messages may be delivered again: {reason}");
+        terminal::warn(format_args!("printed messages may be delivered again: {reason}"));
     }
     output
 }

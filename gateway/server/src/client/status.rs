@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::admin::{Admin, rows};
+use super::list::ListWord;
 use super::output::Format::{Elapsed, Left, Right, Size};
 use super::output::{Columns, counted, details, escape, field, items, members, print_lines, table, text};
 use super::sessions::format_totals;
@@ -27,6 +28,14 @@ const RESOURCES: &Columns = &[
     ("disk free", "disk_free_bytes", Size),
     ("disk free minimum", "disk_free_min_bytes", Size),
 ];
+
+#[derive(Debug, Args)]
+pub(crate) struct NodesArgs {
+    #[command(flatten)]
+    _list: ListWord,
+    #[command(flatten)]
+    target: Target,
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {
@@ -91,8 +100,8 @@ fn format_alarm(alarm: &Value) -> String {
     format!("alarm {kind} on node {node}, shard {shard}: {description}")
 }
 
-pub(super) fn nodes(target: &Target) -> Result<Exit, FatalError> {
-    let admin = Admin::new(target)?;
+pub(super) fn nodes(args: &NodesArgs) -> Result<Exit, FatalError> {
+    let admin = Admin::new(&args.target)?;
     admin.show(&admin.get("nodes")?, |response| {
         table(rows(response), NODES).into_iter().chain(alarms(response).map(format_alarm)).collect()
     })

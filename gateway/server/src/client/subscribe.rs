@@ -11,6 +11,7 @@ use ureq::http::header::CONTENT_TYPE;
 
 use super::{Api, VhostTarget, peek, print_line, queue};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 /// The name of the events that report the state of the stream.
 const CONTROL_EVENT: &str = "framegate";
@@ -92,7 +93,11 @@ pub(super) fn subscribe(args: &SubArgs) -> Result<Exit, FatalError> {
         has_connected: false,
     };
     while let StreamEnd::Disconnected(reason) = subscriber.follow()? {
-        eprintln!("framegate: {}: {reason}; retrying in {} ms", api.display_url(), subscriber.retry_ms);
+        terminal::report(format_args!(
+            "{}: {reason}; retrying in {} ms",
+            api.display_url(),
+            subscriber.retry_ms
+        ));
         std::thread::park_timeout(Duration::from_millis(subscriber.retry_ms));
     }
     Ok(Exit::Success)
@@ -161,13 +166,13 @@ impl Subscriber<'_> {
 fn report_control_event(data: &str) -> Result<(), FatalError> {
     let event: Value = serde_json::from_str(data).unwrap_or_default();
     if event["lost"] == true {
-        eprintln!("framegate: events were lost: {data}");
+        terminal::report(format_args!("events were lost: {data}"));
     }
     let Some(error) = event.get("detail").or_else(|| event.get("error")) else { return Ok(()) };
     let message = error.as_str().map_or_else(|| error.to_string(), str::to_owned);
     if event["retryable"] == false {
         return Err(FatalError::failed(message));
     }
-    eprintln!("framegate: {message}");
+    terminal::report(message);
     Ok(())
 }

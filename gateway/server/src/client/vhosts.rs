@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::admin::{Admin, path, without_nulls};
 use super::input::parse_limit;
+use super::list::ListWord;
 use super::output::Format::{Left, Right};
 use super::output::{Columns, field};
 use super::{Target, VhostTarget};
@@ -46,6 +47,8 @@ enum Action {
 
 #[derive(Debug, Args)]
 pub(crate) struct LimitsArgs {
+    #[command(flatten)]
+    _list: ListWord,
     /// Allow at most N queues; `none` lifts the limit.
     #[arg(long, value_name = "N", value_parser = parse_limit)]
     max_queues: Option<Value>,

@@ -53,11 +53,12 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    /// Describes the settings that have no effect and are probably misspelt.
+    /// Describes the settings that are accepted but are probably mistaken.
     pub(crate) fn warnings(&self, config: &Config) -> Vec<String> {
         let variables =
             self.ignored_variables.iter().filter_map(|name| warnings::ignored_variable(name, config));
-        variables.chain(warnings::unknown_tags(config)).chain(engines::unused_groups(config)).collect()
+        let settings = warnings::unknown_tags(config).chain(engines::unused_groups(config));
+        variables.chain(settings).chain(warnings::secret_files(config)).collect()
     }
 
     /// Returns the origin of a key. The most specific override wins.

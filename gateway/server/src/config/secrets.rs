@@ -39,6 +39,26 @@ pub(crate) fn read_secret(
     Ok(secret)
 }
 
+/// Describes what probably makes the secret in a file differ from the intended one. The secret is not changed,
+/// because white space may be part of it.
+pub(crate) fn secret_file_warning(path: &Path) -> Option<String> {
+    // A pipe can be read only once.
+    let content = path.is_file().then(|| read_text(path))?.ok()?;
+    secret_warning(&content, &path.display().to_string())
+}
+
+/// Like [`secret_file_warning`], for the `content` that was read from `source`.
+pub(crate) fn secret_warning(content: &str, source: &str) -> Option<String> {
+    let mut lines = content.lines();
+    let secret = lines.next()?;
+    if secret.trim() != secret {
+        return Some(format!("the secret in {source} starts or ends with white space, which is part of it"));
+    }
+    lines
+        .any(|line| !line.trim().is_empty())
+        .then(|| format!("{source} has several lines, and only the first is the secret"))
+}
+
 /// Checks that exactly one of `field` and its `_file` variant is set.
 pub(super) fn check_secret_source(
     origins: &Origins,

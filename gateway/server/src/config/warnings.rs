@@ -1,7 +1,10 @@
-//! Warnings about settings that are accepted but are probably misspelt.
+//! Warnings about settings that are accepted but are probably mistaken.
 
-use toml::Table;
+use std::path::Path;
 
+use toml::{Table, Value};
+
+use super::secrets::{is_secret, secret_file_warning};
 use super::sections::Config;
 
 /// The variables that commands read and that are not configuration keys.
@@ -36,6 +39,35 @@ fn variable_names(prefix: &str, table: &Table, names: &mut Vec<String>) {
             Some(section) => variable_names(&format!("{name}__"), section, names),
             None => names.push(name),
         }
+    }
+}
+
+/// Returns the warnings about the files that hold a secret on their first line.
+pub(super) fn secret_files(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Ok(table) = Table::try_from(config) {
+        table.iter().for_each(|(key, value)| check_secret_files(key, value, &mut warnings));
+    }
+    warnings
+}
+
+fn check_secret_files(key: &str, value: &Value, warnings: &mut Vec<String>) {
+    let is_one_line_secret = |name: &str| is_secret(name) && !name.ends_with(".pem");
+    match value {
+        Value::Table(table) => {
+            table
+                .iter()
+                .for_each(|(name, value)| check_secret_files(&format!("{key}.{name}"), value, warnings));
+        }
+        Value::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                check_secret_files(&format!("{key}[{index}]"), item, warnings);
+            }
+        }
+        Value::String(file) if key.strip_suffix("_file").is_some_and(is_one_line_secret) => {
+            warnings.extend(secret_file_warning(Path::new(file)).map(|warning| format!("{key}: {warning}")));
+        }
+        _ => {}
     }
 }
 

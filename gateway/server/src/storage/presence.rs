@@ -13,6 +13,7 @@ use super::record::{Content, Deployment, Generations, Record};
 use super::{Location, read_shard, shard_directory, stored_vhosts};
 use crate::config::{Backend, Config, SHARDS_MAX};
 use crate::exit::FatalError;
+use crate::terminal;
 
 /// How a shard was lost.
 #[derive(Clone, Copy, PartialEq)]
@@ -188,7 +189,7 @@ pub(crate) fn inspect_presence(config: &Config) -> Result<(), FatalError> {
         if survey.record.shards.get(&shard) != Some(&None) {
             return Err(error);
         }
-        eprintln!("framegate: warning: {}", error.message);
+        terminal::warn(&error.message);
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use crate::config::Flags;
 use crate::exit::{Exit, FatalError};
 use crate::offline::print_line;
 use crate::serve::configuration;
+use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecreateShardArgs {
@@ -52,10 +53,10 @@ pub(crate) fn recreate_shard(args: &RecreateShardArgs) -> Result<Exit, FatalErro
     let result = if args.keep_replacement { "continues with the log" } else { "is empty again" };
     print_line(&format!("shard {shard} {result} in {location}"));
     if shard == 0 {
-        eprintln!(
-            "framegate: warning: the stored users, tokens and vhosts are gone with shard 0. Unless the \
+        terminal::warn(
+            "the stored users, tokens and vhosts are gone with shard 0. Unless the \
              configuration has credentials or sets auth.require_login, clients on loopback need no login and are \
-             administrators. Add a vhost of another shard again to reach its data."
+             administrators. Add a vhost of another shard again to reach its data.",
         );
     }
     Ok(Exit::Success)

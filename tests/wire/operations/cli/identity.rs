@@ -35,6 +35,36 @@ fn the_password_comes_from_the_environment_a_file_or_standard_input() {
 }
 
 #[test]
+fn a_secret_file_with_stray_text_gets_a_warning() {
+    const SECRET: &str = "0123456789abcdef0123456789abcdef";
+    let file = tempfile::NamedTempFile::new().expect("temporary file");
+    let path = file.path().display();
+    let config = format!(
+        r#"auth.users = [{{ name = "ann", password_file = "{path}" }}]
+        auth.tokens = [{{ name = "app", token_file = "{path}" }}]
+        auth.jwt = {{ issuer = "i", audience = "a", keys = [{{ algorithm = "HS256", secret_file = "{path}" }}] }}"#
+    );
+    for (text, warning) in [(" \n", "white space"), ("\nsecond\n", "several lines"), ("\r\n\r\n", "")] {
+        std::fs::write(file.path(), format!("{SECRET}{text}")).expect("the secret");
+        let gateway = Gateway::start_with(Options::default().config(&config));
+        let (cli, log) = (Cli::new(&gateway), gateway.log());
+        for key in ["users[0].password_file", "tokens[0].token_file", "keys[0].secret_file"] {
+            let is_warned = log.lines().any(|line| line.contains(key) && line.contains(warning));
+            assert_eq!(is_warned, !warning.is_empty(), "{key}: {log}");
+        }
+        assert!(!log.contains(SECRET), "{log}");
+        for line in [
+            format!("whoami --user ann --password-file {path}"),
+            format!("jwt sign --subject ann --issuer i --audience a --secret-file {path}"),
+        ] {
+            let (code, _, stderr) = cli.run(&line);
+            assert!(code == Some(0) && stderr.contains(warning), "{line}: {stderr}");
+            assert_eq!(stderr.is_empty(), warning.is_empty(), "{line}: {stderr}");
+        }
+    }
+}
+
+#[test]
 fn a_stored_user_has_the_permissions_that_were_set() {
     let gateway = Gateway::start_with(Options::default().config(ADMIN));
     let admin = Cli::new(&gateway).login("admin", "s3cret");

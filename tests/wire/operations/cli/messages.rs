@@ -1,8 +1,8 @@
 //! Peeking, moving and purging messages, and managing jobs.
 
 use harness::bunqueue::Bunqueue;
-use harness::{Gateway, http};
-use serde_json::json;
+use harness::{Gateway, Options, http, wait_until};
+use serde_json::{Value, json};
 
 use super::{Cli, column};
 
@@ -54,6 +54,59 @@ fn text_output_escapes_control_characters() {
     cli.prints("queues", r"q\u{202e} 1");
     cli.prints("peek q\u{202e}", r"data \u{1b}[2J\nforged");
     cli.prints("peek q\u{202e}", r"header a\u{9b} b\rc");
+}
+
+#[test]
+fn json_output_escapes_control_characters_and_keeps_its_value() {
+    const TEXT: &str = "a\u{9b}2J\u{7f}\u{202e}é";
+    const ESCAPED: &str = r"a\u009b2J\u007f\u202eé";
+    let gateway = Gateway::start_with(Options::default().env("FRAMEGATE_LOG__FORMAT", "json"));
+    let cli = Cli::new(&gateway);
+    cli.ok("declare queue q");
+    cli.ok(&format!("pub t {TEXT}"));
+    cli.ok(&format!("pub --queue q {TEXT}"));
+    for (line, pointer) in [
+        ("sub t --from earliest --count 1", "/data"),
+        ("peek q --json", "/messages/0/data"),
+        ("sub --queue q --peek", "/data"),
+        ("sub --queue q --count 1", "/data"),
+    ] {
+        let output = cli.ok(line);
+        assert!(output.contains(ESCAPED), "{line}: {output}");
+        let document: Value = serde_json::from_str(&output).expect("JSON");
+        assert_eq!(document.pointer(pointer), Some(&json!(TEXT)), "{line}");
+    }
+    cli.fails(&format!("connections show {TEXT}"), 2, r"a\u009b2J");
+    cli.fails(&format!("definitions import {TEXT}"), 2, ESCAPED);
+
+    cli.ok("declare queue q\u{202e}");
+    let data = gateway.home().join("data");
+    cli.prints(&format!("inspect {}", data.display()), r"queue / q\u{202e} 0 messages,");
+    assert!(cli.ok(&format!("inspect {} --json", data.display())).contains(r"q\u202e"));
+    cli.ok("delete queue q\u{202e}");
+    wait_until("the log line", || gateway.log().contains(r"q\u202e").then_some(()));
+    assert!(!gateway.log().contains('\u{202e}'));
+}
+
+#[test]
+fn each_line_of_the_input_becomes_an_event() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    let input = cli.stdin("\u{feff}{\"n\":1}\r\n\n two \n3");
+    assert_eq!(input.ok("pub t --lines --id file").lines().count(), 3);
+    assert_eq!(input.ok("pub t - --lines --id file").matches(r#""duplicate":true"#).count(), 3);
+    let output = cli.ok("sub t --from earliest --count 3");
+    let events =
+        Value::from_iter(output.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")));
+    assert_eq!(column(&events, "data"), [json!({"n": 1}), json!(" two "), json!(3)]);
+    assert_eq!(column(&events, "id"), ["file-1", "file-3", "file-4"]);
+
+    cli.ok("declare queue small --max-length 2 --overflow reject-publish");
+    cli.stdin("same\nsame\nsame\nsame\n").fails("pub --queue small --lines", 1, "stopped at line 3");
+    cli.prints("queues", "small 2");
+    cli.fails("pub t data --lines", 2, "--lines reads standard input");
+    cli.stdin("{}\n{}\n").fails("pub t -", 0, "pass --lines");
+    assert_eq!(cli.stdin("{\n}\n").run("pub t -").2, "");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod clients;
 mod configuration;
+mod help;
 mod identity;
 mod messages;
 mod reference;

@@ -9,7 +9,6 @@ use super::configuration::check;
 
 type Names = BTreeSet<String>;
 
-const SERVER_OPTIONS: &str = "--url --token --user --password-file --json";
 /// Tables whose keys the user chooses, and whose values are sections.
 const NAMED_SECTIONS: [&str; 2] = ["listeners", "engines"];
 
@@ -34,17 +33,12 @@ fn offline() -> Cli {
     Cli { env: Vec::new(), stdin: Vec::new() }
 }
 
-/// Collects the long flags of every command that has no subcommands.
+/// Collects the long flags of `command` and of its subcommands, by command.
 fn collect_commands(command: &str, commands: &mut BTreeMap<String, Names>) {
     let help = offline().ok(format!("{command} -h").trim());
-    let Some((_, list)) = help.split_once("\nCommands:\n") else {
-        let mut flags = captures(r"(?m)^ +(?:-\w, )?(--[a-z-]+)", &help);
-        flags.remove("--help");
-        commands.insert(command.to_owned(), flags);
-        return;
-    };
-    let names = captures(r"(?m)^  (\S+)", list.split("\n\n").next().unwrap_or_default());
-    for name in names.iter().filter(|name| *name != "help") {
+    commands.insert(command.to_owned(), captures(r"(?m)^ +(?:-\w, )?(--[a-z-]+)", &help));
+    let lists = Vec::from_iter(captures(r"[Cc]ommands:\n((?:  .*\n)+)", &help)).concat();
+    for name in captures(r"(?m)^  (\S+)", &lists).iter().filter(|name| *name != "help") {
         collect_commands(format!("{command} {name}").trim(), commands);
     }
 }
@@ -53,29 +47,18 @@ fn collect_commands(command: &str, commands: &mut BTreeMap<String, Names>) {
 fn the_command_reference_matches_the_help() {
     let mut actual = BTreeMap::new();
     collect_commands("", &mut actual);
-    let mut documented: BTreeMap<String, Names> = BTreeMap::new();
-    let page = page("reference/cli");
-    let cells = first_cells(&page);
-    for usage in
-        cells.iter().filter(|(table, _)| *table == "Command").flat_map(|(_, c)| captures("`(.+?)`", c))
-    {
-        let usage = usage
-            .replace("[CLIENT]", "[SERVER] --vhost")
-            .replace("[SERVER]", SERVER_OPTIONS)
-            .replace("[LIST]", "--all-vhosts --sort --max");
-        // The word after `import` is the value of an argument.
-        let words = usage.split(' ').take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
-        let command = Vec::from_iter(words.take(if usage.starts_with("import ") { 1 } else { 2 })).join(" ");
-        documented.entry(command).or_default().extend(captures("(--[a-z-]+)", &usage));
+    let mut documented = Names::from([String::new()]);
+    let page = page("cli");
+    for (_, cell) in first_cells(&page).iter().filter(|(table, _)| *table == "Command") {
+        // `jobs show/add` stands for `jobs`, `jobs show` and `jobs add`.
+        for usage in captures("`(.+?)`", cell) {
+            let (command, actions) = usage.split_once(' ').unwrap_or((&usage, ""));
+            documented.insert(command.to_owned());
+            documented.extend(actions.split_terminator('/').map(|action| format!("{command} {action}")));
+        }
     }
-    for command in actual.keys().chain(documented.keys()) {
-        assert_eq!(
-            documented.get(command),
-            actual.get(command),
-            "docs/reference/cli.md and `{command} --help`"
-        );
-    }
-    let known: Names = actual.into_values().flatten().chain(["--help".to_owned()]).collect();
+    assert_eq!(documented, Names::from_iter(actual.keys().cloned()), "cli.md and `--help`");
+    let known: Names = actual.into_values().flatten().collect();
     assert_eq!(&captures("(--[a-z][a-z-]*)", &page) - &known, Names::new(), "flags that do not exist");
 }
 

@@ -101,6 +101,60 @@ fn exported_definitions_import_into_another_server() {
 }
 
 #[test]
+fn an_invalid_definition_is_not_reported_as_missing() {
+    let gateway = Gateway::start();
+    let binding = |source: &str, queue: &str| json!({"vhost": "/", "source": source, "destination": queue, "destination_type": "queue", "routing_key": "k"});
+    let long_name = "v".repeat(300);
+    let file = json!({
+        "vhosts": [{"name": long_name}],
+        "exchanges": [{"vhost": "/", "name": "x", "type": "round"}],
+        "queues": [
+            {"vhost": "/", "name": "bad", "arguments": {"x-max-length": "many"}},
+            {"vhost": "/", "name": "good"},
+            {"vhost": long_name, "name": "q"},
+        ],
+        "bindings": [binding("amq.topic", "bad"), binding("x", "good"), binding("amq.topic", "absent")],
+    });
+    let (code, _, errors) = Cli::new(&gateway).stdin(file.to_string()).run("definitions import -");
+    assert_eq!(code, Some(1), "{errors}");
+    for expected in ["x-max-length", "round", "queue 'absent' does not exist"] {
+        assert!(errors.contains(expected), "{expected}: {errors}");
+    }
+    assert_eq!(errors.matches("does not define it").count(), 1, "{errors}");
+}
+
+#[test]
+fn list_works_under_every_noun() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    for line in ["declare queue q", "declare queue list", "bind amq.topic q k", "pub t 1", "jobs add mail 1"]
+    {
+        cli.ok(line);
+    }
+    for (noun, row) in [
+        ("queues", "q 0"),
+        ("topics", "t 1"),
+        ("exchanges", "amq.topic topic"),
+        ("bindings", "amq.topic q"),
+        ("jobs", "mail 1"),
+        ("nodes", "name version"),
+        ("limits", "maximum queues"),
+    ] {
+        cli.prints(&format!("{noun} list"), row);
+    }
+    let others = "connections consumers sessions groups routes policies users tokens vhosts permissions topic-permissions";
+    for noun in others.split(' ') {
+        assert_eq!(cli.ok(&format!("{noun} list")), cli.ok(noun), "{noun}");
+    }
+    assert_eq!(column(&cli.json("queues --unused list q")["queues"], "name"), ["q"]);
+    assert_eq!(column(&cli.json("queues list list")["queues"], "name"), ["list"]);
+    cli.fails("queues delete q", 2, "unknown action \"delete\"");
+    cli.fails("topics show", 0, "\"show\" is taken as a name");
+    cli.fails("nodes lst", 2, "lst");
+    cli.fails("jobs list --state failed", 2, "<QUEUE>");
+}
+
+#[test]
 fn status_fails_during_an_alarm_and_health_does_not() {
     let gateway = Gateway::start();
     let cli = Cli::new(&gateway);

@@ -13,6 +13,7 @@ use super::scopes::Scopes;
 use crate::client::print_line;
 use crate::config::{Flags, JwtKeySection, JwtSection, Origins, Unit, read_text};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JwtCommand {
@@ -49,7 +50,7 @@ pub(crate) struct SignArgs {
     /// Read the shared secret from the first line of this file.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Sign with this PEM private key.
+    /// Sign with this private key, in PEM format (PKCS #8).
     #[arg(long, value_name = "FILE", conflicts_with = "secret_file")]
     private_key_file: Option<PathBuf>,
     /// The algorithm [default: that of the configured key, or HS256].
@@ -124,7 +125,7 @@ impl SignArgs {
         let invalid = |detail| format!("the server would refuse the token: {detail}");
         let scopes = Scopes::of(&claims, section).map_err(invalid)?;
         if let Some((scope, problem)) = &scopes.ignored {
-            eprintln!("framegate: warning: the scope {scope:?} grants nothing: {problem}");
+            terminal::warn(format_args!("the scope {scope:?} grants nothing: {problem}"));
         }
         scopes.principal(user, &[]).map_err(invalid)?;
         Ok(claims)
@@ -163,6 +164,9 @@ impl SignArgs {
                 let expected = "expected a readable file whose first line has 32 to 4096 bytes";
                 let secret =
                     secret.map_err(|_| format!("invalid --secret-file {}: {expected}", file.display()))?;
+                if let Some(warning) = crate::config::secret_file_warning(file) {
+                    terminal::warn(warning);
+                }
                 EncodingKey::from_secret(secret.as_bytes())
             }
             (None, None, AlgorithmFamily::Hmac) => {
