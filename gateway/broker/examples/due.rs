@@ -2,7 +2,7 @@
 //!
 //! Each kind of timer is measured separately; the job case adds 10,000 schedules. The broker and one consumer
 //! run in this process on a temporary journal with the real clock, so the CPU figure includes the consumer.
-//! Run with `tests/bench/run due`; `docs/reference/benchmarks.md` describes the workload.
+//! Run with `tests/bench/run due`; `tests/bench/README.md` describes the workload.
 
 use std::error::Error;
 use std::sync::Arc;

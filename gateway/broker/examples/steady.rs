@@ -2,7 +2,7 @@
 //!
 //! Usage: `steady [messages] [group] [bytes]`, or `tests/bench/run journal`. The broker runs in this process
 //! on a temporary journal. One connection publishes a group of messages, waits for the confirm and the
-//! deliveries, and acknowledges them with the next group. `docs/reference/benchmarks.md` has the command.
+//! deliveries, and acknowledges them with the next group. `tests/bench/README.md` has the command.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Measures the CPU cost of pushing, pulling and completing 256-byte jobs in batches of 100.
 //!
 //! Usage: `steady_jobs [jobs]`, or `tests/bench/run journal`. The broker runs in this process on a temporary
-//! journal, whose cost is included. `docs/reference/benchmarks.md` has the command.
+//! journal, whose cost is included. `tests/bench/README.md` has the command.
 
 use std::error::Error;
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! Usage: `waiting_jobs [jobs]`, or `tests/bench/run waiting-jobs`. The broker runs in this process on a
 //! temporary journal. A third of the jobs are ready, a third have one of ten priorities, and a third are
 //! delayed by an hour. Each has a unique key and 100 bytes of data. The run is repeated with a queue a
-//! hundredth of the size, to check that pull cost does not grow with depth. `docs/reference/benchmarks.md` has the
+//! hundredth of the size, to check that pull cost does not grow with depth. `tests/bench/README.md` has the
 //! command.
 
 use std::error::Error;
