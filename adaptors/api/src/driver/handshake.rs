@@ -112,7 +112,7 @@ pub fn resume_stream<S: AsyncRead + AsyncWrite + Unpin + Send>(
     unwatch: fn(&mut S),
 ) -> impl Future<Output = ()> + Send {
     let DriverDeps { broker, authenticator, context, stop, metrics } = deps;
-    let port = BrokerPort { broker, authenticator, anonymous: context.anonymous };
+    let port = BrokerPort::new(broker, authenticator, context.anonymous);
     let transport = StreamTransport::new(stream).with_input(&handshake.input).with_unwatch(unwatch);
     let endpoint = handshake.endpoint.unwrap_or_else(|| endpoint_of(&context));
     let registration = Registration::new(context.state(), endpoint, Transport::Tcp);

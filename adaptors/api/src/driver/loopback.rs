@@ -51,7 +51,7 @@ fn run<W: Transport>(
     loses_events: bool,
 ) -> impl Future<Output = ()> + Send {
     let DriverDeps { broker, authenticator, context, stop, metrics } = deps;
-    let inner = BrokerPort { broker, authenticator, anonymous: context.anonymous };
+    let inner = BrokerPort::new(broker, authenticator, context.anonymous);
     let (port, registration) = (LossyPort { inner, loses_events }, register(&context, kind));
     let connection =
         Box::new(Connection::new(session, transport, port, &context, stop, metrics.clone(), registration));

@@ -120,7 +120,7 @@ fn drive_broker<W: Transport>(
     registration: Registration,
 ) -> impl Future<Output = ()> + Send + use<W> {
     let DriverDeps { broker, authenticator, context, stop, metrics } = deps;
-    let port = BrokerPort { broker, authenticator, anonymous: context.anonymous };
+    let port = BrokerPort::new(broker, authenticator, context.anonymous);
     let connection =
         Box::new(Connection::new(session, transport, port, &context, stop, metrics.clone(), registration));
     async move {

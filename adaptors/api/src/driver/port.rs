@@ -1,6 +1,7 @@
 //! The driver's interface to the broker. Tests replace it with a fake.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use framegate_broker::{
@@ -92,6 +93,22 @@ pub(super) struct BrokerPort {
     pub(super) broker: Broker,
     pub(super) authenticator: Arc<dyn Authenticator>,
     pub(super) anonymous: bool,
+    /// Whether a login has succeeded on this socket.
+    has_connected: AtomicBool,
+}
+
+impl BrokerPort {
+    pub(super) fn new(broker: Broker, authenticator: Arc<dyn Authenticator>, anonymous: bool) -> Self {
+        Self { broker, authenticator, anonymous, has_connected: AtomicBool::new(false) }
+    }
+}
+
+impl Drop for BrokerPort {
+    fn drop(&mut self) {
+        if *self.has_connected.get_mut() {
+            self.broker.count_closed_socket();
+        }
+    }
 }
 
 impl Port for BrokerPort {
@@ -116,7 +133,9 @@ impl Port for BrokerPort {
         vhost: &Name,
         label: &str,
     ) -> Result<(Connection, Effects), BrokerError> {
-        let (connection, outbox) = self.broker.connect(principal, vhost, label)?;
+        let is_first_login = !self.has_connected.load(Ordering::Relaxed);
+        let (connection, outbox) = self.broker.connect_socket(principal, vhost, label, is_first_login)?;
+        self.has_connected.store(true, Ordering::Relaxed);
         let effects = stream::unfold(outbox, |mut outbox| async move {
             outbox.recv().await.map(|effects| (effects, outbox))
         });

@@ -52,6 +52,8 @@ pub struct Connection {
     /// The number of requests submitted since the fence closed.
     fenced_requests: AtomicUsize,
     role: Role,
+    /// Whether the churn counts the end of this connection, rather than that of its socket.
+    pub(super) counts_close: bool,
     _guard: Arc<ShutdownGuard>,
 }
 
@@ -60,6 +62,12 @@ pub struct Connection {
 pub(super) enum Role {
     Client,
     Internal,
+}
+
+impl Role {
+    pub(super) fn of(principal: &Principal) -> Self {
+        if principal.is_internal() { Self::Internal } else { Self::Client }
+    }
 }
 
 impl Connection {
@@ -96,7 +104,16 @@ impl Connection {
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
         let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
         let fenced_requests = AtomicUsize::new(0);
-        Ok((Self { submitter, outbox_principal, window, fenced_requests, role, _guard: guard }, outbox))
+        let connection = Self {
+            submitter,
+            outbox_principal,
+            window,
+            fenced_requests,
+            role,
+            counts_close: false,
+            _guard: guard,
+        };
+        Ok((connection, outbox))
     }
 
     /// Returns the connection's id.
@@ -203,6 +220,9 @@ impl Drop for Connection {
         let executor = &self.submitter.executor;
         if self.role == Role::Client {
             executor.shared().admission.close_connection();
+        }
+        if self.counts_close {
+            executor.shared().churn.count(|churn| &mut churn.connections_closed);
         }
         executor.send(Command::Disconnect(self.id()));
     }

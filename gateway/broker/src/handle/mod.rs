@@ -131,8 +131,32 @@ impl Broker {
         vhost: &Name,
         label: &str,
     ) -> Result<(Connection, Outbox), BrokerError> {
-        let role = if principal.is_internal() { Role::Internal } else { Role::Client };
-        self.open(principal, vhost, label, role)
+        self.open_counted(principal, vhost, label, Role::of(principal))
+    }
+
+    /// Like [`connect`](Self::connect), for a login on a socket that can have several in turn, as in an AMQP
+    /// handshake. The [churn](Self::churn) counts the socket instead: as opened if this is its first login, and as
+    /// closed at [`count_closed_socket`](Self::count_closed_socket).
+    ///
+    /// # Errors
+    /// As for `connect`.
+    pub fn connect_socket(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        label: &str,
+        is_first_login: bool,
+    ) -> Result<(Connection, Outbox), BrokerError> {
+        let opened = self.open(principal, vhost, label, Role::of(principal))?;
+        if is_first_login {
+            self.shared().churn.count(|churn| &mut churn.connections_opened);
+        }
+        Ok(opened)
+    }
+
+    /// Counts the end of a socket for which [`connect_socket`](Self::connect_socket) has succeeded.
+    pub fn count_closed_socket(&self) {
+        self.shared().churn.count(|churn| &mut churn.connections_closed);
     }
 
     /// Returns a function that allocates numbers which this broker never uses as a [`ConnectionId`]. It does not
@@ -158,7 +182,20 @@ impl Broker {
         vhost: &Name,
         label: &str,
     ) -> Result<(Connection, Outbox), BrokerError> {
-        self.open(principal, vhost, label, Role::Internal)
+        self.open_counted(principal, vhost, label, Role::Internal)
+    }
+
+    fn open_counted(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        label: &str,
+        role: Role,
+    ) -> Result<(Connection, Outbox), BrokerError> {
+        let (mut connection, outbox) = self.open(principal, vhost, label, role)?;
+        self.shared().churn.count(|churn| &mut churn.connections_opened);
+        connection.counts_close = true;
+        Ok((connection, outbox))
     }
 
     fn open(

@@ -10,7 +10,7 @@ use crate::types::ids::ConnectionId;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Churn {
-    /// Connections opened, including the server's own.
+    /// Connections opened, including the server's own. A client that logs in again on its socket counts once.
     pub connections_opened: u64,
     /// Connections closed.
     pub connections_closed: u64,
@@ -26,7 +26,7 @@ pub struct Churn {
     pub queues_deleted: u64,
 }
 
-/// The shard writes the counts, and monitoring reads them.
+/// The shard and the connections write the counts, and monitoring reads them.
 #[derive(Default)]
 pub(crate) struct ChurnCounter {
     counts: Mutex<Churn>,
@@ -55,10 +55,9 @@ impl ChurnCounter {
         }
     }
 
-    pub(crate) fn close_connection(&self, connection: ConnectionId) {
+    /// Counts the channels that end with their connection.
+    pub(crate) fn close_channels(&self, connection: ConnectionId) {
         let channels = self.channels.locked().remove(&connection).unwrap_or(0);
-        let mut counts = self.counts.locked();
-        counts.connections_closed += 1;
-        counts.channels_closed += channels;
+        self.counts.locked().channels_closed += channels;
     }
 }

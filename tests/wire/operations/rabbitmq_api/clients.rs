@@ -70,9 +70,10 @@ fn churn_counts_all_shards_and_the_channels_of_a_lost_connection() {
         client.declare("q");
         client.declare("q");
     }
+    // Like an AMQP handshake, the greeting and `AUTH` of a MessageX SDK are two logins on one socket.
+    drop(crate::messagex_sdk::log_in(&server.0));
     server.expect(204, "DELETE queues/billing/q", Value::Null);
     let expected = [
-        // With anonymous access, the handshake on the default vhost's shard also connects before its login.
         ("connection_created", 3),
         ("connection_closed", 3),
         ("channel_created", 2),

@@ -22,7 +22,6 @@ pub(super) fn open(shard: &mut Shard, NewConnection { id, peer, outbox, window }
     }
     shard.outboxes.add_connection(id, peer, (!shard.log.has_failed()).then_some(outbox));
     shard.consumers.add_connection(id, window);
-    shard.ctx.shared.churn.count(|churn| &mut churn.connections_opened);
     shard.emit().connection_opened(id);
 }
 
@@ -105,7 +104,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
         }
     }
     session::detach(shard, id);
-    shard.ctx.shared.churn.close_connection(id);
+    shard.ctx.shared.churn.close_channels(id);
     shard.emit().connection_closed(id);
     shard.ctx.timers.cancel_connection(id);
     shard.jobs.remove_connection(id, shard.ctx.now);
