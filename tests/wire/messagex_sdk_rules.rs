@@ -395,3 +395,53 @@ fn exported_definitions_keep_the_retry_rules() {
     }
     assert_eq!(wait_until("a dead letter", || standard.get("dead"))["body"], 1);
 }
+
+#[test]
+fn exhausted_messages_are_counted_and_can_be_moved() {
+    let gateway =
+        Gateway::start_with(Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'\n"));
+    log_in(&gateway).ok("QUEUE_DECLARE", json!({"name": "q", "maxDeliveryCount": 1}));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.ok("QUEUE_DECLARE", json!({"name": "small", "durable": true, "arguments": {"maxLength": 1}}));
+    client.declare("rest");
+    for body in 1..=4 {
+        client.publish("q", &json!(body));
+    }
+    for _ in 0..3 {
+        fail_one(&mut client, "q");
+    }
+    let counts = |gateway: &Gateway| {
+        let queue = http::request(&gateway.address("http"), "GET", "/admin/v1/queues/q", &[], b"").json();
+        json!([queue["messages"], queue["ready"], queue["parked"]])
+    };
+    let command = |line: &str| {
+        let line = format!("{line} --url http://{}", gateway.address("http"));
+        let (code, stdout, stderr) =
+            harness::gateway::run(&line.split(' ').collect::<Vec<_>>(), &[], gateway.home());
+        (code, stdout + &stderr)
+    };
+    assert_eq!(counts(&gateway), json!([4, 1, 3]));
+    let guest = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
+    let row = http::request(&gateway.address("amqp-http"), "GET", "/api/queues/%2F/q", &guest, b"").json();
+    assert_eq!([&row["messages"], &row["messages_ready"]], [4, 1]);
+    let table = command("queues q").1.to_lowercase();
+    let last_column: Vec<_> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();
+    assert_eq!(last_column[..2], ["parked", "3"], "{table}");
+
+    // The messages that a move skips or cannot place stay parked.
+    assert!(command("move q rest --origin other").1.contains("moved 0 messages"));
+    let (code, output) = command("move q small");
+    assert!(code == Some(1) && output.contains("stopped after moving 1 message"), "{output}");
+    assert_eq!(counts(&gateway), json!([3, 1, 2]));
+    assert!(command("move q rest --count 1").1.contains("moved 1 message"));
+    assert!(command("move q rest").1.contains("moved 2 messages"));
+
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(counts(&gateway), json!([0, 0, 0]));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    for (queue, body) in [("small", 1), ("rest", 2), ("rest", 3), ("rest", 4)] {
+        let message = client.get(queue).expect("a message");
+        assert_eq!([&message["body"], &message["deliveryCount"]], [body, 1]);
+    }
+    assert_eq!(client.get("rest"), None);
+}

@@ -25,30 +25,33 @@ pub(super) fn message_stats(counts: Counts, rates: Rates) -> Value {
 pub(super) struct Depth {
     pub(super) ready: u64,
     pub(super) unacked: u64,
+    /// RabbitMQ counts the dead letters that a quorum queue still holds in `messages` too.
+    parked: u64,
 }
 
 impl Depth {
     pub(super) fn of_queue(queue: &Queue) -> Self {
-        Self { ready: queue.ready, unacked: queue.unacked }
+        Self { ready: queue.ready, unacked: queue.unacked, parked: queue.parked }
     }
 
     pub(super) fn of_stream(topic: &Topic) -> Self {
-        Self { ready: topic.events, unacked: 0 }
+        Self { ready: topic.events, ..Self::default() }
     }
 
     pub(super) fn of_streams(count: &TopicCount) -> Self {
-        Self { ready: count.events, unacked: 0 }
+        Self { ready: count.events, ..Self::default() }
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.ready += other.ready;
         self.unacked += other.unacked;
+        self.parked += other.parked;
     }
 
     /// Adds the three depths to an object. With `sampled_ms`, each also gets a history of that one sample.
     pub(super) fn write(self, row: &mut Value, sampled_ms: Option<u64>) {
         for (name, count) in [
-            ("messages", self.ready + self.unacked),
+            ("messages", self.ready + self.unacked + self.parked),
             ("messages_ready", self.ready),
             ("messages_unacknowledged", self.unacked),
         ] {

@@ -36,7 +36,10 @@ pub(crate) fn authorize_route_task(
     match &task {
         RouteTask::Create(endpoint) => require(Access::Configure, endpoint)?,
         RouteTask::Pull(fetch) => principal.check(Access::Read, Kind::Queue, &fetch.queue, vhost)?,
-        RouteTask::Settle { target, .. } => require(Access::Write, target)?,
+        RouteTask::ReadParked { queue, .. } => principal.check(Access::Read, Kind::Queue, queue, vhost)?,
+        RouteTask::Settle { target, .. } | RouteTask::MoveParked { target, .. } => {
+            require(Access::Write, target)?;
+        }
         RouteTask::Release => {}
     }
     Ok(Authorized(task))

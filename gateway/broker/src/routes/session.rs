@@ -4,11 +4,11 @@ use super::spec::{End, RouteSpec};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::shared::Shared;
 use crate::types::error::BrokerError;
-use crate::types::ids::RequestId;
+use crate::types::ids::{RequestId, Seq};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Effect, Fetch, Reply};
+use crate::types::request::{Browsed, Effect, Fetch, Reply};
 use crate::types::route::{Endpoint, ROUTE_CONSUMER, RouteAction, RouteTask};
 
 const PULL_WAIT_MS: u64 = 5000;
@@ -86,6 +86,31 @@ impl Session {
     ) -> Result<usize, BrokerError> {
         match self.call(RouteTask::Settle { target, messages }).await? {
             Reply::Settled { count } => Ok(count as usize),
+            _ => Ok(0),
+        }
+    }
+
+    /// Reads up to `max` parked messages from `first` onwards.
+    pub(super) async fn read_parked(
+        &mut self,
+        queue: Name,
+        first: Seq,
+        max: usize,
+    ) -> Result<Vec<Browsed>, BrokerError> {
+        match self.call(RouteTask::ReadParked { queue, first, max }).await? {
+            Reply::Browsed { messages, .. } => Ok(messages),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Moves the messages that are still parked until one fails, and returns how many were moved.
+    pub(super) async fn move_parked(
+        &mut self,
+        target: Endpoint,
+        messages: Vec<Browsed>,
+    ) -> Result<u64, BrokerError> {
+        match self.call(RouteTask::MoveParked { target, messages }).await? {
+            Reply::Settled { count } => Ok(count),
             _ => Ok(0),
         }
     }

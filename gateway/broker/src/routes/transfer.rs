@@ -5,6 +5,8 @@ use tokio::sync::oneshot;
 use super::session::Session;
 use crate::handle::Broker;
 use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::ids::Seq;
+use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::route::{Endpoint, RouteAction};
@@ -20,15 +22,16 @@ const PULL_WAIT_MS: u64 = 1000;
 pub struct Moved {
     /// The number of messages that were moved.
     pub count: u64,
-    /// The number of ready messages that are left in the source.
+    /// The number of ready and parked messages that are left in the source.
     pub remaining: u64,
     /// The error that ended the move early, such as a full target.
     pub stopped_by: Option<BrokerError>,
 }
 
 impl Broker {
-    /// Moves up to `count` ready messages from the head of `source` to the tail of `target`, and returns once
-    /// that is durable. It moves no more messages than are ready at the call.
+    /// Moves up to `count` messages from `source` to the tail of `target`, and returns once that is durable.
+    /// It takes the [parked](crate::QueueStats::parked) messages first, then the ready ones, and no more of either
+    /// than there are at the call.
     ///
     /// A message leaves the source in the block that adds it to the target, so a crash neither loses nor
     /// duplicates it. It keeps its headers, priority and dead-letter history, and its TTL starts again. Like
@@ -88,15 +91,16 @@ impl Broker {
             let reason = "is also the source";
             return Err(BrokerError::Invalid { what: "target queue", value: target.to_string(), reason });
         }
-        let ready = self.queue_statistics(principal, vhost, source).await?.ready;
+        let stats = self.queue_statistics(principal, vhost, source).await?;
         self.queue_statistics(principal, vhost, target).await?;
         let transfer = Transfer {
             session: Session::connect(self, principal, vhost, &format!("move {source} to {target}"))?,
             source: source.clone(),
             target: Endpoint::Queue(target.clone()),
             origin: origin.cloned(),
-            unexamined: ready,
-            moved: Moved { count: 0, remaining: ready, stopped_by: None },
+            unexamined: stats.ready,
+            parked: stats.parked,
+            moved: Moved { count: 0, remaining: stats.ready, stopped_by: None },
         };
         // A session that is dropped with leases would count them against the source's delivery limit, so the
         // transfer has its own task, which always closes the session.
@@ -117,12 +121,16 @@ struct Transfer {
     origin: Option<Name>,
     /// How many more messages may be moved or skipped. It ends a move whose messages return to the source.
     unexamined: u64,
+    /// The number of parked messages that are left in the source.
+    parked: u64,
     moved: Moved,
 }
 
 impl Transfer {
     async fn run(mut self, count: u64, reply: oneshot::Sender<Moved>) {
-        while self.moved.count < count
+        self.moved.stopped_by = self.move_parked(count, &reply).await.err();
+        while self.moved.stopped_by.is_none()
+            && self.moved.count < count
             && self.unexamined > 0
             && self.moved.remaining > 0
             && !reply.is_closed()
@@ -130,14 +138,39 @@ impl Transfer {
             match self.move_slice(count - self.moved.count).await {
                 Ok(0) => break,
                 Ok(examined) => self.unexamined -= examined,
-                Err(error) => {
-                    self.moved.stopped_by = Some(error);
-                    break;
-                }
+                Err(error) => self.moved.stopped_by = Some(error),
             }
         }
+        self.moved.remaining += self.parked;
         self.session.close().await;
         let _ = reply.send(self.moved);
+    }
+
+    /// Moves up to `count` parked messages, oldest first.
+    async fn move_parked(&mut self, count: u64, reply: &oneshot::Sender<Moved>) -> Result<(), BrokerError> {
+        let mut first = Seq(0);
+        while self.moved.count < count && self.parked > 0 && !reply.is_closed() {
+            let max = SLICE_MAX as usize;
+            let mut messages = self.session.read_parked(self.source.clone(), first, max).await?;
+            let Some(last) = messages.last().map(|message| message.seq) else { break };
+            messages.retain(|message| self.selects(&message.envelope));
+            messages.truncate((count - self.moved.count).min(self.parked).min(SLICE_MAX) as usize);
+            let wanted = messages.len() as u64;
+            let moved =
+                if wanted == 0 { 0 } else { self.session.move_parked(self.target.clone(), messages).await? };
+            self.moved.count += moved;
+            self.parked -= moved;
+            // A slice that ended early is read again, which reports its error.
+            if moved == wanted {
+                first = Seq(last.0 + 1);
+            }
+        }
+        Ok(())
+    }
+
+    fn selects(&self, envelope: &Envelope) -> bool {
+        let last_death = envelope.deaths.iter().find(|death| !death.is_move_marker());
+        self.origin.is_none() || self.origin.as_ref() == last_death.map(|death| &death.queue)
     }
 
     /// Moves up to `wanted` messages in one block. Returns the number of messages that it moved or skipped.
@@ -151,8 +184,7 @@ impl Transfer {
             if moves.len() as u64 == wanted {
                 break;
             }
-            let last_death = message.envelope.deaths.iter().find(|death| !death.is_move_marker());
-            if self.origin.is_none() || self.origin.as_ref() == last_death.map(|death| &death.queue) {
+            if self.selects(&message.envelope) {
                 moves.push(batch.len());
                 batch.push((RouteAction::Move, message));
             } else {

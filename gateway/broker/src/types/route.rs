@@ -8,10 +8,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::types::error::{BrokerError, Kind};
-use crate::types::ids::ConsumerId;
+use crate::types::ids::{ConsumerId, Seq};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
-use crate::types::request::Fetch;
+use crate::types::request::{Browsed, Fetch};
 
 /// The consumer id that holds the leases on a route's connection.
 pub(crate) const ROUTE_CONSUMER: ConsumerId = ConsumerId(0);
@@ -148,6 +148,12 @@ pub(crate) enum RouteTask {
     /// `Settled` with the number applied, or the error if the first one fails. `JobError::Needed` means that
     /// the first one was skipped instead.
     Settle { target: Endpoint, messages: Vec<(RouteAction, Delivery)> },
+    /// Reads up to `max` parked messages from `first` onwards. They are not leased, so that they stay parked
+    /// if the move fails. The reply is `Browsed`.
+    ReadParked { queue: Name, first: Seq, max: usize },
+    /// Moves those of the messages that are still parked, until one fails. The reply is `Settled` with the number
+    /// moved, or the error if none was.
+    MoveParked { target: Endpoint, messages: Vec<Browsed> },
     /// Ends the pending pull, and requeues the leased messages without counting a delivery attempt.
     Release,
 }

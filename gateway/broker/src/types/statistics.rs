@@ -69,6 +69,8 @@ pub struct QueueStats {
     pub unacked: u64,
     /// Messages that are delayed, or wait to be dead-lettered.
     pub delayed: u64,
+    /// Those of `delayed` that no dead-letter target has accepted, such as exhausted messages without a target.
+    pub parked: u64,
     /// The size of all messages, in frame bytes.
     pub bytes: u64,
     /// The number of push consumers.

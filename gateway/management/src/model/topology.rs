@@ -63,14 +63,17 @@ pub struct Queue {
     pub operator_policy: Option<String>,
     /// The merged definition of both policies.
     pub effective_policy: Map<String, Value>,
-    /// The sum of `ready` and `unacked`.
+    /// The sum of `ready`, `unacked` and `parked`.
     pub messages: u64,
     /// Messages that wait for a consumer.
     pub ready: u64,
     /// Messages that were delivered and are not settled yet.
     pub unacked: u64,
-    /// Messages whose delivery time has not come.
+    /// Messages whose delivery time has not come, and the parked ones.
     pub delayed: u64,
+    /// Messages that no dead-letter target has accepted, such as exhausted ones without a target.
+    #[serde(default)]
+    pub parked: u64,
     /// The size of the messages.
     pub bytes: u64,
     /// The number of consumers.
@@ -88,6 +91,7 @@ pub struct Queue {
 impl Queue {
     pub(crate) fn new(vhost: &str, info: QueueInfo, stats: Option<&QueueStats>, applied: Applied) -> Self {
         let properties = info.properties;
+        let parked = stats.map_or(0, |stats| stats.parked);
         let declared_arguments = properties.declared_arguments();
         let arguments = properties.other_arguments();
         let arguments = arguments.map(|(key, value)| (key.to_string(), value.as_str().into())).collect();
@@ -115,10 +119,11 @@ impl Queue {
             policy: text(applied.policy),
             operator_policy: text(applied.operator_policy),
             effective_policy: applied.definition,
-            messages: info.ready + info.unacked,
+            messages: info.ready + info.unacked + parked,
             ready: info.ready,
             unacked: info.unacked,
             delayed: stats.map_or(0, |stats| stats.delayed),
+            parked,
             bytes: info.bytes,
             consumers: info.consumers,
             oldest_age_ms: stats.and_then(|stats| stats.oldest_age_ms),

@@ -113,7 +113,7 @@ impl VhostAdmin {
         Ok((messages, remaining))
     }
 
-    /// Moves up to `count` ready messages, or all of them, to another queue.
+    /// Moves up to `count` parked and ready messages, or all of them, to another queue.
     ///
     /// No crash loses or duplicates a message. The move continues if the request is cancelled.
     pub async fn move_messages(

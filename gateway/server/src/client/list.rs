@@ -17,6 +17,7 @@ const QUEUES: &Columns = &[
     ("unacked", "unacked", Right),
     ("consumers", "consumers", Right),
     ("bytes", "bytes", Right),
+    ("parked", "parked", Right),
 ];
 const TOPICS: &Columns = &[
     ("name", "name", Left),

@@ -19,7 +19,7 @@ pub(crate) struct MoveArgs {
     /// Queue that receives them.
     #[arg(value_name = "TARGET")]
     destination: String,
-    /// Move at most N messages [default: those that are ready now].
+    /// Move at most N messages [default: those that are ready or parked now].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Move only the dead letters that came from this queue.
@@ -33,9 +33,10 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     let MoveArgs { source, destination, count, origin, target } = args;
     let admin = Admin::for_vhost(target)?;
     // A fixed total ends the loop even if the messages return to the source as dead letters.
-    let ready = admin.get(&path(&["queues", source]))?["ready"].as_u64().unwrap_or(0);
+    let queue = admin.get(&path(&["queues", source]))?;
+    let movable: u64 = ["ready", "parked"].iter().filter_map(|state| queue[state].as_u64()).sum();
     // An empty source still gets one request, which validates the target.
-    let total = ready.min(count.unwrap_or(u64::MAX)).max(1);
+    let total = movable.min(count.unwrap_or(u64::MAX)).max(1);
     let progress = ProgressBar::new(total).with_finish(ProgressFinish::AndClear);
     let mut moved = 0;
     while moved < total {

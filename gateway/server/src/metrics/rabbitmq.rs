@@ -36,8 +36,8 @@ impl Endpoint {
 macro_rules! queue_families {
     ($prefix:literal) => {
         &[
-            (concat!($prefix, "messages"), Type::Gauge, "Ready and unacknowledged messages", |q| {
-                q.ready + q.unacked
+            (concat!($prefix, "messages"), Type::Gauge, "Ready, unacknowledged and parked messages", |q| {
+                q.ready + q.unacked + q.parked
             }),
             (concat!($prefix, "messages_ready"), Type::Gauge, "Messages that wait for a consumer", |q| {
                 q.ready

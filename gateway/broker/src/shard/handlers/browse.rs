@@ -56,6 +56,21 @@ fn select_page(shard: &Shard, id: QueueId, request: &Browse) -> (Vec<BrowseItem>
     (items, false)
 }
 
+/// Replies with up to `max` of a queue's parked messages, from `first` onwards.
+pub(super) fn read_parked(shard: &mut Shard, to: AnswerTo, id: QueueId, first: Seq, max: usize) {
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get(id)) {
+        for seq in queue.parked(first).take(max) {
+            bytes += state.slots.get(seq.0).map_or(0, |slot| u64::from(slot.len));
+            if bytes > BROWSE_BYTES_MAX && !items.is_empty() {
+                break;
+            }
+            items.extend(select(shard, id, seq));
+        }
+    }
+    read(shard, to, items, false, None);
+}
+
 /// Builds the `BrowseItem` for one message, with `held` and `redelivered` unset.
 pub(super) fn select(shard: &Shard, queue: QueueId, seq: Seq) -> Option<BrowseItem> {
     let state = shard.log.queue(queue)?;

@@ -5,7 +5,7 @@ use crate::invariant::Invariant as _;
 use crate::record::{Record, SeqSet};
 use crate::shard::ids::is_volatile;
 use crate::shard::work::Purge;
-use crate::types::ids::QueueId;
+use crate::types::ids::{QueueId, Seq};
 use crate::types::removal::RemovalReason;
 
 /// Removes messages that are no longer in the delivery order.
@@ -41,7 +41,7 @@ pub(super) fn purge(shard: &mut Shard, id: QueueId) -> u64 {
     else {
         return 0;
     };
-    let dead_letters = queue.deferred_dead_letters();
+    let dead_letters = SeqSet::from_unsorted(queue.parked(Seq(0)).collect());
     let mut count = dead_letters.len();
     if let Some(seqs) = queue.begin_purge(state) {
         count += ready;

@@ -4,13 +4,16 @@
 //! it. A skipped message stays in the queue for other consumers. If the source is a topic, the route pulls
 //! from its *backlog*, a private queue that collects the topic's events.
 
+use framegate_frame::Frame;
 use framegate_storage::Lsn;
 use smallvec::{SmallVec, smallvec};
 
-use super::{Shard, define, job, overflow, publish, pull, reply, settle, topic, undeliverable};
+use super::{
+    Shard, browse, define, job, overflow, publish, pull, removal, reply, settle, topic, undeliverable,
+};
 use crate::AMQ_TOPIC;
 use crate::metrics::Metrics;
-use crate::record::Body;
+use crate::record::{Body, SeqSet};
 use crate::routing::Targets;
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
@@ -21,9 +24,10 @@ use crate::types::event::AMQ_EVENT;
 use crate::types::external::ROUTE_EXCHANGE;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::is_route_backlog;
-use crate::types::message::{Delivery, Envelope};
+use crate::types::message::{Delivery, Envelope, Origin};
 use crate::types::name::Name;
-use crate::types::request::{JobError, Reply};
+use crate::types::removal::RemovalReason;
+use crate::types::request::{Browsed, JobError, Reply};
 use crate::types::route::{Endpoint, ROUTE_CONSUMER, RouteAction, RouteTask};
 
 pub(super) fn handle(
@@ -55,6 +59,20 @@ pub(super) fn handle(
                 Err(error) => reply::ungated(shard, to, Err(error)),
             }
         }
+        RouteTask::ReadParked { queue, first, max } => {
+            match define::resolve_queue(shard, connection, vhost, &queue) {
+                Ok(queue) => browse::read_parked(shard, to, queue, first, max),
+                Err(error) => reply::ungated(shard, to, Err(error)),
+            }
+        }
+        RouteTask::MoveParked { target, messages } => match move_parked(shard, key, &target, messages) {
+            Ok(count) => {
+                shard.log.request_sync();
+                let gate = shard.log.last_lsn();
+                reply::send(shard, to, gate, Ok(Reply::Settled { count }));
+            }
+            Err(error) => reply::ungated(shard, to, Err(error)),
+        },
         RouteTask::Release => {
             shard.route_pulls.unregister(connection);
             for id in shard.consumers.find_pulls(|pull| pull.key == key) {
@@ -127,6 +145,7 @@ fn apply_actions(
                 if !job::has_token(shard, source) {
                     break;
                 }
+                let message = (message.envelope, message.frame, message.origin);
                 match forward(shard, key, target, action, message, &mut acked) {
                     Ok(lsn) => {
                         shard.jobs.rate_limits.take_token(source, shard.ctx.now);
@@ -149,6 +168,33 @@ fn apply_actions(
     Ok((count, gate))
 }
 
+/// Moves the messages that are still parked, and returns their number.
+fn move_parked(
+    shard: &mut Shard,
+    key: ConsumerKey,
+    target: &Endpoint,
+    messages: Vec<Browsed>,
+) -> Result<u64, BrokerError> {
+    let mut count = 0;
+    for Browsed { seq, envelope, frame, origin, .. } in messages {
+        let source = QueueId(origin.id);
+        // A retry or a purge may have removed the message since it was read.
+        if shard.queues.get(source).and_then(|queue| queue.parked(seq).next()) != Some(seq) {
+            continue;
+        }
+        let mut copied = Vec::new();
+        match forward(shard, key, target, RouteAction::Move, (envelope, frame, origin), &mut copied) {
+            Ok(_) => count += 1,
+            Err(error) if count == 0 => return Err(error),
+            Err(_) => break,
+        }
+        if !copied.is_empty() {
+            removal::remove(shard, source, &SeqSet::one(seq), RemovalReason::Moved);
+        }
+    }
+    Ok(count)
+}
+
 /// Adds a message to the target, unless a queue that it would reach is full.
 ///
 /// A job that goes to a queue leaves its source here. Any other message is added to `acked`.
@@ -157,7 +203,7 @@ fn forward(
     key: ConsumerKey,
     target: &Endpoint,
     action: RouteAction,
-    Delivery { mut envelope, frame, origin, .. }: Delivery,
+    (mut envelope, frame, origin): (Envelope, Frame, Origin),
     acked: &mut Vec<Seq>,
 ) -> Result<Lsn, BrokerError> {
     let (connection, source, seq, vhost) = (key.0, QueueId(origin.id), Seq(origin.seq), &origin.vhost);

@@ -137,6 +137,7 @@ fn queue_stats(shard: &Shard, state: &QueueState) -> Option<QueueStats> {
         ready,
         unacked,
         delayed: queue.withheld(),
+        parked: queue.parked_count(),
         bytes: state.bytes,
         consumers: shard.consumers.active_count(state.id),
         oldest_age_ms: oldest_ms.map(|time_ms| age_ms(shard, time_ms)),

@@ -1,10 +1,11 @@
 //! At-least-once dead-lettering: a dead letter stays in its source queue until every target has accepted it.
 //!
+//! Meanwhile the message is *parked*. So is an exhausted message whose queue retains it for want of a target.
+//!
 //! The retry state is in memory only. After a restart the message is ready in its source queue again.
 
 use std::collections::BTreeMap;
 
-use crate::record::SeqSet;
 use crate::shard::context::Context;
 use crate::shard::ids::IdMap;
 use crate::shard::timers::Timer;
@@ -70,8 +71,9 @@ impl DeadLetterRetries {
         self.in_progress.get(&seq.0).map(|(accepted, _)| accepted.clone())
     }
 
-    pub(super) fn waiting(&self) -> SeqSet {
-        SeqSet::from_unsorted(self.waiting.keys().copied().map(Seq).collect())
+    /// Returns the dead letters from `first` onwards that await the next retry round.
+    pub(super) fn waiting(&self, first: Seq) -> impl Iterator<Item = Seq> {
+        self.waiting.range(first.0..).map(|(seq, _)| Seq(*seq))
     }
 
     /// Adds a dead letter to those that await the next retry round.

@@ -588,9 +588,13 @@ impl Queue {
         self.retries.as_mut()?.take_round(self.id, ctx)
     }
 
-    /// Returns the dead letters that await a retry because a target has not accepted them.
-    pub(crate) fn deferred_dead_letters(&self) -> SeqSet {
-        self.retries.as_ref().map(|retries| retries.waiting()).unwrap_or_default()
+    /// Returns the dead letters from `first` onwards that await a retry because no target has accepted them.
+    pub(crate) fn parked(&self, first: Seq) -> impl Iterator<Item = Seq> {
+        self.retries.iter().flat_map(move |retries| retries.waiting(first))
+    }
+
+    pub(crate) fn parked_count(&self) -> u64 {
+        self.retries.as_ref().map_or(0, |retries| retries.count())
     }
 }
 

@@ -55,6 +55,9 @@ impl Model {
                 self.return_leases(id);
                 result
             }
+            RouteTask::ReadParked { .. } | RouteTask::MoveParked { .. } => {
+                unreachable!("the driver sends no task for parked messages")
+            }
             RouteTask::Release => {
                 for waiter in self.waiters.iter_mut().filter(|waiter| waiter.connection == id) {
                     waiter.deadline_ms = self.now.mono_ms;
