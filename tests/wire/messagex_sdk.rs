@@ -1,5 +1,7 @@
 //! Tests the requests that MessageX's own SDKs send, and the responses and defaults that they rely on.
 
+use std::io::Read as _;
+
 use harness::messagex::MessageX;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
@@ -197,4 +199,29 @@ fn invalid_retry_options_name_their_field() {
         let failure = client.call("QUEUE_DECLARE", declaration).expect_err("an invalid declaration");
         assert!(failure.message.starts_with(&format!("Field '{field}'")), "{failure:?}");
     }
+}
+
+#[test]
+fn user_id_is_only_ever_the_authenticated_publisher() {
+    let gateway = Gateway::start_with(Options::default().config(USERS));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
+    client.declare("own-q");
+    for (command, field) in [("PUBLISH", "queueName"), ("TOPIC_PUBLISH", "topic")] {
+        let forged = json!({field: "own-q", "body": 1, "properties": {"userId": "admin"}});
+        assert_eq!(client.fails(command, forged), "FORBIDDEN");
+    }
+    assert_eq!(client.get("own-q"), None);
+
+    // Some JSON parsers take the first of two members.
+    let twice = r#"{"version": 1, "type": "COMMAND", "command": "PUBLISH", "requestId": "twice", "payload":
+        {"queueName": "own-q", "body": 1, "properties": {"userId": "admin", "userId": "ann"}}}"#;
+    client.write_frame(twice.as_bytes()).expect("send");
+    client.try_response("twice").expect("a response").expect("a confirm");
+    client.try_send("GET", json!({"queueName": "own-q"})).expect("send");
+    let mut length = [0; 4];
+    client.socket().read_exact(&mut length).expect("a length");
+    let mut text = String::new();
+    client.socket().take(u32::from_be_bytes(length).into()).read_to_string(&mut text).expect("a packet");
+    assert!(text.contains(r#""userId":"ann""#) && !text.contains("admin"), "{text}");
 }

@@ -9,7 +9,7 @@
 //! | from | to | lost |
 //! |---|---|---|
 //! | MessageX | MessageX | white space in JSON, and the order of `properties` if they all map to attributes or the envelope |
-//! | MessageX | others | `appId`, `userId` that is not the login, unknown properties; arrays and objects in headers become JSON text |
+//! | MessageX | others | `appId`, unknown properties; arrays and objects in headers become JSON text |
 //! | others | MessageX | nested header tables, `specversion`; bytes in headers become base64 text; only the content type distinguishes text from JSON |
 //! | others | MessageX | messages whose JSON is larger than a packet: settled as undeliverable |
 //!

@@ -95,7 +95,8 @@ impl<'a> Outgoing<'a> {
                 let is_stale = expired && name == "expiration";
                 let is_generated = (name == "messageId" && self.properties.message_id.is_none())
                     || (name == "contentType" && self.properties.content_type.is_none());
-                if !is_stale && !is_generated && json::type_of(raw) != JsonType::Null {
+                // Of several `userId` members only the last was verified.
+                if !is_stale && !is_generated && name != "userId" && json::type_of(raw) != JsonType::Null {
                     object.raw(&name, raw);
                 }
             });
@@ -130,8 +131,8 @@ impl<'a> Outgoing<'a> {
         {
             object.field("expiration", &ms);
         }
-        if let Some(user) = envelope.publisher.as_ref().filter(|_| properties.user_id.is_none()) {
-            object.field("userId", user.as_str());
+        if let Some(user) = properties.user_id.as_deref().or(envelope.publisher.as_deref()) {
+            object.field("userId", user);
         }
         object.end();
     }

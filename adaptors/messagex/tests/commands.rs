@@ -273,7 +273,7 @@ fn publish_response_is_the_confirm() {
     );
     run(
         &["PUBLISH"],
-        &json!({"queueName": "orders", "body": "x", "properties": {"messageId": "m", "deliveryMode": 2, "userId": "eve"}}),
+        &json!({"queueName": "orders", "body": "x", "properties": {"messageId": "m", "deliveryMode": 2}}),
         |request| {
             matches!(request, Request::Publish(publish) if publish.exchange.is_empty() && publish.keys[0] == "orders"
                 && publish.persistent && publish.publisher.is_none())

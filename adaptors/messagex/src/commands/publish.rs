@@ -99,12 +99,19 @@ impl Handler {
         };
         let inbound = incoming.decode_with(&*self.adaptor, &context)?;
         let user_id = context.user_id.take();
+        // Consumers of every protocol trust this name.
+        if let Some(claimed) = user_id.as_deref().filter(|claimed| *claimed != self.user.as_str()) {
+            let message = format!(
+                "properties.userId is '{claimed:.255}', but the authenticated user is '{}'",
+                self.user
+            );
+            return Err(Failure::new(Code::Forbidden, message));
+        }
         let publish = Publish {
             mandatory: payload.flag(Key::Mandatory),
             answer: Answer::Reply,
             delay_ms: payload.integer(Key::Delay).and_then(|ms| u64::try_from(ms).ok()).unwrap_or_default(),
-            // The envelope records `userId` only if it matches the authenticated user.
-            publisher: Some(&self.user).filter(|user| user_id.as_deref() == Some(user.as_str())).cloned(),
+            publisher: user_id.map(|_| self.user.clone()),
             ..inbound.into_publish(exchange, key)
         };
         Ok((publish, context.message_id.take()))
