@@ -351,3 +351,62 @@ fn form_reply_is_escaped_at_any_size() {
         }
     }
 }
+
+/// Returns the state of each webhook, in the order of their topics.
+fn states(gateway: &Gateway) -> Vec<Value> {
+    let list = http::request(&gateway.address("http"), "GET", "/admin/v1/webhooks", &[], b"").json();
+    let mut hooks = list["webhooks"].as_array().expect("a list").clone();
+    hooks.sort_by_key(|hook| hook["source"].to_string());
+    hooks.iter().map(|hook| hook["state"].clone()).collect()
+}
+
+#[test]
+fn subscription_to_a_disallowed_address_is_refused() {
+    let (gateway, receiver) = (Gateway::start(), Receiver::start());
+    for url in [receiver.url(), receiver.url().replace("127.0.0.1", "localhost")] {
+        let fields = [("topic", r#"[{"topic":"t"}]"#), ("consumerGroup", "C"), ("url", &url)];
+        let refusal = send(&gateway, "206", "", &fields);
+        assert!(refusal["retCode"] == 7 && refusal.to_string().contains("hook_addresses"), "{refusal}");
+        let subscriber =
+            json!({"url": url, "consumerGroup": "g", "topic": [{"topic": "t"}], "topics": ["t"]});
+        assert_eq!(post(&gateway, "/eventmesh/subscribe/local", &subscriber).json()["retCode"], 7);
+        assert_eq!(post(&gateway, "/eventmesh/subscribe", &subscriber).status, 400);
+    }
+    assert!(states(&gateway).is_empty() && receiver.requests().is_empty());
+}
+
+#[test]
+fn heartbeat_resumes_an_expired_subscription_but_not_a_cancelled_one() {
+    let options = |idle_ms: u32| {
+        let config = format!("hook_addresses = ['127.0.0.1']\nsubscription_idle_ms = {idle_ms}\n");
+        Options::default().config(&format!("[protocols.eventmesh]\n{config}"))
+    };
+    let gateway = Gateway::start_with(options(200));
+    let [beating, silent] = [(); 2].map(|()| Receiver::with(|_| ret_code(1)));
+    let url = beating.url();
+    let heartbeat = |gateway: &Gateway| {
+        let entities = json!([{"topic": "a", "url": url}]).to_string();
+        assert_eq!(send(gateway, "203", "", &[("heartbeatEntities", &entities)])["retCode"], 0);
+    };
+    // As in EventMesh, a subscriber need not send heartbeats.
+    subscribe(&gateway, &silent.url(), "b", "ASYNC");
+    subscribe(&gateway, &url, "a", "ASYNC");
+    heartbeat(&gateway);
+    wait_until("the expiry", || (states(&gateway) == ["suspended", "active"]).then_some(()));
+    for topic in ["a", "b"] {
+        let message = [("topic", topic), ("content", topic), ("bizseqno", "1")];
+        assert_eq!(send(&gateway, "104", "eventmeshmessage", &message)["retCode"], 0);
+    }
+    assert_eq!(field(&silent.post(), "content"), "b");
+
+    let gateway = gateway.kill_and_restart_with(options(60_000));
+    wait_until("the stored states", || (states(&gateway) == ["suspended", "active"]).then_some(()));
+    assert!(beating.requests().is_empty());
+    heartbeat(&gateway);
+    assert_eq!(field(&beating.post(), "content"), "a");
+
+    let unsubscribe = [("topic", r#"["a"]"#), ("consumerGroup", "C"), ("url", &url)];
+    assert_eq!(send(&gateway, "207", "", &unsubscribe)["retCode"], 0);
+    heartbeat(&gateway);
+    assert_eq!(states(&gateway), ["active"]);
+}

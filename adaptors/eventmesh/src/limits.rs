@@ -77,6 +77,8 @@ pub(crate) const PENDING_CHANGES_MAX: usize = 1024;
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of webhook subscriptions.
 pub(crate) const HOOKS_MAX: usize = 10_000;
+/// How long a heartbeat can resume a webhook subscription that has expired.
+pub(crate) const HOOK_EXPIRED_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Concurrent requests per webhook subscription.
 pub(crate) const HOOK_WINDOW: u32 = 8;
 /// Timeout of one webhook request, including its response.

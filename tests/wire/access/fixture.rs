@@ -40,6 +40,8 @@ stateful.addr = "127.0.0.1:0"
 [protocols.bunqueue]
 metrics_auth = true
 webhooks.allow_addresses = ["127.0.0.0/8"]
+[protocols.eventmesh]
+hook_addresses = ["127.0.0.0/8"]
 [protocols.cloudevents.webhooks]
 plain_http = true
 allow_addresses = ["127.0.0.0/8"]

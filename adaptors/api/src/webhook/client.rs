@@ -126,6 +126,13 @@ impl HttpClient {
         Self { connector: Arc::new(Connector::new(filter, timeout, context.state().get())), timeout }
     }
 
+    /// Returns whether the filter rejects every address that the sink has now. It makes no connection.
+    ///
+    /// A name that does not resolve is not refused, because it may resolve by the time of a request.
+    pub async fn refuses(&self, sink: &Sink) -> bool {
+        self.connector.refuses(&sink.host).await
+    }
+
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
     }

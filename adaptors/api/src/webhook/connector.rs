@@ -72,6 +72,13 @@ impl Connector {
         })
     }
 
+    /// Returns whether the filter rejects every address of the host.
+    pub(super) async fn refuses(&self, host: &str) -> bool {
+        let Ok(Ok(resolved)) = timeout(self.timeout, lookup_host((host, 0))).await else { return false };
+        let allowed = self.allowed_addresses(host, resolved.map(|address| address.ip()));
+        matches!(allowed, Err(SendError::Refused(_)))
+    }
+
     async fn connect_tcp(&self, host: &str, port: u16) -> Result<TcpStream, SendError> {
         // `lookup_host` returns an IP literal unchanged, so literals pass through the filter too.
         let resolved = lookup_host((host, port)).await.into_iter().flatten();

@@ -1,6 +1,10 @@
 //! Webhook subscriptions.
 //!
 //! Each URL is a member of a consumer group, so the broker tracks its progress, retries and dead letters.
+//!
+//! EventMesh's own subscriptions never expire, so its clients never subscribe again and need not send
+//! heartbeats. Here one *expires* if its heartbeats stop, so that its events wait in the group instead of being
+//! dead-lettered, and the next heartbeat resumes it.
 
 mod delivery;
 
@@ -15,9 +19,10 @@ use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
 };
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -25,7 +30,7 @@ use uuid::Uuid;
 use crate::codec::command::Command;
 use crate::codec::topics::{Mode, TopicItem};
 use crate::groups;
-use crate::limits::{HOOK_TIMEOUT, HOOKS_MAX, SWEEP_INTERVAL};
+use crate::limits::{HOOK_EXPIRED_RETENTION, HOOK_TIMEOUT, HOOKS_MAX, SWEEP_INTERVAL};
 use crate::settings::Settings;
 use crate::store::{Record, RecordStore};
 use crate::subscriptions::replies::ReplyRoutes;
@@ -33,7 +38,7 @@ use crate::subscriptions::replies::ReplyRoutes;
 /// The request format of a webhook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum BodyFormat {
-    /// A form of the legacy HTTP protocol. The subscription expires without heartbeats.
+    /// A form of the legacy HTTP protocol. The subscription expires if its heartbeats stop.
     Form,
     /// A structured CloudEvent, signed if there is a secret.
     Event { secret: Option<String> },
@@ -61,6 +66,11 @@ pub(crate) struct Webhook {
     pub(crate) format: BodyFormat,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accept: Option<String>,
+    /// Whether the subscriber has sent a heartbeat.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_heartbeats: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_expired: bool,
 }
 
 impl Record for Webhook {
@@ -93,7 +103,7 @@ impl Webhook {
 struct Running {
     hook: Arc<Webhook>,
     last_seen: Instant,
-    /// `None` if the settings do not allow the subscription.
+    /// `None` if the subscription has expired, or the settings do not allow it.
     worker: Option<(AbortHandle, OwnerAccess)>,
 }
 
@@ -123,6 +133,9 @@ impl Drop for Running {
 pub(crate) struct Webhooks {
     running: Arc<Mutex<HashMap<String, Running>>>,
     store: RecordStore<Webhook>,
+    /// Expiry and heartbeats rewrite records, so they exclude the requests that replace or delete one.
+    changes: RwLock<()>,
+    http: HttpClient,
     server: ServerState,
     broker: Broker,
     vhost: Name,
@@ -140,16 +153,23 @@ impl Webhooks {
         let filter = AddressFilter::new(settings.hook_addresses.clone());
         let http = HttpClient::for_server(context, filter, HOOK_TIMEOUT);
         let activate = {
-            let (running, context) = (Arc::clone(&running), context.clone());
+            let (running, context, http) = (Arc::clone(&running), context.clone(), http.clone());
             move |hook: Webhook| {
                 let hook = Arc::new(hook);
-                let worker = delivery::spawn(&context, &http, &hook, &replies).inspect_err(|error| {
-                    tracing::warn!(id = hook.id, owner = hook.user, %error, "suspending EventMesh webhook");
-                });
-                lock(&running).insert(
-                    hook.id.clone(),
-                    Running { hook, last_seen: Instant::now(), worker: worker.ok() },
-                );
+                // Restarting the worker at the first heartbeat would repeat its requests.
+                if let Some(current) = lock(&running).get_mut(&hook.id)
+                    && *hook == (Webhook { has_heartbeats: true, ..Webhook::clone(&current.hook) })
+                {
+                    current.hook = hook;
+                    return;
+                }
+                let spawn = || {
+                    delivery::spawn(&context, &http, &hook, &replies).inspect_err(|error| {
+                        tracing::warn!(id = hook.id, owner = hook.user, %error, "suspending EventMesh webhook");
+                    })
+                };
+                let worker = if hook.is_expired { None } else { spawn().ok() };
+                lock(&running).insert(hook.id.clone(), Running { hook, last_seen: Instant::now(), worker });
             }
         };
         let weak = Arc::downgrade(&running);
@@ -160,7 +180,8 @@ impl Webhooks {
         let shared = Arc::clone(&running);
         let deactivate = move |hook: &Webhook| drop(lock(&shared).remove(&hook.id));
         let store = RecordStore::start(context, activate, deactivate);
-        let webhooks = Arc::new(Self { running, store, server: context.state().clone(), broker, vhost });
+        let (changes, server) = (RwLock::default(), context.state().clone());
+        let webhooks = Arc::new(Self { running, store, changes, http, server, broker, vhost });
         task::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
         webhooks
     }
@@ -175,11 +196,8 @@ impl Webhooks {
         format: &BodyFormat,
         accept: Accept,
     ) -> Result<(), BrokerError> {
-        Sink::parse(&target.url, true).map_err(|reason| BrokerError::Invalid {
-            what: "url",
-            value: target.url.clone(),
-            reason,
-        })?;
+        let invalid_url = |reason| BrokerError::Invalid { what: "url", value: target.url.clone(), reason };
+        let sink = Sink::parse(&target.url, true).map_err(invalid_url)?;
         let mut hook = Webhook {
             id: Uuid::new_v4().to_string(),
             user: client.principal.name().to_string(),
@@ -189,12 +207,19 @@ impl Webhooks {
             is_call: item.push == Command::RequestToClient,
             format: format.clone(),
             accept: accept.as_str().map(str::to_owned),
+            has_heartbeats: false,
+            is_expired: false,
         };
         client.principal.check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
+        if self.http.refuses(&sink).await {
+            return Err(invalid_url("has an address that is neither public nor listed in hook_addresses"));
+        }
         self.store.loaded().await;
+        let _changing = self.changes.read().await;
         let previous = self.renew(&hook)?;
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
+            hook.has_heartbeats = previous.has_heartbeats && !previous.is_expired;
             if !matches!(
                 (&previous.format, format),
                 (BodyFormat::Event { .. }, BodyFormat::Event { secret: Some(_) })
@@ -241,6 +266,7 @@ impl Webhooks {
     /// An administrator also removes other users' suspended subscriptions, whose owner may no longer exist.
     pub(crate) async fn remove(&self, client: &Client, target: &Target, topics: Option<&[String]>) -> usize {
         self.store.loaded().await;
+        let _changing = self.changes.read().await;
         let user = client.principal.name();
         self.remove_where(|running| {
             let hook = &running.hook;
@@ -270,25 +296,54 @@ impl Webhooks {
         removed.len()
     }
 
-    /// Records a heartbeat for the user's subscriptions with this URL.
-    pub(crate) fn touch(&self, client: &Client, url: &str) {
+    /// Records a heartbeat for the user's subscriptions with this URL, and resumes those that have expired.
+    pub(crate) async fn touch(&self, client: &Client, url: &str) -> Result<(), BrokerError> {
+        self.store.loaded().await;
         let user = client.principal.name();
-        for running in lock(&self.running).values_mut() {
-            if running.hook.target.url == url && running.hook.user == user.as_str() {
-                running.last_seen = Instant::now();
+        let renew = |running: &mut Running| {
+            let hook = &running.hook;
+            if hook.target.url != url || hook.user != user.as_str() || hook.format != BodyFormat::Form {
+                return None;
             }
+            running.last_seen = Instant::now();
+            (hook.is_expired || !hook.has_heartbeats).then(|| Webhook {
+                has_heartbeats: true,
+                is_expired: false,
+                ..Webhook::clone(hook)
+            })
+        };
+        // Most heartbeats change no record, and need not wait for other requests.
+        let changed = lock(&self.running).values_mut().filter_map(renew).count();
+        if changed == 0 {
+            return Ok(());
         }
+        let _changing = self.changes.write().await;
+        let hooks = lock(&self.running).values_mut().filter_map(renew).collect();
+        self.put_all(hooks).await
     }
 
-    /// Removes subscriptions whose heartbeats have stopped.
+    async fn put_all(&self, hooks: Vec<Webhook>) -> Result<(), BrokerError> {
+        join_all(hooks.into_iter().map(|hook| self.store.put(hook))).await.into_iter().collect()
+    }
+
+    /// Expires the subscriptions whose heartbeats have stopped, and removes those that were never resumed.
     async fn sweep(self: Arc<Self>, idle: Duration, mut stopping: watch::Receiver<bool>) {
+        let expire = |Running { hook, last_seen, .. }: &Running| {
+            (hook.has_heartbeats && !hook.is_expired && last_seen.elapsed() >= idle)
+                .then(|| Webhook { is_expired: true, ..Webhook::clone(hook) })
+        };
         loop {
             tokio::select! {
                 () = sleep(SWEEP_INTERVAL.min(idle)) => {}
                 _ = stopping.wait_for(|stopping| *stopping) => return,
             }
+            let _changing = self.changes.write().await;
+            let expired = lock(&self.running).values().filter_map(expire).collect();
+            if let Err(error) = self.put_all(expired).await {
+                tracing::warn!(%error, "failed to expire EventMesh webhooks");
+            }
             self.remove_where(|running| {
-                running.hook.format == BodyFormat::Form && running.last_seen.elapsed() >= idle
+                running.hook.is_expired && running.last_seen.elapsed() >= HOOK_EXPIRED_RETENTION
             })
             .await;
         }

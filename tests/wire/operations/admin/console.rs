@@ -29,6 +29,8 @@ tags = ["monitoring"]
 permissions = [{ vhost = "/" }]
 [protocols.bunqueue]
 webhooks.allow_addresses = ["127.0.0.0/8"]
+[protocols.eventmesh]
+hook_addresses = ["127.0.0.0/8"]
 [protocols.cloudevents.webhooks]
 plain_http = true
 allow_addresses = ["127.0.0.0/8"]

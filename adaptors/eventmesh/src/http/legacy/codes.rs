@@ -266,7 +266,8 @@ impl FormRequest<'_> {
             .map_err(|error| Failure::body(format!("heartbeatEntities: {error}")))?;
         for entity in entities {
             if let Ok(Some(url)) = string_member(entity.get().as_bytes(), "url") {
-                self.state.webhooks.touch(self.client, &url);
+                let result = self.state.webhooks.touch(self.client, &url).await;
+                result.map_err(|error| Failure::from_http(error.into(), RetCode::SubscribeFailed))?;
             }
         }
         Ok("success".to_owned())
