@@ -142,18 +142,23 @@ fn visit_message_headers(message: Egress<'_>, visit: &mut dyn FnMut(&str, &str))
     if let Some(user) = &envelope.publisher {
         visit(USER_ID, user.as_str());
     }
-    let death = Death::first(&envelope.deaths);
-    if let Some(death) = death {
-        visit("x-first-death-reason", death.reason.as_str());
-        visit("x-first-death-queue", &death.queue);
-        visit("x-first-death-exchange", &death.exchange);
+    // The entry of an operator's move has no queue.
+    let last_death = envelope.deaths.iter().find(|death| !death.queue.is_empty());
+    if let Some((first, last)) = Death::first(&envelope.deaths).zip(last_death) {
+        visit("x-first-death-reason", first.reason.as_str());
+        visit("x-first-death-queue", &first.queue);
+        visit("x-first-death-exchange", &first.exchange);
+        visit("x-last-death-reason", last.reason.as_str());
+        visit("x-last-death-queue", &last.queue);
+        visit("x-last-death-exchange", &last.exchange);
     }
     let mut visit_custom = |name: &str, value: HeaderValue<'_>| {
         let is_taken = RESERVED.contains(&name)
             || ATTRIBUTES
                 .iter()
                 .any(|(header, attribute)| *header == name && frame.attr(attribute).is_some())
-            || (death.is_some() && name.starts_with("x-first-death-"));
+            || (last_death.is_some()
+                && (name.starts_with("x-first-death-") || name.starts_with("x-last-death-")));
         if let Some(text) = header_text(&value).filter(|_| !is_taken) {
             visit(name, &text);
         }

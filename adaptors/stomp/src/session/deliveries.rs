@@ -31,7 +31,8 @@ pub(super) struct Deliveries {
 struct Delivered {
     tag: u64,
     redelivered: bool,
-    stream_offset: Option<u64>,
+    /// A header that the source adds: a quorum queue's delivery count, or a stream's offset.
+    source_header: Option<(&'static str, u64)>,
 }
 
 impl Deliveries {
@@ -68,7 +69,11 @@ impl Deliveries {
             self.cumulative.insert(delivery.consumer, subscription.sibling);
         }
         let message = Egress::from_delivery(delivery, &self.context.headers);
-        let delivered = Delivered { tag, redelivered: delivery.redelivered, stream_offset: None };
+        // As in RabbitMQ, a first delivery has no count.
+        let failures = u64::from(delivery.attempt.saturating_sub(1));
+        let source_header =
+            (subscription.is_quorum && failures > 0).then_some(("x-delivery-count", failures));
+        let delivered = Delivered { tag, redelivered: delivery.redelivered, source_header };
         let error = self.put_message(message, subscription, &delivered, out).err()?;
         out.log_error(error);
         let (consumer, seq) = self.unacked.take(tag).ok()?;
@@ -101,7 +106,8 @@ impl Deliveries {
             *credit = credit.saturating_sub(1);
             (self.unacked.push(consumer, Seq(stream_offset.unwrap_or(0))), *credit > 0)
         };
-        self.put_message(message, subscription, &Delivered { tag, redelivered: false, stream_offset }, out)?;
+        let source_header = stream_offset.map(|offset| (OFFSET, offset));
+        self.put_message(message, subscription, &Delivered { tag, redelivered: false, source_header }, out)?;
         Ok(has_credit)
     }
 
@@ -109,7 +115,7 @@ impl Deliveries {
         &self,
         message: Egress<'_>,
         subscription: &Subscription,
-        &Delivered { tag, redelivered, stream_offset }: &Delivered,
+        &Delivered { tag, redelivered, source_header }: &Delivered,
         out: &mut Outbound,
     ) -> Result<(), AdaptError> {
         let frame = self.context.adaptors.converter().convert(message.frame, subscription.accept);
@@ -123,9 +129,9 @@ impl Deliveries {
             put_header(buffer, version, "ack", &id);
         }
         put_header(buffer, version, "redelivered", if redelivered { "true" } else { "false" });
-        if let Some(offset) = stream_offset {
+        if let Some((name, value)) = source_header {
             // Of repeated headers the first counts, so a publisher cannot replace this one.
-            put_header(buffer, version, OFFSET, &offset.to_string());
+            put_header(buffer, version, name, &value.to_string());
         }
         let body = self.adaptor.encode(Egress { frame: &frame, ..message }, &mut version, buffer);
         let body = body.inspect_err(|_| buffer.truncate(start))?;

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use framegate_adaptor_api::broker::{
-    AMQ_TOPIC, BrokerError, Consume, ConsumerId, Define, Effect, Name, Reply, Request, RequestId, Subscribe,
+    AMQ_TOPIC, BrokerError, Consume, ConsumerId, Define, Effect, Name, Query, QueueSpec, Reply, Request,
+    RequestId, Subscribe,
 };
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{ConsumeOrDeclare, Outbound, ServerState};
@@ -53,6 +54,8 @@ pub(super) struct Subscription {
     priority: i32,
     pub(super) source: Source,
     pub(super) stream: StreamOptions,
+    /// Whether the source is a quorum queue, whose redeliveries carry their count.
+    pub(super) is_quorum: bool,
     /// The other consumer of a durable subscription that has a queue under each of its two names.
     pub(super) sibling: Option<ConsumerId>,
 }
@@ -66,6 +69,8 @@ enum Step {
     Declare(ConsumerId, Box<BoundQueue>),
     /// A request for a queue. If there is none, the subscription reads the stream of that name.
     FindQueue(ConsumerId, Name, Option<Box<Define>>),
+    /// The lookup of a queue's type. It precedes the consumer, whose first delivery depends on it.
+    FindType(ConsumerId),
     OpenTempQueue(ConsumerId),
     Cancel {
         consumer: ConsumerId,
@@ -76,6 +81,7 @@ enum Step {
 
 enum Action {
     Request(Box<Request>, Step),
+    ConsumeOrDeclare(Box<(Consume, QueueSpec)>),
     Feed(ConsumerId, Subscribe),
 }
 
@@ -140,6 +146,7 @@ impl Subscriptions {
             priority: headers.number("x-priority", i32::MIN..=i32::MAX)?.unwrap_or(0),
             source: Source::Queue,
             stream: StreamOptions::parse(headers)?,
+            is_quorum: false,
             sibling: None,
         };
         let needs_stream = subscription.stream.needs_stream.clone();
@@ -153,10 +160,9 @@ impl Subscriptions {
                 match (define.declared_topic(), define) {
                     (None, Define::Queue(spec)) => {
                         refuse_stream_headers()?;
-                        let consume = self.consumer_of(consumer, queue);
-                        self.declarations.start(request, consume, spec, out);
-                        self.change = Some((request, Step::Other));
-                        return Ok(Status::Pending);
+                        self.set_quorum(consumer, spec.properties.is_quorum());
+                        let consume = self.prepare_consumer(consumer, queue);
+                        self.actions.push_back(Action::ConsumeOrDeclare(Box::new((consume, spec))));
                     }
                     (_, stream) => self.find_queue(consumer, queue, Some(Box::new(stream))),
                 }
@@ -203,6 +209,7 @@ impl Subscriptions {
             priority: 0,
             source: Source::TempQueue(Name::default()),
             stream: StreamOptions::default(),
+            is_quorum: false,
             sibling: None,
         };
         self.active.insert(consumer, subscription);
@@ -316,11 +323,15 @@ impl Subscriptions {
                     return Status::Failed(error);
                 }
             }
+            (Step::FindType(consumer), Ok(Reply::Queue(found))) => {
+                self.set_quorum(consumer, found.properties.is_quorum());
+            }
             (Step::OpenTempQueue(consumer), Ok(Reply::Queue(queue))) => {
                 self.set_source(consumer, Source::TempQueue(queue.name));
             }
             (Step::Cancel { consumer, .. }, Ok(_)) => drop(self.active.remove(&consumer)),
-            (_, Ok(_)) => {}
+            // If the lookup has failed, the consumer creates the queue or reports the error.
+            (Step::FindType(_), _) | (_, Ok(_)) => {}
             (_, Err(error)) => return Status::Failed(error.to_string()),
         }
         self.proceed(request, out)
@@ -333,6 +344,11 @@ impl Subscriptions {
             Some(Action::Request(request, step)) => {
                 out.request(id, *request);
                 step
+            }
+            Some(Action::ConsumeOrDeclare(parts)) => {
+                let (consume, spec) = *parts;
+                self.declarations.start(id, consume, spec, out);
+                Step::Other
             }
             Some(Action::Feed(consumer, subscribe)) => {
                 out.subscribe.push((consumer, subscribe));
@@ -351,7 +367,9 @@ impl Subscriptions {
         self.request(Request::Define(define), step);
     }
 
-    fn consumer_of(&self, consumer: ConsumerId, queue: Name) -> Consume {
+    /// Schedules the lookup of the queue's type, and returns the consumer to start after it.
+    fn prepare_consumer(&mut self, consumer: ConsumerId, queue: Name) -> Consume {
+        self.request(Request::Query(Query::Queue(queue.clone())), Step::FindType(consumer));
         let consume = Consume::new(consumer, queue);
         let Some(Subscription { ack, prefetch, priority, .. }) = self.get(consumer) else { return consume };
         Consume { auto_ack: *ack == AckMode::Auto, prefetch: Some(*prefetch), priority: *priority, ..consume }
@@ -362,7 +380,7 @@ impl Subscriptions {
         let request = if self.get(consumer).is_some_and(|found| found.stream.needs_stream.is_some()) {
             Request::Define(Define::QueuePassive(queue.clone()))
         } else {
-            Request::Consume(self.consumer_of(consumer, queue.clone()))
+            Request::Consume(self.prepare_consumer(consumer, queue.clone()))
         };
         self.request(request, Step::FindQueue(consumer, queue, stream));
     }
@@ -376,7 +394,8 @@ impl Subscriptions {
     fn bind(&mut self, consumer: ConsumerId, queue: &BoundQueue, source: Source) {
         let Source::BoundQueue { name, .. } = &source else { return };
         self.define(Define::Bind(queue.binding(name)), Step::Other);
-        self.request(Request::Consume(self.consumer_of(consumer, name.clone())), Step::Other);
+        let consume = self.prepare_consumer(consumer, name.clone());
+        self.request(Request::Consume(consume), Step::Other);
         self.set_source(consumer, source);
     }
 
@@ -394,7 +413,8 @@ impl Subscriptions {
         let second = Subscription { id, source, stream, sibling: Some(consumer), ..*first };
         self.active.insert(sibling, second);
         self.define(Define::Unbind(queue.binding(&name)), Step::Other);
-        self.request(Request::Consume(self.consumer_of(sibling, name)), Step::Other);
+        let consume = self.prepare_consumer(sibling, name);
+        self.request(Request::Consume(consume), Step::Other);
     }
 
     fn read_feed(&mut self, consumer: ConsumerId, pattern: Name, source: Source) {
@@ -402,6 +422,12 @@ impl Subscriptions {
         subscription.source = source;
         let subscribe = Subscribe::new([pattern], subscription.stream.take_start());
         self.actions.push_back(Action::Feed(consumer, subscribe));
+    }
+
+    fn set_quorum(&mut self, consumer: ConsumerId, is_quorum: bool) {
+        if let Some(subscription) = self.active.get_mut(&consumer) {
+            subscription.is_quorum = is_quorum;
+        }
     }
 
     fn set_source(&mut self, consumer: ConsumerId, source: Source) {

@@ -234,3 +234,51 @@ fn only_a_declared_stream_that_the_user_may_read_is_a_stream() {
         assert!(error.contains("no read permission"), "{error}");
     }
 }
+
+#[test]
+fn only_the_redeliveries_of_a_quorum_queue_have_a_count() {
+    let (server, mut sender) = start();
+    let quorum = ("x-queue-type", "quorum");
+    for name in ["a", "b"] {
+        let queue = json!({"durable": true, "arguments": {"x-queue-type": "quorum"}});
+        server.expect(201, &format!("PUT queues/%2F/{name}"), queue);
+    }
+    for (destination, headers, counts) in [
+        ("/queue/a", &[][..], ["", "1", "2"]),
+        ("/amq/queue/b", &[], ["", "1", "2"]),
+        ("/queue/new", &[quorum], ["", "1", "2"]),
+        ("/topic/t", &[quorum, DURABLE[0], DURABLE[1]], ["", "1", "2"]),
+        ("/queue/classic", &[], ["", "", ""]),
+    ] {
+        let headers = [&[("ack", "client-individual")], headers].concat();
+        let mut client = subscribe(&server, "1", destination, &headers);
+        send(&mut sender, destination, "x");
+        for count in counts {
+            let message = message(&mut client, "x");
+            assert_eq!(message.header("x-delivery-count"), count, "{destination}");
+            client.send("NACK", &[("id", message.header("ack"))], b"");
+        }
+    }
+}
+
+#[test]
+fn a_dead_letter_names_its_first_and_its_last_death() {
+    let (server, mut sender) = start();
+    let to = |key| [("x-dead-letter-exchange", "amq.topic"), ("x-dead-letter-routing-key", key)];
+    let mut dead = subscribe(&server, "1", "/topic/dead", &[]);
+    let headers = [&to("dead")[..], &[("ack", "client"), ("x-queue-name", "second")]].concat();
+    let mut second = subscribe(&server, "1", "/topic/retry", &headers);
+    let headers = [("destination", "/queue/first"), ("expiration", "0"), ("x-last-death-queue", "forged")];
+    sender.call("SEND", &[&to("retry")[..], &headers].concat(), b"x");
+    let retried = message(&mut second, "x");
+    second.send("NACK", &[("id", retried.header("ack")), ("requeue", "false")], b"");
+    let letter = message(&mut dead, "x");
+    for (death, expected) in
+        [("first", ["expired", "first", ""]), ("last", ["rejected", "second", "amq.topic"])]
+    {
+        let values =
+            ["reason", "queue", "exchange"].map(|name| letter.header(&format!("x-{death}-death-{name}")));
+        assert_eq!(values, expected);
+    }
+    assert!(!format!("{letter:?}").contains("forged"), "{letter:?}");
+}

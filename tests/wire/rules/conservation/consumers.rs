@@ -76,6 +76,7 @@ pub(super) const CONSUMERS: &[Consumer] = &[
     Consumer::new("messagex/tcp", &[Queue, Jobs, NewEvents, History], messagex).confirming(),
     Consumer::new("mqtt/session", &[NewEvents, Pattern], mqtt_session),
     Consumer::new("stateful/commit", &[Queue], stateful),
+    Consumer::new("stomp/stream", &[NewEvents, History], stomp_stream),
     Consumer::new("stomp/tcp", &[Queue, Jobs, NewEvents, Pattern], stomp),
 ];
 
@@ -266,13 +267,24 @@ fn stateful(login: Login<'_>, name: &str, _: Source) -> Result<Receive, Refusal>
 fn stomp(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
     let is_topic = source.kind() == Kind::Topic;
     let (prefix, ack) = if is_topic { ("topic", "auto") } else { ("queue", "client-individual") };
-    let destination = format!("/{prefix}/{name}");
+    stomp_subscription(login, &[("destination", &format!("/{prefix}/{name}")), ("ack", ack)], !is_topic)
+}
+
+/// A prefetch limit of two makes the stream wait for acknowledgements.
+fn stomp_stream(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusal> {
+    let destination = format!("/amq/queue/{name}");
+    let headers = [
+        ("destination", destination.as_str()),
+        ("x-stream-offset", if source == History { "first" } else { "next" }),
+        ("ack", "client-individual"),
+        ("prefetch-count", "2"),
+    ];
+    stomp_subscription(login, &headers, true)
+}
+
+fn stomp_subscription(login: Login<'_>, headers: &[(&str, &str)], acks: bool) -> Result<Receive, Refusal> {
     let mut client = login.stomp();
-    client.send(
-        "SUBSCRIBE",
-        &[("id", "s"), ("destination", &destination), ("ack", ack), ("receipt", "1")],
-        b"",
-    );
+    client.send("SUBSCRIBE", &[&[("id", "s"), ("receipt", "1")], headers].concat(), b"");
     let mut early = VecDeque::new();
     let reply = loop {
         match client.receive() {
@@ -284,7 +296,7 @@ fn stomp(login: Login<'_>, name: &str, source: Source) -> Result<Receive, Refusa
     Ok(Box::new(move |ids| {
         let message = early.pop_front().unwrap_or_else(|| client.expect("MESSAGE"));
         ids.push(Id::of_delivery(&String::from_utf8_lossy(&message.body)));
-        if !is_topic {
+        if acks {
             client.send("ACK", &[("id", message.header("ack"))], b"");
         }
     }))
