@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::{Adaptors, Authenticator, ProtocolPlugin, UnfinishedBudget, protocols};
+use framegate_broker::routes::Routes;
 use framegate_storage::ShardStore;
 use tokio::sync::watch;
 
@@ -21,6 +22,7 @@ use crate::listeners::{
     effective, plan,
 };
 use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity};
+use crate::rolling::release_routes;
 use crate::shutdown::{ShardTasks, Shutdown, blocking, next_error, signalled};
 use crate::storage::Surplus;
 use crate::{cluster, listeners, storage};
@@ -191,6 +193,7 @@ async fn start_node(
     let connections =
         open_files.divide(config.limits.connections_max, loops, config.shards, credentials.is_some());
     let [stopping, abort] = [false; 2].map(watch::Sender::new);
+    let imported = watch::Sender::new(definitions.is_none());
     let node = Arc::new(Node {
         name: config.cluster.node_name(),
         started: Instant::now(),
@@ -212,6 +215,7 @@ async fn start_node(
         outbound_max: connections.outbound,
         shards: ShardTable::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
+        imported: imported.subscribe(),
         stopping: stopping.subscribe(),
         abort: abort.subscribe(),
         config,
@@ -251,6 +255,12 @@ async fn start_node(
     {
         shutdown.stop_now().await;
         return Err(error);
+    }
+    if !imported.send_replace(true) {
+        // Clients must find the queues of routes.
+        for shard in (0..node.config.shards).filter_map(|index| node.shards.serving(index)) {
+            release_routes(&shard.state().get::<Routes>()).await;
+        }
     }
     for (listener, sockets) in clients {
         listeners::start(&node, listener, sockets, &shutdown.limiter);

@@ -36,6 +36,15 @@ pub(super) struct ForwarderHandle {
 }
 
 impl ForwarderHandle {
+    /// Returns the handle of a route that forwards nothing yet.
+    pub(super) fn idle() -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            let _ = stopped.await;
+        });
+        Self { stop, task, progress: watch::channel(Progress::default()).1 }
+    }
+
     pub(super) fn progress(&self) -> Progress {
         self.progress.borrow().clone()
     }

@@ -32,7 +32,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 use self::relay_task::DialerSlot;
 use self::spec::End;
-use self::supervisor::{Command, Obsolete, Supervisor};
+use self::supervisor::{Command, Obsolete, Responder, Startup, Supervisor};
 use crate::handle::Broker;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
@@ -100,7 +100,7 @@ impl Routes {
         configured: &[RouteSpec],
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
-        Self::recover(broker, vhosts, configured, Obsolete::Remove, filter_context).await
+        Self::recover(broker, vhosts, configured, Startup::default(), filter_context).await
     }
 
     /// Like [`Self::start_with`], but removes and replaces no stored route until [`Self::reconcile`] is called.
@@ -114,24 +114,45 @@ impl Routes {
         configured: &[RouteSpec],
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
-        Self::recover(broker, vhosts, configured, Obsolete::Keep, filter_context).await
+        let startup = Startup { obsolete: Obsolete::Keep, is_held: false };
+        Self::recover(broker, vhosts, configured, startup, filter_context).await
+    }
+
+    /// Like [`Self::start_keeping`] if `keeps` is set, and otherwise like [`Self::start_with`]. Until
+    /// [`Self::release`], the routes only collect events, so that an import can declare their queues first.
+    #[doc(hidden)]
+    pub async fn start_held(
+        broker: &Broker,
+        vhosts: &[Name],
+        configured: &[RouteSpec],
+        filter_context: Arc<dyn Any + Send + Sync>,
+        keeps: bool,
+    ) -> Result<Self, RouteError> {
+        let obsolete = if keeps { Obsolete::Keep } else { Obsolete::Remove };
+        Self::recover(broker, vhosts, configured, Startup { obsolete, is_held: true }, filter_context).await
+    }
+
+    /// Creates the endpoints of the held routes, and starts them. This is idempotent.
+    #[doc(hidden)]
+    pub async fn release(&self) -> Result<(), RouteError> {
+        self.call_all(&|_, reply| Command::Release(reply)).await
     }
 
     async fn recover(
         broker: &Broker,
         vhosts: &[Name],
         configured: &[RouteSpec],
-        obsolete: Obsolete,
+        startup: Startup,
         filter_context: Arc<dyn Any + Send + Sync>,
     ) -> Result<Self, RouteError> {
         let (mut supervisors, dialer) = (BTreeMap::new(), DialerSlot::default());
         for vhost in vhosts {
             let (specs, context) = (specs_of(vhost, configured), Arc::clone(&filter_context));
-            let supervisor = Supervisor::recover(broker, vhost, specs, obsolete, context, &dialer).await?;
+            let supervisor = Supervisor::recover(broker, vhost, specs, startup, context, &dialer).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         let context = Some((broker.clone(), filter_context));
-        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete, dialer })
+        Ok(Self { supervisors: Mutex::new(supervisors), context, obsolete: startup.obsolete, dialer })
     }
 
     /// Starts the relays, which wait until the server can connect them to its vhosts.
@@ -147,12 +168,20 @@ impl Routes {
     /// Returns the first error of a route that cannot be added. That vhost keeps the routes that were not
     /// replaced.
     pub async fn reconcile(&self, configured: &[RouteSpec]) -> Result<(), RouteError> {
+        self.call_all(&|vhost, reply| Command::Reconcile(specs_of(vhost, configured), reply)).await
+    }
+
+    /// Sends a command to the supervisor of every vhost, and returns the first error.
+    async fn call_all(
+        &self,
+        command: &(dyn Fn(&Name, Responder<()>) -> Command + Sync),
+    ) -> Result<(), RouteError> {
         let supervisors = self.supervisors.lock().await.clone();
         let mut result = Ok(());
         for (vhost, supervisor) in supervisors {
             let (reply, response) = oneshot::channel();
             // A supervisor that does not answer belongs to a vhost that has been removed.
-            if supervisor.send(Command::Reconcile(specs_of(&vhost, configured), reply)).await.is_ok() {
+            if supervisor.send(command(&vhost, reply)).await.is_ok() {
                 result = result.and(response.await.unwrap_or(Ok(())));
             }
         }
@@ -169,8 +198,9 @@ impl Routes {
         let mut supervisors = self.supervisors.lock().await;
         if !supervisors.contains_key(vhost) {
             let context = Arc::clone(filter_context);
+            let startup = Startup { obsolete: self.obsolete, is_held: false };
             let supervisor =
-                Supervisor::recover(broker, vhost, Vec::new(), self.obsolete, context, &self.dialer).await?;
+                Supervisor::recover(broker, vhost, Vec::new(), startup, context, &self.dialer).await?;
             supervisors.insert(vhost.clone(), supervisor.spawn());
         }
         Ok(())

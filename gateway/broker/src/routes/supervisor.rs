@@ -24,7 +24,7 @@ use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
-type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
+pub(super) type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
 
 pub(super) enum Command {
     /// Adds a route that has been checked, authorized and normalized.
@@ -38,6 +38,8 @@ pub(super) enum Command {
     List(Responder<Vec<RouteInfo>>),
     /// Makes the configured routes equal to these, which have been normalized.
     Reconcile(Vec<RouteSpec>, Responder<()>),
+    /// Starts the routes that [`Startup::is_held`] has held back.
+    Release(Responder<()>),
     /// Stops the routes and keeps their definitions. The sender is dropped once they have stopped.
     Stop(oneshot::Sender<()>),
 }
@@ -49,6 +51,14 @@ pub(super) enum Obsolete {
     Remove,
     /// It runs until [`Command::Reconcile`].
     Keep,
+}
+
+/// How the routes of a broker start.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Startup {
+    pub(super) obsolete: Obsolete,
+    /// Whether routes only collect their backlogs until [`Command::Release`], and create no endpoints.
+    pub(super) is_held: bool,
 }
 
 struct RunningRoute {
@@ -63,6 +73,7 @@ pub(super) struct Supervisor {
     /// The last id of an ordinary route and of a relay.
     last_ids: [u64; 2],
     dialer: DialerSlot,
+    is_held: bool,
     filter_context: Arc<dyn Any + Send + Sync>,
     /// The routes that are not draining, for cycle detection.
     active: watch::Sender<Arc<[RouteSpec]>>,
@@ -74,7 +85,7 @@ impl Supervisor {
         broker: &Broker,
         vhost: &Name,
         mut configured: Vec<RouteSpec>,
-        obsolete: Obsolete,
+        Startup { obsolete, is_held }: Startup,
         filter_context: Arc<dyn Any + Send + Sync>,
         dialer: &DialerSlot,
     ) -> Result<Self, RouteError> {
@@ -84,6 +95,7 @@ impl Supervisor {
             routes: BTreeMap::new(),
             last_ids: [0, RELAY_ID_BASE],
             dialer: dialer.clone(),
+            is_held,
             filter_context,
             active: watch::Sender::default(),
         };
@@ -141,6 +153,7 @@ impl Supervisor {
                     }
                     Command::List(reply) => drop(reply.send(self.list().await)),
                     Command::Reconcile(specs, reply) => drop(reply.send(self.reconcile(specs).await)),
+                    Command::Release(reply) => drop(reply.send(self.release().await)),
                     Command::Stop(_stopped) => {
                         while let Some((_, route)) = self.routes.pop_first() {
                             route.forwarder.stop().await;
@@ -151,6 +164,26 @@ impl Supervisor {
             }
         });
         sender
+    }
+
+    async fn release(&mut self) -> Result<(), RouteError> {
+        if !std::mem::take(&mut self.is_held) {
+            return Ok(());
+        }
+        let held: Vec<_> = self.routes.values().map(|route| route.stored.clone()).collect();
+        for route in held {
+            if route.draining {
+                let session = Session::open(&self.broker, &route.spec)?;
+                self.start(route, session)?;
+            } else {
+                self.resume(route).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn create_endpoints(&self, session: &mut Session, spec: &RouteSpec) -> Result<(), BrokerError> {
+        if self.is_held { Ok(()) } else { session.create_endpoints(spec).await }
     }
 
     /// Removes, replaces and adds routes to match the configuration, while clients publish.
@@ -191,7 +224,7 @@ impl Supervisor {
     /// must not fail.
     async fn resume(&mut self, route: StoredRoute) -> Result<(), RouteError> {
         let mut session = Session::open(&self.broker, &route.spec)?;
-        let created = session.create_endpoints(&route.spec).await;
+        let created = self.create_endpoints(&mut session, &route.spec).await;
         if let Err(error) = created.and(self.store.bind_backlog(&route).await) {
             tracing::warn!(route = route.spec.name(), %error, "cannot create the endpoints of a route");
         }
@@ -209,7 +242,7 @@ impl Supervisor {
         let mut session = Session::open(&self.broker, &spec)?;
         Graph::new(&session.shared().topology.load(), &self.active.borrow()).check(&spec, None)?;
         check_relays(&self.active.borrow(), &spec)?;
-        session.create_endpoints(&spec).await?;
+        self.create_endpoints(&mut session, &spec).await?;
         let last_id = &mut self.last_ids[usize::from(spec.is_relay())];
         *last_id += 1;
         // The name is random, because several servers may copy from one exchange.
@@ -284,7 +317,9 @@ impl Supervisor {
 
     fn start(&mut self, stored: StoredRoute, session: Session) -> Result<(), RouteError> {
         let (route, store) = (stored.clone(), self.store.clone());
-        let forwarder = if stored.spec.is_relay() {
+        let forwarder = if self.is_held {
+            ForwarderHandle::idle()
+        } else if stored.spec.is_relay() {
             relay_task::spawn(route, session, store, &self.dialer)?
         } else {
             Forwarder::spawn(route, session, store, self.active.subscribe(), &*self.filter_context)?

@@ -58,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) shards: ShardTable,
     /// The connections to and from other nodes. `None` without a cluster listener.
     pub(crate) links: Option<Links>,
+    /// Becomes `true` when the definitions of the configuration, if any, have been imported.
+    pub(crate) imported: watch::Receiver<bool>,
     /// Becomes `true` when shutdown begins.
     pub(crate) stopping: watch::Receiver<bool>,
     /// Becomes `true` when all connections have closed or the grace period is over.

@@ -14,7 +14,7 @@ use framegate_management::{Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::retention::Retention;
-pub(crate) use self::routes::start_routes;
+pub(crate) use self::routes::{release_routes, start_routes};
 pub(crate) use self::succession::{ClaimSettings, Succession, check_successor, describe_engine};
 use crate::node::Node;
 

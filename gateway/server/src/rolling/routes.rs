@@ -33,12 +33,29 @@ pub(crate) async fn start_routes(
 ) -> Result<Arc<Routes>, FatalError> {
     let (vhosts, configured) = (node.config.vhosts_of(index), &node.config.routes);
     let failed = |error: RouteError| FatalError::usage(format!("cannot start routes: {error}"));
-    if node.links.is_none() || node.shards.succession(index).is_cold_start() {
-        let routes = Routes::start_with(broker, &vhosts, configured, filter_context).await.map_err(failed)?;
-        return Ok(state.get_or_init(|| routes));
-    }
-    let routes = Routes::start_keeping(broker, &vhosts, configured, filter_context).await.map_err(failed)?;
+    let keeps = node.links.is_some() && !node.shards.succession(index).is_cold_start();
+    let mut imported = node.imported.clone();
+    // A route would create the queues of the definitions without their arguments.
+    let is_held = !*imported.borrow();
+    let routes = match (is_held, keeps) {
+        (true, _) => Routes::start_held(broker, &vhosts, configured, filter_context, keeps).await,
+        (false, true) => Routes::start_keeping(broker, &vhosts, configured, filter_context).await,
+        (false, false) => Routes::start_with(broker, &vhosts, configured, filter_context).await,
+    };
+    let routes = routes.map_err(failed)?;
     let routes = state.get_or_init(|| routes);
+    if is_held {
+        // The shard may not be serving yet when the import ends.
+        let held = Arc::clone(&routes);
+        task::spawn(async move {
+            if imported.wait_for(|is_imported| *is_imported).await.is_ok() {
+                release_routes(&held).await;
+            }
+        });
+    }
+    if !keeps {
+        return Ok(routes);
+    }
     let (node, kept) = (Arc::clone(node), Arc::clone(&routes));
     let reconcile = async move {
         wait_for_agreement(&node, index).await;
@@ -48,6 +65,13 @@ pub(crate) async fn start_routes(
     };
     task::spawn(async move { until_signalled(&mut draining, Box::pin(reconcile)).await });
     Ok(routes)
+}
+
+/// Starts the routes that have waited for the import of the definitions.
+pub(crate) async fn release_routes(routes: &Routes) {
+    if let Err(error) = routes.release().await {
+        tracing::error!("cannot start routes: {error}");
+    }
 }
 
 async fn wait_for_agreement(node: &Node, index: u16) {

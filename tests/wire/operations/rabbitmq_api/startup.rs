@@ -52,6 +52,21 @@ fn the_files_of_a_directory_refer_to_each_other_and_a_restart_keeps_messages() {
 }
 
 #[test]
+fn configured_routes_create_only_the_queues_that_the_files_do_not_define() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let queues = ["a", "b"].map(|name| json!({"vhost": "/", "name": name, "arguments": {"x-max-length": 9}}));
+    write(directory.path(), "d.json", &json!({"queues": queues}));
+    let routes = "routes = [{ from = 'queue:a', to = 'queue:b' }, { from = 'queue:b', to = 'queue:c' }]\n";
+    let server = Server(Gateway::start_with(options(directory.path(), routes)));
+    let limits = ["a", "b", "c"]
+        .map(|name| server.get(&format!("queues/%2F/{name}"))["arguments"]["x-max-length"].as_u64());
+    assert_eq!(limits, [Some(9), Some(9), None]);
+    let message = json!({"routing_key": "a", "payload": "x", "properties": {}});
+    server.expect(200, "POST exchanges/%2F/amq.default/publish", message);
+    harness::wait_until("the routes", || (server.get("queues/%2F/c")["messages"] == 1).then_some(()));
+}
+
+#[test]
 fn unchanged_files_can_be_skipped() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut definitions = json!({"queues": [{"vhost": "/", "name": "q"}]});
