@@ -38,7 +38,7 @@ async fn ensure_queue(connection: &mut Connection, queue: &Name) -> Result<bool,
     }
 }
 
-/// Starts consuming. Also returns whether the queue may be inspected.
+/// Declares and binds the queue, without consuming. Also returns whether the queue may be inspected.
 pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Closed> {
     let Source { location, queue: name, binding } = &relay.source;
     let mut connection = Connection::open(location, &relay.dialer, &relay.name).await?;
@@ -55,9 +55,17 @@ pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Clo
             Method::QueueBind { reserved_1: 0, queue, exchange, routing_key, nowait: false, arguments };
         connection.call(bind).await?;
     }
-    connection
-        .call(Method::BasicQos { prefetch_size: 0, prefetch_count: relay.prefetch, global: false })
-        .await?;
+    Ok((connection, may_inspect))
+}
+
+/// Returns the tag of the consumer with this prefetch.
+pub(super) fn consumer_tag(prefetch: u16) -> Short<'static> {
+    Short::text(if prefetch == 1 { "route.single" } else { "route" })
+}
+
+/// Starts a consumer, without waiting for the replies.
+pub(super) fn consume(connection: &mut Connection, queue: &Name, prefetch: u16) {
+    connection.send(&Method::BasicQos { prefetch_size: 0, prefetch_count: prefetch, global: false });
     // A stream does not remember what was acknowledged, so a new connection would skip messages. RabbitMQ
     // refuses a priority for streams only, and 0 is the default.
     let mut encoded = BytesMut::new();
@@ -66,22 +74,24 @@ pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Clo
     table.flag(X_REFUSE_STREAM, true);
     table.end();
     let arguments = Table::parse(encoded.get(4..).unwrap_or_default()).unwrap_or_default();
-    let consume = Method::BasicConsume {
+    connection.send(&Method::BasicConsume {
         reserved_1: 0,
-        queue,
-        consumer_tag: Short::text("route"),
+        queue: Short::text(queue),
+        consumer_tag: consumer_tag(prefetch),
         no_local: false,
         no_ack: false,
         exclusive: false,
         nowait: false,
         arguments,
-    };
-    match connection.call(consume).await {
-        Err(Closed { code: PRECONDITION_FAILED, reason }) if reason.contains("invalid arg") => {
-            Err(format!("'{name}' is a stream, in which a route cannot keep its position ({reason})").into())
-        }
-        result => result.map(|()| (connection, may_inspect)),
+    });
+}
+
+/// Explains why the connection to the source has ended.
+pub(super) fn source_error(Closed { code, reason }: Closed, queue: &Name) -> String {
+    if code == PRECONDITION_FAILED && reason.contains("invalid arg") {
+        return format!("'{queue}' is a stream, in which a route cannot keep its position ({reason})");
     }
+    reason
 }
 
 /// Opens a channel with publisher confirms.

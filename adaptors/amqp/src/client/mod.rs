@@ -2,9 +2,11 @@
 //!
 //! `url` and `tls` open a stream, `connection` speaks the protocol on it, and `endpoints` prepares a source
 //! or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
+//! `probe` tests a target that has refused a message.
 
 mod connection;
 mod endpoints;
+mod probe;
 mod pump;
 mod tls;
 mod url;

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use framegate_broker::Name;
-use framegate_broker::routes::relay::{Relay, Task};
+use framegate_broker::routes::relay::{NO_PROBE, Relay, Task};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::connection::{Closed, Connection, Input};
-use super::endpoints::{declare, open_source, open_target};
+use super::endpoints::{consume, consumer_tag, declare, open_source, open_target, source_error};
+use super::probe;
 use super::window::{Message, Window};
 use crate::adaptor::REPLY_TO;
 use crate::codec::{Entry, Method, Properties, Short, Table, TableWriter, properties_bytes_max};
@@ -29,6 +30,8 @@ const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a source with other consumers must be empty. One of them may be a lost connection of this route,
 /// whose messages return when the broker misses its heartbeats.
 const SHARED_SOURCE_WAIT: Duration = Duration::from_secs(35);
+/// How long a source that should be drained may have messages without delivering one.
+const WITHHELD_WAIT: Duration = Duration::from_secs(5);
 /// Publishing pauses while this much output is unwritten.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The largest body that is read, which is the most that RabbitMQ can be configured to accept.
@@ -83,15 +86,30 @@ impl End {
 struct SourceState {
     /// The delivery that is being read, and the size of its body once its header has arrived.
     partial: Option<(Message, Option<u64>)>,
+    /// The prefetch of the consumer, or 0 until it is requested.
+    prefetch: u16,
+    is_consuming: bool,
     may_inspect: bool,
     is_inspecting: bool,
     inspected: Option<Instant>,
     ready: u64,
     /// When the queue was first found empty, if nothing has been delivered since.
     empty_since: Option<Instant>,
+    /// When the queue was first found not to be empty, if nothing has been delivered since.
+    withheld_since: Option<Instant>,
     is_drained: bool,
     /// Whether the next message is too large to be read.
     is_stalled: bool,
+}
+
+/// What the route has stored for its next start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    Nothing,
+    /// Only that it takes one message at a time.
+    Caution,
+    /// The message of the window that has this id.
+    Probe(u64),
 }
 
 struct Pump {
@@ -100,6 +118,10 @@ struct Pump {
     target: End,
     queue: SourceState,
     window: Window,
+    stored: Stored,
+    /// How many messages to take one at a time, because they returned to the source while the route was
+    /// blocked. Another interruption then counts against the delivery limit of only one.
+    cautious: usize,
     /// The returns whose confirms are still to come.
     returned: u64,
     /// The messages that were forwarded and skipped since the last report.
@@ -120,13 +142,17 @@ pub(super) async fn run(relay: Relay) -> bool {
         target: End::default(),
         queue: SourceState::default(),
         window: Window::default(),
+        stored: Stored::Nothing,
+        cautious: 0,
         returned: 0,
         counts: (0, 0),
         next_warning: Instant::now(),
     };
+    pump.restore();
     while !(pump.queue.is_drained || (is_stopping && !pump.window.awaits_confirms())) {
         if !is_stopping {
             pump.connect();
+            pump.consume();
             pump.publish();
         }
         poll_fn(|cx| {
@@ -141,6 +167,7 @@ pub(super) async fn run(relay: Relay) -> bool {
             if has_progressed { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+        pump.store();
         pump.report();
     }
     for connection in [pump.source.connection, pump.target.connection].into_iter().flatten() {
@@ -150,39 +177,95 @@ pub(super) async fn run(relay: Relay) -> bool {
 }
 
 impl Pump {
+    fn restore(&mut self) {
+        let Some(probe) = self.relay.probe.borrow().as_deref().map(probe::decode) else { return };
+        (self.stored, self.cautious) = (Stored::Caution, self.relay.prefetch.into());
+        if let Some(probe) = probe {
+            self.window.push(probe);
+            self.stored = Stored::Probe(0);
+        }
+    }
+
+    /// Stores the oldest message as the probe, from its first failure until the target confirms it.
+    fn store(&mut self) {
+        let has_failed = self.target.error.is_some()
+            || self.target.connection.as_ref().is_some_and(|target| target.blocked.is_some());
+        let probe = self.window.first().filter(|(id, _)| has_failed || self.stored == Stored::Probe(*id));
+        let stored = match probe {
+            Some((id, _)) => Stored::Probe(id),
+            None if self.cautious > 0 => Stored::Caution,
+            None => Stored::Nothing,
+        };
+        if stored != self.stored {
+            let encoded = probe.map_or_else(|| NO_PROBE.to_vec(), |(_, message)| probe::encode(message));
+            self.relay.probe.send_replace((stored != Stored::Nothing).then_some(encoded));
+            self.stored = stored;
+        }
+    }
+
     fn connect(&mut self) {
         let relay = &self.relay;
         self.target.connect(|| {
             let relay = relay.clone();
             Box::pin(async move { Ok((open_target(&relay).await?, false)) })
         });
-        // Messages stay untouched in the source while there is nowhere to send them. A bound queue must exist
-        // from the start, to collect them.
-        if self.target.connection.is_some() || relay.source.binding.is_some() {
-            self.source.connect(|| {
-                let relay = relay.clone();
-                Box::pin(async move { open_source(&relay).await })
-            });
+        self.source.connect(|| {
+            let relay = relay.clone();
+            Box::pin(async move { open_source(&relay).await })
+        });
+    }
+
+    /// Starts consuming once the target is ready: connected, not blocking publishers, and past the probe.
+    fn consume(&mut self) {
+        if self.queue.prefetch == 0
+            && self.window.is_empty()
+            && self.target.connection.as_ref().is_some_and(|target| target.blocked.is_none())
+            && let Some(source) = &mut self.source.connection
+        {
+            self.queue.prefetch = if self.cautious > 0 { 1 } else { self.relay.prefetch };
+            consume(source, &self.relay.source.queue, self.queue.prefetch);
         }
+    }
+
+    fn acknowledge(&mut self) {
+        let (Some(delivery_tag), Some(source)) = (self.window.take_confirmed(), &mut self.source.connection)
+        else {
+            return;
+        };
+        self.cautious = self.cautious.saturating_sub(1);
+        if self.cautious == 0 && self.queue.prefetch < self.relay.prefetch {
+            // A prefetch applies only to a new consumer. That starts first, or an auto-delete queue would be
+            // deleted. The old one has no credit before the acknowledgement, so no delivery is on its way.
+            consume(source, &self.relay.source.queue, self.relay.prefetch);
+            source.send(&Method::BasicCancel { consumer_tag: consumer_tag(1), nowait: false });
+            self.queue.prefetch = self.relay.prefetch;
+        }
+        source.send(&Method::BasicAck { delivery_tag, multiple: true });
+        self.source.retry_delay = Duration::ZERO;
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> bool {
         let reads = !self.window.is_full() && !self.queue.is_stalled;
         let Poll::Ready(result) = self.source.poll(cx, reads) else { return false };
         if let Ok(Some(may_inspect)) = result {
-            (self.queue.may_inspect, self.source.error) = (may_inspect, None);
+            self.queue.may_inspect = may_inspect;
         }
         if let Err(closed) = result.and_then(|_| self.read_source()) {
             self.lose_source(closed);
         }
+        self.acknowledge();
         true
     }
 
     fn lose_source(&mut self, closed: Closed) {
-        self.source.fail(closed.reason);
-        self.queue =
-            SourceState { ready: self.queue.ready + self.window.len() as u64, ..SourceState::default() };
-        self.window.lose_source();
+        self.source.fail(source_error(closed, &self.relay.source.queue));
+        let returned = self.window.leased();
+        self.queue = SourceState { ready: self.queue.ready + returned as u64, ..SourceState::default() };
+        let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::Probe(id));
+        self.window.lose_source(is_blocked);
+        if let Some((id, _)) = self.window.first() {
+            (self.stored, self.cautious) = (Stored::Probe(id), self.cautious.max(returned));
+        }
     }
 
     fn read_source(&mut self) -> Result<(), Closed> {
@@ -198,6 +281,7 @@ impl Pump {
                     let (exchange, key) = (exchange.0.to_vec(), routing_key.0.to_vec());
                     queue.partial = Some((Message { tag, exchange, key, ..Message::default() }, None));
                     (queue.ready, queue.empty_since) = (queue.ready.saturating_sub(1), None);
+                    (queue.withheld_since, self.source.error) = (None, None);
                 }
                 (Input::Header(header), Some(_)) if header.body_bytes > BODY_BYTES_MAX => {
                     let bytes = header.body_bytes;
@@ -214,6 +298,20 @@ impl Pump {
                 }
                 (Input::Method(Method::QueueDeclareOk { message_count, consumer_count, .. }), None) => {
                     (queue.is_inspecting, queue.ready) = (false, message_count.into());
+                    if !queue.is_consuming {
+                        continue;
+                    }
+                    if message_count == 0 {
+                        (queue.withheld_since, self.source.error) = (None, None);
+                        self.cautious = self.cautious.min(1);
+                    } else if self.relay.until_empty
+                        && self.window.is_empty()
+                        && queue.withheld_since.get_or_insert_with(Instant::now).elapsed() >= WITHHELD_WAIT
+                    {
+                        let causes =
+                            "they are delayed, the queue is paused, or another consumer is the active one";
+                        self.source.error = Some(format!("the queue withholds its messages: {causes}"));
+                    }
                     // A quorum queue without a leader reports no messages, but then no consumers either. A
                     // second reading rules out deliveries that were on their way during the first.
                     if message_count > 0 || consumer_count == 0 || !self.window.is_empty() {
@@ -225,6 +323,10 @@ impl Pump {
                         queue.empty_since = Some(Instant::now());
                     }
                 }
+                (Input::Method(Method::BasicConsumeOk { .. }), None) => {
+                    (queue.is_consuming, self.source.error) = (true, None);
+                }
+                (Input::Method(Method::BasicQosOk {} | Method::BasicCancelOk { .. }), None) => {}
                 (Input::Method(Method::BasicCancel { .. }), _) => {
                     return Err("the broker cancelled the consumer".to_owned().into());
                 }
@@ -278,12 +380,7 @@ impl Pump {
         if let Err(closed) = result.and_then(|_| self.read_target()) {
             self.lose_target(closed);
         }
-        if let (Some(delivery_tag), Some(source)) =
-            (self.window.take_confirmed(), &mut self.source.connection)
-        {
-            source.send(&Method::BasicAck { delivery_tag, multiple: true });
-            self.source.retry_delay = Duration::ZERO;
-        }
+        self.acknowledge();
         true
     }
 
@@ -365,7 +462,7 @@ impl Pump {
         self.relay.progress.send_modify(|progress| {
             progress.forwarded += forwarded;
             progress.skipped += skipped;
-            progress.pending = self.queue.ready + self.window.len() as u64;
+            progress.pending = self.queue.ready + self.window.leased() as u64;
             progress.error = error;
         });
     }

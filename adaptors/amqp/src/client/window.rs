@@ -5,12 +5,15 @@
 
 use std::collections::VecDeque;
 
+use super::probe;
+
 /// Reading from the source pauses at this size. One larger message is still accepted.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A message as the source delivered it.
 #[derive(Default)]
 pub(super) struct Message {
+    /// The delivery tag, or 0 for a probe, which the source does not know about.
     pub(super) tag: u64,
     pub(super) exchange: Vec<u8>,
     pub(super) key: Vec<u8>,
@@ -19,7 +22,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + self.exchange.len() + self.key.len() + self.properties.len() + self.body.len()
     }
 }
@@ -47,6 +50,8 @@ pub(super) struct Window {
     allowance: usize,
     /// Whether the target has refused a message, which has yet to be retried.
     is_paused: bool,
+    /// A probe that the target has confirmed. Its original is usually the next delivery.
+    confirmed_probe: Option<Message>,
 }
 
 impl Window {
@@ -54,8 +59,19 @@ impl Window {
         self.messages.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.messages.len()
+    /// Returns the number of messages that the source has leased to the route.
+    pub(super) fn leased(&self) -> usize {
+        self.messages.len() - usize::from(self.has_probe())
+    }
+
+    /// A probe is always the only message.
+    fn has_probe(&self) -> bool {
+        self.first().is_some_and(|(_, message)| message.tag == 0)
+    }
+
+    /// Returns the oldest message and its id.
+    pub(super) fn first(&self) -> Option<(u64, &Message)> {
+        self.messages.front().map(|(message, _)| (self.removed, message))
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -68,7 +84,8 @@ impl Window {
 
     pub(super) fn push(&mut self, message: Message) {
         self.bytes += message.bytes();
-        self.messages.push_back((message, State::Unsent));
+        let has_arrived = self.confirmed_probe.take().is_some_and(|copy| probe::matches(&copy, &message));
+        self.messages.push_back((message, if has_arrived { State::Confirmed } else { State::Unsent }));
     }
 
     /// Returns the next message to publish, and counts it as sent.
@@ -116,10 +133,14 @@ impl Window {
     /// Removes the confirmed messages at the front, and returns the last one's delivery tag.
     pub(super) fn take_confirmed(&mut self) -> Option<u64> {
         let mut tag = None;
-        while let Some((message, State::Confirmed)) = self.messages.front() {
-            tag = Some(message.tag);
+        while let Some((_, State::Confirmed)) = self.messages.front()
+            && let Some((message, _)) = self.messages.pop_front()
+        {
             self.bytes -= message.bytes();
-            self.messages.pop_front();
+            match message.tag {
+                0 => self.confirmed_probe = Some(message),
+                leased => tag = Some(leased),
+            }
             self.removed += 1;
             self.cursor = self.cursor.saturating_sub(1);
         }
@@ -132,11 +153,19 @@ impl Window {
         (self.published, self.is_paused) = (0, false);
     }
 
-    /// Forgets the messages of a lost connection to the source, which will deliver them again.
-    pub(super) fn lose_source(&mut self) {
+    /// Forgets the messages of a lost connection to the source, which will deliver them again. With
+    /// `keeps_probe`, the oldest one stays as the probe.
+    pub(super) fn lose_source(&mut self, keeps_probe: bool) {
+        if self.has_probe() {
+            return;
+        }
         self.removed += self.messages.len() as u64;
+        let first = self.messages.pop_front().filter(|_| keeps_probe);
         self.messages.clear();
         (self.bytes, self.cursor) = (0, 0);
+        if let Some((message, _)) = first {
+            self.push(Message { tag: 0, ..message });
+        }
     }
 }
 
@@ -174,7 +203,7 @@ mod tests {
     fn a_late_confirm_does_not_acknowledge_a_message_of_the_next_source_connection() {
         let mut window = window(1..=2);
         send_all(&mut window);
-        window.lose_source();
+        window.lose_source(false);
         window.push(Message { tag: 1, ..Message::default() });
         assert_eq!(send_all(&mut window), [1]);
         window.answer(2, true, true);

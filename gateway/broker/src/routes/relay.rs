@@ -26,6 +26,9 @@ pub const LISTENER: &str = "(route)";
 /// setting. Further keys are not routed: they are the exchange and the routing keys that the message keeps.
 pub const USER: &str = RELAY_USER;
 
+/// The value of [`Relay::probe`] that stands for a message which could not be stored.
+pub const NO_PROBE: &[u8] = &[0];
+
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -79,6 +82,9 @@ pub struct Relay {
     /// Becomes `true` when the relay should settle what it has sent, and return.
     pub stopping: watch::Receiver<bool>,
     pub progress: watch::Sender<Progress>,
+    /// A message that the target has refused, in the plugin's format. Changes are stored, so that after a
+    /// restart the relay can test the target with it before it takes messages from the source.
+    pub probe: watch::Sender<Option<Vec<u8>>>,
 }
 
 /// Runs relays. Register at most one with `inventory::submit!`.

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
-use super::relay::{Dialer, Location, Relay, RelayPlugin, Source, Target};
+use super::relay::{Dialer, Location, NO_PROBE, Relay, RelayPlugin, Source, Target};
 use super::session::Session;
 use super::spec::End;
 use super::status::Progress;
@@ -39,9 +39,16 @@ pub(super) fn spawn(
     let (stop_relay, stopping) = watch::channel(false);
     let mut dialer = dialer.subscribe();
     let rebind = Box::pin(keep_bound(route.clone(), store.clone(), progress.clone()));
+    let (probe, probes) = watch::channel(None);
+    let save_probes = Box::pin(save_probes(route.clone(), store.clone(), probes));
     let run = async move {
         let dialer = dialer.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
         let Some(dialer) = dialer.filter(|_| !is_finished) else { return };
+        let stored = store.load_probe(&route).await.unwrap_or_else(|_| Some(NO_PROBE.to_vec()));
+        probe.send_if_modified(|probe| {
+            *probe = stored;
+            false
+        });
         let relay = Relay {
             name: route.spec.name(),
             vhost,
@@ -52,6 +59,7 @@ pub(super) fn spawn(
             dialer,
             stopping,
             progress: progress.clone(),
+            probe,
         };
         while (plugin.run)(relay.clone()).await {
             // A write fails only if the broker has stopped. The next start then finds the source empty again.
@@ -62,7 +70,7 @@ pub(super) fn spawn(
                 }
                 return;
             }
-            // The plugin does not see the delayed messages of a backlog.
+            // The plugin does not see the messages that a lost connection still holds.
             if store.is_drained(&route).await == Ok(true) {
                 let _ = store.delete(&route).await;
                 return;
@@ -75,6 +83,7 @@ pub(super) fn spawn(
         tokio::select! {
             () = &mut run => {}
             () = rebind => {}
+            () = save_probes => {}
             // Another node may run the route from now on.
             () = session.closed() => {}
             _ = stopped => {
@@ -84,6 +93,17 @@ pub(super) fn spawn(
         }
     });
     Ok(ForwarderHandle { stop, task, progress: reported })
+}
+
+/// Stores each change of a relay's probe. Returns only after the relay has.
+async fn save_probes(route: StoredRoute, store: RouteStore, mut probes: watch::Receiver<Option<Vec<u8>>>) {
+    while probes.changed().await.is_ok() {
+        let probe = probes.borrow_and_update().clone();
+        // The message may exceed a limit of this server. Otherwise a write fails only if the broker has stopped.
+        if store.save_probe(&route, probe.as_deref()).await.is_err() {
+            let _ = store.save_probe(&route, Some(NO_PROBE)).await;
+        }
+    }
 }
 
 /// Binds a backlog again and again, because its exchange may be deleted and declared anew. Never returns.

@@ -21,6 +21,7 @@ use crate::types::request::{Define, Query, QueueInfo, Reply, Request};
 
 const NAMESPACE: &str = "routes";
 const RELAY_NAMESPACE: &str = "relays";
+const PROBE_NAMESPACE: &str = "relays.probes";
 const RELAY_VERSION: u32 = 1;
 /// The ids of relays start above this, so that release 0.1.1 cannot give one of them to a route.
 pub(super) const RELAY_ID_BASE: u64 = 1 << 48;
@@ -103,6 +104,7 @@ pub(super) struct RouteStore {
     principal: Principal,
     definitions: KvStore,
     relays: KvStore,
+    probes: KvStore,
 }
 
 impl RouteStore {
@@ -113,6 +115,7 @@ impl RouteStore {
             principal,
             definitions: broker.kv_store(vhost, NAMESPACE),
             relays: broker.kv_store(vhost, RELAY_NAMESPACE),
+            probes: broker.kv_store(vhost, PROBE_NAMESPACE),
         }
     }
 
@@ -139,11 +142,30 @@ impl RouteStore {
         Ok(self.namespace_of(route).put(&route.key(), &value).await?)
     }
 
+    pub(super) async fn load_probe(&self, route: &StoredRoute) -> Result<Option<Vec<u8>>, BrokerError> {
+        Ok(self.probes.get(&route.key()).await?.map(|probe| probe.to_vec()))
+    }
+
+    pub(super) async fn save_probe(
+        &self,
+        route: &StoredRoute,
+        probe: Option<&[u8]>,
+    ) -> Result<(), BrokerError> {
+        match probe {
+            Some(probe) => self.probes.put(&route.key(), probe).await,
+            None => self.probes.delete(&route.key()).await,
+        }
+    }
+
     /// Deletes a route and discards its backlog.
     pub(super) async fn delete(&self, route: &StoredRoute) -> Result<(), BrokerError> {
         if route.has_backlog() {
             let delete = Define::DeleteQueue { name: route.queue(), if_unused: false, if_empty: false };
             self.call(Request::Define(delete)).await?;
+        }
+        // A later relay may get the same id.
+        if route.spec.is_relay() {
+            self.save_probe(route, None).await?;
         }
         self.namespace_of(route).delete(&route.key()).await
     }
