@@ -1,10 +1,12 @@
-//! Writes a message's dead-letter history as `x-death`, `x-first-death-*` and `x-last-death-*` headers.
+//! Writes and reads a message's dead-letter history as `x-death`, `x-first-death-*` and `x-last-death-*` headers.
 //!
 //! A *death* is one entry of that history: the queue that dead-lettered the message, the reason and a count.
 
-use framegate_broker::Death;
+use framegate_broker::{Death, DeathReason, Name};
+use framegate_frame::Frame;
 
-use crate::codec::{Properties, TableWriter, Value};
+use crate::codec::{Properties, Table, TableWriter, Value};
+use crate::headers::private_properties;
 
 /// Returns whether the broker replaces this header in a dead-lettered message.
 pub(crate) fn is_header(key: &[u8]) -> bool {
@@ -43,6 +45,46 @@ pub(crate) fn put(table: &mut TableWriter<'_>, deaths: &[Death], original: &Prop
         table.text(&format!("x-{which}-death-queue"), death.queue.as_bytes());
         table.text(&format!("x-{which}-death-exchange"), death.exchange.as_bytes());
     }
+}
+
+/// Reads the history of a relayed message, so that its counts go on. Returns `None` unless all of it is valid.
+pub(crate) fn read(frame: &Frame) -> Option<Vec<Death>> {
+    // Most messages have none, and need not be parsed.
+    frame.private().filter(|(_, escaped)| escaped.contains("x-death"))?;
+    let private = private_properties(frame)?;
+    let headers = Properties::parse(&private).ok()?.headers?;
+    let Value::Array(entries) = headers.get("x-death")? else { return None };
+    entries.iter().map(|entry| read_entry(entry, &headers)).collect()
+}
+
+fn read_entry(entry: Value<'_>, headers: &Table<'_>) -> Option<Death> {
+    use DeathReason::{DeliveryLimit, Expired, MaxLen, Rejected, Undeliverable};
+    let Value::Table(entry) = entry else { return None };
+    let (Value::Int(count @ 1.., _), Value::Time(time_s), Value::Array(keys)) =
+        (entry.get("count")?, entry.get("time")?, entry.get("routing-keys")?)
+    else {
+        return None;
+    };
+    let (queue, reason) = (entry.get("queue")?, entry.get("reason")?);
+    // The header has whole seconds, but the first death must have the earliest time.
+    let is_first = headers.get("x-first-death-queue") == Some(queue)
+        && headers.get("x-first-death-reason") == Some(reason);
+    Some(Death {
+        queue: name(queue).filter(|queue| !queue.is_empty())?,
+        reason: [Rejected, Expired, MaxLen, DeliveryLimit, Undeliverable]
+            .into_iter()
+            .find(|known| reason == Value::Str(known.as_str().as_bytes()))?,
+        exchange: name(entry.get("exchange")?)?,
+        keys: keys.iter().map(name).collect::<Option<_>>()?,
+        count: count.unsigned_abs(),
+        time_ms: time_s.checked_mul(1000)?.checked_add(u64::from(!is_first))?,
+        ttl_ms: entry.get("original-expiration").and_then(name).and_then(|ttl| ttl.parse().ok()),
+    })
+}
+
+fn name(value: Value<'_>) -> Option<Name> {
+    let Value::Str(bytes) = value else { return None };
+    Name::new(std::str::from_utf8(bytes).ok()?).ok()
 }
 
 fn keys_in_cc(original: &Properties<'_>) -> usize {

@@ -55,6 +55,5 @@ mod private_filter;
 mod representation;
 mod session;
 mod settings;
-mod vhost;
 
 pub use fuzz::{fuzz_content_header, fuzz_frames, fuzz_method, fuzz_table};

@@ -6,7 +6,7 @@ use framegate_adaptor_api::codec::PrivateFilterPlugin;
 use framegate_adaptor_api::{
     AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext, inventory,
 };
-use framegate_broker::UserHeaderPlugin;
+use framegate_broker::{DeathHeaderPlugin, UserHeaderPlugin};
 
 use crate::adaptor::Amqp;
 use crate::headers::{self, ADAPTOR};
@@ -30,6 +30,7 @@ inventory::submit! {
     UserHeaderPlugin::new(ADAPTOR, headers::replace_user)
         .with_condition(|| framegate_adaptor_api::host::Bundled::is_active(env!("CARGO_PKG_NAME")))
 }
+inventory::submit! { DeathHeaderPlugin::new(crate::deaths::read) }
 framegate_adaptor_api::submit_bundled! { PrivateFilterPlugin::new(ADAPTOR, crate::private_filter::filter) }
 
 framegate_adaptor_api::submit_bundled! {

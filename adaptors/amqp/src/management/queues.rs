@@ -19,7 +19,6 @@ use super::tables::OwnedTable;
 use crate::arguments::{ArgumentReader, OnIgnored, declare_queue, warn_once};
 use crate::codec::MethodId;
 use crate::failure::Failure;
-use crate::vhost::default_queue_type;
 
 /// A queue without traffic for this long has `idle_since`.
 const IDLE_MS_MIN: u64 = 5000;
@@ -117,7 +116,7 @@ pub(super) async fn get(call: Call) -> ApiResult {
 pub(super) async fn put(call: Call) -> ApiResult {
     let (admin, name) = (call.admin()?, Name::declared(call.required("queue")?)?);
     let state = call.context.state();
-    let default_type = default_queue_type(state, admin.name());
+    let default_type = state.default_queue_type(admin.name());
     let define =
         parse_queue(admin.name(), &name, Fields(&call.json()?), false, default_type, &mut warn_once(state))?;
     let is_new = find(&admin, &name).await?.is_none();

@@ -13,7 +13,6 @@ use crate::arguments::{ArgumentReader, GENERATED_PREFIX, declare_queue, warn_onc
 use crate::codec::{Method, MethodId, Short, Table};
 use crate::failure::{Code, Failure};
 use crate::headers;
-use crate::vhost::default_queue_type;
 
 /// The prefix of direct reply-to queues.
 pub(super) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
@@ -168,7 +167,7 @@ impl Channel {
         }
         let reader = ArgumentReader { queue: &name, vhost: &connection.vhost, method: id };
         let spec = QueueSpec { name: name.clone(), durable, exclusive, auto_delete, ..QueueSpec::default() };
-        let default_type = default_queue_type(connection.state(), &connection.vhost);
+        let default_type = connection.state().default_queue_type(&connection.vhost);
         let define =
             declare_queue(reader, spec, default_type, arguments, &mut warn_once(connection.state()))?;
         self.last_queue = if name.is_empty() { LastQueue::Awaited } else { LastQueue::Named(name.clone()) };
@@ -191,7 +190,11 @@ impl Channel {
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let (queue, ready, consumers) = match result {
-            Ok(Reply::Queue(info)) => (info.name, info.ready, info.consumers),
+            Ok(Reply::Queue(info)) => {
+                // A route must not take a queue for empty while it has delayed messages, which only its size shows.
+                let has_delayed = connection.decode_context.is_route && info.unacked == 0 && info.bytes > 0;
+                (info.name, info.ready.max(has_delayed.into()), info.consumers)
+            }
             // Any connection may check whether a direct reply-to queue exists.
             Err(BrokerError::Locked { name, .. }) if is_reply_to(&name) => (name, 0, 1),
             Err(BrokerError::Inequivalent { kind: Kind::Queue, name, argument, .. })

@@ -17,6 +17,7 @@ use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::{ExternalMessage, MessageSource, Receipt, system_time_ms};
+use crate::types::headers::DeathHeaderPlugin;
 use crate::types::ids::QueueId;
 use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::message::{Death, Keys};
@@ -62,17 +63,20 @@ pub(crate) fn resolve_publish(
         }
     }
     let mut targets = Targets::default();
-    let is_relayed = principal.is_internal()
-        && publish.exchange.is_empty()
-        && principal.name().as_str() == internal::RELAY_USER;
+    let is_relayed = internal::is_relay(principal) && publish.exchange.is_empty();
+    let mut deaths = Vec::new();
     if is_relayed {
+        // A history that does not fit stays an ordinary header.
+        deaths = DeathHeaderPlugin::read(&publish.frame)
+            .filter(|read| read.len() <= DEATHS_MAX)
+            .unwrap_or_default();
         find_relay_targets(shared, principal, vhost, &mut publish, &mut targets)?;
     } else {
         find_targets(shared, principal, vhost, &mut publish, &mut targets, false)?;
     }
     Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
     let creator = Creator(creates_queue(&publish).then(|| principal.clone()));
-    let (deaths, source, retain) = (Vec::new(), MessageSource::Publish, Retain::Unchanged);
+    let (source, retain) = (MessageSource::Publish, Retain::Unchanged);
     Ok(RoutedPublish {
         publish,
         targets,

@@ -19,6 +19,7 @@ use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
 use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::internal::is_relay;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -86,7 +87,12 @@ impl Connection {
         let (sender, effects) = mailbox::channel();
         let window =
             Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
-        let peer = Peer { vhost: vhost.clone(), user: principal.name().clone(), label: label.to_owned() };
+        let peer = Peer {
+            vhost: vhost.clone(),
+            user: principal.name().clone(),
+            label: label.to_owned(),
+            is_relay: is_relay(principal),
+        };
         let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
         executor.send(Command::Connect(Box::new(new)));
 

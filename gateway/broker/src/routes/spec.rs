@@ -80,13 +80,23 @@ impl End<'_> {
     pub(super) fn feeds(&self, source: &End<'_>) -> bool {
         let is_same_place = self.url == source.url && (self.url.is_some() || self.vhost == source.vhost);
         is_same_place
-            && match (self.endpoint, source.endpoint) {
-                (Endpoint::Topic(topic), Endpoint::Topic(pattern)) => pattern_matches(pattern, topic),
-                (Endpoint::Exchange(to), Endpoint::Exchange(from)) => {
-                    to == from && (self.key.is_none() || source.key.is_none() || self.key == source.key)
+            && match (self.exchange(), source.exchange()) {
+                (Some((to, Some(key))), Some((from, Some(pattern)))) => {
+                    to == from && (to == "amq.fanout" || pattern_matches(pattern, key))
                 }
-                (to, from) => to.kind() == from.kind() && to.name() == from.name(),
+                (Some((to, _)), Some((from, _))) => to == from,
+                (None, None) => self.endpoint.name() == source.endpoint.name(),
+                _ => false,
             }
+    }
+
+    /// Returns the exchange and key of an end that is not a queue. A topic is a key of `amq.topic`.
+    fn exchange(&self) -> Option<(&str, Option<&str>)> {
+        match self.endpoint {
+            Endpoint::Topic(name) => Some((AMQ_TOPIC, Some(name.as_str()))),
+            Endpoint::Exchange(name) => Some((name.as_str(), self.key)),
+            Endpoint::Queue(_) | Endpoint::Jobs(_) => None,
+        }
     }
 
     fn check(&self, [field, url_field, key_field]: [&'static str; 3]) -> Result<(), RouteError> {

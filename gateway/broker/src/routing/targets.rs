@@ -60,6 +60,8 @@ pub(crate) struct Targets {
     /// Whether the last queue was added only because the message may be a reply addressed to it. The shard
     /// decides whether that queue receives the message.
     pub(crate) has_reply_candidate: bool,
+    /// Whether the shard has already found space for the message in the queues.
+    pub(crate) has_space: bool,
     /// Topics that retain the message.
     pub(crate) topics: SmallVec<[TopicId; 1]>,
     /// The sets of live subscriptions (watches) that have a matching pattern.
@@ -110,6 +112,7 @@ impl Targets {
     pub(crate) fn clear(&mut self) {
         self.queues.clear();
         self.has_reply_candidate = false;
+        self.has_space = false;
         self.topics.clear();
         self.watches.clear();
         self.sessions.clear();

@@ -226,6 +226,7 @@ pub(crate) struct Peer {
     pub(crate) user: Name,
     /// The protocol and remote address, for operators.
     pub(crate) label: String,
+    pub(crate) is_relay: bool,
 }
 
 /// A connection to register with the shard.

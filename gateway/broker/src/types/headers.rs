@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use framegate_frame::Frame;
 
 use crate::types::definition::{HashProperty, HeaderValue};
+use crate::types::message::Death;
 
 /// An adaptor's function that calls a visitor for each header of a frame.
 pub type HeadersFn = fn(&Frame, &mut dyn FnMut(&str, HeaderValue<'_>));
@@ -90,6 +91,28 @@ impl UserHeaderPlugin {
             .into_iter()
             .find(|plugin| plugin.adaptor == adaptor && (plugin.is_active)())
             .map(|plugin| plugin.replace)
+    }
+}
+
+/// Reads the dead-letter history that another broker has written into the headers of a relayed message.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct DeathHeaderPlugin {
+    read: fn(&Frame) -> Option<Vec<Death>>,
+}
+
+inventory::collect!(DeathHeaderPlugin);
+
+impl DeathHeaderPlugin {
+    /// Creates the descriptor, to be passed to `inventory::submit!`.
+    #[must_use]
+    pub const fn new(read: fn(&Frame) -> Option<Vec<Death>>) -> Self {
+        Self { read }
+    }
+
+    pub(crate) fn read(frame: &Frame) -> Option<Vec<Death>> {
+        inventory::iter::<Self>.into_iter().find_map(|plugin| (plugin.read)(frame))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Internal queues: queues in which plugins store their own state, and which clients cannot reach.
 
 use crate::types::error::Access;
+use crate::types::principal::Principal;
 
 /// Reserves a queue name, in every vhost, for [`Principal::internal`](crate::Principal::internal).
 ///
@@ -17,6 +18,12 @@ inventory::collect!(InternalQueue);
 
 /// The name of the internal principal as which relays publish.
 pub(crate) const RELAY_USER: &str = "routes";
+
+/// Returns whether `principal` is that of a route, and not a user of the same name.
+#[inline]
+pub(crate) fn is_relay(principal: &Principal) -> bool {
+    principal.is_internal() && principal.name().as_str() == RELAY_USER
+}
 
 impl InternalQueue {
     /// A queue that clients cannot use at all and that no exchange routes to.

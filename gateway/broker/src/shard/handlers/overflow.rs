@@ -82,12 +82,23 @@ pub(super) fn reserve(
 }
 
 /// Fails if a target is full, even if it would make space by dropping its head.
-pub(super) fn require_space(shard: &mut Shard, targets: &Targets, frame: &Frame) -> Result<(), BrokerError> {
+///
+/// A quorum queue of RabbitMQ rejects publishes only once it exceeds its limit. The same rule applies here, so
+/// that the messages of a full one fit.
+pub(super) fn require_space(
+    shard: &mut Shard,
+    targets: &mut Targets,
+    frame: &Frame,
+) -> Result<(), BrokerError> {
     for &queue in &targets.queues {
-        if is_full(shard, queue, 1, data_bytes(frame).into()) {
+        let may_exceed = rejects_when_full(shard, queue)
+            && shard.log.queue(queue).is_some_and(|state| state.properties().is_quorum());
+        let (messages, bytes) = if may_exceed { (0, 0) } else { (1, data_bytes(frame).into()) };
+        if is_full(shard, queue, messages, bytes) {
             return Err(full_error(shard, queue));
         }
     }
+    targets.has_space = true;
     Ok(())
 }
 

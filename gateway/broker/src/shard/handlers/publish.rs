@@ -282,7 +282,7 @@ pub(super) fn distribute(
     shard.topics.note_unretained(vhost, &envelope, targets, &mut shard.log);
     let mut outcome = PublishOutcome::default();
     for &queue in &targets.queues {
-        if overflow::rejects(shard, queue, &envelope, frame).is_some() {
+        if !targets.has_space && overflow::rejects(shard, queue, &envelope, frame).is_some() {
             outcome.rejected_by.push(queue);
         }
     }

@@ -301,7 +301,12 @@ impl Rig {
         let id = ConnectionId(self.next_connection);
         let connection = NewConnection {
             id,
-            peer: command::Peer { vhost: name("/"), user: name("test"), label: "test".to_owned() },
+            peer: command::Peer {
+                vhost: name("/"),
+                user: name("test"),
+                label: "test".to_owned(),
+                is_relay: false,
+            },
             outbox: sender,
             window: Arc::clone(&window),
         };

@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Gives a server a listener whose address can be kept across a restart.
-fn listening_at(address: &str) -> Options {
+pub(super) fn listening_at(address: &str) -> Options {
     Options::default().config(&format!("[listeners.fixed]\nkind = 'amqp'\naddr = '{address}'\n"))
 }
 

@@ -4,6 +4,7 @@ mod access;
 mod failures;
 mod import;
 mod losses;
+mod waiting;
 
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, CONNECTION_OPEN_OK, PERSISTENT};
 use harness::peers::amqp::{Amqp, Content, Field, args};
@@ -204,4 +205,21 @@ fn tls_verifies_the_broker_and_can_present_a_client_certificate() {
     add(&gateway, route(&ours));
     wait_for(&gateway, "forwarded", 3);
     wait_for_ready(&remote, "q", 3);
+}
+
+#[test]
+fn a_topic_and_its_key_of_amq_topic_form_a_cycle() {
+    let gateway = Gateway::start();
+    let post = |route: Value| call(&gateway, "http", "POST /admin/v1/routes", &route);
+    for route in [
+        json!({"from": "topic:l.#", "to": "exchange:amq.topic"}),
+        json!({"from": "topic:l.#", "to": "exchange:amq.topic", "to_key": "l.a"}),
+        json!({"from": "exchange:amq.topic", "to": "topic:l.a"}),
+        json!({"from": "exchange:amq.topic", "from_key": "l.*", "to": "exchange:amq.topic", "to_key": "l.a"}),
+        json!({"from": "exchange:amq.fanout", "from_key": "a", "to": "exchange:amq.fanout", "to_key": "b"}),
+    ] {
+        let (_, reply) = post(route.clone());
+        assert!(reply.to_string().contains("forms a cycle"), "{route}: {reply}");
+    }
+    assert!(post(json!({"from": "topic:l.#", "to": "exchange:amq.topic", "to_key": "m.a"})).0 < 300);
 }

@@ -120,7 +120,10 @@ fn start_attempt(
     // Decoding the job is unnecessary in the common case.
     let needs_entry = has_timeout || shard.jobs.events.is_queue_watched(vhost, name, now);
     let entry = if needs_entry { jobs.at(queue, seq.0) } else { None };
-    if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.terms.timeout_ms) {
+    // A relay does not run the job, and would forward it even after the attempt had failed.
+    if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.terms.timeout_ms)
+        && !shard.outboxes.peer(connection).is_some_and(|peer| peer.is_relay)
+    {
         let due_ms = now.mono_ms.saturating_add(timeout_ms);
         arm_timeout(shard, (queue, seq), now.wall_ms, due_ms);
     }

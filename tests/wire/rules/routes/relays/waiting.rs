@@ -1,0 +1,122 @@
+//! A relay that waits for its target or source uses up no delivery limit or timeout, and does not finish early.
+
+use harness::{Gateway, wait_until};
+use serde_json::{Value, json};
+
+use super::failures::listening_at;
+use super::{add, admin, call, connect, contents, get, numbered, publish, url, wait_for, wait_for_error};
+
+const REFUSED: &str = "target: the broker refused a message";
+
+/// Declares the queue `to`, which refuses every message until the policy `full` is deleted.
+fn declare_full(server: &Gateway) {
+    admin(server, "POST /queues", json!({"name": "to"}));
+    let limit = json!({"pattern": "^to$", "definition": {"max-length": 0, "overflow": "reject-publish"}});
+    admin(server, "PUT /policies/full", limit);
+}
+
+/// Fills the quorum queue `from`, which drops a message at its second return.
+fn fill_limited(server: &Gateway, count: usize) {
+    let arguments = json!({"x-queue-type": "quorum", "x-delivery-limit": 1});
+    let queue = json!({"vhost": "/", "name": "from", "arguments": arguments});
+    admin(server, "POST /definitions", json!({"queues": [queue]}));
+    publish(connect(server, "/"), "", "from", &numbered(count));
+}
+
+fn assert_untouched(source: &Gateway, count: u64) {
+    let queue = get(source, "/queues/from");
+    assert_eq!(
+        ["ready", "unacked", "consumers"].map(|key| queue[key].as_u64()),
+        [Some(count), Some(0), Some(0)]
+    );
+}
+
+fn bodies(server: &Gateway) -> Vec<String> {
+    let arrived = contents(connect(server, "/"), "to");
+    arrived.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
+}
+
+fn push_job(gateway: &Gateway, queue: &str, mut job: Value) {
+    (job["jobId"], job["data"]) = (json!(queue), json!(1));
+    assert_eq!(call(gateway, "bunqueue-http", &format!("POST /queues/{queue}/jobs"), &job).1["ok"], true);
+}
+
+#[test]
+fn restarts_of_a_blocked_relay_do_not_use_up_the_delivery_limit() {
+    for is_target_remote in [false, true] {
+        let (mut gateway, remote) = (Gateway::start(), Gateway::start());
+        fill_limited(&remote, 10);
+        declare_full(if is_target_remote { &remote } else { &gateway });
+        let mut route = json!({
+            "from": "queue:from", "from_url": url(&remote), "to": "queue:to", "prefetch": 4, "until_empty": true,
+        });
+        if is_target_remote {
+            route["to_url"] = json!(url(&remote));
+        }
+        add(&gateway, route);
+        wait_for_error(&gateway, REFUSED);
+        // The reply to a later write shows that the refused message is stored.
+        admin(&gateway, "POST /queues", json!({"name": "later"}));
+        for _ in 0..3 {
+            gateway = gateway.kill_and_restart();
+            wait_for_error(&gateway, REFUSED);
+            wait_for(&gateway, "pending", 10);
+            assert_untouched(&remote, 10);
+        }
+
+        let target = if is_target_remote { &remote } else { &gateway };
+        admin(target, "DELETE /policies/full", Value::Null);
+        assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], 10);
+        assert_eq!(bodies(target), Vec::from_iter((0..10).map(|n| n.to_string())));
+        assert_untouched(&remote, 0);
+    }
+}
+
+#[test]
+fn a_blocked_relay_that_loses_its_source_consumes_again_only_when_the_target_has_space() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let address = remote.address("fixed");
+    fill_limited(&remote, 3);
+    declare_full(&gateway);
+    add(&gateway, json!({"from": "queue:from", "from_url": format!("amqp://{address}"), "to": "queue:to"}));
+    wait_for_error(&gateway, REFUSED);
+    let remote = remote.kill_and_restart_with(listening_at(&address));
+    publish(connect(&remote, "/"), "", "from", &numbered(1));
+    wait_for(&gateway, "pending", 4);
+    assert_untouched(&remote, 4);
+
+    admin(&gateway, "DELETE /policies/full", Value::Null);
+    wait_for(&gateway, "forwarded", 4);
+    assert_eq!(bodies(&gateway), ["0", "1", "2", "0"]);
+}
+
+#[test]
+fn a_job_does_not_time_out_while_its_relay_waits() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let wait_for_job = |id: &str, state: &str| {
+        wait_until(state, || (get(&gateway, &format!("/jobs/{id}"))["state"] == state).then_some(()));
+    };
+    declare_full(&remote);
+    for queue in ["relayed", "control"] {
+        push_job(&gateway, queue, json!({"timeout": 50, "maxAttempts": 1}));
+    }
+    add(&gateway, json!({"from": "jobs:relayed", "to": "queue:to", "to_url": url(&remote)}));
+    wait_for_error(&gateway, REFUSED);
+    call(&gateway, "bunqueue-http", "GET /queues/control/jobs", &Value::Null);
+    wait_for_job("control", "failed");
+
+    admin(&remote, "DELETE /policies/full", Value::Null);
+    wait_for_job("relayed", "completed");
+    assert_eq!(bodies(&remote).len(), 1);
+}
+
+#[test]
+fn a_source_with_a_delayed_message_is_not_empty() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    push_job(&gateway, "later", json!({"delay": 1500}));
+    add(
+        &gateway,
+        json!({"from": "jobs:later", "to": "queue:to", "to_url": url(&remote), "until_empty": true}),
+    );
+    assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], 1);
+}
