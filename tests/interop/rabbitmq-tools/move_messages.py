@@ -17,6 +17,8 @@ from nodes import Node, running
 QUEUES = {"classic.a": "classic", "classic.b": "classic", "quorum.a": "quorum", "quorum.b": "quorum"}
 # The default prefetch of a route: what one failure can leave confirmed but not acknowledged.
 WINDOW = 1000
+# A classic queue writes acknowledgements once it has 2,048 of them, or is idle. No AMQP method makes it write them.
+UNWRITTEN_ACKS_MAX = 2047
 # Quorum queues add these to a redelivery.
 REDELIVERY_HEADERS = ("x-delivery-count", "x-acquired-count")
 
@@ -155,9 +157,9 @@ def migrate(rabbit: Node, gateway: Node, each: int) -> dict[str, int]:
             before, repeated = repeated, surplus(rabbit, gateway, each)
             added = {queue: repeated[queue] - before[queue] for queue in QUEUES}
             print(f"messages that will be repeated: {added}")
-            # RabbitMQ delivers at most WINDOW messages beyond the acknowledged ones. If it has more after its own
-            # crash, it has lost acknowledgements, which no client can prevent.
-            assert victim is rabbit or max(added.values()) <= WINDOW, "the kill repeats more than the window"
+            for queue, kind in QUEUES.items():
+                unwritten = UNWRITTEN_ACKS_MAX if victim is rabbit and kind == "classic" else 0
+                assert added[queue] <= WINDOW + unwritten, f"{queue}: the kill repeats more than the window"
         # The second run finds RabbitMQ's port by itself.
         client = subprocess.Popen(command, env=env, stdout=subprocess.PIPE)
         output = client.communicate(timeout=150)[0]

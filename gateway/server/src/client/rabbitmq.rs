@@ -3,6 +3,7 @@
 //! The server moves each queue with a route that stops at an empty source. The routes are durable and have
 //! fixed names, so they outlive this command, and a second run takes them over.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -24,13 +25,16 @@ use crate::exit::{Exit, FatalError};
 /// The queues that are moved at the same time.
 const PARALLEL_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a queue may fail without progress, which covers a restart of either server.
+/// How long a queue may go without progress, which covers a restart of either server.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// RabbitMQ updates the counts of quorum queues and streams every 5 seconds.
+const COUNT_LAG: Duration = Duration::from_secs(6);
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
     ("queue", "queue", Left),
     ("found", "found", Right),
     ("moved", "moved", Right),
+    ("left", "left", Right),
     ("in framegate", "messages", Right),
     ("result", "result", Left),
 ];
@@ -53,16 +57,21 @@ pub(crate) struct RabbitArgs {
 struct Queue {
     vhost: String,
     name: String,
-    /// RabbitMQ's count before the move, which may be some seconds old.
+    /// RabbitMQ's count before the move.
     found: u64,
-    /// How many of them this run must move. The route of an earlier run may have moved the others.
-    expected: u64,
+    /// RabbitMQ's latest count, with the messages that its consumers hold. `None` if it reports none.
+    left: Option<u64>,
+    /// Whether RabbitMQ's counts of this queue may be some seconds old.
+    is_count_late: bool,
+    has_single_active_consumer: bool,
+    is_skipped: bool,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
     counted: u64,
     /// Whether this run has added the route or found it running.
     is_started: bool,
-    failing_since: Option<Instant>,
+    stalled_since: Option<Instant>,
+    has_warned: bool,
     /// The messages in framegate's queue after the move.
     messages: Option<u64>,
     /// What became of the queue, or why it failed.
@@ -88,14 +97,14 @@ pub(crate) fn import(
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
+    let list = || list_queues(&rabbit, scope.as_deref().unwrap_or_default());
     let mut moves = None;
     if args.move_messages {
         let url = match &args.broker_url {
             Some(url) => with_password(url),
             None => broker_url(&read("overview")?, scheme == "https", login, address)?,
         };
-        let listed = read(&format!("queues{}", scope.as_deref().unwrap_or_default()))?;
-        moves = Some((url, items(&listed).iter().map(Queue::new).collect::<Vec<_>>()));
+        moves = Some((url, list()?));
     }
 
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
@@ -118,6 +127,11 @@ pub(crate) fn import(
     let admin = admin.or_login(login);
     if !dry_run {
         move_queues(&admin, &url, &mut queues);
+        if let Err(error) = count_left(&list, &mut queues) {
+            eprintln!("framegate: warning: cannot count the messages that are left: {}", error.message);
+            queues.iter_mut().for_each(|queue| queue.left = None);
+        }
+        queues.iter_mut().for_each(Queue::conclude);
     }
     report["queues"] = queues.iter().map(Queue::row).collect();
     admin.show(&report, |report| {
@@ -126,13 +140,66 @@ pub(crate) fn import(
         [definitions::format_report(report, dry_run), table(items(&report["queues"]), COLUMNS), vec![outcome]]
             .concat()
     })?;
-    match queues.iter().filter(|queue| matches!(queue.result, Some(Err(_)))).count() {
-        0 => Ok(Exit::Success),
-        failed => Err(FatalError::failed(format!(
-            "{} could not be drained completely; unfinished routes keep trying, and the command can be repeated",
-            counted(failed as u64, "queue")
+    let incomplete =
+        queues.iter().filter(|queue| queue.left != Some(0) || matches!(queue.result, Some(Err(_))));
+    match incomplete.count() {
+        count if count == 0 || dry_run => Ok(Exit::Success),
+        count => Err(FatalError::failed(format!(
+            "the move is incomplete for {}, with {} left in RabbitMQ; unfinished routes keep trying, and the \
+             command can be repeated",
+            counted(count as u64, "queue"),
+            counted(queues.iter().filter_map(|queue| queue.left).sum(), "message")
         ))),
     }
+}
+
+/// Lists RabbitMQ's queues. Its statistics lag, so the counts are requested from the queues themselves.
+fn list_queues(rabbit: &Api, scope: &str) -> Result<Vec<Queue>, FatalError> {
+    let listed = read(rabbit, &format!("/api/queues{scope}?disable_stats=true&enable_queue_totals=true"))?;
+    let mut queues: Vec<Queue> = items(&listed).iter().map(Queue::new).collect();
+    // Only the statistics count the messages of a stream.
+    for queue in queues.iter_mut().filter(|queue| queue.is_skipped && queue.left.is_none()) {
+        let path = format!("/api/queues/{}/{}", segment(&queue.vhost), segment(&queue.name));
+        queue.left = read(rabbit, &path).ok().and_then(|statistics| statistics["messages"].as_u64());
+        queue.found = queue.left.unwrap_or(0);
+    }
+    Ok(queues)
+}
+
+/// Counts what RabbitMQ still has. A route sees neither the messages that other consumers hold, nor those that
+/// arrive after it has finished.
+fn count_left(
+    list: &dyn Fn() -> Result<Vec<Queue>, FatalError>,
+    queues: &mut Vec<Queue>,
+) -> Result<(), FatalError> {
+    for _ in 0..2 {
+        if queues.iter().any(|queue| queue.is_count_late) {
+            #[allow(clippy::disallowed_methods, reason = "RabbitMQ does not announce its updates")]
+            std::thread::sleep(COUNT_LAG);
+        }
+        let mut current: HashMap<_, _> =
+            list()?.into_iter().map(|queue| ((queue.vhost.clone(), queue.name.clone()), queue)).collect();
+        for queue in queues.iter_mut() {
+            queue.left =
+                current.remove(&(queue.vhost.clone(), queue.name.clone())).map_or(Some(0), |now| now.left);
+        }
+        for mut queue in current.into_values().filter(|queue| queue.left != Some(0)) {
+            queue.result = Some(Ok("skipped: it was declared during the move".to_owned()));
+            queue.is_skipped = true;
+            queues.push(queue);
+        }
+        // A busy RabbitMQ may be late with its update.
+        let is_doubtful = |queue: &Queue| {
+            queue.is_count_late
+                && !queue.is_skipped
+                && queue.left != Some(0)
+                && matches!(queue.result, Some(Ok(_)))
+        };
+        if !queues.iter().any(is_doubtful) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Turns the definitions of one vhost into those of a server, which can be checked without creating the vhost.
@@ -180,17 +247,22 @@ fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
         for queue in queues.iter_mut().filter(|queue| queue.result.is_none()).take(PARALLEL_MAX) {
             let moved = queue.moved;
             let error = queue.poll(&admin.in_vhost(&queue.vhost), url).err().map(|error| error.message);
-            let Some(error) = error.filter(|_| queue.moved == moved) else {
-                queue.failing_since = None;
+            if queue.moved > moved || queue.result.is_some() {
+                (queue.stalled_since, queue.has_warned) = (None, false);
                 continue;
-            };
-            if queue.failing_since.is_none() {
+            }
+            if let Some(error) = &error
+                && !std::mem::replace(&mut queue.has_warned, true)
+            {
                 progress.suspend(|| eprintln!("framegate: warning: queue {:?}: {error}", queue.name));
             }
-            // Waiting cannot help if the route was refused, or if the queue or the permission is missing.
+            let error = error.unwrap_or_else(|| "no message has arrived for two minutes".to_owned());
+            // Waiting cannot help if the route was refused, the queue or the permission is missing, or another
+            // consumer is the active one.
             let is_final =
-                ["answered 4", "ACCESS_REFUSED", "NOT_ALLOWED"].iter().any(|sign| error.contains(sign));
-            let is_overdue = queue.failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE;
+                ["answered 4", "ACCESS_REFUSED", "NOT_ALLOWED"].iter().any(|sign| error.contains(sign))
+                    || (queue.has_single_active_consumer && error.contains("withholds its messages"));
+            let is_overdue = queue.stalled_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE;
             if is_final || is_overdue {
                 is_hopeless |= is_overdue && !queue.is_started;
                 queue.result = Some(Err(error));
@@ -219,16 +291,22 @@ impl Queue {
         } else {
             None
         };
-        let found = listed["messages"].as_u64().unwrap_or(0);
+        // A queue that is down reports no messages.
+        let is_down = matches!(listed["state"].as_str(), Some("down" | "crashed" | "stopped" | "minority"));
+        let left = listed["messages"].as_u64().filter(|_| !is_down);
         Self {
             vhost,
             name,
-            found,
-            expected: found,
+            found: left.unwrap_or(0),
+            left,
+            is_count_late: listed["type"] == "quorum" || left.is_none(),
+            has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
+            is_skipped: skipped.is_some(),
             moved: 0,
             counted: 0,
             is_started: false,
-            failing_since: None,
+            stalled_since: None,
+            has_warned: false,
             messages: None,
             result: skipped.map(|reason| Ok(format!("skipped: {reason}"))),
         }
@@ -257,7 +335,6 @@ impl Queue {
         });
         if let Some(earlier) = earlier {
             let [forwarded, pending] = ["forwarded", "pending"].map(|key| earlier[key].as_u64().unwrap_or(0));
-            self.expected = self.found.saturating_sub(forwarded).max(self.found.min(pending));
             let has_lost_source = earlier["error"].as_str().is_some_and(|error| error.starts_with("source:"));
             if earlier["state"] != "finished" {
                 // Adding an equal route has no effect. One that differs may have an outdated password.
@@ -301,14 +378,7 @@ impl Queue {
             let queue = admin.get(&path(&["queues", &self.name]))?;
             self.messages = Some(["ready", "unacked"].iter().filter_map(|count| queue[count].as_u64()).sum());
             admin.delete(&route_path)?;
-            self.result = Some(match self.expected.saturating_sub(self.moved) {
-                0 => Ok("drained".to_owned()),
-                missing => Err(format!(
-                    "{} not seen arriving: held or taken by a consumer, expired, over the delivery limit, \
-                     or --broker-url is wrong",
-                    counted(missing, "message")
-                )),
-            });
+            self.result = Some(Ok("drained".to_owned()));
         }
         route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
     }
@@ -317,6 +387,23 @@ impl Queue {
     fn is_own_source(&self, admin: &Admin) -> Result<bool, FatalError> {
         let (name, connections) = (format!("route {}", self.route_name()), admin.get("connections")?);
         Ok(rows(&connections).iter().any(|row| row["name"] == name && row["listener"] != LISTENER))
+    }
+
+    /// Takes back the result `drained` unless RabbitMQ's queue is empty.
+    fn conclude(&mut self) {
+        if self.is_count_late {
+            self.found = self.found.max(self.moved + self.left.unwrap_or(0));
+        }
+        let reason = match self.left {
+            Some(0) => return,
+            Some(_) => {
+                "messages are left: a consumer holds them, they arrived later, or --broker-url is wrong"
+            }
+            None => "RabbitMQ reports no count for the queue",
+        };
+        if !self.is_skipped && matches!(self.result, Some(Ok(_))) {
+            self.result = Some(Err(reason.to_owned()));
+        }
     }
 
     fn row(&self) -> Value {
@@ -330,6 +417,7 @@ impl Queue {
             "queue": self.name,
             "found": self.found,
             "moved": self.moved,
+            "left": self.left,
             "messages": self.messages,
             "result": result,
         })

@@ -67,23 +67,23 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
         let report: Value = serde_json::from_str(&out).expect("a report");
         let rows = report["queues"].as_array().into_iter().flatten();
         let mut rows = Vec::from_iter(rows.map(|row| {
-            ["queue", "found", "moved", "messages", "result"]
+            ["queue", "found", "moved", "left", "messages", "result"]
                 .map(|key| row[key].to_string())
                 .join(" ")
                 .replace('"', "")
         }));
         rows.sort();
-        assert_eq!(rows.remove(0), "log 0 0 null skipped: a stream cannot be drained");
+        assert_eq!(rows.remove(0), "log 0 0 0 null skipped: a stream cannot be drained");
         rows
     };
     assert_eq!(
         import(&["--dry-run"]),
-        ["orders 30 0 null would be drained", "q 1 2 0 null would be drained"]
+        ["orders 30 0 30 null would be drained", "q 1 2 0 2 null would be drained"]
     );
     assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
-    assert_eq!(import(&[]), ["orders 30 30 30 drained", "q 1 2 2 2 drained"]);
+    assert_eq!(import(&[]), ["orders 30 30 0 30 drained", "q 1 2 2 0 2 drained"]);
     fill(connect(&old, "a/b"), "q 1", &numbered(1));
-    assert_eq!(import(&[]), ["orders 0 0 30 drained", "q 1 1 1 3 drained"]);
+    assert_eq!(import(&[]), ["orders 0 0 0 30 drained", "q 1 1 1 0 3 drained"]);
     assert_eq!(contents(connect(&gateway, "/"), "orders"), numbered(30));
     assert_eq!(contents(connect(&old, "/"), "orders"), []);
 }

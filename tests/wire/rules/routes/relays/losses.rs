@@ -1,6 +1,8 @@
 //! Relays and `--move-messages` keep what a message needs, displace nothing, and report what they cannot move.
 
-use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
+use harness::amqp_spec::{
+    BASIC_CONSUME, BASIC_CONSUME_OK, BASIC_QOS, BASIC_QOS_OK, DURABLE, QUEUE_DECLARE_OK,
+};
 use harness::gateway::run;
 use harness::peers::amqp::{Field, args};
 use harness::peers::stomp::Stomp;
@@ -107,8 +109,87 @@ fn a_queue_whose_messages_do_not_all_arrive_is_not_reported_as_drained() {
     assert!(holder.get("q").is_some());
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(1), "{output}");
-    assert!(output.contains("failed: 1 message not seen arriving"), "{output}");
+    assert!(
+        output.contains("failed: messages are left") && output.contains("with 1 message left"),
+        "{output}"
+    );
     wait_for_ready(&gateway, "q", 2);
+}
+
+fn declare(server: &Gateway, name: &str, mut queue: Value) {
+    (queue["vhost"], queue["name"]) = (json!("/"), json!(name));
+    admin(server, "POST /definitions", json!({"queues": [queue]}));
+}
+
+#[test]
+fn a_move_that_skips_messages_names_their_queues_and_fails() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    declare(&old, "log", json!({"arguments": {"x-queue-type": "stream"}}));
+    declare(&old, "temporary", json!({"auto_delete": true}));
+    publish(connect(&old, "/"), "", "log", &numbered(2));
+    publish(connect(&old, "/"), "", "temporary", &numbered(3));
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(1), "{output}");
+    let words = Vec::from_iter(output.split_whitespace()).join(" ");
+    for text in ["log 2 0 2 - skipped", "temporary 3 0 3 - skipped", "2 queues, with 5 messages left"] {
+        assert!(words.contains(text), "{output}");
+    }
+}
+
+#[test]
+fn a_move_gives_up_on_a_queue_whose_active_consumer_is_another() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    declare(&old, "q", json!({"arguments": {"x-single-active-consumer": true}}));
+    let mut active = connect(&old, "/");
+    active.send_method(1, BASIC_QOS, args().short(0).short(0).short(1).octet(0));
+    active.expect_method(BASIC_QOS_OK);
+    active.send_method(1, BASIC_CONSUME, args().short(0).text("q").text("c").octet(0).table(&[]));
+    active.expect_method(BASIC_CONSUME_OK);
+    publish(connect(&old, "/"), "", "q", &numbered(3));
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(1), "{output}");
+    assert!(
+        output.contains("another consumer is the active one") && output.contains("3 messages left"),
+        "{output}"
+    );
+
+    drop(active);
+    wait_for_ready(&gateway, "q", 3);
+}
+
+#[test]
+fn a_relay_fills_a_quorum_queue_to_one_message_over_its_limit_as_rabbitmq_does() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let arguments = json!({"x-queue-type": "quorum", "x-max-length": 2, "x-overflow": "reject-publish"});
+    declare(&gateway, "q", json!({"arguments": arguments}));
+    fill(connect(&remote, "/"), "q", &numbered(5));
+    add(&gateway, json!({"from": "queue:q", "from_url": url(&remote), "to": "queue:q"}));
+    wait_for_error(&gateway, "target: the broker refused a message");
+    assert_eq!(get(&gateway, "/queues/q")["ready"], 3);
+}
+
+#[test]
+fn the_death_counts_of_a_moved_message_go_on() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    declare(&old, "q", json!({"arguments": {"x-dead-letter-exchange": ""}}));
+    publish(connect(&old, "/"), "", "q", &numbered(1));
+    let reject = |server: &Gateway| {
+        let mut client = connect(server, "/");
+        let (delivery, content) = wait_until("the message", || client.get("q"));
+        client.send(1, 60, 90, args().longlong(delivery.longlong_at(0)).octet(0));
+        let (_, rejected) = wait_until("the dead letter", || client.get("q"));
+        (content.properties, rejected.properties)
+    };
+    reject(&old);
+    let (_, before) = reject(&old);
+    wait_for_ready(&old, "q", 1);
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(0), "{output}");
+
+    let (moved, after) = reject(&gateway);
+    assert_eq!(moved, before);
+    let count = args().text("count").octet(b'l').longlong(3).0;
+    assert!(after.windows(count.len()).any(|bytes| bytes == count), "{after:?}");
 }
 
 #[test]
@@ -170,9 +251,7 @@ fn a_move_fails_if_its_address_leads_to_the_target() {
     fill(connect(&gateway, "/"), "used", &numbered(2));
     let (code, output) = importer(&gateway, &old)(&["--move-messages", "--broker-url", &url(&gateway)]);
     assert_eq!(code, Some(1), "{output}");
-    for reason in
-        ["failed: 3 messages not seen arriving", "failed: the broker's address leads to framegate itself"]
-    {
+    for reason in ["failed: messages are left", "failed: the broker's address leads to framegate itself"] {
         assert!(output.contains(reason), "{output}");
     }
     assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
