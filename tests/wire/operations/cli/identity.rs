@@ -40,8 +40,8 @@ fn a_secret_file_with_stray_text_gets_a_warning() {
     let file = tempfile::NamedTempFile::new().expect("temporary file");
     let path = file.path().display();
     let config = format!(
-        r#"auth.users = [{{ name = "ann", password_file = "{path}" }}]
-        auth.tokens = [{{ name = "app", token_file = "{path}" }}]
+        r#"auth.users = [{{ name = "ann", password_file = "{path}", tags = ["monitoring"] }}]
+        auth.tokens = [{{ name = "app", token_file = "{path}", tags = ["monitoring"] }}]
         auth.jwt = {{ issuer = "i", audience = "a", keys = [{{ algorithm = "HS256", secret_file = "{path}" }}] }}"#
     );
     for (text, warning) in [(" \n", "white space"), ("\nsecond\n", "several lines"), ("\r\n\r\n", "")] {

@@ -48,7 +48,7 @@ fn the_command_reference_matches_the_help() {
     let mut actual = BTreeMap::new();
     collect_commands("", &mut actual);
     let mut documented = Names::from([String::new()]);
-    let page = page("cli");
+    let page = page("reference/cli");
     for (_, cell) in first_cells(&page).iter().filter(|(table, _)| *table == "Command") {
         // `jobs show/add` stands for `jobs`, `jobs show` and `jobs add`.
         for usage in captures("`(.+?)`", cell) {
