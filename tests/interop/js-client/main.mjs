@@ -1,4 +1,4 @@
-// Runs the checks of the JavaScript client. The groups mostly wait, so they run side by side.
+// Runs the checks of the JavaScript client and of the guides that use it. The groups mostly wait, so they run side by side.
 import { TRANSPORTS } from "./apps.mjs";
 import { launch } from "./browser.mjs";
 import { checkCalls, checkConsumers, checkLongHandler } from "./calls.mjs";
@@ -9,6 +9,7 @@ import { checkPages, COOKIE } from "./pages.mjs";
 import { ADMIN, LOGINS, Server } from "./server.mjs";
 import { Site } from "./site.mjs";
 import { checkSubscriptions, checkUnknownKey } from "./subscriptions.mjs";
+import { checkTutorial } from "./tutorial.mjs";
 
 const [home, root] = process.argv.slice(2);
 const site = await Site.open();
@@ -42,6 +43,7 @@ await Promise.all([
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   checkApi(),
   checkPages(context),
+  checkTutorial(context),
 ]);
 await browser.close();
 finish();

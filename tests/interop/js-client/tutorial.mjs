@@ -1,0 +1,191 @@
+// Follows the tutorial and the recipes: runs their shell blocks as written, and does in Chromium what their text says.
+/* global MutationObserver */
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import fs from "node:fs";
+import { PHONE } from "./browser.mjs";
+import { check, eventually, WAIT_MS } from "./harness.mjs";
+
+/** The code blocks of a guide, which the checks take in order, so that none is left out. */
+class Guide {
+  constructor(root, name) {
+    const text = fs.readFileSync(`${root}/docs/guides/${name}.md`, "utf8");
+    this.blocks = [...text.matchAll(/^```(\w+)\n(.*?)^```$/gms)].map(([, language, code]) => ({ language, code }));
+  }
+
+  next(language) {
+    const block = this.blocks.shift();
+    assert.equal(block?.language, language, block?.code);
+    return block.code;
+  }
+}
+
+/** The reader's second terminal, and the tabs of one browser profile. */
+class Reader {
+  errors = [];
+  /** What an earlier block has set up in the terminal. */
+  prelude = "";
+
+  constructor(directory, profile) {
+    this.directory = directory;
+    this.profile = profile;
+  }
+
+  /** Runs a shell block, and returns its output. */
+  run(script, exitCode = 0) {
+    const options = { cwd: this.directory, env: { PATH: process.env.PATH }, timeout: WAIT_MS };
+    return new Promise((resolve, reject) =>
+      execFile("bash", ["--norc", "-ec", this.prelude + script], options, (error, stdout, stderr) =>
+        (error ? error.code : 0) === exitCode ? resolve(stdout + stderr) : reject(new Error(script + stdout + stderr)),
+      ),
+    );
+  }
+
+  async open(url) {
+    const page = await this.profile.newPage();
+    page.on("pageerror", (error) => this.errors.push(error.message));
+    await page.goto(url);
+    return page;
+  }
+
+  async signIn(url, name) {
+    const page = await this.open(url);
+    await submit(page, "Your name", name);
+    await hasText(page.getByRole("status"), ["connected"]);
+    return page;
+  }
+}
+
+async function submit(page, label, text) {
+  await page.getByLabel(label).fill(text);
+  await page.getByRole("button", { name: /^(Sign in|Create|Send)$/ }).click();
+}
+
+const hasText = (locator, expected) =>
+  eventually(async () => assert.deepEqual(await locator.allTextContents(), expected));
+const hasItems = (page, expected) => hasText(page.getByRole("listitem"), expected);
+const squeeze = (text) => text.replace(/\s+/g, " ").trim();
+
+function assertPrints(output, expected) {
+  for (const line of expected.trim().split("\n")) assert.ok(squeeze(output).includes(squeeze(line)), output);
+}
+
+/** Runs in a page. It records every state that a report shows, which polling could miss. */
+function recordStates(list) {
+  const states = [];
+  const record = ({ target, addedNodes }) => target.matches("span") && states.push(addedNodes[0].textContent);
+  new MutationObserver((changes) => changes.forEach(record)).observe(list, { childList: true, subtree: true });
+  return states;
+}
+
+async function followTutorial(guide, reader, root, url) {
+  const assertQuotes = (language, file) => {
+    const [excerpt, source] = [guide.next(language), fs.readFileSync(`${root}/docs/examples/reports/${file}`, "utf8")];
+    assert.ok(squeeze(source).includes(squeeze(excerpt)), `${file} lacks ${excerpt}`);
+  };
+  const ann = await reader.signIn(url, "ann");
+  const states = await ann.locator("#reports").evaluateHandle(recordStates);
+  await submit(ann, "Title", "Sales");
+  await hasItems(ann, ["SalesDone"]);
+  assert.deepEqual(await states.jsonValue(), ["Queued", "20%", "40%", "60%", "80%", "Done"]);
+
+  assertQuotes("js", "backend.mjs");
+  const first = guide.next("sh");
+  assertPrints(await reader.run(first), guide.next("text"));
+  reader.prelude = `${first.split("\n")[0]}\n`;
+
+  assertQuotes("toml", "framegate.toml");
+  assertQuotes("js", "worker.mjs");
+  await reader.run(guide.next("sh"));
+  await hasItems(ann, ["CostsQueued", "SalesDone"]);
+  // A reader is slower than the route.
+  await eventually(async () => assert.match(await reader.run("framegate jobs list reports"), /waiting/));
+  assertPrints(await reader.run(guide.next("sh")), guide.next("text"));
+  await hasItems(ann, ["CostsDone", "SalesDone"]);
+
+  assertQuotes("js", "page.js");
+  await ann.reload();
+  await hasItems(ann, ["CostsDone", "SalesDone"]);
+
+  assertQuotes("js", "backend.mjs");
+  const bob = await reader.signIn(url, "bob");
+  assertPrints(await reader.run(guide.next("sh"), 1), guide.next("text"));
+  assert.deepEqual(guide.blocks, []);
+
+  const title = `<b>${"x".repeat(90)}</b>`;
+  await bob.setViewportSize(PHONE);
+  await submit(bob, "Title", title);
+  await hasText(bob.locator("li strong"), [title]);
+  assert.equal(await bob.locator("html").evaluate((page) => page.scrollWidth), PHONE.width);
+  await hasItems(ann, ["CostsDone", "SalesDone"]);
+
+  await bob.getByRole("button", { name: "Sign out" }).click();
+  await submit(bob, "Your name", "*");
+  await bob.getByRole("alert").getByText("lowercase letters").waitFor();
+}
+
+async function followRecipes(guide, reader, consoleUrl) {
+  /** Saves the next page, runs the commands after it, and opens the links that they print. */
+  async function openNext(file) {
+    fs.writeFileSync(`${reader.directory}/${file}`, guide.next("html").replaceAll("http://127.0.0.1:3001/", consoleUrl));
+    const links = (await reader.run(guide.next("sh"))).match(/^file:.*/gm);
+    return Promise.all(links.map((link) => reader.open(link)));
+  }
+
+  await check("recipe: chat with presence", async () => {
+    const [ann, bob] = await openNext("chat.html");
+    for (const page of [ann, bob]) await page.getByText(/^Online: (ann, bob|bob, ann)$/).waitFor();
+    await submit(bob, "Message", "<i>hello</i>");
+    await hasItems(ann, ["jwt:bob: <i>hello</i>"]);
+    await bob.close();
+    await hasText(ann.locator("#online"), ["Online: ann"]);
+  });
+
+  await check("recipe: sensor dashboard", async () => {
+    const [page] = await openNext("sensors.html");
+    await hasText(page.locator("#values"), ["sensors.cellar: 12 °C\nsensors.kitchen: 21 °C"]);
+    await reader.run(guide.next("sh"));
+    await hasText(page.locator("#values"), ["sensors.cellar: 13 °C\nsensors.kitchen: 21 °C"]);
+  });
+
+  await check("recipe: streaming an agent's answer", async () => {
+    const [page] = await openNext("answer.html");
+    const [pieces, end] = guide.next("sh").trim().split("\n");
+    await reader.run(pieces);
+    await hasText(page.locator("[aria-busy=true]"), ["The report is ready. "]);
+    await reader.run(end);
+    await hasText(page.locator("[aria-busy=false]"), ["The report is ready. "]);
+    await page.reload();
+    await hasText(page.locator("[aria-busy=false]"), ["The report is ready. "]);
+    assert.deepEqual(guide.blocks, []);
+  });
+}
+
+export async function checkTutorial({ home, root, browser }) {
+  const directory = `${home}/tutorial`;
+  fs.mkdirSync(directory);
+  fs.symlinkSync(`${root}/docs`, `${directory}/docs`);
+  const tutorial = new Guide(root, "tutorial");
+  tutorial.next("text"); // The diagram.
+  const env = { PATH: process.env.PATH, FRAMEGATE_BIN: process.env.FRAMEGATE_BIN, PORT: "0", BROKER_PORT: "0" };
+  const app = spawn("bash", ["--norc", "-c", `exec ${tutorial.next("sh")}`], { cwd: directory, env });
+  process.on("exit", () => app.kill());
+  let output = "";
+  for (const stream of [app.stdout, app.stderr]) stream.on("data", (text) => (output += text));
+  const [, url, consoleUrl] = await eventually(
+    () => /Application: +(\S+)\nConsole: +(\S+)\n/.exec(output) ?? assert.fail(output),
+  );
+  const reader = new Reader(directory, await browser.newContext());
+  reader.profile.setDefaultTimeout(WAIT_MS);
+
+  await check("the tutorial's steps", () => followTutorial(tutorial, reader, root, url));
+  await followRecipes(new Guide(root, "recipes"), reader, consoleUrl);
+  await check("the example application stops its server, and reported no error", async () => {
+    await reader.profile.close();
+    app.kill("SIGINT");
+    assert.deepEqual(await once(app, "exit"), [0, null]);
+    assert.doesNotMatch(output, /^(worker|backend):/m);
+    assert.deepEqual(reader.errors, []);
+  });
+}
