@@ -1,7 +1,8 @@
 //! Permissions on publishes, subscriptions, deliveries, retained messages and wills.
 
-use harness::Gateway;
+use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::*;
+use harness::{Gateway, Options};
 use serde_json::json;
 
 use super::{NONE, call, start, subscriber};
@@ -127,7 +128,8 @@ fn restricted_member_does_not_consume_what_it_may_not_read() {
 
 fn put_user(gateway: &Gateway, pattern: &str) {
     let permissions = json!([{"vhost": "/", "configure": "", "write": pattern, "read": pattern}]);
-    call(gateway, "root", "PUT /admin/v1/users/eve", &json!({"password": "eve", "permissions": permissions}));
+    let user = json!({"password": "eve", "tags": ["management"], "permissions": permissions});
+    call(gateway, "root", "PUT /admin/v1/users/eve", &user);
 }
 
 #[test]
@@ -192,4 +194,90 @@ fn forbidden_messages_do_not_displace_those_of_an_absent_user() {
     }
     let mut client = ann.resume(&gateway);
     assert_eq!([(); 2].map(|()| client.take().body()), ["first", "second"]);
+}
+
+fn delete_user(gateway: &Gateway) {
+    call(gateway, "root", "DELETE /admin/v1/users/eve", &json!(null));
+}
+
+#[test]
+fn new_user_does_not_inherit_the_sessions_of_its_name() {
+    for is_restarted in [false, true] {
+        let mut gateway = start(USERS);
+        let eve = |id: &str| v5(id).stored().with_login("eve", "eve");
+        put_user(&gateway, "t");
+        ["a", "b"].iter().for_each(|id| subscriber(&gateway, &eve(id), "t", 1).disconnect());
+        root().open(&gateway).publish(&message("t", "secret"));
+        // A change of the user is not a new user.
+        put_user(&gateway, "t|u");
+        if is_restarted {
+            gateway = gateway.kill_and_restart();
+        }
+        assert_eq!(eve("a").resume(&gateway).take().body(), "secret");
+
+        delete_user(&gateway);
+        put_user(&gateway, ".*");
+        if is_restarted {
+            gateway = gateway.kill_and_restart();
+        }
+        let as_eve = |method: &str, path: &str| {
+            let headers = [("Authorization", "Basic ZXZlOmV2ZQ==")];
+            harness::http::request(&gateway.address("http"), method, path, &headers, b"")
+        };
+        let page: serde_json::Value =
+            serde_json::from_slice(&as_eve("GET", "/admin/v1/sessions").body).expect("JSON");
+        assert_eq!(page["total"], 0, "{page}");
+        assert_eq!(as_eve("DELETE", "/admin/v1/sessions?protocol=mqtt&id=b").status, 404);
+        let mut client = eve("b").open(&gateway);
+        assert!(!client.connack.session_present);
+        assert_eq!(client.bodies(), NONE);
+        client.disconnect();
+        eve("b").resume(&gateway);
+    }
+}
+
+#[test]
+fn will_is_authorized_again_after_a_restart() {
+    let gateway = start(USERS);
+    let watcher = Connect { client_id: "watcher".to_owned(), ..root() }.stored();
+    subscriber(&gateway, &watcher, "#", 1).disconnect();
+    let with_will = |id: &str, user: &str, topic: &str, delay| {
+        v5(id).stored().with_login(user, user).with_will(message(topic, id).with_number(WILL_DELAY, delay))
+    };
+    put_user(&gateway, "wills");
+    drop(with_will("deleted", "eve", "wills", 1000).open(&gateway));
+    delete_user(&gateway);
+    put_user(&gateway, "wills");
+    let _clients = [
+        with_will("created again", "eve", "wills", 0),
+        with_will("v1.2", "fleet", "devices/v1.2/will", 0),
+        with_will("removed", "writer", "wills", 0),
+        with_will("new password", "ann", "users/ann/will", 0),
+        with_will("restricted", "names", "own/will", 0),
+    ]
+    .map(|connect| connect.open(&gateway));
+
+    let users = USERS
+        .replace("name = 'writer'", "name = 'other'")
+        .replace("password = 'ann'", "password = 'new'")
+        .replace(r"write = 'own\..*'", "write = 'other'");
+    let gateway = gateway.kill_and_restart_with(with_optional_listeners(Options::default().config(&users)));
+    let mut watcher = watcher.resume(&gateway);
+    assert_eq!([(); 2].map(|()| watcher.take().body()), ["created again", "v1.2"]);
+    call(&gateway, "root", "DELETE /admin/v1/sessions?protocol=mqtt&id=deleted", &json!(null));
+    assert_eq!(watcher.bodies(), NONE);
+}
+
+#[test]
+fn will_of_a_jwt_survives_a_restart() {
+    let gateway = Fixture::empty().gateway;
+    let token = jwt("ann", "read:topic:t write:topic:t", 3600.0);
+    let connect = v5("c").stored().with_login("", &token).with_will(message("t", "gone"));
+    let _client = subscriber(&gateway, &connect, "t", 1);
+    let gateway = gateway.kill_and_restart();
+    harness::wait_until("the will", || {
+        (call(&gateway, "root", "GET /admin/v1/sessions", &json!(null))["sessions"][0]["ready"] == 1)
+            .then_some(())
+    });
+    assert_eq!(connect.resume(&gateway).take().body(), "gone");
 }

@@ -128,7 +128,9 @@ impl MqttSession {
         let message = message.map_err(|error| Fault::new(reason::UNSPECIFIED, error))?;
         let publish = message.into_publish(Name::from_static(AMQ_TOPIC), topic::to_key(will.topic)?);
         let delay_ms = u64::from(will.properties.number(property::WILL_DELAY).unwrap_or(0)) * 1000;
-        Ok(Will::new(publish, delay_ms, retain_of(will)))
+        let mut will = Will::new(publish, delay_ms, retain_of(will));
+        will.client_id = Some(topic::swapped(&self.client_id));
+        Ok(will)
     }
 
     /// As in RabbitMQ, the user name `VHOST:USER` selects a vhost.

@@ -62,6 +62,7 @@ fn resolve_will(
 ) -> Result<Will, BrokerError> {
     let routed = resolve_publish(shared, principal, vhost, will.publish)?;
     check_topic_key(&routed, "will's key")?;
+    check_text("client id", will.client_id.as_deref().unwrap_or_default())?;
     let (bytes, max) = (routed.publish.frame.as_bytes().len() as u64, SESSION_VALUE_BYTES_MAX as u64);
     if bytes > max {
         return Err(BrokerError::TooLarge { bytes, max });

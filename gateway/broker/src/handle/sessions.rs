@@ -1,4 +1,4 @@
-//! Lists and deletes stored sessions.
+//! Manages stored sessions.
 
 use std::ops::Range;
 
@@ -13,6 +13,15 @@ use crate::types::principal::Principal;
 use crate::types::session::{SessionPage, SessionTotals};
 
 impl Broker {
+    /// Sets the function that turns the [reference](crate::LoginValidator::reference) of a login into a
+    /// principal with today's permissions, or `None` if the credentials are no longer valid. It must not block.
+    ///
+    /// If the broker has started with wills that have such references, no session expires and no will is
+    /// published until this is called. Only the first call has an effect.
+    pub fn set_login_restorer(&self, restore: Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>) {
+        let _ = self.shared().login_restorer.set(restore);
+    }
+
     /// Returns a range of at most 1,000 of the sessions whose id contains `search`. A principal that may not
     /// monitor the broker sees only its own.
     ///
@@ -27,7 +36,7 @@ impl Broker {
     ) -> Result<SessionPage, BrokerError> {
         self.check_vhost(principal, vhost)?;
         let (vhost, search) = (vhost.clone(), search.to_owned());
-        let user = (!principal.may_monitor()).then(|| principal.name().clone());
+        let user = (!principal.may_monitor()).then(|| Box::new(principal.clone()));
         let range = range.start..range.end.min(range.start.saturating_add(SESSION_PAGE_MAX));
         self.ask(|reply| Command::Monitor(MonitorRequest::Sessions { vhost, user, search, range, reply }))
             .await

@@ -171,7 +171,7 @@ pub(crate) enum MonitorRequest {
     /// Lists the sessions whose id contains `search`, and that belong to `user` if that is set.
     Sessions {
         vhost: Name,
-        user: Option<Name>,
+        user: Option<Box<Principal>>,
         search: String,
         range: Range<usize>,
         reply: ReplyTo<SessionPage>,

@@ -26,6 +26,8 @@ pub(crate) struct Session {
     /// The vhost, the protocol's namespace and the id.
     pub(crate) key: ScopedKey,
     pub(crate) user: Name,
+    /// The account of the last login.
+    pub(crate) account: u64,
     pub(crate) expiry_ms: u64,
     pub(crate) connection: Option<ConnectionId>,
     /// The broker time at which the last connection ended.
@@ -57,6 +59,14 @@ pub(crate) struct PendingWill {
     pub(crate) retain: Retain,
     /// The message and its publisher. After a restart, the message is only in the store.
     pub(crate) source: Option<(Frame, Principal)>,
+    pub(crate) login: Option<StoredLogin>,
+}
+
+/// What is needed to authorize a will again after a restart.
+pub(crate) struct StoredLogin {
+    pub(crate) reference: String,
+    /// Empty if it equals the session's id.
+    pub(crate) client_id: String,
 }
 
 #[derive(Clone, Copy)]
@@ -86,6 +96,7 @@ impl Session {
         Self {
             key,
             user,
+            account: 0,
             expiry_ms,
             connection,
             offline_since_ms,
@@ -96,6 +107,10 @@ impl Session {
             subscriptions,
             due_ms,
         }
+    }
+
+    pub(crate) fn belongs_to(&self, principal: &Principal) -> bool {
+        principal.owns(&self.user, self.account)
     }
 
     pub(crate) fn subscriptions(&self) -> &[Subscription] {
@@ -148,6 +163,8 @@ pub(crate) struct Sessions {
     pub(crate) crowded_length: Option<u64>,
     /// The number of messages that were added since that share was checked.
     pub(crate) unchecked_messages: usize,
+    /// Whether wills were restored, and their logins cannot be checked yet.
+    pub(crate) awaits_logins: bool,
     last_order: u64,
     subscription_bytes: u64,
 }

@@ -12,8 +12,9 @@ mod unread;
 mod vhosts;
 mod window;
 
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -35,6 +36,7 @@ use crate::types::external::ExternalTopics;
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::refusals::LimitRefusals;
 use crate::types::removal::MessageCounters;
 
@@ -50,6 +52,8 @@ pub(crate) use window::Window;
 
 /// The largest write that may use the reserve of a quota while publishers are blocked.
 const RESERVE_WRITE_BYTES_MAX: usize = 16 * 1024;
+
+type LoginRestorer = Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>;
 
 /// The thread-safe state of one broker.
 pub(crate) struct Shared {
@@ -91,6 +95,8 @@ pub(crate) struct Shared {
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
     pub(crate) arguments: ArgumentRecords,
+    /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
+    pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
     /// Broker time minus system time.
     pub(crate) clock_offset_ms: AtomicI64,
     /// The number of live topic subscriptions.
@@ -147,6 +153,7 @@ impl Shared {
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
             arguments: ArgumentRecords::default(),
+            login_restorer: AssertUnwindSafe(OnceLock::new()),
             clock_offset_ms: AtomicI64::new(0),
             subscriptions: AtomicU64::new(0),
             failed: AtomicBool::new(false),

@@ -14,6 +14,7 @@ pub(crate) const RETAINED_EXCHANGE: &str = "amq.framegate.retained";
 pub enum SessionRequest {
     /// Takes a session from the connection that holds it, or resumes or creates it. The reply is
     /// [`Reply::Session`](crate::Reply::Session), or `ClaimedByOtherUser` if another user created it.
+    /// A session of an earlier [account](crate::Principal::with_account) of the same name is replaced.
     Open(Box<SessionSpec>),
     /// Adds subscriptions, or replaces their options, all or none. The reply is `Reply::Done`, once they are
     /// durable and route messages.
@@ -69,7 +70,8 @@ impl SessionSpec {
 
 /// A message that the broker publishes when a session's connection ends, also after a crash.
 ///
-/// It is authorized when the session is opened, and dropped if the login is revoked.
+/// It is authorized when the session is opened, and dropped if the login is revoked. After a restart, that
+/// check needs a [reference](crate::LoginValidator::reference) to the login.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Will {
@@ -79,13 +81,15 @@ pub struct Will {
     pub delay_ms: u64,
     /// The effect on the retained message of the key.
     pub retain: Retain,
+    /// The login's [client id](crate::Principal::with_client_id), if it differs from the session's id.
+    pub client_id: Option<String>,
 }
 
 impl Will {
     /// Creates a will.
     #[must_use]
     pub fn new(publish: Publish, delay_ms: u64, retain: Retain) -> Self {
-        Self { publish, delay_ms, retain }
+        Self { publish, delay_ms, retain, client_id: None }
     }
 }
 

@@ -36,7 +36,8 @@ impl UserAccount {
     pub(super) fn principal(&self) -> &Principal {
         self.principal.get_or_init(|| {
             let User { name, tags, permissions, topic_permissions, max_connections, .. } = &*self.user;
-            let mut principal = compile(name, tags, permissions, topic_permissions);
+            let mut principal =
+                compile(name, tags, permissions, topic_permissions).with_account(self.user.created_at_ms);
             if let Some(max) = *max_connections {
                 principal = principal.with_connections_max(max);
             }
@@ -70,12 +71,17 @@ impl TokenAccount {
     pub(super) fn principal(&self) -> &Principal {
         self.principal.get_or_init(|| {
             let Token { name, tags, permissions, topic_permissions, expires_at_ms, .. } = &self.token;
-            let principal = compile(name, tags, permissions, topic_permissions);
+            let principal = compile(name, tags, permissions, topic_permissions).with_account(self.id());
             match *expires_at_ms {
                 Some(at) => principal.with_expiry_ms(at),
                 None => principal,
             }
         })
+    }
+
+    /// Distinguishes the token from earlier ones of its name.
+    pub(super) fn id(&self) -> u64 {
+        self.token.created_at_ms.unwrap_or(0)
     }
 
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {

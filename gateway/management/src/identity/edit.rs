@@ -148,7 +148,10 @@ impl Editor<'_> {
     fn store_guest(&mut self) -> Result<()> {
         let password = Password::Hash(PasswordHash::sha256(GUEST));
         self.put_user(GUEST, &password, Some(&[ADMINISTRATOR.to_owned()]))?;
-        self.user(GUEST)?.permissions.push(Permission::full(ANY_VHOST));
+        let guest = self.user(GUEST)?;
+        guest.permissions.push(Permission::full(ANY_VHOST));
+        // It keeps the account of the built-in guest, and so its sessions.
+        guest.created_at_ms = 0;
         Ok(())
     }
 
@@ -167,7 +170,8 @@ impl Editor<'_> {
     fn put_user(&mut self, name: &str, password: &Password, tags: Option<&[String]>) -> Result<Outcome> {
         self.check_login_name("user name", name)?;
         let outcome = if self.records.users.contains_key(name) { Outcome::Updated } else { Outcome::Created };
-        let new = || Arc::new(User { name: name.to_owned(), ..User::default() });
+        let created_at_ms = self.now_ms;
+        let new = || Arc::new(User { name: name.to_owned(), created_at_ms, ..User::default() });
         self.records.users.entry(name.into(), new);
         let user = self.user(name)?;
         if let Some(tags) = tags {

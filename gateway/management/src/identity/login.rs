@@ -9,12 +9,14 @@ use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use tokio::sync::watch;
 
 use super::GUEST;
-use super::account::UserAccount;
+use super::account::{TokenAccount, UserAccount};
 use super::limits::PASSWORD_BYTES_MAX;
 use super::password::with_digest;
 use super::service::Identity;
 
 const ANONYMOUS: &str = "anonymous";
+/// The base64 characters of a fingerprint: enough to notice a change, but too few to identify a secret.
+const FINGERPRINT_CHARS: usize = 5;
 
 /// What a login was based on.
 enum Basis {
@@ -54,6 +56,9 @@ impl LoginValidator for Validator {
                 _ => return Some(Revocation::LoginRequired),
             },
             Basis::User { password_id } => match directory.account(principal.name()) {
+                Some(account) if account.user.created_at_ms != principal.account() => {
+                    return Some(Revocation::Deleted);
+                }
                 Some(account) if account.password_id == *password_id => account.principal(),
                 Some(_) => return Some(Revocation::CredentialsChanged),
                 None => return Some(Revocation::Deleted),
@@ -68,6 +73,32 @@ impl LoginValidator for Validator {
         }
         (!current.covers(principal, vhost)).then_some(Revocation::PermissionsReduced)
     }
+
+    fn has_account(&self, principal: &Principal, id: u64) -> bool {
+        let has_credentials = matches!(self.basis, Basis::User { .. } | Basis::Token { .. });
+        let Some(identity) = self.identity.upgrade().filter(|_| has_credentials) else { return false };
+        let (directory, name) = (identity.directory(), principal.name());
+        directory.user(name).is_some_and(|user| user.created_at_ms == id)
+            || directory.tokens_named(name).iter().any(|account| account.id() == id)
+    }
+
+    fn reference(&self, principal: &Principal) -> Option<String> {
+        let name = principal.name().as_str();
+        Some(match &self.basis {
+            Basis::Anonymous => "anonymous".to_owned(),
+            Basis::Reader => "reader".to_owned(),
+            Basis::Guest => "guest".to_owned(),
+            Basis::User { password_id: secret_id } | Basis::Token { digest: secret_id } => {
+                let kind = if matches!(self.basis, Basis::User { .. }) { "user" } else { "token" };
+                format!("{kind} {} {name}", fingerprint(name, principal.account(), secret_id))
+            }
+        })
+    }
+}
+
+/// Changes when an account is created again or gets another secret.
+fn fingerprint(name: &str, account: u64, secret_id: &str) -> String {
+    with_digest(&format!("{name} {account} {secret_id}"), |digest| digest[..FINGERPRINT_CHARS].to_owned())
 }
 
 fn has_default_password(account: &UserAccount) -> bool {
@@ -86,6 +117,30 @@ impl Identity {
     pub fn anonymous_reader(&self) -> Option<Principal> {
         let reader = self.directory().configured.anonymous_reader.clone()?;
         Some(self.issue(reader, Basis::Reader))
+    }
+
+    /// Repeats the login that has this [reference](LoginValidator::reference), with the current permissions.
+    /// Returns `None` if its credentials have changed. The caller must check the result for revocation.
+    #[must_use]
+    pub fn restore_login(&self, reference: &str) -> Option<Principal> {
+        let directory = self.directory();
+        match reference.splitn(3, ' ').collect::<Vec<_>>()[..] {
+            ["anonymous"] => Some(self.anonymous_login()),
+            ["reader"] => self.anonymous_reader(),
+            ["guest"] => Some(self.built_in(GUEST, Basis::Guest)),
+            ["user", expected, name] => directory
+                .account(name)
+                .filter(|account| {
+                    fingerprint(name, account.user.created_at_ms, &account.password_id) == expected
+                })
+                .map(|account| self.user_login(account)),
+            ["token", expected, name] => directory
+                .tokens_named(name)
+                .iter()
+                .find(|account| fingerprint(name, account.id(), &account.digest) == expected)
+                .map(|account| self.login_of_token(account)),
+            _ => None,
+        }
     }
 
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
@@ -136,9 +191,13 @@ impl Identity {
         // The time of a lookup by digest says nothing about the secret.
         let account = with_digest(secret, |digest| directory.token_with_digest(digest))
             .filter(|account| !account.is_expired(now_ms()))?;
+        Some(self.login_of_token(account))
+    }
+
+    fn login_of_token(&self, account: &TokenAccount) -> Principal {
         let issue =
             || self.issue(account.principal().clone(), Basis::Token { digest: Arc::clone(&account.digest) });
-        Some(account.login.get_or_init(issue).clone())
+        account.login.get_or_init(issue).clone()
     }
 
     fn issue(&self, principal: Principal, basis: Basis) -> Principal {

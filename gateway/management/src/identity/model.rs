@@ -48,6 +48,10 @@ pub struct User {
     pub max_connections: Option<u32>,
     /// The maximum number of channels, in protocols that have them.
     pub max_channels: Option<u32>,
+    /// Distinguishes the user from earlier ones of its name. Zero if it is configured, is the built-in guest,
+    /// or was written by release 0.1.1.
+    #[serde(default)]
+    pub(super) created_at_ms: u64,
 }
 
 impl User {

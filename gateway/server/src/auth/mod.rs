@@ -68,6 +68,11 @@ impl Logins {
         Arc::clone(&self.jwt).refresh_keys()
     }
 
+    /// Finds the login of a stored will.
+    pub(crate) fn restore_login(&self, reference: &str) -> Option<Principal> {
+        self.identity.restore_login(reference).or_else(|| self.jwt.restore_login(reference))
+    }
+
     /// Applies `identify_publishers` to a login with credentials.
     fn identify(&self, principal: Principal) -> Principal {
         // Setting the identity copies the principal.

@@ -116,6 +116,9 @@ impl LocalShard {
         };
         // Last, because the steps above wait for the fence.
         identity.guard(node, &broker);
+        // After the guard, so that stored wills are not checked against outdated users.
+        let users = Arc::downgrade(&node.users);
+        broker.set_login_restorer(Box::new(move |reference| users.upgrade()?.restore_login(reference)));
         let standbys = Standbys::default();
         Ok(Arc::new(Self {
             index,

@@ -44,7 +44,7 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
             let _ = reply.send(Ok(shard.consumers.describe(is_selected, peer, &shard.log, &shard.ctx)));
         }
         MonitorRequest::Sessions { vhost, user, search, range, reply } => {
-            let _ = reply.send(Ok(session::status::list(shard, &vhost, user.as_ref(), &search, range)));
+            let _ = reply.send(Ok(session::status::list(shard, &vhost, user.as_deref(), &search, range)));
         }
         MonitorRequest::SessionTotals(reply) => drop(reply.send(Ok(session::status::totals(shard)))),
         MonitorRequest::StoredItems(reply) => drop(reply.send(Ok(stored_items(shard)))),

@@ -42,6 +42,18 @@ pub enum Revocation {
 pub trait LoginValidator: fmt::Debug + Send + Sync {
     /// Returns why `principal` may no longer use `vhost`, or `None` if it may. This must not block.
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation>;
+
+    /// Returns whether a current user or token has the name of `principal` and this
+    /// [account id](Principal::with_account).
+    fn has_account(&self, _principal: &Principal, _account: u64) -> bool {
+        false
+    }
+
+    /// Returns a text from which the login can be [restored](crate::Broker::set_login_restorer) after a
+    /// restart. It is stored in the log, so it must contain neither a secret nor NUL.
+    fn reference(&self, _principal: &Principal) -> Option<String> {
+        None
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -57,6 +69,8 @@ pub(super) struct LoginTerms {
     is_anonymous_reader: bool,
     #[serde(default)]
     has_publisher_identity: bool,
+    #[serde(default)]
+    account: u64,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
     validator: Option<Arc<AssertUnwindSafe<Arc<dyn LoginValidator>>>>,
@@ -161,6 +175,32 @@ impl Principal {
                 && !self.allows(access, Kind::Exchange, AMQ_TOPIC, vhost)
         };
         self.inner.terms.has_topic_keys && [Access::Write, Access::Read].into_iter().any(is_indirect)
+    }
+
+    /// Sets the id that distinguishes this user or token from earlier ones of the same name, whose stored
+    /// sessions it must not inherit. The default is zero.
+    #[must_use]
+    pub fn with_account(mut self, account: u64) -> Self {
+        Arc::make_mut(&mut self.inner).terms.account = account;
+        self
+    }
+
+    /// Returns the [account id](Self::with_account).
+    #[must_use]
+    pub fn account(&self) -> u64 {
+        self.inner.terms.account
+    }
+
+    /// Returns whether this login owns what `user` created with `account`. A user and a token of one name
+    /// share what they create, for as long as its creator exists.
+    pub(crate) fn owns(&self, user: &Name, account: u64) -> bool {
+        let validator = self.inner.terms.validator.as_ref();
+        self.name() == user
+            && (self.account() == account || validator.is_some_and(|known| known.has_account(self, account)))
+    }
+
+    pub(crate) fn login_reference(&self) -> Option<String> {
+        self.inner.terms.validator.as_ref()?.reference(self)
     }
 
     /// Sets what [`revocation`](Self::revocation) asks.

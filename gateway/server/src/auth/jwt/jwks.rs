@@ -106,6 +106,11 @@ impl Jwks {
         self.keys.load_full()
     }
 
+    /// Returns whether `keys` is the result of a fetch.
+    pub(super) fn has_fetched(&self) -> bool {
+        !self.keys.load().is_empty() || self.fetches.try_lock().is_ok_and(|fetches| fetches.is_current)
+    }
+
     pub(super) fn refresh_interval(&self) -> Duration {
         self.refresh_interval
     }

@@ -22,7 +22,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::{Authenticator as _, LoginError, now_ms};
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
-use framegate_management::identity::Identity;
+use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -39,6 +39,8 @@ use self::verified::{Basis, Verified, VerifiedTokens};
 /// After a burst, at most one warning about an ignored scope is logged in this time.
 const SCOPE_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const SCOPE_WARNING_BURST: u64 = 10;
+/// Starts the stored reference of a login. The digests of the rules and the key follow.
+const REFERENCE_PREFIX: &str = "jwt ";
 
 /// Verifies tokens with the current settings.
 pub(super) struct JwtLogins {
@@ -172,6 +174,18 @@ impl JwtLogins {
         principals
     }
 
+    /// Restores a login from its reference, if its key and the rules are still trusted. A token's scopes cannot
+    /// change and were checked at the login, so the result has no restrictions.
+    pub(super) fn restore_login(&self, reference: &str) -> Option<Principal> {
+        let (rules_id, key) = reference.strip_prefix(REFERENCE_PREFIX)?.split_once(' ')?;
+        let decode = |text: &str| Digest::try_from(URL_SAFE_NO_PAD.decode(text).ok()?).ok();
+        let (rules_id, key, settings) = (decode(rules_id)?, decode(key)?, self.settings.load_full()?);
+        // Just after a start, the key set may not have been fetched yet.
+        let is_unknown = settings.jwks.as_ref().is_some_and(|jwks| !jwks.has_fetched());
+        (settings.rules_id == rules_id && (is_unknown || settings.has_key(&key)))
+            .then(|| Principal::unrestricted(Name::from_static(JWT_USER_PREFIX)))
+    }
+
     pub(super) async fn refresh_keys(self: Arc<Self>) {
         loop {
             let jwks = self.settings.load_full().and_then(|settings| settings.jwks.clone());
@@ -205,6 +219,11 @@ impl LoginValidator for Validator {
             return Some(Revocation::PermissionsReduced);
         }
         logins.identity.directory().vhost(vhost).is_none().then_some(Revocation::VhostDeleted)
+    }
+
+    fn reference(&self, _: &Principal) -> Option<String> {
+        let [rules_id, key] = [self.rules_id, self.key].map(|digest| URL_SAFE_NO_PAD.encode(digest));
+        Some(format!("{REFERENCE_PREFIX}{rules_id} {key}"))
     }
 }
 

@@ -25,6 +25,7 @@ use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::Queue;
 use crate::shard::queue::death_history::hide_moves;
 use crate::shard::sessions::{Session, Subscription};
+use crate::shard::timers::Timer;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, RequestId};
@@ -42,6 +43,9 @@ const INDEX_BYTES_PER_CHECK: usize = 1024;
 
 /// The number of sessions that expire, or publish their wills, in one pass.
 const DUE_PER_PASS: usize = 256;
+
+/// The time between two checks of whether restored wills can be authorized.
+const LOGINS_RETRY_MS: u64 = 50;
 
 /// Handles a request, and replies when the records that it wrote are durable.
 pub(super) fn handle(
@@ -117,14 +121,17 @@ fn open(
     }
     let new_will = spec.will.map(|will| will::admit(shard, &key, will, principal)).transpose()?;
 
-    let resumed = existing.filter(|_| !spec.is_fresh);
+    let is_own = |queue: &QueueId| shard.sessions.get(*queue).is_some_and(|s| s.belongs_to(principal));
+    let resumed = existing.filter(|_| !spec.is_fresh).filter(is_own);
     let queue = match resumed {
         Some(queue) => queue,
         None => {
             existing.into_iter().for_each(|queue| end(shard, queue, RemovalReason::QueueDeleted));
             // A connection whose session was deleted may have written keys until it closed.
             stored::delete_keys(shard, &key);
-            create(shard, Session::new(key, principal.name().clone(), spec.expiry_ms, 0), spec.messages_max)?
+            let mut session = Session::new(key, principal.name().clone(), spec.expiry_ms, 0);
+            session.account = principal.account();
+            create(shard, session, spec.messages_max)?
         }
     };
     shard.sessions.attach(queue, connection);
@@ -133,7 +140,7 @@ fn open(
             (!principal.may_receive_all(&session.key.vhost)).then(|| Box::new(principal.clone()));
     }
     if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
-        session.expiry_ms = spec.expiry_ms;
+        (session.expiry_ms, session.account) = (spec.expiry_ms, principal.account());
         save(shard, queue, Some(spec.messages_max));
         will::cancel(shard, queue);
     }
@@ -192,6 +199,11 @@ pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
 }
 
 pub(super) fn on_timer(shard: &mut Shard) {
+    if shard.sessions.awaits_logins && !will::can_check_logins(shard) {
+        shard.ctx.schedule_after(LOGINS_RETRY_MS, Timer::Sessions);
+        return;
+    }
+    shard.sessions.awaits_logins = false;
     if shard.log.is_writable() {
         for queue in shard.sessions.take_due(DUE_PER_PASS, &mut shard.ctx) {
             run_due(shard, queue);
@@ -228,12 +240,12 @@ fn end(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
 /// Ends a session for its owner or an administrator, and closes its connection.
 pub(super) fn delete(shard: &mut Shard, key: &ScopedKey, principal: &Principal, reply: ReplyTo) {
     let to = shard.outboxes.register_call(reply);
-    let found = shard.sessions.find(key).and_then(|queue| Some((queue, &shard.sessions.get(queue)?.user)));
+    let found = shard.sessions.find(key).and_then(|queue| Some((queue, shard.sessions.get(queue)?)));
     let name = Name::new(&key.key[..key.key.floor_char_boundary(200)]).unwrap_or_default();
     let (kind, vhost) = (Kind::Queue, &key.vhost);
     let error = match found {
         _ if !shard.log.is_writable() => BrokerError::Stopping,
-        Some((queue, owner)) if principal.may_manage(owner) => {
+        Some((queue, session)) if session.belongs_to(principal) || principal.has_tag("administrator") => {
             shard.claims.evict(key);
             end(shard, queue, RemovalReason::QueueDeleted);
             return reply::send(shard, to, shard.log.last_lsn(), Ok(Reply::Done));

@@ -70,6 +70,7 @@ fn restore(shard: &mut Shard, owner: ScopedKey, meaning: SessionKey) {
         }
         (SessionKey::Subscription(_) | SessionKey::Replay(_), None) => Ok(()),
         (SessionKey::Will(will), queue) => {
+            shard.sessions.awaits_logins |= will.login.is_some();
             // The session of this will was not stored. Its replacement ends at once, and so publishes it.
             let expired = Session::new(owner.clone(), Name::default(), 0, shard.ctx.now.wall_ms);
             queue.map_or_else(|| create(shard, expired, 0), Ok).map(|queue| {

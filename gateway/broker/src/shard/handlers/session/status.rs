@@ -8,6 +8,7 @@ use crate::shard::queue::Queue;
 use crate::shard::sessions::Subscription;
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::session::{SessionInfo, SessionPage, SessionTotals};
 use crate::types::session_store::NAMESPACE_PREFIX;
 
@@ -16,7 +17,7 @@ const LISTED_SUBSCRIPTIONS_MAX: usize = 100;
 pub(crate) fn list(
     shard: &Shard,
     vhost: &Name,
-    user: Option<&Name>,
+    user: Option<&Principal>,
     search: &str,
     range: Range<usize>,
 ) -> SessionPage {
@@ -27,7 +28,7 @@ pub(crate) fn list(
         return SessionPage { sessions, total: shard.sessions.count(vhost) };
     }
     let is_visible =
-        |queue| user.is_none_or(|user| shard.sessions.get(queue).is_some_and(|s| s.user == *user));
+        |queue| user.is_none_or(|user| shard.sessions.get(queue).is_some_and(|s| s.belongs_to(user)));
     let matches =
         shard.sessions.in_vhost(vhost).filter(|(key, queue)| key.key.contains(search) && is_visible(*queue));
     let mut page = SessionPage::default();

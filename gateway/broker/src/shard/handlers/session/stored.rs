@@ -5,11 +5,11 @@
 //!
 //! | object | where | text |
 //! |---|---|---|
-//! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]` |
+//! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]`, optionally with the account |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
-//! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain` |
+//! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain`, optionally with `|login|client id` |
 //! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0` |
 
 use framegate_frame::{Frame, FrameKind, Limits};
@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::super::{Shard, kv};
 use crate::invariant::Invariant as _;
-use crate::shard::sessions::{PendingWill, Replay, Session};
+use crate::shard::sessions::{PendingWill, Replay, Session, StoredLogin};
 use crate::state::QueueState;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::internal::SESSION_QUEUE;
@@ -62,7 +62,10 @@ fn queue_spec(argument: &serde_json::Value, durable: bool, length_max: Option<u6
 pub(super) fn session_spec(session: &Session, durable: bool, length_max: Option<u64>) -> QueueSpec {
     let Session { key, user, expiry_ms, .. } = session;
     let offline_since_ms = if session.connection.is_some() { 0 } else { session.offline_since_ms };
-    let argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, offline_since_ms]);
+    let mut argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, offline_since_ms]);
+    if let Some(parts) = argument.as_array_mut().filter(|_| session.account != 0) {
+        parts.push(session.account.into());
+    }
     queue_spec(&argument, durable, length_max)
 }
 
@@ -81,8 +84,10 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
     match rest {
         _ if *format != FORMAT => None,
         [] => Some(QueueOwner::Group(key)),
-        [user, expiry, since] => {
-            Some(QueueOwner::Session(Session::new(key, name(user)?, expiry.as_u64()?, since.as_u64()?)))
+        [user, expiry, since, login @ ..] => {
+            let mut session = Session::new(key, name(user)?, expiry.as_u64()?, since.as_u64()?);
+            session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
+            Some(QueueOwner::Session(session))
         }
         _ => None,
     }
@@ -110,7 +115,9 @@ pub(super) fn will_key(session: &ScopedKey, will: &PendingWill) -> ScopedKey {
     let PendingWill { key, delay_ms, .. } = will;
     let (ttl, persistent) = (format_ttl(will.ttl_ms), u8::from(will.persistent));
     let retain = RETAIN.iter().find(|(_, retain)| *retain == will.retain).map_or("0", |(text, _)| text);
-    session.sibling(format!("{}\0w1\0{key}\0{delay_ms}\0{ttl}\0{persistent}\0{retain}", session.key))
+    let login = will.login.as_ref().map(|login| format!("\0{}\0{}", login.reference, login.client_id));
+    let (id, login) = (&session.key, login.unwrap_or_default());
+    session.sibling(format!("{id}\0w1\0{key}\0{delay_ms}\0{ttl}\0{persistent}\0{retain}{login}"))
 }
 
 /// Returns the session's id and the meaning of a key, unless the protocol wrote the key itself.
@@ -128,7 +135,14 @@ pub(super) fn parse_session_key(text: &str) -> Option<(&str, SessionKey)> {
             let after = (!after.is_empty()).then(|| after.into());
             Some((id, SessionKey::Replay(Replay { pattern, after, started_at: Lsn(0) })))
         }
-        [id, "w1", key, delay_ms, ttl_ms, persistent, retain] => {
+        [id, "w1", key, delay_ms, ttl_ms, persistent, retain, ref login @ ..] => {
+            let login = match *login {
+                [] => None,
+                [reference, client_id] => {
+                    Some(StoredLogin { reference: reference.to_owned(), client_id: client_id.to_owned() })
+                }
+                _ => return None,
+            };
             let will = PendingWill {
                 key: Name::new(key).ok()?,
                 delay_ms: delay_ms.parse().ok()?,
@@ -136,6 +150,7 @@ pub(super) fn parse_session_key(text: &str) -> Option<(&str, SessionKey)> {
                 persistent: persistent == "1",
                 retain: RETAIN.iter().find(|(text, _)| *text == retain)?.1,
                 source: None,
+                login,
             };
             Some((id, SessionKey::Will(will)))
         }

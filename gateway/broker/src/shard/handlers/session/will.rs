@@ -5,7 +5,7 @@ use super::retained::{self, Content};
 use super::stored;
 use crate::AMQ_TOPIC;
 use crate::metrics::add_in_pass;
-use crate::shard::sessions::PendingWill;
+use crate::shard::sessions::{PendingWill, StoredLogin};
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::kv::{KvWrite, ScopedKey};
@@ -18,9 +18,10 @@ use crate::types::session::{Retain, Will};
 pub(super) fn admit(
     shard: &Shard,
     session: &ScopedKey,
-    Will { publish, delay_ms, retain }: Will,
+    Will { publish, delay_ms, retain, client_id }: Will,
     principal: &Principal,
 ) -> Result<PendingWill, BrokerError> {
+    let client_id = client_id.filter(|id| **id != *session.key).unwrap_or_default();
     let will = PendingWill {
         key: publish.keys.first().cloned().unwrap_or_default(),
         delay_ms,
@@ -28,6 +29,7 @@ pub(super) fn admit(
         persistent: publish.persistent,
         retain,
         source: Some((publish.frame, principal.clone())),
+        login: principal.login_reference().map(|reference| StoredLogin { reference, client_id }),
     };
     session_store::admit_write(shard, &to_write(session, &will), &mut super::reserved_bytes(shard))
         .map(|()| will)
@@ -67,12 +69,31 @@ pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
     let content = match (&will.source, index.id(&key).and_then(|id| index.get(id))) {
         (Some((_, principal)), _) if principal.revocation(vhost).is_some() => None,
         (Some((frame, _)), _) => Some(Content::Frame(frame, None)),
+        (None, _) if !is_still_allowed(shard, &key, &will) => None,
         (None, value) => value.map(|value| Content::Stored(value.body)),
     };
     if let Some(content) = content {
         send(shard, vhost, &will, content);
     }
     stored::delete(shard, key);
+}
+
+/// Returns whether restored wills can be authorized. Behind a closed fence, the users may be outdated.
+pub(super) fn can_check_logins(shard: &Shard) -> bool {
+    shard.ctx.shared.login_restorer.get().is_some() && shard.ctx.shared.fence.is_open()
+}
+
+/// Authorizes the will that a restart has found under `key`.
+fn is_still_allowed(shard: &Shard, key: &ScopedKey, will: &PendingWill) -> bool {
+    let Some((login, restore)) = will.login.as_ref().zip(shard.ctx.shared.login_restorer.get()) else {
+        return true;
+    };
+    let session_id = key.key.split('\0').next().unwrap_or_default();
+    let client_id = if login.client_id.is_empty() { session_id } else { login.client_id.as_str() };
+    restore(&login.reference).is_some_and(|principal| {
+        principal.revocation(&key.vhost).is_none()
+            && principal.with_client_id(client_id, &key.vhost).may_send_to_sessions(&will.key, &key.vhost)
+    })
 }
 
 fn send(shard: &mut Shard, vhost: &Name, will: &PendingWill, content: Content<'_>) {
