@@ -3,6 +3,7 @@
 mod compliance;
 mod crossing;
 mod delivery;
+mod displacement;
 mod limits;
 mod listeners;
 mod logins;

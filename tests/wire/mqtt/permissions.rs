@@ -9,7 +9,7 @@ use super::{NONE, call, start, subscriber};
 use crate::access::fixture::{Fixture, jwt};
 
 /// No user but `root` has a permission on a queue. Each name is also the password.
-const USERS: &str = r"
+pub(super) const USERS: &str = r"
 [[auth.tokens]]
 name = 'root'
 token = 'root'
@@ -35,7 +35,7 @@ password = 'writer'
 permissions = [{ vhost = '/', write = '.*' }]
 ";
 
-fn root() -> Connect {
+pub(super) fn root() -> Connect {
     v5("").with_login("", "root")
 }
 
@@ -181,19 +181,6 @@ fn expired_token_closes_the_connection() {
     let gateway = Fixture::empty().gateway;
     let open = || v5("").with_login("", &jwt("ann", "read:topic:t", 1.0)).try_open(&gateway).ok();
     assert_eq!(harness::wait_until("a login within the token's lifetime", open).closed().code, 0xa0);
-}
-
-#[test]
-fn forbidden_messages_do_not_displace_those_of_an_absent_user() {
-    let gateway = start(&format!("protocols.mqtt.queued_messages_max = 4\n{USERS}"));
-    let (ann, mut root) = (v5("c").stored().with_login("ann", "ann"), root().open(&gateway));
-    subscriber(&gateway, &ann, "users/+/commands", 1).disconnect();
-    for body in ["first", "second"] {
-        root.publish(&message("users/ann/commands", body));
-        (0..10).for_each(|_| root.publish(&message("users/bob/commands", "other")));
-    }
-    let mut client = ann.resume(&gateway);
-    assert_eq!([(); 2].map(|()| client.take().body()), ["first", "second"]);
 }
 
 fn delete_user(gateway: &Gateway) {

@@ -21,7 +21,7 @@ impl Options {
     }
 
     pub(super) fn no_local(self) -> bool {
-        self.0 & 4 != 0
+        self.0 & SessionSubscription::NO_LOCAL != 0
     }
 }
 

@@ -14,7 +14,8 @@ use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::reply_address::has_reply_prefix;
 
 impl TopologyEditor {
-    /// Routes a pattern to a session's queue. `order` must exceed that of every earlier call.
+    /// Routes a pattern to a session's queue. `order` must exceed that of every earlier call, and is odd if the
+    /// pattern excludes the session's own messages.
     pub(crate) fn add_session_pattern(&mut self, vhost: &str, pattern: &str, queue: QueueId, order: u64) {
         if let Some(tables) = self.edit(vhost) {
             tables.sessions.bind(pattern, Entry { order, destination: Destination::Queue(queue) });
@@ -36,6 +37,17 @@ impl Topology {
             targets.dedup();
         }
         targets.sessions
+    }
+
+    /// Returns whether a session receives its own messages with this key.
+    pub(crate) fn echoes_to_session(&self, vhost: &str, key: &str, queue: QueueId) -> bool {
+        let Some(tables) = self.vhosts.get(vhost) else { return false };
+        let mut matches = Matches::default();
+        tables.sessions.find(key, &mut matches);
+        matches
+            .entries
+            .iter()
+            .any(|entry| entry.destination == Destination::Queue(queue) && entry.order & 1 == 0)
     }
 
     /// Adds the sessions that wait for a reply under `key`. A pattern that starts with a wildcard does not

@@ -17,6 +17,7 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::read_filter::{FilterCache, ReadFilter};
 use crate::types::session::{Retain, SessionSubscription};
 
 /// The most keys that all replays of a shard skip.
@@ -33,8 +34,6 @@ pub(crate) struct Session {
     /// The broker time at which the last connection ended.
     pub(crate) offline_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
-    /// The last login, if it may not receive every message. A restart forgets it.
-    pub(crate) reader: Option<Box<Principal>>,
     pub(crate) dropped: u64,
     /// The record of the newest logged message in the queue. Deliveries wait until it is durable.
     pub(crate) last_queued: Lsn,
@@ -69,11 +68,24 @@ pub(crate) struct StoredLogin {
     pub(crate) client_id: String,
 }
 
-#[derive(Clone, Copy)]
 pub(crate) struct Group {
     pub(crate) queue: QueueId,
     pub(crate) order: u64,
-    pub(crate) members: u64,
+    pub(crate) members: BTreeSet<QueueId>,
+}
+
+/// The progress of the search for messages that a full queue can never deliver.
+pub(crate) struct Scan {
+    /// The filters of the queue's receivers. Empty if every message may have one.
+    pub(crate) filters: Vec<ReadFilter>,
+    /// The next message to examine.
+    pub(crate) next: u64,
+    /// The messages before this one have passed the filters.
+    pub(crate) allowed_before: u64,
+    /// The latest expiry time of the examined messages.
+    pub(crate) latest_expiry_ms: u64,
+    /// When the first examined message expires behind one that has not.
+    pub(crate) restart_at_ms: u64,
 }
 
 pub(crate) struct Replay {
@@ -101,7 +113,6 @@ impl Session {
             connection,
             offline_since_ms,
             will,
-            reader: None,
             dropped: 0,
             last_queued: Lsn(0),
             subscriptions,
@@ -147,6 +158,10 @@ pub(crate) struct Sessions {
     dropped: BTreeMap<Name, u64>,
     /// By the vhost, the protocol's namespace, and the name and pattern.
     pub(crate) groups: BTreeMap<ScopedKey, Group>,
+    /// What the last login of each session may receive, if that is not everything.
+    filters: IdMap<QueueId, ReadFilter>,
+    pub(crate) filter_cache: FilterCache,
+    pub(crate) scans: IdMap<QueueId, Scan>,
     deadlines: BTreeSet<(u64, QueueId)>,
     timer: Deadline,
     replays: IdMap<QueueId, VecDeque<Replay>>,
@@ -166,7 +181,7 @@ pub(crate) struct Sessions {
     /// Whether wills were restored, and their logins cannot be checked yet.
     pub(crate) awaits_logins: bool,
     last_order: u64,
-    subscription_bytes: u64,
+    memory_bytes: u64,
 }
 
 impl Sessions {
@@ -233,7 +248,21 @@ impl Sessions {
         }
         self.replays.remove(&queue);
         self.parked.remove(&queue);
+        self.set_filter(queue, None);
         Some(session)
+    }
+
+    pub(crate) fn filter(&self, queue: QueueId) -> Option<&ReadFilter> {
+        self.filters.get(&queue)
+    }
+
+    pub(crate) fn set_filter(&mut self, queue: QueueId, filter: Option<ReadFilter>) {
+        self.scans.remove(&queue);
+        self.memory_bytes -= self.filters.remove(&queue).map_or(0, |earlier| earlier.memory_bytes());
+        if let Some(filter) = filter {
+            self.memory_bytes += filter.memory_bytes();
+            self.filters.insert(queue, filter);
+        }
     }
 
     pub(crate) fn remove_vhost(&mut self, vhost: &Name) {
@@ -257,9 +286,9 @@ impl Sessions {
     }
 
     /// Returns a new number for a pattern in the routing table.
-    pub(crate) fn next_order(&mut self) -> u64 {
-        self.last_order += 1;
-        self.last_order
+    pub(crate) fn next_order(&mut self, is_no_local: bool) -> u64 {
+        self.last_order += 2;
+        self.last_order + u64::from(is_no_local)
     }
 
     /// Adds a subscription, or replaces the one with its group and pattern.
@@ -268,8 +297,7 @@ impl Sessions {
         match session.position(&subscription.group, &subscription.pattern) {
             Ok(index) => session.subscriptions[index] = subscription,
             Err(index) => {
-                self.subscription_bytes +=
-                    footprint::of_subscription(&subscription.pattern, &subscription.group);
+                self.memory_bytes += footprint::of_subscription(&subscription.pattern, &subscription.group);
                 if session.subscriptions.is_empty() {
                     // Most sessions have only one.
                     session.subscriptions.reserve_exact(1);
@@ -290,16 +318,16 @@ impl Sessions {
         }
         let session = self.by_queue.get_mut(&queue)?;
         let index = session.position(group, pattern).ok()?;
-        self.subscription_bytes -= footprint::of_subscription(pattern, group);
+        self.memory_bytes -= footprint::of_subscription(pattern, group);
         if let Some(replays) = self.replays.get_mut(&queue).filter(|_| group.is_empty()) {
             replays.retain(|replay| replay.pattern != *pattern);
         }
         Some(session.subscriptions.remove(index))
     }
 
-    /// Returns the estimated memory of all subscriptions.
-    pub(crate) fn subscription_bytes(&self) -> u64 {
-        self.subscription_bytes
+    /// Returns the estimated memory of all subscriptions, filters and overtaken keys.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
     }
 
     pub(crate) fn on_queued(&mut self, queue: QueueId, lsn: Lsn) {

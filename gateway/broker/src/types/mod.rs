@@ -27,6 +27,7 @@ pub(crate) mod name_pattern;
 pub(crate) mod policy;
 pub(crate) mod principal;
 pub(crate) mod properties;
+pub(crate) mod read_filter;
 pub(crate) mod refusals;
 pub(crate) mod removal;
 pub(crate) mod reply_address;

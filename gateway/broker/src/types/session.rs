@@ -114,13 +114,18 @@ pub struct SessionSubscription {
     pub pattern: Name,
     /// Empty, or the name under which sessions share the subscription. Each message then goes to one of them.
     pub group: Name,
-    /// A value of the protocol, which is stored and returned when the session is resumed.
+    /// A value of the protocol, which is stored and returned when the session is resumed. The broker reads only
+    /// the bit [`NO_LOCAL`](Self::NO_LOCAL).
     pub options: u64,
     /// Whether subscribing also queues the matching retained messages. Ignored with a group.
     pub wants_retained: bool,
 }
 
 impl SessionSubscription {
+    /// The option of a subscription that excludes its own connection's messages. They then take no room in a
+    /// backlog, but the protocol must still skip those that it receives.
+    pub const NO_LOCAL: u64 = 4;
+
     /// Creates a subscription that asks for no retained messages.
     #[must_use]
     pub fn new(pattern: Name, group: Name, options: u64) -> Self {

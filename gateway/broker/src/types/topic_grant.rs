@@ -89,6 +89,11 @@ impl TopicGrant {
         Some(AccessRules::new(None, write, read))
     }
 
+    /// Returns the text of the read pattern, with the variables expanded for a user and vhost.
+    pub(super) fn read_pattern(&self, user: &str, vhost: &str) -> Option<String> {
+        self.keys.pattern(Access::Read).map(|pattern| substitute(pattern.as_str(), user, vhost))
+    }
+
     /// Like `allows`, with the variables expanded for a user and vhost.
     pub(super) fn allows_user(&self, user: &str, vhost: &str, access: Access, key: Option<&str>) -> bool {
         let Some(expansions) = &self.expansions else { return self.allows(access, key) };

@@ -14,7 +14,7 @@ const ORDINARY_BYTES_MAX: u64 = 8 * 1024;
 /// Returns the estimated memory of exchanges, bindings, queue arguments and the subscriptions of sessions.
 pub(super) fn definition_bytes(shard: &Shard) -> u64 {
     shard.topology.memory_bytes()
-        + shard.sessions.subscription_bytes()
+        + shard.sessions.memory_bytes()
         + shard.queues.argument_bytes()
         + shard.ctx.shared.arguments.bytes()
 }

@@ -118,7 +118,10 @@ pub(super) fn enforce_limits(shard: &mut Shard) {
         }
         let Some(queue) = shard.queues.pop_overfull() else { return };
         // A policy may have changed the overflow behaviour since the queue was scheduled.
-        if !rejects_when_full(shard, queue) && is_full(shard, queue, 0, 0) {
+        if !rejects_when_full(shard, queue)
+            && is_full(shard, queue, 0, 0)
+            && session::unwanted::make_room(shard, queue)
+        {
             drop_head(shard, queue);
         }
     }

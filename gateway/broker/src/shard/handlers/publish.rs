@@ -164,6 +164,9 @@ pub(super) fn apply(
             |id| shard.log.queue(id).is_some_and(|queue| is_cycle(&queue.spec.name, &envelope.deaths));
         targets.queues.retain(|id| !in_cycle(*id));
     }
+    if !targets.sessions.is_empty() {
+        session::unwanted::skip_publisher(shard, connection, vhost, &publish.keys, targets);
+    }
     let mut outcome = distribute(shard, vhost, envelope, &publish.frame, body, targets);
     outcome.add_receipt(receipt.as_ref());
     if emits_events && outcome.is_stored() {

@@ -24,7 +24,7 @@ impl VhostGrant {
         self
     }
 
-    fn key_rules(&self, access: Access) -> impl Iterator<Item = &KeyRule> {
+    pub(super) fn key_rules(&self, access: Access) -> impl Iterator<Item = &KeyRule> {
         self.key_rules.iter().filter(move |rule| rule.is_read == (access == Access::Read))
     }
 

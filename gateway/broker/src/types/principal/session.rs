@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Principal, ReadScope};
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
+use crate::types::read_filter::ReadFilter;
 
 impl Principal {
     /// Marks the login of a client that has a stored session in `vhost`, and uses no other vhost.
@@ -37,6 +38,32 @@ impl Principal {
     pub fn may_receive_all(&self, vhost: &str) -> bool {
         (self.read_scope(vhost) == ReadScope::Everything || self.may_bind_topics(vhost))
             && self.allows_key(Access::Read, AMQ_TOPIC, None, vhost)
+    }
+
+    /// Returns the equivalent of [`may_receive`](Self::may_receive), unless that holds for every key.
+    pub(crate) fn read_filter(&self, vhost: &str) -> Option<ReadFilter> {
+        if self.may_receive_all(vhost) {
+            return None;
+        }
+        let (grant, mut lists) = (self.grant(vhost), Vec::<Vec<String>>::new());
+        if !self.may_bind_topics(vhost) {
+            let names = grant.and_then(|grant| grant.pattern(Access::Read, Kind::Topic));
+            lists.push(names.iter().map(ToString::to_string).collect());
+        }
+        let keys = match &self.client_keys {
+            Some(keys) => Some(keys.pattern(Access::Read).map(ToString::to_string)),
+            None => self.topic_grant(vhost, AMQ_TOPIC).map(|grant| grant.read_pattern(self.name(), vhost)),
+        };
+        lists.extend(keys.map(Vec::from_iter));
+        let rules = grant.into_iter().flat_map(|grant| grant.key_rules(Access::Read));
+        let rules: Vec<_> = rules
+            .filter(|rule| rule.exchanges.is_match(AMQ_TOPIC))
+            .map(|rule| rule.keys.to_string())
+            .collect();
+        if !rules.is_empty() {
+            lists.push(rules);
+        }
+        Some(ReadFilter::from_json(&serde_json::json!(lists)))
     }
 
     /// Returns whether a session of the user may subscribe to a pattern. A wildcard needs only some read

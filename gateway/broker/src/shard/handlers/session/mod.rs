@@ -9,6 +9,7 @@ pub(super) mod retained;
 pub(super) mod status;
 mod stored;
 mod subscriptions;
+pub(super) mod unwanted;
 mod will;
 
 use std::sync::atomic::Ordering;
@@ -34,6 +35,7 @@ use crate::types::kv::ScopedKey;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::read_filter::ReadFilter;
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
 use crate::types::session::{SessionRequest, SessionSpec};
@@ -116,29 +118,34 @@ fn open(
     if existing.is_none() && shard.sessions.count(&key.vhost) >= spec.sessions_max {
         return Err(BrokerError::Limit { what: "sessions per vhost", max: spec.sessions_max });
     }
-    if existing.is_none() {
-        memory::admit_subscriptions(shard, 2 * key.key.len() as u64 + 1, principal.may_write(&key.vhost))?;
-    }
+    let filter = principal.read_filter(&key.vhost);
+    let filter_bytes = |filter: Option<&ReadFilter>| filter.map_or(0, ReadFilter::memory_bytes);
+    let growth = match existing {
+        Some(queue) => {
+            filter_bytes(filter.as_ref()).saturating_sub(filter_bytes(shard.sessions.filter(queue)))
+        }
+        None => filter_bytes(filter.as_ref()) + 2 * key.key.len() as u64 + 1,
+    };
+    memory::admit_subscriptions(shard, growth, principal.may_write(&key.vhost))?;
     let new_will = spec.will.map(|will| will::admit(shard, &key, will, principal)).transpose()?;
 
     let is_own = |queue: &QueueId| shard.sessions.get(*queue).is_some_and(|s| s.belongs_to(principal));
     let resumed = existing.filter(|_| !spec.is_fresh).filter(is_own);
     let queue = match resumed {
-        Some(queue) => queue,
+        Some(queue) => {
+            unwanted::set_filter(shard, queue, filter);
+            queue
+        }
         None => {
             existing.into_iter().for_each(|queue| end(shard, queue, RemovalReason::QueueDeleted));
             // A connection whose session was deleted may have written keys until it closed.
             stored::delete_keys(shard, &key);
             let mut session = Session::new(key, principal.name().clone(), spec.expiry_ms, 0);
             session.account = principal.account();
-            create(shard, session, spec.messages_max)?
+            create(shard, session, filter, spec.messages_max)?
         }
     };
     shard.sessions.attach(queue, connection);
-    if let Some(session) = shard.sessions.get_mut(queue) {
-        session.reader =
-            (!principal.may_receive_all(&session.key.vhost)).then(|| Box::new(principal.clone()));
-    }
     if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
         (session.expiry_ms, session.account) = (spec.expiry_ms, principal.account());
         save(shard, queue, Some(spec.messages_max));
@@ -159,10 +166,16 @@ fn reserved_bytes(shard: &Shard) -> u64 {
     shard.ctx.shared.limits.session_store_bytes_max() / 4
 }
 
-fn create(shard: &mut Shard, session: Session, messages_max: u64) -> Result<QueueId, BrokerError> {
-    let spec = stored::session_spec(&session, session.expiry_ms > 0, Some(messages_max));
+fn create(
+    shard: &mut Shard,
+    session: Session,
+    filter: Option<ReadFilter>,
+    messages_max: u64,
+) -> Result<QueueId, BrokerError> {
+    let spec = stored::session_spec(&session, filter.as_ref(), session.expiry_ms > 0, Some(messages_max));
     let queue = create_queue(shard, &session.key.vhost, spec)?;
     shard.sessions.insert(queue, session);
+    shard.sessions.set_filter(queue, filter);
     Ok(queue)
 }
 
@@ -175,13 +188,15 @@ fn create_queue(shard: &mut Shard, vhost: &Name, spec: QueueSpec) -> Result<Queu
 
 fn delete_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     define::unregister(shard, queue);
+    shard.sessions.scans.remove(&queue);
     shard.log.delete_queue(queue, reason);
 }
 
 /// Logs the expiry and the offline time of a durable session, and optionally a new length limit.
 fn save(shard: &mut Shard, id: QueueId, messages_max: Option<u64>) {
     let Some((session, state)) = shard.sessions.get(id).zip(shard.log.queue(id)) else { return };
-    let spec = stored::session_spec(session, true, messages_max.or(state.spec.properties.length_max));
+    let length_max = messages_max.or(state.spec.properties.length_max);
+    let spec = stored::session_spec(session, shard.sessions.filter(id), true, length_max);
     if !is_volatile(id) && spec != state.spec {
         shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });
         shard.queues.check_overflow(id, &shard.log);
@@ -285,11 +300,13 @@ pub(super) fn distribute(
             outcome.published.routed = true;
             // Transient messages must not displace the confirmed ones that wait for an absent client.
             let is_present = match shard.sessions.get(queue) {
-                Some(session) if is_forbidden_filler(shard, queue, session, envelope) => continue,
                 Some(session) => session.connection.is_some(),
                 None => shard.consumers.active_count(queue) > 0,
             };
-            if shard.sessions.crowded_length.is_some_and(|max| shard.log.message_count(queue) >= max) {
+            if is_crowded(shard, queue) {
+                unwanted::discard(shard, queue, 1);
+            }
+            if is_crowded(shard, queue) {
                 count_dropped(shard, queue, u64::from(is_present || envelope.persistent));
             } else if is_present || (envelope.persistent && shard.queues.contains(queue)) {
                 if shard.sessions.has_replays(queue) {
@@ -318,14 +335,9 @@ pub(super) fn distribute(
     body
 }
 
-/// Returns whether a message that a session may not receive would take more than half of its queue. The protocol
-/// checks and counts the others, with the permissions at the time of delivery.
 #[inline]
-fn is_forbidden_filler(shard: &Shard, queue: QueueId, session: &Session, envelope: &Envelope) -> bool {
-    let Some(reader) = &session.reader else { return false };
-    let length_max = shard.log.properties(queue).and_then(|properties| properties.length_max);
-    length_max.is_some_and(|max| shard.log.message_count(queue) >= max / 2)
-        && !envelope.keys.iter().any(|key| reader.may_receive(key, &session.key.vhost))
+fn is_crowded(shard: &Shard, queue: QueueId) -> bool {
+    shard.sessions.crowded_length.is_some_and(|max| shard.log.message_count(queue) >= max)
 }
 
 /// Counts and logs the messages that a full queue drops, if it is that of a session or a shared subscription.

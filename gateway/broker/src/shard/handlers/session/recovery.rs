@@ -19,12 +19,13 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
     for (queue, owner) in queues.map(|state| (state.id, stored::parse_queue(state))).collect::<Vec<_>>() {
         match owner {
             Some(QueueOwner::Group(key)) => subscriptions::add_group(shard, key, queue),
-            Some(QueueOwner::Session(mut session)) => {
+            Some(QueueOwner::Session(mut session, filter)) => {
                 let stored_ms = session.offline_since_ms;
                 // A connection that the last run did not close has ended now.
                 session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
                 let has_changed = session.offline_since_ms != stored_ms;
                 shard.sessions.insert(queue, session);
+                shard.sessions.set_filter(queue, filter);
                 if stored_ms == 0
                     && let (Some(state), Some(entry)) = (shard.log.queue(queue), shard.queues.get_mut(queue))
                     && let Some(upto) = entry.assume_sent(state, SENT_MAX)
@@ -73,7 +74,7 @@ fn restore(shard: &mut Shard, owner: ScopedKey, meaning: SessionKey) {
             shard.sessions.awaits_logins |= will.login.is_some();
             // The session of this will was not stored. Its replacement ends at once, and so publishes it.
             let expired = Session::new(owner.clone(), Name::default(), 0, shard.ctx.now.wall_ms);
-            queue.map_or_else(|| create(shard, expired, 0), Ok).map(|queue| {
+            queue.map_or_else(|| create(shard, expired, None, 0), Ok).map(|queue| {
                 if let Some(session) = shard.sessions.get_mut(queue) {
                     session.will = Some(Box::new(will));
                 }

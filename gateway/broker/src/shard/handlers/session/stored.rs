@@ -5,7 +5,7 @@
 //!
 //! | object | where | text |
 //! |---|---|---|
-//! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]`, optionally with the account |
+//! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]`, optionally with the account and the read filter |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
@@ -24,6 +24,7 @@ use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
 use crate::types::name::Name;
+use crate::types::read_filter::ReadFilter;
 use crate::types::session::{Retain, SessionSubscription};
 
 const FORMAT: u32 = 1;
@@ -32,7 +33,7 @@ const RETAIN: [(&str, Retain); 3] = [("0", Retain::Unchanged), ("1", Retain::Rep
 
 /// The owner of a hidden queue.
 pub(super) enum QueueOwner {
-    Session(Session),
+    Session(Session, Option<ReadFilter>),
     Group(ScopedKey),
 }
 
@@ -59,12 +60,18 @@ fn queue_spec(argument: &serde_json::Value, durable: bool, length_max: Option<u6
     QueueSpec { name: Name::from_static(SESSION_QUEUE), durable, properties, ..QueueSpec::default() }
 }
 
-pub(super) fn session_spec(session: &Session, durable: bool, length_max: Option<u64>) -> QueueSpec {
+pub(super) fn session_spec(
+    session: &Session,
+    filter: Option<&ReadFilter>,
+    durable: bool,
+    length_max: Option<u64>,
+) -> QueueSpec {
     let Session { key, user, expiry_ms, .. } = session;
     let offline_since_ms = if session.connection.is_some() { 0 } else { session.offline_since_ms };
     let mut argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, offline_since_ms]);
-    if let Some(parts) = argument.as_array_mut().filter(|_| session.account != 0) {
+    if let Some(parts) = argument.as_array_mut().filter(|_| session.account != 0 || filter.is_some()) {
         parts.push(session.account.into());
+        parts.extend(filter.map(ReadFilter::to_json));
     }
     queue_spec(&argument, durable, length_max)
 }
@@ -87,7 +94,7 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
         [user, expiry, since, login @ ..] => {
             let mut session = Session::new(key, name(user)?, expiry.as_u64()?, since.as_u64()?);
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
-            Some(QueueOwner::Session(session))
+            Some(QueueOwner::Session(session, login.get(1).map(ReadFilter::from_json)))
         }
         _ => None,
     }

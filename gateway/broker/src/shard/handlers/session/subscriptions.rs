@@ -1,5 +1,7 @@
 //! Adds and removes the subscriptions of sessions. A shared one has a queue until its last member leaves.
 
+use std::collections::BTreeSet;
+
 use super::super::{Shard, kv, memory, not_found, session_store};
 use super::{create_queue, delete_queue, replay, reserved_bytes, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
@@ -76,9 +78,14 @@ pub(super) fn add(
 ) -> Result<(), BrokerError> {
     let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
     let owner = session.key.clone();
-    let order = match session.subscription(group, pattern) {
-        Some(earlier) => earlier.order,
-        None if group.is_empty() => route(shard, &owner.vhost, pattern, queue),
+    let is_no_local = |options: u64| options & SessionSubscription::NO_LOCAL != 0;
+    let order = match session.subscription(group, pattern).map(|earlier| (earlier.order, earlier.options)) {
+        Some((order, earlier)) if group.is_empty() && is_no_local(earlier) != is_no_local(options) => {
+            shard.topology.remove_session_pattern(&owner.vhost, pattern, order);
+            route(shard, &owner.vhost, pattern, queue, is_no_local(options))
+        }
+        Some((order, _)) => order,
+        None if group.is_empty() => route(shard, &owner.vhost, pattern, queue, is_no_local(options)),
         None => {
             let key = stored::group_key(&owner, group, pattern);
             if !shard.sessions.groups.contains_key(&key) {
@@ -86,7 +93,10 @@ pub(super) fn add(
                 let shared = create_queue(shard, &key.vhost, stored::group_spec(&key, length_max))?;
                 add_group(shard, key.clone(), shared);
             }
-            shard.sessions.groups.entry(key).and_modify(|group| group.members += 1);
+            if let Some(group) = shard.sessions.groups.get_mut(&key) {
+                group.members.insert(queue);
+                shard.sessions.scans.remove(&group.queue);
+            }
             0
         }
     };
@@ -95,16 +105,16 @@ pub(super) fn add(
     Ok(())
 }
 
-fn route(shard: &mut Shard, vhost: &Name, pattern: &str, queue: QueueId) -> u64 {
-    let order = shard.sessions.next_order();
+fn route(shard: &mut Shard, vhost: &Name, pattern: &str, queue: QueueId, is_no_local: bool) -> u64 {
+    let order = shard.sessions.next_order(is_no_local);
     shard.topology.add_session_pattern(vhost, pattern, queue, order);
     order
 }
 
 /// Routes a shared subscription that has no members yet.
 pub(super) fn add_group(shard: &mut Shard, key: ScopedKey, queue: QueueId) {
-    let order = route(shard, &key.vhost, stored::group_pattern(&key), queue);
-    shard.sessions.groups.insert(key, Group { queue, order, members: 0 });
+    let order = route(shard, &key.vhost, stored::group_pattern(&key), queue, false);
+    shard.sessions.groups.insert(key, Group { queue, order, members: BTreeSet::new() });
 }
 
 pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &Name) {
@@ -118,12 +128,16 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &
         return shard.topology.remove_session_pattern(&owner.vhost, pattern, removed.order);
     }
     let key = stored::group_key(&owner, group, pattern);
-    shard.sessions.groups.entry(key.clone()).and_modify(|group| group.members -= 1);
+    if let Some(group) = shard.sessions.groups.get_mut(&key) {
+        group.members.remove(&queue);
+        shard.sessions.scans.remove(&group.queue);
+    }
     remove_group_if_empty(shard, &key);
 }
 
 pub(super) fn remove_group_if_empty(shard: &mut Shard, key: &ScopedKey) {
-    if let Some(&Group { queue, order, members: 0 }) = shard.sessions.groups.get(key) {
+    let empty = shard.sessions.groups.get(key).filter(|group| group.members.is_empty());
+    if let Some(&Group { queue, order, .. }) = empty {
         shard.sessions.groups.remove(key);
         shard.topology.remove_session_pattern(&key.vhost, stored::group_pattern(key), order);
         delete_queue(shard, queue, RemovalReason::QueueAutoDeleted);

@@ -1,0 +1,154 @@
+//! Keeps the messages that a session can never receive from displacing the others in its full queue.
+//!
+//! Such a message has expired, is forbidden to the session's last login, or is the session's own under No Local.
+//! Permissions are checked only once a queue is full, so they usually cost the shard nothing.
+
+use super::super::{Shard, dead_letter, expiry};
+use super::stored::{self, QueueOwner};
+use crate::record::SeqSet;
+use crate::routing::Targets;
+use crate::shard::sessions::Scan;
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::internal::SESSION_QUEUE;
+use crate::types::message::DeathReason;
+use crate::types::name::Name;
+use crate::types::read_filter::ReadFilter;
+
+/// The number of messages that are examined for each one that exceeds the limit.
+const EXAMINED_PER_EXCESS: u64 = 256;
+/// A shared subscription whose members have more filters counts as unrestricted, which bounds the work.
+const GROUP_FILTERS_MAX: usize = 64;
+
+/// Records what the new login of a session may receive.
+pub(super) fn set_filter(shard: &mut Shard, queue: QueueId, filter: Option<ReadFilter>) {
+    let sessions = &mut shard.sessions;
+    let Some(session) = sessions.get(queue).filter(|_| sessions.filter(queue) != filter.as_ref()) else {
+        return;
+    };
+    let shared = session.subscriptions().iter().filter(|subscription| !subscription.group.is_empty());
+    let keys = shared.map(|shared| stored::group_key(&session.key, &shared.group, &shared.pattern));
+    for group in keys.filter_map(|key| Some(sessions.groups.get(&key)?.queue)).collect::<Vec<_>>() {
+        sessions.scans.remove(&group);
+    }
+    sessions.set_filter(queue, filter);
+}
+
+/// Removes the publisher's session from `targets` if it has a backlog and excludes its own messages. Without a
+/// backlog, the message is the first that the queue would drop.
+pub(crate) fn skip_publisher(
+    shard: &Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    keys: &[Name],
+    targets: &mut Targets,
+) {
+    if let Some(own) = shard.sessions.of_connection(connection)
+        && targets.sessions.contains(&own)
+        && shard.queues.ready_count(own, &shard.log) > 0
+        && !keys.iter().any(|key| shard.topology.current().echoes_to_session(vhost, key, own))
+    {
+        targets.sessions.retain(|queue| *queue != own);
+    }
+}
+
+/// Makes room in an overfull queue, if it is that of a session or a shared subscription. Returns `false` if it
+/// must not drop other messages yet, because the search continues with its next message.
+pub(crate) fn make_room(shard: &mut Shard, id: QueueId) -> bool {
+    let state = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE);
+    let Some(max) = state.and_then(|state| state.properties().length_max) else { return true };
+    let excess = shard.queues.ready_count(id, &shard.log).saturating_sub(max);
+    // The second condition limits the excess, even if the search is restarted again and again.
+    discard(shard, id, excess) || excess > max / (EXAMINED_PER_EXCESS / 2)
+}
+
+/// Discards the unwanted ones among a queue's next messages. Returns whether all messages have been examined.
+pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
+    let mut scan = shard.sessions.scans.remove(&id).unwrap_or_else(|| new_scan(shard, id));
+    let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return true };
+    if scan.filters.is_empty() && !queue.may_expire() {
+        // Finding the filters of a shared subscription is too slow to repeat.
+        if shard.sessions.get(id).is_none() {
+            shard.sessions.scans.insert(id, scan);
+        }
+        return true;
+    }
+    let now_ms = shard.ctx.now.wall_ms;
+    if scan.restart_at_ms < now_ms {
+        (scan.next, scan.latest_expiry_ms, scan.restart_at_ms) = (0, 0, u64::MAX);
+    }
+    let (mut expired, mut forbidden) = (Vec::new(), Vec::new());
+    let mut budget = excess.saturating_mul(EXAMINED_PER_EXCESS);
+    for (number, _) in state.slots.iter_from(scan.next) {
+        if budget == 0 {
+            break;
+        }
+        let seq = Seq(number);
+        scan.next = number + 1;
+        if !queue.ready().is_ready(number, state.delivery_attrs(seq)) {
+            continue;
+        }
+        budget -= 1;
+        if !scan.filters.is_empty()
+            && number >= scan.allowed_before
+            && let Some(envelope) = state.envelope(seq)
+            && !scan
+                .filters
+                .iter()
+                .any(|filter| shard.sessions.filter_cache.allows(filter, &envelope.keys[..]))
+        {
+            forbidden.push(seq);
+            continue;
+        }
+        let expires_ms = match state.times(seq).expires_at_ms {
+            at_ms if at_ms == 0 || queue.is_sent_by_session(state, number) => u64::MAX,
+            at_ms => at_ms,
+        };
+        if expires_ms < now_ms {
+            expired.push(seq);
+        } else if expires_ms < scan.latest_expiry_ms {
+            scan.restart_at_ms = scan.restart_at_ms.min(expires_ms);
+        } else {
+            // It expires after all messages before it, and so at the head of the queue.
+            scan.latest_expiry_ms = expires_ms;
+        }
+    }
+    scan.allowed_before = scan.allowed_before.max(scan.next);
+    let is_complete = state.slots.at_or_after(scan.next).is_none();
+    shard.sessions.scans.insert(id, scan);
+
+    for seq in expired.iter().chain(&forbidden) {
+        shard.queues.withdraw(id, *seq, &shard.log);
+    }
+    if !expired.is_empty() {
+        expiry::expire(shard, id, expired);
+    }
+    if !forbidden.is_empty() {
+        super::count_dropped(shard, id, forbidden.len() as u64);
+        dead_letter::handle(shard, id, &SeqSet::from_unsorted(forbidden), DeathReason::MaxLen);
+    }
+    is_complete
+}
+
+fn new_scan(shard: &Shard, id: QueueId) -> Scan {
+    let filters = match shard.sessions.get(id) {
+        Some(_) => shard.sessions.filter(id).into_iter().cloned().collect(),
+        None => group_filters(shard, id).unwrap_or_default(),
+    };
+    Scan { filters, next: 0, allowed_before: 0, latest_expiry_ms: 0, restart_at_ms: u64::MAX }
+}
+
+/// Returns the distinct filters of a shared subscription's members, or `None` if one is unrestricted.
+fn group_filters(shard: &Shard, id: QueueId) -> Option<Vec<ReadFilter>> {
+    let QueueOwner::Group(key) = stored::parse_queue(shard.log.queue(id)?)? else { return None };
+    let mut filters = Vec::new();
+    for member in &shard.sessions.groups.get(&key)?.members {
+        let filter = shard.sessions.filter(*member)?;
+        if !filters.contains(filter) {
+            if filters.len() == GROUP_FILTERS_MAX {
+                return None;
+            }
+            filters.push(filter.clone());
+        }
+    }
+    Some(filters)
+}

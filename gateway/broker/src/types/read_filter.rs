@@ -1,0 +1,61 @@
+//! The keys of `amq.topic` that a login may receive, in a form that is small and can be stored.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use regex_lite::Regex;
+
+use crate::types::name_pattern::NamePattern;
+
+/// The number of filters that stay compiled.
+const COMPILED_MAX: usize = 256;
+
+/// A JSON list of lists of patterns. A key must match a pattern of every list.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct ReadFilter(Arc<str>);
+
+impl ReadFilter {
+    pub(crate) fn from_json(lists: &serde_json::Value) -> Self {
+        Self(lists.to_string().into())
+    }
+
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.0).unwrap_or_default()
+    }
+
+    /// Returns the estimated memory, including the copy in the definition of the session's queue.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        64 + 2 * self.0.len() as u64
+    }
+}
+
+/// Evaluates filters, and caches their compiled patterns.
+#[derive(Default)]
+pub(crate) struct FilterCache(HashMap<ReadFilter, Vec<Vec<Option<NamePattern>>>>);
+
+impl FilterCache {
+    /// Returns whether a filter allows any of `keys`. What cannot be compiled allows every key, because a filter
+    /// only decides what a full queue discards first.
+    pub(crate) fn allows(&mut self, filter: &ReadFilter, keys: &[impl AsRef<str>]) -> bool {
+        if self.0.len() >= COMPILED_MAX && !self.0.contains_key(filter) {
+            self.0.clear();
+        }
+        let lists = self.0.entry(filter.clone()).or_insert_with(|| {
+            let lists: Vec<Vec<String>> = serde_json::from_str(&filter.0).unwrap_or_default();
+            lists.iter().map(|list| list.iter().map(|text| compile(text)).collect()).collect()
+        });
+        keys.iter().any(|key| {
+            let is_match =
+                |pattern: &Option<NamePattern>| pattern.as_ref().is_none_or(|p| p.is_match(key.as_ref()));
+            lists.iter().all(|list| list.iter().any(is_match))
+        })
+    }
+}
+
+/// Prefers `regex_lite`, which compiles much faster, unless flags or word boundaries could change the meaning.
+fn compile(text: &str) -> Option<NamePattern> {
+    let is_plain = text.split("(?").skip(1).all(|group| group.starts_with(':'))
+        && [r"\b", r"\B", r"\<", r"\>"].iter().all(|boundary| !text.contains(boundary));
+    let lite = is_plain.then(|| Regex::new(text).ok()).flatten();
+    lite.map(NamePattern::from).or_else(|| NamePattern::restore(text).ok())
+}

@@ -1,0 +1,106 @@
+//! A full queue first drops the messages that its session can never receive.
+
+use harness::peers::mqtt::*;
+use harness::wait_until;
+
+use super::permissions::{USERS, root};
+use super::{numbers, start, subscriber};
+
+#[test]
+fn forbidden_messages_do_not_displace_those_of_an_absent_user() {
+    for (user, own, other) in [
+        ("ann", "users/ann/t", "users/bob/t"),
+        ("fleet", "devices/c/t", "devices/d/t"),
+        ("names", "own/a/t", "other/a/t"),
+    ] {
+        for filter in ["+/+/t", "$share/g/+/+/t"] {
+            let mut gateway = start(&format!("protocols.mqtt.queued_messages_max = 4\n{USERS}"));
+            let connect = v5("c").stored().with_login(user, user);
+            subscriber(&gateway, &connect, filter, 1).disconnect();
+            wait_until("the session to be offline", || {
+                let page = super::call(&gateway, "root", "GET /admin/v1/sessions", &serde_json::Value::Null);
+                page["sessions"][0]["connection"].is_null().then_some(())
+            });
+            for body in numbers(0..4) {
+                if body == "2" {
+                    gateway = gateway.kill_and_restart();
+                }
+                let mut root = root().open(&gateway);
+                root.publish(&message(own, body));
+                (0..6).for_each(|_| root.publish(&message(other, "forbidden")));
+            }
+            let mut client = connect.resume(&gateway);
+            assert_eq!(numbers(0..4), [(); 4].map(|()| client.take().body()), "{user} {filter}");
+        }
+    }
+}
+
+#[test]
+fn long_queue_is_searched_before_it_drops_a_message() {
+    let gateway = start(&format!("protocols.mqtt.queued_messages_max = 1000\n{USERS}"));
+    let connect = v5("c").stored().with_login("ann", "ann");
+    subscriber(&gateway, &connect, "users/#", 1).disconnect();
+    let mut root = root().open(&gateway);
+    for id in 1..=1100 {
+        let topic = if (901..=1000).contains(&id) { "users/bob/t" } else { "users/ann/t" };
+        root.send(&message(topic, id.to_string()).with_id(id));
+    }
+    (1..=1100).for_each(|id| drop(root.expect_reply(PUBACK, id)));
+    let mut client = connect.resume(&gateway);
+    let bodies: Vec<_> = (0..1000).map(|_| client.take().body()).collect();
+    assert_eq!(bodies, [numbers(1..901), numbers(1001..1101)].concat());
+}
+
+#[test]
+fn shared_subscription_keeps_what_any_member_may_read() {
+    let gateway = start(&format!("protocols.mqtt.queued_messages_max = 2\n{USERS}"));
+    let members = ["ann", "names"].map(|user| v5(user).stored().with_login(user, user));
+    members.iter().for_each(|member| subscriber(&gateway, member, "$share/g/#", 1).disconnect());
+    let mut root = root().open(&gateway);
+    for topic in ["users/ann/t", "other", "own/t", "other", "other"] {
+        root.publish(&message(topic, "x"));
+    }
+    let mut clients = members.map(|member| member.resume(&gateway));
+    assert_eq!(clients.each_mut().map(|client| client.take().topic), ["users/ann/t", "own/t"]);
+}
+
+#[test]
+fn own_messages_under_no_local_displace_nothing() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 4");
+    let mut client = subscriber(&gateway, &v5("c").with_number(RECEIVE_MAX, 1), "t/+", 1);
+    client.subscribe("t/+", 1 | NO_LOCAL);
+    client.subscribe("t/echo", 1);
+    let mut publisher = v5("").open(&gateway);
+    numbers(0..3).iter().for_each(|body| publisher.publish(&message("t/a", body)));
+    client.publish(&message("t/echo", "3"));
+    (0..10).for_each(|_| client.publish(&message("t/a", "own")));
+    assert_eq!(client.bodies(), numbers(0..4));
+}
+
+#[test]
+fn expired_messages_displace_nothing() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 4");
+    let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+    subscriber(&gateway, &connect, "t", 1).disconnect();
+    // The queue overflows before the messages expire, so they are examined twice.
+    ["dropped", "0"].iter().for_each(|body| publisher.publish(&message("t", body)));
+    (0..3).for_each(|_| publisher.publish(&message("t", "expired").with_number(MESSAGE_EXPIRY, 1)));
+    publisher.publish(&message("clock", "x").retained().with_number(MESSAGE_EXPIRY, 2));
+    wait_until("the retained message to expire", || {
+        subscriber(&gateway, &v5(""), "clock", 0).take_all().is_empty().then_some(())
+    });
+    numbers(1..4).iter().for_each(|body| publisher.publish(&message("t", body)));
+    let mut client = connect.resume(&gateway);
+    assert_eq!(numbers(0..4), [(); 4].map(|()| client.take().body()));
+}
+
+#[test]
+fn permissions_of_sessions_count_as_definitions() {
+    let gateway = start(&format!(
+        "limits.index_bytes_max = 1048576\n[[auth.users]]\nname = 'u'\npassword = 'u'\n\
+         permissions = [{{ vhost = '/', read = '{}' }}]",
+        "t".repeat(2000)
+    ));
+    let mut codes = numbers(0..50).into_iter().map(|id| v5(&id).stored().with_login("u", "u").code(&gateway));
+    assert_eq!(codes.find(|code| *code != 0), Some(0x97));
+}
