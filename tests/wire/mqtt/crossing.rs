@@ -259,3 +259,35 @@ fn requests_and_replies_cross_in_both_directions() {
         }
     });
 }
+
+#[test]
+fn correlated_event_reaches_the_target_of_a_route_only_through_the_route() {
+    let gateway = start("");
+    for route in [
+        json!({"from": "topic:direct", "to": "queue:direct", "filter": "type = 'wanted'"}),
+        json!({"from": "topic:chained", "to": "queue:middle", "filter": "type = 'wanted'"}),
+        json!({"from": "queue:middle", "to": "queue:chained"}),
+        json!({"from": "topic:replies", "to": "queue:archive"}),
+        json!({"from": "topic:other", "to": "queue:replies"}),
+    ] {
+        call(&gateway, "", "POST /admin/v1/routes", &route);
+    }
+    let (mut client, mut amqp) = (v5("").open(&gateway), Amqp::connect(&gateway.address("amqp")));
+    let event = |topic: &str, kind: &str, body: &str| {
+        let attributes = [("specversion", "1.0"), ("id", body), ("source", "/tests"), ("type", kind)];
+        let event = message(topic, body).with_text(CORRELATION_DATA, "c1");
+        attributes.into_iter().fold(event, |event, (name, value)| event.with_pair(name, value))
+    };
+    let mut next = |queue: &str| harness::wait_until("a message", || amqp.get(queue)).1.body;
+    for topic in ["direct", "chained"] {
+        for (kind, body) in [("other", "filtered"), ("wanted", "first"), ("wanted", "second")] {
+            client.publish(&event(topic, kind, body));
+            if kind == "wanted" {
+                assert_eq!(next(topic), body.as_bytes(), "{topic}");
+            }
+        }
+    }
+    // No route leads from this topic to its queue, so the message is a reply.
+    client.publish(&event("replies", "other", "reply"));
+    assert_eq!(next("replies"), b"reply");
+}

@@ -216,6 +216,7 @@ fn find_targets(
     } else if !from_engine
         && let Some(queue) = reply_queue(&topology, principal, vhost, publish)
         && !targets.queues.contains(&queue)
+        && !shared.route_links.lead_to(&topology, vhost, &targets.queues, &publish.keys[0])
     {
         targets.queues.push(queue);
         targets.has_reply_candidate = names_topic(principal, publish);

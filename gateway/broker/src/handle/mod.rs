@@ -484,7 +484,7 @@ impl Broker {
         Err(error)
     }
 
-    fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Shared {
         self.executor.shared()
     }
 

@@ -68,6 +68,7 @@ struct RunningRoute {
 
 pub(super) struct Supervisor {
     broker: Broker,
+    vhost: Name,
     store: RouteStore,
     routes: BTreeMap<u64, RunningRoute>,
     /// The last id of an ordinary route and of a relay.
@@ -91,6 +92,7 @@ impl Supervisor {
     ) -> Result<Self, RouteError> {
         let mut supervisor = Self {
             broker: broker.clone(),
+            vhost: vhost.clone(),
             store: RouteStore::new(broker, vhost),
             routes: BTreeMap::new(),
             last_ids: [0, RELAY_ID_BASE],
@@ -158,6 +160,7 @@ impl Supervisor {
                         while let Some((_, route)) = self.routes.pop_first() {
                             route.forwarder.stop().await;
                         }
+                        self.publish_active();
                         return;
                     }
                 }
@@ -329,9 +332,12 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Sends the current list of non-draining routes to the forwarders.
+    /// Sends the current list of non-draining routes to the forwarders, and to the routing of replies.
     fn publish_active(&self) {
         let active = self.routes.values().filter(|route| !route.stored.draining);
+        let local = active.clone().filter(|route| route.stored.spec.own_endpoints() == [true; 2]);
+        let links = local.map(|route| (route.stored.queue(), route.stored.spec.to.clone())).collect();
+        self.broker.shared().route_links.set(&self.vhost, links);
         self.active.send_replace(active.map(|route| route.stored.spec.clone()).collect());
     }
 

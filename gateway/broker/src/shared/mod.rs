@@ -6,6 +6,7 @@ pub(crate) mod mailbox;
 mod meter;
 mod policies;
 mod read_alarm;
+mod route_links;
 mod sinks;
 mod space;
 mod unread;
@@ -21,6 +22,7 @@ use arc_swap::ArcSwap;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
+use self::route_links::RouteLinks;
 use self::space::Space;
 use self::vhosts::ServedVhosts;
 use crate::feed::Hub;
@@ -94,6 +96,7 @@ pub(crate) struct Shared {
     pub(crate) sinks: Sinks,
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
+    pub(crate) route_links: RouteLinks,
     pub(crate) arguments: ArgumentRecords,
     /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
     pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
@@ -152,6 +155,7 @@ impl Shared {
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
+            route_links: RouteLinks::default(),
             arguments: ArgumentRecords::default(),
             login_restorer: AssertUnwindSafe(OnceLock::new()),
             clock_offset_ms: AtomicI64::new(0),
