@@ -108,7 +108,7 @@ pub use types::reply_address::ReplyPrefix;
 pub use types::session::{
     Retain, SessionInfo, SessionPage, SessionRequest, SessionSpec, SessionSubscription, SessionTotals, Will,
 };
-pub use types::session_store::{StoreBatch, StoreRequest};
+pub use types::session_store::{Eviction, StoreBatch, StoreRequest};
 pub use types::statistics::{
     Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, TopicSummary, Traffic,
 };

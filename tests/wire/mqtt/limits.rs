@@ -2,8 +2,10 @@
 
 use harness::peers::mqtt::*;
 use harness::wait_until;
+use serde_json::json;
 
-use super::{VERSIONS, start, subscriber};
+use super::permissions::USERS;
+use super::{VERSIONS, call, start, subscriber};
 
 #[test]
 fn connack_announces_the_limits() {
@@ -160,4 +162,35 @@ fn stored_state_has_an_eighth_of_the_index() {
     assert_eq!(codes.find(|codes| *codes != [1]), Some(vec![0x97]));
     clients.remove(0).disconnect();
     wait_until("room for a will", || with_will().try_open(&gateway).ok());
+}
+
+#[test]
+fn takeover_needs_no_room_in_a_connection_limit() {
+    for (route, limit) in [
+        ("PUT /admin/v1/users/eve", "connections per user"),
+        ("PUT /admin/v1/vhosts/%2F", "connections per vhost"),
+    ] {
+        let gateway = start(USERS);
+        let permissions = json!([{"vhost": "/", "configure": "", "write": ".*", "read": ".*"}]);
+        call(
+            &gateway,
+            "root",
+            "PUT /admin/v1/users/eve",
+            &json!({"password": "eve", "permissions": permissions}),
+        );
+        let eve = |id: &str| v5(id).stored().with_login("eve", "eve");
+        eve("offline").open(&gateway).disconnect();
+        let mut holder = eve("c").open(&gateway);
+        call(&gateway, "root", route, &json!({"connections_max": 1}));
+        for _ in 0..2 {
+            let successor = eve("c").resume(&gateway);
+            assert_eq!(std::mem::replace(&mut holder, successor).closed().code, 0x8e);
+            for id in ["other", "offline"] {
+                let refusal = eve(id).try_open(&gateway).err().expect("a refusal");
+                assert_eq!((refusal.code, refusal.reason().contains(limit)), (0x97, true), "{refusal:?}");
+            }
+        }
+        holder.disconnect();
+        wait_until("a free connection", || eve("other").try_open(&gateway).ok());
+    }
 }

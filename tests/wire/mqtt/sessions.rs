@@ -179,3 +179,12 @@ fn silent_client_is_closed_and_its_will_is_published() {
     // 3.1.1 cannot be told of the maximum, so this client has no Keep Alive.
     watcher.ping();
 }
+
+#[test]
+fn deleting_a_session_is_an_administrative_action() {
+    let gateway = start("");
+    let mut client = v5("c").stored().open(&gateway);
+    super::call(&gateway, "", "DELETE /admin/v1/sessions?protocol=mqtt&id=c", &serde_json::Value::Null);
+    let farewell = client.closed();
+    assert_eq!((farewell.code, farewell.reason()), (0x98, "the session was deleted"));
+}

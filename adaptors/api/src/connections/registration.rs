@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use framegate_broker::{ConnectionId, Name, Principal, Revocation};
+use framegate_broker::{BrokerError, ConnectionId, Name, Principal, Revocation};
 use tokio::task::AbortHandle;
 
 use super::entry::{CLOSE, DESCRIBE, Entry, WAKE};
@@ -65,25 +65,26 @@ impl Registration {
         if principal.allows_peer(self.entry.endpoint.peer.ip()) { Ok(()) } else { Err(LoginError::Refused) }
     }
 
-    /// Records a login, which replaces the previous one. After an error the connection is logged out.
+    /// Records a login, which replaces the previous one. After an error the connection is logged out. Returns
+    /// the limit that a [takeover](LoginStage::Takeover) exceeds.
     pub(crate) fn log_in(
         &mut self,
         principal: &Principal,
         vhost: &Name,
         stage: LoginStage,
-    ) -> Result<(), LoginError> {
+    ) -> Result<Option<BrokerError>, LoginError> {
         if !self.is_listed() {
-            return Ok(());
+            return Ok(None);
         }
         let result = self.registry.log_in(&self.entry, principal, vhost, stage).map_err(LoginError::from);
         // Check only now that the login is visible to `Connections::revalidate`, or a revocation between the
         // check and the insertion would be missed.
-        let result = result.and_then(|()| match principal.revocation(vhost) {
+        let result = result.and_then(|exceeded| match principal.revocation(vhost) {
             Some(_) => Err(LoginError::Refused),
-            None => Ok(()),
+            None => Ok(exceeded),
         });
         match result {
-            Ok(()) => self.set_expiry(principal.expires_at_ms()),
+            Ok(_) => self.set_expiry(principal.expires_at_ms()),
             Err(_) => self.log_out(),
         }
         result

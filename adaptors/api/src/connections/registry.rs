@@ -25,6 +25,8 @@ pub(crate) enum LoginStage {
     /// It only checks the credentials, and takes no place in the listener's vhost.
     Provisional,
     Final,
+    /// It is final, and may replace a connection that holds its session, so a limit does not refuse it yet.
+    Takeover,
 }
 
 type IdSource = Box<dyn Fn() -> u64 + Send + Sync>;
@@ -187,15 +189,15 @@ impl Connections {
     }
 
     /// Replaces the login of an entry, unless the user or the vhost is at its connection limit. A connection
-    /// that logs in again keeps its places, even if a limit was lowered.
+    /// that logs in again keeps its places, even if a limit was lowered. Returns the limit that a takeover exceeds.
     pub(super) fn log_in(
         &self,
         entry: &Entry,
         principal: &Principal,
         vhost: &Name,
         stage: LoginStage,
-    ) -> Result<(), BrokerError> {
-        let limits = self.limits.get().filter(|_| stage == LoginStage::Final);
+    ) -> Result<Option<BrokerError>, BrokerError> {
+        let limits = self.limits.get().filter(|_| stage != LoginStage::Provisional);
         let vhost_max = limits.and_then(|(vhost_limit, _)| vhost_limit(vhost));
         // Half of the vhost's connections remain for users who log in.
         let vhost_max = vhost_max.map(|max| if principal.is_anonymous_reader() { max / 2 } else { max });
@@ -232,23 +234,27 @@ impl Table {
         vhost: &Name,
         stage: LoginStage,
         vhost_max: Option<u32>,
-    ) -> Result<(), BrokerError> {
+    ) -> Result<Option<BrokerError>, BrokerError> {
         let mut state = entry.state();
-        let previous = state.login.as_ref();
+        let (previous, mut room) = (state.login.as_ref(), Ok(()));
         if previous.is_none_or(|(user, _)| user.name() != principal.name()) {
-            self.users.check(principal.name(), principal.connections_max(), "connections per user")?;
+            room = self.users.check(principal.name(), principal.connections_max(), "connections per user");
         }
         if !state.is_counted_in_vhost || previous.is_none_or(|(_, previous)| previous != vhost) {
-            self.vhosts.check(vhost, vhost_max, VHOST_CONNECTIONS)?;
+            room = room.and_then(|()| self.vhosts.check(vhost, vhost_max, VHOST_CONNECTIONS));
         }
+        let exceeded = match room {
+            Err(error) if stage != LoginStage::Takeover => return Err(error),
+            room => room.err(),
+        };
         self.release(&mut state);
         self.users.add(principal.name());
-        if stage == LoginStage::Final {
+        if stage != LoginStage::Provisional {
             self.vhosts.add(vhost);
             state.is_counted_in_vhost = true;
         }
         state.login = Some((principal.clone(), vhost.clone()));
-        Ok(())
+        Ok(exceeded)
     }
 
     fn log_out(&mut self, entry: &Entry) {

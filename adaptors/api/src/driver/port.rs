@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use framegate_broker::{
-    Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, FeedItem, Name,
+    Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, Eviction, FeedItem, Name,
     PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreRequest,
     Subscribe, Subscription,
 };
@@ -56,12 +56,13 @@ pub(super) trait BrokerConnection: Send {
     /// Reports why the connection is closing.
     fn report(&self, _event: ConnectionEvent) {}
     fn set_principal(&mut self, _principal: Principal) {}
+    fn require_takeover(&self, _error: BrokerError) {}
     fn submit_store(
         &self,
         _protocol: &'static str,
         _id: RequestId,
         _request: StoreRequest,
-        _on_takeover: Box<dyn FnOnce() + Send>,
+        _on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> BoxFuture<'static, Result<(), BrokerError>> {
         Box::pin(std::future::ready(Err(BrokerError::Stopping)))
     }
@@ -186,12 +187,16 @@ impl BrokerConnection for Connection {
         Connection::set_principal(self, principal);
     }
 
+    fn require_takeover(&self, error: BrokerError) {
+        Connection::require_takeover(self, error);
+    }
+
     fn submit_store(
         &self,
         protocol: &'static str,
         id: RequestId,
         request: StoreRequest,
-        on_takeover: Box<dyn FnOnce() + Send>,
+        on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> BoxFuture<'static, Result<(), BrokerError>> {
         Connection::submit_store(self, protocol, id, request, on_takeover)
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use framegate_broker::{BrokerError, Reply, Request, RequestId, StoreRequest};
+use framegate_broker::{BrokerError, Eviction, Reply, Request, RequestId, StoreRequest};
 use futures_util::future::BoxFuture;
 
 use super::port::BrokerConnection;
@@ -94,9 +94,13 @@ impl StoreQueue {
                 if is_read {
                     steps.unanswered_read = Some(id);
                 }
-                let (holder, reason) = (registration.handle(), "another connection took over the session");
-                let close = move || {
-                    holder.close(Disconnect::new(DisconnectCause::TakenOver, reason));
+                let holder = registration.handle();
+                let close = move |eviction: Eviction| {
+                    let (cause, reason) = match eviction {
+                        Eviction::Deleted => (DisconnectCause::Operator, "the session was deleted"),
+                        _ => (DisconnectCause::TakenOver, "another connection took over the session"),
+                    };
+                    holder.close(Disconnect::new(cause, reason));
                 };
                 connection.submit_store(registration.protocol(), id, request, Box::new(close))
             }

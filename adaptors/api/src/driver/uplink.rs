@@ -357,7 +357,9 @@ impl<P: Port> Uplink<P> {
     }
 
     fn finish_login(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {
-        let LoginAttempt { user, vhost, .. } = attempt;
+        let LoginAttempt { user, vhost, client_id, .. } = attempt;
+        let may_take_over = client_id.is_some() && self.stage == LoginStage::Final;
+        let stage = if may_take_over { LoginStage::Takeover } else { self.stage };
         let requested = vhost.as_ref().unwrap_or(&self.vhost).clone();
         let connected = result.and_then(|principal| {
             let (principal, vhost) = (principal.with_protocol(self.registration.protocol()), vhost?);
@@ -369,7 +371,9 @@ impl<P: Port> Uplink<P> {
                 .port
                 .connect(&principal, &vhost, &self.label)
                 .inspect_err(|_| self.registration.log_out())?;
-            self.registration.log_in(&principal, &vhost, self.stage)?;
+            if let Some(exceeded) = self.registration.log_in(&principal, &vhost, stage)? {
+                connection.require_takeover(exceeded);
+            }
             self.registration.set_broker_connection(connection.id());
             let user = principal.name().clone();
             let welcome = Welcome { connection: connection.id(), user, vhost: vhost.clone() };

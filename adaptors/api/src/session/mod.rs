@@ -176,6 +176,9 @@ pub trait Session: Send {
 
     /// Returns the id of a client that will open a [stored session](Outbound::session), in the form that it has
     /// in routing keys. Called when the session requests a login; see [`Principal::with_client_id`].
+    ///
+    /// The connection limits of users and vhosts then refuse the opening instead of the login, unless it is a
+    /// takeover. A session must close after that refusal.
     fn client_id(&self) -> Option<String> {
         None
     }

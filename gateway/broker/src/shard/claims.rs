@@ -12,6 +12,7 @@ use crate::types::error::BrokerError;
 use crate::types::ids::ConnectionId;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
+use crate::types::session_store::Eviction;
 
 struct Claimant {
     connection: ConnectionId,
@@ -27,6 +28,8 @@ pub(crate) struct Claims {
     /// The holder of each name, followed by the connections that wait for it. All but the last are closing.
     claimants: BTreeMap<ScopedKey, VecDeque<Claimant>>,
     by_connection: IdMap<ConnectionId, Vec<ScopedKey>>,
+    /// The connections that exceed a limit unless they replace another, with the error of that limit.
+    over_limit: IdMap<ConnectionId, BrokerError>,
     /// The names whose first claimant may still await its reply.
     due: BTreeSet<ScopedKey>,
     /// The latest write to the keys of any session.
@@ -41,12 +44,13 @@ impl Claims {
             let _ = reply.send(Err(error));
             return;
         }
+        self.over_limit.remove(&connection);
         let claimants = self.claimants.entry(name.clone()).or_insert_with(|| VecDeque::with_capacity(1));
         if let Some(repeated) = claimants.iter_mut().find(|claimant| claimant.connection == connection) {
             repeated.reply = Some(reply);
         } else {
             if let Some(close) = claimants.back_mut().and_then(|previous| previous.on_takeover.take()) {
-                close();
+                close(Eviction::TakenOver);
             }
             let (user, on_takeover, reply) = (user.clone(), Some(on_takeover), Some(reply));
             claimants.push_back(Claimant { connection, user, on_takeover, reply });
@@ -55,9 +59,16 @@ impl Claims {
         self.due.insert(name);
     }
 
+    pub(crate) fn require_takeover(&mut self, connection: ConnectionId, error: BrokerError) {
+        self.over_limit.insert(connection, error);
+    }
+
     fn check(&self, connection: ConnectionId, user: &Name, name: &ScopedKey) -> Result<(), BrokerError> {
         if self.claimants.get(name).and_then(VecDeque::front).is_some_and(|holder| holder.user != *user) {
             return Err(BrokerError::ClaimedByOtherUser { name: name.key.escape_debug().take(80).collect() });
+        }
+        if let Some(error) = self.over_limit.get(&connection).filter(|_| !self.claimants.contains_key(name)) {
+            return Err(error.clone());
         }
         match self.by_connection.get(&connection) {
             Some(names) if names.len() >= CLAIMS_MAX && !names.contains(name) => {
@@ -67,16 +78,17 @@ impl Claims {
         }
     }
 
-    /// Tells the last claimant of a name to close.
+    /// Tells the last claimant of a deleted session to close.
     pub(crate) fn evict(&mut self, name: &ScopedKey) {
         let last = self.claimants.get_mut(name).and_then(VecDeque::back_mut);
         if let Some(close) = last.and_then(|claimant| claimant.on_takeover.take()) {
-            close();
+            close(Eviction::Deleted);
         }
     }
 
     /// Ends the claims of a closed connection.
     pub(crate) fn release(&mut self, connection: ConnectionId) {
+        self.over_limit.remove(&connection);
         for name in self.by_connection.remove(&connection).unwrap_or_default() {
             let Some(claimants) = self.claimants.get_mut(&name) else { continue };
             claimants.retain(|claimant| claimant.connection != connection);

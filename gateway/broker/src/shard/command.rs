@@ -30,6 +30,7 @@ use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionTotals};
+use crate::types::session_store::Eviction;
 use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics, TopicStats};
 
 /// The sending half of a one-off reply.
@@ -272,6 +273,8 @@ pub(crate) struct StoreCommand {
 pub(crate) enum StoreStep {
     Read(KvRead),
     Claim(ClaimRequest),
+    /// The connection's next claim fails with this error, unless it replaces another connection.
+    RequireTakeover(BrokerError),
     /// A request about a stored session in this namespace.
     Session(RequestId, Name, Principal, Authorized<SessionRequest>),
     /// Sends the result of an earlier step to the session, after the replies before it.
@@ -279,7 +282,7 @@ pub(crate) enum StoreStep {
 }
 
 /// Tells the holder of a claim to close.
-pub(crate) type Takeover = Box<dyn FnOnce() + Send>;
+pub(crate) type Takeover = Box<dyn FnOnce(Eviction) + Send>;
 
 pub(crate) struct ClaimRequest {
     pub(crate) name: ScopedKey,

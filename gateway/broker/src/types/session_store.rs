@@ -55,6 +55,16 @@ impl StoreBatch {
     }
 }
 
+/// Why a connection has lost its claim on a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Eviction {
+    /// Another connection has claimed the name.
+    TakenOver,
+    /// The stored session of that name was deleted.
+    Deleted,
+}
+
 /// A request for [`Connection::submit_store`](crate::Connection::submit_store).
 #[derive(Debug, Clone)]
 #[non_exhaustive]

@@ -19,7 +19,7 @@ use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
 use crate::types::request::{Reply, Request};
 use crate::types::session::SessionRequest;
-use crate::types::session_store::{NAMESPACE_PREFIX, StoreBatch, StoreRequest};
+use crate::types::session_store::{Eviction, NAMESPACE_PREFIX, StoreBatch, StoreRequest};
 
 impl Broker {
     /// Returns the keys that the sessions of `protocol` have in a vhost, for example to expire them.
@@ -36,7 +36,7 @@ impl Connection {
     /// [`Effect::Reply`](crate::Effect::Reply) with `id` reports the result, in request order. Complete the
     /// future before the next submission.
     ///
-    /// If the request is a claim, the shard calls `on_takeover` when another connection claims the same name.
+    /// If the request is a claim, the shard calls `on_takeover` when the connection loses it.
     /// It must not block, and must cause this connection to be dropped.
     ///
     /// # Errors
@@ -46,7 +46,7 @@ impl Connection {
         protocol: &'static str,
         id: RequestId,
         request: StoreRequest,
-        on_takeover: Box<dyn FnOnce() + Send>,
+        on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
         let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(1));
         Box::pin(async move {
@@ -63,6 +63,12 @@ impl Connection {
             }
             Ok(())
         })
+    }
+
+    /// Makes the connection's claims fail with `error` until one of them replaces another connection. This admits
+    /// a takeover at a connection limit.
+    pub fn require_takeover(&self, error: BrokerError) {
+        self.submitter.send_step(StoreStep::RequireTakeover(error));
     }
 }
 
