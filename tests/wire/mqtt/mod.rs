@@ -1,5 +1,6 @@
 //! MQTT 3.1.1 and 5.0, as `docs/protocols/mqtt.md` describes them.
 
+mod alarms;
 mod compliance;
 mod crossing;
 mod delivery;

@@ -178,6 +178,13 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
     }
 
+    /// If publishers are blocked, returns a future that completes when they may continue. A publish that is
+    /// submitted before then stops the connection's input, so a session may prefer to keep it.
+    #[must_use]
+    pub fn blocked(&self) -> Option<std::pin::Pin<Box<dyn Future<Output = ()> + Send>>> {
+        self.account.as_ref()?.check.blocked()
+    }
+
     /// Adds `bytes` of other state that the session keeps for its client to `held`.
     ///
     /// # Errors

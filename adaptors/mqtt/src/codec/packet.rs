@@ -106,6 +106,10 @@ impl Header {
         self.first == 0x10
     }
 
+    pub(crate) fn is_publish(self) -> bool {
+        self.first >> 4 == 3
+    }
+
     /// Returns whether the packet is a `SUBSCRIBE` or an `UNSUBSCRIBE`.
     pub(crate) fn changes_subscriptions(self) -> bool {
         matches!(self.first, 0x82 | 0xa2)

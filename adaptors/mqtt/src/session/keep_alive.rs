@@ -13,7 +13,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct KeepAlive {
     /// Zero disables the timeout.
     seconds: u16,
-    last_received: Duration,
+    /// The age of the connection at that time.
+    last_received_us: u64,
     has_received: bool,
     is_quiet: bool,
 }
@@ -40,11 +41,12 @@ impl KeepAlive {
         }
         self.is_quiet = !std::mem::take(&mut self.has_received);
         if !self.is_quiet {
-            self.last_received = now;
+            self.last_received_us = now.as_micros() as u64;
             return Ok(SAMPLE_INTERVAL);
         }
         let timeout = Duration::from_millis(u64::from(self.seconds) * 1500);
-        let remaining = (self.last_received + timeout).checked_sub(now).filter(|wait| !wait.is_zero());
+        let deadline = Duration::from_micros(self.last_received_us) + timeout;
+        let remaining = deadline.checked_sub(now).filter(|wait| !wait.is_zero());
         remaining.ok_or_else(|| {
             Fault::new(reason::KEEP_ALIVE_TIMEOUT, format_args!("no packet for {} ms", timeout.as_millis()))
         })

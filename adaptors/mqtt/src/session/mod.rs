@@ -1,6 +1,7 @@
 //! The state machine of one connection.
 
 mod acks;
+mod blocked;
 mod connect;
 mod deliveries;
 mod inflight;
@@ -10,6 +11,7 @@ mod subscribing;
 mod subscriptions;
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{
@@ -23,6 +25,7 @@ use framegate_adaptor_api::{
 };
 
 use self::acks::Acks;
+use self::blocked::Blocked;
 use self::connect::Handshake;
 use self::deliveries::OutboundAliases;
 pub(crate) use self::inflight::INFLIGHT_MAX;
@@ -96,6 +99,7 @@ pub(crate) struct MqttSession {
     keep_alive: KeepAlive,
     acks: Acks,
     publishing: Publishing,
+    blocked: Option<Box<Blocked>>,
     subscriptions: Subscriptions,
     inflight: Inflight,
     aliases: OutboundAliases,
@@ -130,6 +134,7 @@ impl MqttSession {
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),
             publishing: Publishing::default(),
+            blocked: None,
             subscriptions: Subscriptions::default(),
             inflight: Inflight::default(),
             aliases: OutboundAliases::default(),
@@ -137,7 +142,9 @@ impl MqttSession {
     }
 
     fn is_paused(&self) -> bool {
-        !matches!(self.state, State::New | State::Connected) || self.acks.is_full()
+        !matches!(self.state, State::New | State::Connected)
+            || self.acks.is_full()
+            || self.blocked.as_ref().is_some_and(|blocked| blocked.is_full)
     }
 
     /// Handles the complete packets at the start of the input.
@@ -159,6 +166,15 @@ impl MqttSession {
             // A reply that waits for the log would hold back that of the change, but not its messages.
             if header.changes_subscriptions() && !self.acks.is_empty() {
                 break;
+            }
+            if header.is_publish() {
+                self.blocked = self.blocked.take().or_else(|| Blocked::start(out));
+                if let Some(blocked) = &mut self.blocked {
+                    if blocked.push(&rest[..header.packet_len], out) {
+                        consumed += header.packet_len;
+                    }
+                    continue;
+                }
             }
             consumed += header.packet_len;
             match self.state {
@@ -202,6 +218,8 @@ impl MqttSession {
                 if code == reason::SUCCESS {
                     out.session(request::IGNORED, SessionRequest::CancelWill);
                 }
+                // The driver submits them if the alarm ends while the connection closes.
+                self.publish_blocked(out)?;
                 self.state = State::Closed;
                 out.close(1000, "");
             }
@@ -310,6 +328,14 @@ impl Session for MqttSession {
         result.map_err(|fault| self.fail(fault, out))?;
         self.close_if_drained(out);
         Ok(())
+    }
+
+    fn has_pending_work(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
+        self.poll_blocked(cx, out)
     }
 
     fn unread(&mut self) {

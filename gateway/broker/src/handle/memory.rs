@@ -1,5 +1,6 @@
 //! The broker's part in the memory budget: its limits, its usage, and checks that precede buffering.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -43,6 +44,14 @@ pub struct PublishCheck {
 }
 
 impl PublishCheck {
+    /// If publishers are blocked, returns a future that completes when they may continue.
+    #[must_use]
+    pub fn blocked(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        self.executor.shared().gate.blocked_reason()?;
+        let executor = Arc::clone(&self.executor);
+        Some(Box::pin(async move { executor.shared().gate.wait_until_open().await }))
+    }
+
     /// Checks the permissions that submitting `publish` now would need.
     ///
     /// # Errors

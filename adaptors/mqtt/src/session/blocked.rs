@@ -1,0 +1,79 @@
+//! Keeps a client's publishes while an alarm blocks them, so that its other packets are still read.
+//!
+//! Its acknowledgements may be what ends the alarm, and its Keep Alive and will must keep working.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use framegate_adaptor_api::{Held, Outbound};
+
+use super::{MqttSession, State};
+use crate::codec::{Fault, Header, Packet};
+
+/// Reading pauses when the packets and the requests that they will become reach this size.
+const BYTES_MAX: usize = 1024 * 1024;
+const REQUEST_BYTES: usize = 256;
+
+pub(super) struct Blocked {
+    /// Whole `PUBLISH` packets, in order.
+    packets: Vec<u8>,
+    bytes: usize,
+    held: Held,
+    pub(super) is_full: bool,
+    end_of_alarm: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl Blocked {
+    /// Returns `None` unless publishers are blocked.
+    pub(super) fn start(out: &Outbound) -> Option<Box<Self>> {
+        let end_of_alarm = out.blocked()?;
+        Some(Box::new(Self {
+            packets: Vec::new(),
+            bytes: 0,
+            held: Held::default(),
+            is_full: false,
+            end_of_alarm,
+        }))
+    }
+
+    /// Keeps a packet, or returns `false` if there is no room.
+    pub(super) fn push(&mut self, packet: &[u8], out: &Outbound) -> bool {
+        let bytes = packet.len() + REQUEST_BYTES;
+        self.is_full = self.bytes + bytes > BYTES_MAX || out.hold(&mut self.held, bytes).is_err();
+        if !self.is_full {
+            self.bytes += bytes;
+            self.packets.extend_from_slice(packet);
+        }
+        !self.is_full
+    }
+}
+
+impl MqttSession {
+    /// Publishes the kept packets once the alarm has ended.
+    pub(super) fn poll_blocked(&mut self, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
+        let (State::Connected, Some(blocked)) = (&self.state, &mut self.blocked) else {
+            return Poll::Pending;
+        };
+        ready!(blocked.end_of_alarm.as_mut().poll(cx));
+        if let Some(end_of_next_alarm) = out.blocked() {
+            blocked.end_of_alarm = end_of_next_alarm;
+        } else if let Err(fault) = self.publish_blocked(out) {
+            self.announce(&fault, out);
+            out.log_error(&fault.message);
+            out.close(1002, fault.message);
+        }
+        Poll::Ready(())
+    }
+
+    pub(super) fn publish_blocked(&mut self, out: &mut Outbound) -> Result<(), Fault> {
+        let Some(blocked) = self.blocked.take() else { return Ok(()) };
+        let mut rest = &blocked.packets[..];
+        while let Some(header) = Header::parse(rest, self.packet_bytes_max)?
+            && let Some(body) = header.body(rest)
+        {
+            self.execute(Packet::parse(header, body, self.writer.version)?, out)?;
+            rest = &rest[header.packet_len..];
+        }
+        Ok(())
+    }
+}
