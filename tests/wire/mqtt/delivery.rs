@@ -263,3 +263,40 @@ fn large_message_is_delivered_and_retained() {
     assert!(v5("c").stored().resume(&gateway).take().payload == payload);
     assert!(subscriber(&gateway, &v3(""), "t", 0).take().payload == payload);
 }
+
+#[test]
+fn repeated_message_keeps_the_qos_that_it_was_sent_with() {
+    let mut gateway = start("");
+    // The QoS of the subscription, and then its new filter and QoS, or `None` to end it.
+    let changes =
+        [(1, Some(("t", 2))), (2, Some(("t", 1))), (2, Some(("t", 0))), (1, Some(("+", 2))), (1, None)];
+    let connect = |index: usize| v5(&index.to_string()).stored();
+    let mut clients: Vec<_> = changes
+        .iter()
+        .enumerate()
+        .map(|(index, (qos, _))| subscriber(&gateway, &connect(index), "t", *qos))
+        .collect();
+    v5("").open(&gateway).publish(&message("t", "x").with_qos(2));
+    let mut sent = Vec::new();
+    for (client, (_, change)) in clients.iter_mut().zip(changes) {
+        sent.push(client.expect(PUBLISH));
+        match change {
+            Some((filter, qos)) => client.subscribe(filter, qos),
+            None => drop(client.unsubscribe("t")),
+        }
+    }
+    for is_killed in [false, true] {
+        if is_killed {
+            gateway = gateway.kill_and_restart();
+        }
+        for (index, sent) in sent.iter().enumerate() {
+            let mut client = connect(index).resume(&gateway);
+            let repeat = if is_killed { client.take() } else { client.expect(PUBLISH) };
+            assert_eq!(repeat, Packet { dup: true, ..sent.clone() }, "{:?}", changes[index]);
+            client.disconnect();
+        }
+    }
+    for index in 0..changes.len() {
+        assert!(connect(index).resume(&gateway).take_all().is_empty());
+    }
+}

@@ -18,13 +18,16 @@ use crate::{adaptor, topic};
 /// The id and the longest stored key that follows it must fit the store's limit of 1 KiB.
 const CLIENT_ID_BYTES_MAX: usize = 1000;
 
-/// The stored keys of a session, each followed by a packet id.
+/// The stored keys of a session, each followed by a packet id or a position in its queue.
 #[derive(Clone, Copy)]
 pub(super) enum Stored {
     /// The client's QoS 2 message was published, and awaits `PUBREL`.
     Received = b'i' as isize,
     /// The client has the server's QoS 2 message, which awaits `PUBCOMP`.
     Released = b'o' as isize,
+    /// The message at this position was in flight when the subscriptions changed.
+    SentWithQos1 = b'1' as isize,
+    SentWithQos2 = b'2' as isize,
 }
 
 #[derive(Default)]
@@ -62,7 +65,7 @@ impl MqttSession {
             return Err(Fault::protocol("authentication data needs an authentication method"));
         }
         let window = number(property::RECEIVE_MAX).unwrap_or(u32::MAX).min(self.settings.inflight_max.into());
-        self.inflight = Inflight::new(window);
+        self.inflight = Inflight::new(window as u16);
         self.aliases = OutboundAliases::new(number(property::TOPIC_ALIAS_MAX).unwrap_or(0));
 
         let properties = self.negotiate(&connect)?;
@@ -176,9 +179,14 @@ impl MqttSession {
         for entry in &page {
             let (kind, id) =
                 entry.key.get(prefix.len()..).and_then(|key| key.split_at_checked(1)).unwrap_or_default();
-            match (kind.as_bytes(), id.parse()) {
-                (&[kind], Ok(id)) if kind == Stored::Received as u8 => self.publishing.restore(id),
-                (&[kind], Ok(id)) if kind == Stored::Released as u8 => handshake.released.push(id),
+            match (kind.as_bytes(), id.parse::<u16>(), id.parse::<u64>()) {
+                (&[kind], Ok(id), _) if kind == Stored::Received as u8 => self.publishing.restore(id),
+                (&[kind], Ok(id), _) if kind == Stored::Released as u8 => handshake.released.push(id),
+                (&[kind], _, Ok(seq))
+                    if kind == Stored::SentWithQos1 as u8 || kind == Stored::SentWithQos2 as u8 =>
+                {
+                    self.sent_qos.get_or_insert_default().0.insert(seq, kind - b'0');
+                }
                 _ => return Err(Fault::invalid(reason::UNSPECIFIED, "stored key", &entry.key, "is unknown")),
             }
         }
@@ -200,7 +208,7 @@ impl MqttSession {
         }
     }
 
-    pub(super) fn stored_key(&self, kind: Stored, id: u16) -> String {
+    pub(super) fn stored_key(&self, kind: Stored, id: impl std::fmt::Display) -> String {
         format!("{}{}{id}", SessionSpec::key_prefix(&self.client_id), char::from(kind as u8))
     }
 }

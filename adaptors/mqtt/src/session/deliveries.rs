@@ -72,8 +72,10 @@ impl MqttSession {
                 }
             }
         };
-        if consumer != AUTO_ACK {
-            settle_delivery(consumer, seq, outcome, out);
+        match outcome {
+            _ if consumer == AUTO_ACK => {}
+            Outcome::Ack => self.finish_delivery(consumer, seq, out),
+            _ => settle_delivery(consumer, seq, outcome, out),
         }
     }
 
@@ -86,19 +88,21 @@ impl MqttSession {
                 None => (envelope.persistent.into(), false, false),
             };
         let retained_for = envelope.retained_for();
+        let sent_qos = self.stored_qos(*consumer, delivery.origin.seq);
         let mut omission = Omission::Excluded;
         // A message of another protocol can have several keys.
         for key in envelope.keys.iter().take(if retained_for.is_some() { 1 } else { usize::MAX }) {
             let selection = self.subscriptions.select(*consumer, key, retained_for, is_own);
             // A delivery that has begun is completed after its subscription has ended.
-            let is_orphan = *redelivered && !selection.is_matched && envelope.keys.len() == 1;
+            let is_orphan = (sent_qos.is_some() && (envelope.keys.len() == 1 || retained_for.is_some()))
+                || (*redelivered && !selection.is_matched && envelope.keys.len() == 1);
             let Some(qos) = selection.qos.or(is_orphan.then_some(published_qos)) else {
                 if key.is_empty() {
                     omission = Omission::Skipped(Skipped::Unnamed);
                 }
                 continue;
             };
-            let qos = if *consumer == AUTO_ACK { 0 } else { qos.min(published_qos) };
+            let qos = if *consumer == AUTO_ACK { 0 } else { sent_qos.unwrap_or(qos).min(published_qos) };
             if !topic::has_name(key) {
                 omission = Omission::Skipped(Skipped::Unnamed);
             } else if self.restricted.as_ref().is_some_and(|user| !user.may_receive(key, &self.vhost)) {

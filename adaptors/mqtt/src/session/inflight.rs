@@ -33,16 +33,16 @@ enum Step {
 pub(super) struct Inflight {
     steps: BTreeMap<u16, Step>,
     /// The number of messages that the client accepts at once.
-    window: u32,
+    window: u16,
     /// The released messages. They count against the window, although the broker no longer knows them.
-    released: u32,
+    released: u16,
     /// The prefetch limit that the broker has.
-    credit: Option<u32>,
+    credit: Option<u16>,
     last_spare_id: u16,
 }
 
 impl Inflight {
-    pub(super) fn new(window: u32) -> Self {
+    pub(super) fn new(window: u16) -> Self {
         Self { window, ..Self::default() }
     }
 
@@ -59,10 +59,20 @@ impl Inflight {
         self.released += 1;
     }
 
+    /// Returns the position and QoS of each unacknowledged message of the session's own queue.
+    pub(super) fn own_messages(&self) -> impl Iterator<Item = (u64, u8)> {
+        self.steps.values().filter_map(|step| match *step {
+            Step::Sent(ack, consumer, seq) if consumer == MANUAL_ACK => {
+                Some((seq.0, if ack == Ack::Acknowledged { 1 } else { 2 }))
+            }
+            _ => None,
+        })
+    }
+
     pub(super) fn update_credit(&mut self, out: &mut Outbound) {
         let credit = Some(self.window.saturating_sub(self.released));
         if std::mem::replace(&mut self.credit, credit) != credit {
-            out.request(request::IGNORED, Request::Credit(Credit::Pool(POOL, credit)));
+            out.request(request::IGNORED, Request::Credit(Credit::Pool(POOL, credit.map(u32::from))));
         }
     }
 
@@ -110,10 +120,7 @@ impl MqttSession {
                 if self.is_stored {
                     let mut batch = StoreBatch::default();
                     batch.put(&self.stored_key(Stored::Released, id), b"");
-                    batch.push(Request::Settle(Settle::new(
-                        Lease::Positions(consumer, vec![seq]),
-                        Outcome::Ack,
-                    )));
+                    self.push_ack(consumer, seq, &mut batch);
                     out.commit(self.acks.push(Some((Ack::Released, id))), batch);
                 } else {
                     settle_delivery(consumer, seq, Outcome::Ack, out);
@@ -123,7 +130,7 @@ impl MqttSession {
             // A message that the client refuses is not sent again either.
             (_, Some(Step::Sent(expected, consumer, seq))) if expected == kind => {
                 self.inflight.steps.remove(&id);
-                settle_delivery(consumer, seq, Outcome::Ack, out);
+                self.finish_delivery(consumer, seq, out);
             }
             (Ack::Completed, Some(Step::Released)) => {
                 self.inflight.steps.remove(&id);

@@ -7,6 +7,7 @@ mod deliveries;
 mod inflight;
 mod keep_alive;
 mod publishing;
+mod sent_qos;
 mod subscribing;
 mod subscriptions;
 
@@ -32,6 +33,7 @@ pub(crate) use self::inflight::INFLIGHT_MAX;
 use self::inflight::Inflight;
 use self::keep_alive::KeepAlive;
 use self::publishing::Publishing;
+use self::sent_qos::SentQos;
 use self::subscribing::Change;
 use self::subscriptions::Subscriptions;
 use crate::codec::{Ack, Fault, Header, LENGTH_MAX, Packet, Version, Writer, reason};
@@ -102,6 +104,7 @@ pub(crate) struct MqttSession {
     blocked: Option<Box<Blocked>>,
     subscriptions: Subscriptions,
     inflight: Inflight,
+    sent_qos: Option<Box<SentQos>>,
     aliases: OutboundAliases,
 }
 
@@ -137,6 +140,7 @@ impl MqttSession {
             blocked: None,
             subscriptions: Subscriptions::default(),
             inflight: Inflight::default(),
+            sent_qos: None,
             aliases: OutboundAliases::default(),
         }
     }

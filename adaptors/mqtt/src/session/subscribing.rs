@@ -30,6 +30,8 @@ pub(super) struct Change {
     /// The accepted filters, each with its consumer if it is shared.
     filters: BTreeMap<Filter, (Options, Option<ConsumerId>)>,
     replies_due: usize,
+    /// Whether the change can alter the QoS of a message that is in flight.
+    affects_qos: bool,
     /// Whether the broker has answered the change itself, and accepted it.
     is_accepted: Option<bool>,
 }
@@ -90,6 +92,8 @@ impl MqttSession {
             } else if is_shared {
                 earlier.and_then(|(_, consumer)| consumer).or(self.subscriptions.shared_consumer(&filter))
             } else {
+                let earlier = self.subscriptions.own(&filter.pattern);
+                change.affects_qos |= earlier.map_or(qos > 0, |earlier| earlier.0 != options.0);
                 self.consume_own(qos > 0, out);
                 None
             };
@@ -99,6 +103,9 @@ impl MqttSession {
         }
 
         change.replies_due = 1 + consumers.len();
+        if change.affects_qos {
+            self.store_sent_qos(out);
+        }
         out.session(request::CHANGE, SessionRequest::Subscribe(requests));
         for (consumer, shared) in consumers {
             self.consume(request::CHANGE, consumer, Some(shared), out);
@@ -128,6 +135,7 @@ impl MqttSession {
                     if let Some(consumer) = self.subscriptions.shared_consumer(&filter) {
                         out.request(request::IGNORED, Request::Cancel(consumer));
                     }
+                    change.affects_qos |= filter.group.is_empty();
                     change.filters.insert(filter, (Options(0), None));
                     change.codes.push(reason::SUCCESS);
                 }
@@ -136,6 +144,9 @@ impl MqttSession {
             }
         }
         let ended = change.filters.keys().map(|filter| to_stored(filter, Options(0))).collect();
+        if change.affects_qos {
+            self.store_sent_qos(out);
+        }
         out.session(request::CHANGE, SessionRequest::Unsubscribe(ended));
         self.state = State::Changing(Box::new(change));
     }
@@ -146,6 +157,11 @@ impl MqttSession {
         result: Result<Reply, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), Fault> {
+        // The messages that were sent while the change was in progress still had the old QoS.
+        if matches!(&self.state, State::Changing(change) if change.affects_qos && change.is_accepted.is_none())
+        {
+            self.store_sent_qos(out);
+        }
         let State::Changing(change) = &mut self.state else { return Ok(()) };
         match (change.is_accepted, result) {
             (None, Ok(_)) => {

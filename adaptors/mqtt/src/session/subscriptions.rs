@@ -88,7 +88,7 @@ impl Subscriptions {
         own.chain(self.shared.values().map(|(filter, _)| filter.clone()))
     }
 
-    fn own(&self, pattern: &str) -> Option<Options> {
+    pub(super) fn own(&self, pattern: &str) -> Option<Options> {
         let list = if topic::has_wildcard(pattern) { &self.wildcards } else { &self.exact };
         position(list, pattern).ok().map(|index| list[index].1)
     }

@@ -1,0 +1,65 @@
+//! Repeats a message with the QoS that it was sent with, although the subscriptions have changed since.
+//!
+//! That QoS usually follows from the subscriptions, so it is stored only for what is in flight during a change.
+
+use std::collections::BTreeMap;
+
+use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::broker::{ConsumerId, Lease, Outcome, Request, Seq, Settle, StoreBatch};
+
+use super::connect::Stored;
+use super::inflight::settle_delivery;
+use super::subscriptions::MANUAL_ACK;
+use super::{MqttSession, request};
+
+const WRITES_PER_COMMIT: usize = 1024;
+
+/// The stored QoS of messages, by their position in the session's queue.
+#[derive(Default)]
+pub(super) struct SentQos(pub(super) BTreeMap<u64, u8>);
+
+impl MqttSession {
+    pub(super) fn stored_qos(&self, consumer: ConsumerId, seq: u64) -> Option<u8> {
+        self.sent_qos.as_ref().filter(|_| consumer == MANUAL_ACK)?.0.get(&seq).copied()
+    }
+
+    /// Stores the QoS of the messages that are in flight.
+    pub(super) fn store_sent_qos(&mut self, out: &mut Outbound) {
+        let is_new = |(seq, _): &(u64, u8)| self.is_stored && self.stored_qos(MANUAL_ACK, *seq).is_none();
+        let messages: Vec<_> = self.inflight.own_messages().filter(is_new).collect();
+        for messages in messages.chunks(WRITES_PER_COMMIT) {
+            let mut batch = StoreBatch::default();
+            for &(seq, qos) in messages {
+                self.sent_qos.get_or_insert_default().0.insert(seq, qos);
+                batch.put(&self.qos_key(seq, qos), b"");
+            }
+            out.commit(request::IGNORED, batch);
+        }
+    }
+
+    /// Adds the acknowledgement of a message to `batch`, and the removal of its stored QoS.
+    pub(super) fn push_ack(&mut self, consumer: ConsumerId, seq: Seq, batch: &mut StoreBatch) {
+        if let Some(qos) = self.stored_qos(consumer, seq.0) {
+            batch.delete(&self.qos_key(seq.0, qos));
+            if let Some(sent) = &mut self.sent_qos {
+                sent.0.remove(&seq.0);
+            }
+            self.sent_qos.take_if(|sent| sent.0.is_empty());
+        }
+        batch.push(Request::Settle(Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Ack)));
+    }
+
+    /// Acknowledges a message to the broker.
+    pub(super) fn finish_delivery(&mut self, consumer: ConsumerId, seq: Seq, out: &mut Outbound) {
+        if self.stored_qos(consumer, seq.0).is_none() {
+            return settle_delivery(consumer, seq, Outcome::Ack, out);
+        }
+        let mut batch = StoreBatch::default();
+        self.push_ack(consumer, seq, &mut batch);
+        out.commit(request::IGNORED, batch);
+    }
+
+    fn qos_key(&self, seq: u64, qos: u8) -> String {
+        self.stored_key(if qos == 1 { Stored::SentWithQos1 } else { Stored::SentWithQos2 }, seq)
+    }
+}
