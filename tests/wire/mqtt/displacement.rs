@@ -17,10 +17,6 @@ fn forbidden_messages_do_not_displace_those_of_an_absent_user() {
             let mut gateway = start(&format!("protocols.mqtt.queued_messages_max = 4\n{USERS}"));
             let connect = v5("c").stored().with_login(user, user);
             subscriber(&gateway, &connect, filter, 1).disconnect();
-            wait_until("the session to be offline", || {
-                let page = super::call(&gateway, "root", "GET /admin/v1/sessions", &serde_json::Value::Null);
-                page["sessions"][0]["connection"].is_null().then_some(())
-            });
             for body in numbers(0..4) {
                 if body == "2" {
                     gateway = gateway.kill_and_restart();

@@ -164,3 +164,29 @@ fn retained_message_precedes_the_live_ones_of_its_topic() {
     assert_eq!([&received["t/130"][..], &received["t/131"][..]], [["old", "new"]; 2]);
     assert_eq!(received["t/2"], ["new"]);
 }
+
+#[test]
+fn pipelined_retained_messages_share_syncs() {
+    let gateway = start("");
+    let mut client = v5("").open(&gateway);
+    let before = gateway.metric("framegate_storage_syncs_total");
+    let packets = (1..=1000).map(|id| message(&format!("t/{id}"), "x").retained().with_id(id).encode(true));
+    client.write(&packets.collect::<Vec<_>>().concat());
+    (1..=1000).for_each(|id| assert_eq!(client.expect_reply(PUBACK, id).code, 0));
+    let syncs = gateway.metric("framegate_storage_syncs_total") - before;
+    assert!((1.0..=20.0).contains(&syncs), "{syncs} syncs");
+    assert_eq!(subscriber(&gateway, &v5(""), "t/1000", 1).bodies(), ["x"]);
+}
+
+#[test]
+fn keys_that_a_replay_skips_count_as_definitions() {
+    let gateway = start("limits.look_every_ms = 10\nprotocols.mqtt.queued_messages_max = 2");
+    let mut publisher = v5("").open(&gateway);
+    (0..5).for_each(|index| publisher.publish(&message(&format!("t/{index}"), "x").retained()));
+    let client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/#", 1);
+    (0..200).for_each(|index| publisher.publish(&message(&format!("t/z{index:0>250}"), "x").with_qos(0)));
+    let is_charged = || gateway.metric("framegate_definition_bytes") > 50_000.0;
+    harness::wait_until("the charge", || is_charged().then_some(()));
+    client.disconnect();
+    harness::wait_until("its release", || (!is_charged()).then_some(()));
+}

@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, Eviction, FeedItem, Name,
-    PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreRequest,
-    Subscribe, Subscription,
+    PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreBatch,
+    StoreRequest, Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -63,6 +63,13 @@ pub(super) trait BrokerConnection: Send {
         _id: RequestId,
         _request: StoreRequest,
         _on_takeover: Box<dyn FnOnce(Eviction) + Send>,
+    ) -> BoxFuture<'static, Result<(), BrokerError>> {
+        Box::pin(std::future::ready(Err(BrokerError::Stopping)))
+    }
+    fn submit_commits(
+        &self,
+        _protocol: &'static str,
+        _commits: Vec<(RequestId, StoreBatch)>,
     ) -> BoxFuture<'static, Result<(), BrokerError>> {
         Box::pin(std::future::ready(Err(BrokerError::Stopping)))
     }
@@ -199,6 +206,14 @@ impl BrokerConnection for Connection {
         on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> BoxFuture<'static, Result<(), BrokerError>> {
         Connection::submit_store(self, protocol, id, request, on_takeover)
+    }
+
+    fn submit_commits(
+        &self,
+        protocol: &'static str,
+        commits: Vec<(RequestId, StoreBatch)>,
+    ) -> BoxFuture<'static, Result<(), BrokerError>> {
+        Connection::submit_commits(self, protocol, commits)
     }
 }
 

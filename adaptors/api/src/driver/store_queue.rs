@@ -3,14 +3,18 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use framegate_broker::{BrokerError, Eviction, Reply, Request, RequestId, StoreRequest};
+use framegate_broker::{BrokerError, Eviction, Reply, Request, RequestId, StoreBatch, StoreRequest};
 use futures_util::future::BoxFuture;
 
 use super::port::BrokerConnection;
 use crate::connections::{Disconnect, DisconnectCause, Registration};
 
+/// The number of consecutive commits that are submitted together.
+const COMMITS_PER_STEP: usize = 1024;
+
 enum Step {
     Requests(Vec<(RequestId, Request)>),
+    Commits(Vec<(RequestId, StoreBatch)>),
     Store(RequestId, StoreRequest),
 }
 
@@ -22,6 +26,7 @@ impl Step {
     fn len(&self) -> usize {
         match self {
             Self::Requests(requests) => requests.len(),
+            Self::Commits(commits) => commits.len(),
             Self::Store(..) => 1,
         }
     }
@@ -54,7 +59,15 @@ impl StoreQueue {
         if !earlier.is_empty() {
             steps.queued.push_back(Step::Requests(mem::take(earlier)));
         }
-        steps.queued.push_back(Step::Store(id, request));
+        match (request, steps.queued.back_mut()) {
+            (StoreRequest::Commit(batch), Some(Step::Commits(commits)))
+                if commits.len() < COMMITS_PER_STEP =>
+            {
+                commits.push((id, batch));
+            }
+            (StoreRequest::Commit(batch), _) => steps.queued.push_back(Step::Commits(vec![(id, batch)])),
+            (request, _) => steps.queued.push_back(Step::Store(id, request)),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -90,6 +103,7 @@ impl StoreQueue {
         let is_read = step.is_read();
         Some(match step {
             Step::Requests(requests) => connection.submit(requests),
+            Step::Commits(commits) => connection.submit_commits(registration.protocol(), commits),
             Step::Store(id, request) => {
                 if is_read {
                     steps.unanswered_read = Some(id);

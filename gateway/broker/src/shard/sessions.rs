@@ -407,7 +407,10 @@ impl Sessions {
     pub(crate) fn mark_overtaken(&mut self, queue: QueueId, pattern: &Name, key: &Name) -> bool {
         let is_new = self.overtaken_count < OVERTAKEN_MAX
             && self.overtaken.entry((queue, pattern.clone())).or_default().insert(key.clone());
-        self.overtaken_count += usize::from(is_new);
+        if is_new {
+            self.overtaken_count += 1;
+            self.memory_bytes += footprint::of_overtaken_key(key);
+        }
         is_new
     }
 
@@ -416,7 +419,9 @@ impl Sessions {
     }
 
     pub(crate) fn clear_overtaken(&mut self, queue: QueueId, pattern: &Name) {
-        self.overtaken_count -= self.overtaken.remove(&(queue, pattern.clone())).map_or(0, |keys| keys.len());
+        let Some(keys) = self.overtaken.remove(&(queue, pattern.clone())) else { return };
+        self.overtaken_count -= keys.len();
+        self.memory_bytes -= keys.iter().map(|key| footprint::of_overtaken_key(key)).sum::<u64>();
     }
 
     pub(crate) fn has_runnable_replays(&self) -> bool {

@@ -9,6 +9,7 @@ const WORD_BYTES: usize = 256;
 /// A binding argument can have its own index in a headers exchange.
 const ARGUMENT_BYTES: usize = 512;
 const SUBSCRIPTION_BYTES: usize = 128;
+const OVERTAKEN_KEY_BYTES: usize = 96;
 const QUEUE_ARGUMENT_BYTES: usize = 96;
 /// How often the text of a binding argument is copied.
 const ARGUMENT_COPIES: usize = 5;
@@ -42,4 +43,9 @@ pub(crate) fn of_queue(properties: &QueueProperties) -> u64 {
 pub(crate) fn of_subscription(pattern: &str, group: &str) -> u64 {
     let queue = if group.is_empty() { 0 } else { 2 * EXCHANGE_BYTES + 3 * (group.len() + pattern.len()) };
     (SUBSCRIPTION_BYTES + queue + 2 * pattern.len() + WORD_BYTES * pattern.split('.').count()) as u64
+}
+
+/// Counts a key that the replay of a subscription skips.
+pub(crate) fn of_overtaken_key(key: &str) -> u64 {
+    (OVERTAKEN_KEY_BYTES + key.len()) as u64
 }

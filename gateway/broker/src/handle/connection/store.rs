@@ -1,5 +1,6 @@
 //! Submits a session's commits, reads and claims in order with its other requests.
 
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use super::{Connection, Submitter};
 use crate::destination;
 use crate::handle::{Broker, KvStore, blob, external, route};
 use crate::limits::{
-    KV_PAGE_ENTRIES_MAX, SESSION_BATCH_BYTES_MAX, SESSION_BATCH_WRITES_MAX, SESSION_KEY_BYTES_MAX,
-    SESSION_VALUE_BYTES_MAX,
+    BATCH_FANOUT_BYTES_MAX, KV_PAGE_ENTRIES_MAX, SESSION_BATCH_BYTES_MAX, SESSION_BATCH_WRITES_MAX,
+    SESSION_KEY_BYTES_MAX, SESSION_VALUE_BYTES_MAX,
 };
 use crate::shard::command::{ClaimRequest, Command, KvRead, StoreCommand, StoreStep, Takeover, Task};
 use crate::types::error::BrokerError;
@@ -65,6 +66,24 @@ impl Connection {
         })
     }
 
+    /// Like [`submit_store`](Self::submit_store), for consecutive commits. Each is still atomic and has its own
+    /// reply, but they share a pass and a sync.
+    ///
+    /// # Errors
+    /// As for `submit_store`.
+    pub fn submit_commits(
+        &self,
+        protocol: &'static str,
+        commits: Vec<(RequestId, StoreBatch)>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
+        let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(commits.len()));
+        Box::pin(async move {
+            submitter.clone().submit(Vec::new(), is_fenced).await?;
+            Store { submitter: &submitter, namespace: namespace(protocol)? }.commit(commits).await;
+            Ok(())
+        })
+    }
+
     /// Makes the connection's claims fail with `error` until one of them replaces another connection. This admits
     /// a takeover at a connection limit.
     pub fn require_takeover(&self, error: BrokerError) {
@@ -97,7 +116,10 @@ impl Store<'_> {
         on_takeover: Takeover,
     ) -> Result<Option<Reply>, BrokerError> {
         Ok(Some(match request {
-            StoreRequest::Commit(batch) => return self.commit(id, batch).await.map(|()| None),
+            StoreRequest::Commit(batch) => {
+                self.commit(vec![(id, batch)]).await;
+                return Ok(None);
+            }
             StoreRequest::Get(key) => {
                 let entry = self.read(KeyRange::Exact(self.scoped("key", &key)?)).await?.pop();
                 Reply::Value(entry.map(|entry| entry.value))
@@ -135,7 +157,36 @@ impl Store<'_> {
         granted.await.map_err(|_| self.submitter.executor.shared().closed_error())?
     }
 
-    async fn commit(&self, id: RequestId, batch: StoreBatch) -> Result<(), BrokerError> {
+    /// Sends commits to the shard, in as few batches as possible.
+    async fn commit(&self, commits: Vec<(RequestId, StoreBatch)>) {
+        let shared = self.submitter.executor.shared();
+        let (mut tasks, mut bytes) = (Vec::with_capacity(commits.len()), 0);
+        for (id, batch) in commits {
+            // Earlier commits must not wait for an alarm or an engine with this one.
+            let may_wait = shared.gate.blocked_reason().is_some()
+                || (!shared.sinks.slots().is_empty() && !batch.requests.is_empty());
+            if may_wait || bytes >= BATCH_FANOUT_BYTES_MAX {
+                self.send(mem::take(&mut tasks), mem::take(&mut bytes)).await;
+            }
+            let task = self.prepare(batch).await.unwrap_or_else(Task::Refused);
+            bytes += route::admission_bytes(&task) + route::fanout_bytes(&task);
+            tasks.push((id, task));
+        }
+        self.send(tasks, bytes).await;
+    }
+
+    async fn send(&self, tasks: Vec<(RequestId, Task)>, bytes: usize) {
+        let ids: Vec<_> = tasks.iter().map(|(id, _)| *id).collect();
+        if !ids.is_empty()
+            && let Err(error) = self.submitter.send_batch(tasks, bytes, None).await
+        {
+            for id in ids {
+                self.submitter.send_step(StoreStep::Answer(id, Err(error.clone())));
+            }
+        }
+    }
+
+    async fn prepare(&self, batch: StoreBatch) -> Result<Task, BrokerError> {
         let Submitter { executor, principal, vhost, .. } = self.submitter;
         let (shared, writes) = (executor.shared(), self.write_tasks(&batch)?);
         let publishes = batch.requests.iter().any(|request| matches!(request, Request::Publish(_)));
@@ -162,8 +213,7 @@ impl Store<'_> {
             external::send_and_wait(shared, &mut task).await?;
         }
         blob::store(executor, vhost, &mut task).await?;
-        let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
-        self.submitter.send_batch(vec![(id, task)], bytes, None).await
+        Ok(task)
     }
 
     fn write_tasks(&self, batch: &StoreBatch) -> Result<Vec<Task>, BrokerError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use framegate_storage::BodyRef;
 
-use super::super::{Shard, enqueue, kv};
+use super::super::{Shard, enqueue, kv, memory};
 use super::retained::{KEYS_PER_PASS, scoped};
 use super::stored::{self, RetainedKey};
 use crate::record::Body;
@@ -16,6 +16,7 @@ use crate::shard::ids::is_volatile;
 use crate::shard::sessions::Replay;
 use crate::shard::timers::Timer;
 use crate::state::OPEN_BLOCK;
+use crate::types::footprint;
 use crate::types::ids::QueueId;
 use crate::types::kv::KeyRange;
 use crate::types::message::Envelope;
@@ -53,7 +54,8 @@ pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
     let range = KeyRange::Prefix { prefix, after: None };
     for pattern in patterns {
-        if shard.sessions.mark_overtaken(queue, &pattern, key) {
+        let has_room = memory::admit_subscriptions(shard, footprint::of_overtaken_key(key), false).is_ok();
+        if has_room && shard.sessions.mark_overtaken(queue, &pattern, key) {
             let value = shard.log.logged().kv.range(&range).find(|value| value.body.block.0 != OPEN_BLOCK);
             let found = value.and_then(|value| {
                 let retained = RetainedKey::parse(&value.key.key).filter(|key| !key.has_expired(now_ms))?;
