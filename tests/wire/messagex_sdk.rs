@@ -203,22 +203,23 @@ fn invalid_retry_options_name_their_field() {
 
 #[test]
 fn user_id_is_only_ever_the_authenticated_publisher() {
-    let gateway = Gateway::start_with(Options::default().config(USERS));
+    let gateway = Gateway::start_with(Options::default().config(&USERS.replace("own-", "")));
     let mut client = MessageX::connect(&gateway.address("messagex"));
     client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
-    client.declare("own-q");
+    client.declare("q");
     for (command, field) in [("PUBLISH", "queueName"), ("TOPIC_PUBLISH", "topic")] {
-        let forged = json!({field: "own-q", "body": 1, "properties": {"userId": "admin"}});
-        assert_eq!(client.fails(command, forged), "FORBIDDEN");
+        let forged = json!({field: "q", "body": 1, "properties": {"userId": "admin"}});
+        let refusal = client.call(command, forged).expect_err("a refusal");
+        assert!(refusal.code == "FORBIDDEN" && refusal.message.contains("userId is 'admin'"), "{refusal:?}");
     }
-    assert_eq!(client.get("own-q"), None);
+    assert_eq!(client.get("q"), None);
 
     // Some JSON parsers take the first of two members.
     let twice = r#"{"version": 1, "type": "COMMAND", "command": "PUBLISH", "requestId": "twice", "payload":
-        {"queueName": "own-q", "body": 1, "properties": {"userId": "admin", "userId": "ann"}}}"#;
+        {"queueName": "q", "body": 1, "properties": {"userId": "admin", "userId": "ann"}}}"#;
     client.write_frame(twice.as_bytes()).expect("send");
     client.try_response("twice").expect("a response").expect("a confirm");
-    client.try_send("GET", json!({"queueName": "own-q"})).expect("send");
+    client.try_send("GET", json!({"queueName": "q"})).expect("send");
     let mut length = [0; 4];
     client.socket().read_exact(&mut length).expect("a length");
     let mut text = String::new();

@@ -1,7 +1,7 @@
 //! A server with six users, on which `alice` owns one object of every kind.
 //!
 //! The names of her objects contain `alice`, and their contents contain `classified`. Only her
-//! topic has the text [`EVENT`].
+//! topics have the text [`EVENT`].
 
 use framegate_adaptor_api::now_ms;
 use harness::messagex::MessageX;
@@ -163,6 +163,8 @@ impl Fixture {
 
         let web = |route, body| fixture.ok(owner, "http", route, body);
         web("POST /v1/topics/alice.topic/events", json!(EVENT));
+        fixture.ok("root", "http", "POST /admin/v1/topics", json!({"name": "alice.stream"}));
+        web("POST /v1/topics/alice.stream/events", json!(EVENT));
         let subscription =
             web("POST /v1/subscriptions", json!({"config": {"topic": "alice.quiet"}, "sink": url}));
         web("PUT /a2a/agents/alice/card?via=queue", json!({"name": "alice", "url": url}));

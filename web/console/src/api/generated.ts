@@ -700,14 +700,16 @@ export type Queue = {
   operator_policy: string | null;
   /** The merged definition of both policies. */
   effective_policy: Record<string, unknown>;
-  /** The sum of `ready` and `unacked`. */
+  /** The sum of `ready`, `unacked` and `parked`. */
   messages: number;
   /** Messages that wait for a consumer. */
   ready: number;
   /** Messages that were delivered and are not settled yet. */
   unacked: number;
-  /** Messages whose delivery time has not come. */
+  /** Messages whose delivery time has not come, and the parked ones. */
   delayed: number;
+  /** Messages that no dead-letter target has accepted, such as exhausted ones without a target. */
+  parked: number;
   /** The size of the messages. */
   bytes: number;
   /** The number of consumers. */

@@ -32,7 +32,7 @@ export function moving(name: string): Action {
   return {
     label: "Move",
     title: `Move messages from “${name}”`,
-    description: "Ready messages move to the target in order, whichever queue they came from.",
+    description: "Parked and ready messages move to the target in order, whichever queue they came from.",
     fields: [
       { name: "target", label: "Target queue", required: true },
       { name: "count", label: "Number of messages", type: "number", min: 1, placeholder: "All" },

@@ -105,12 +105,12 @@ export function QueuesPage(): JSX.Element {
   );
 }
 
-function actions({ name, ready, messages }: Queue): Action[] {
+function actions({ name, ready, parked, messages }: Queue): Action[] {
   const purging: Action = {
     label: "Purge",
     tone: "danger",
     title: `Purge queue “${name}”?`,
-    description: `This deletes its ready messages, currently ${count(ready)}. It cannot be undone.`,
+    description: `This deletes its ready and parked messages, currently ${count(ready + parked)}. It cannot be undone.`,
     async run() {
       const removed = await admin<{ messages: number }>("POST", path`queues/${name}/purge`);
       return `Purged ${plural(removed.messages, "message")}.`;
@@ -189,7 +189,8 @@ export function QueuePage({ name }: { name: string }): JSX.Element {
             items={[
               ["Ready", count(queue.ready)],
               ["Unacked", count(queue.unacked)],
-              ["Delayed", count(queue.delayed)],
+              ["Delayed", count(queue.delayed - queue.parked)],
+              ...(queue.parked > 0 ? [["Parked", count(queue.parked)] as [string, string]] : []),
               ["Consumers", count(queue.consumers)],
               ["Oldest", duration(queue.oldest_age_ms)],
               ["Size", bytes(queue.bytes)],
