@@ -6,9 +6,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, Waker, ready};
-
-use tokio::task::coop;
+use std::task::{Context, Poll, Waker};
 
 use crate::lock::LockExt as _;
 
@@ -79,12 +77,9 @@ impl<T> Receiver<T> {
     }
 
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        // A receiver that always has items must still yield to other tasks.
-        let budget = ready!(coop::poll_proceed(cx));
         let mut state = self.0.locked();
         let item = state.pop();
         if item.is_some() || state.is_closed {
-            budget.made_progress();
             return Poll::Ready(item);
         }
         if !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
