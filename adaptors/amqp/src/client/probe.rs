@@ -12,8 +12,8 @@ use super::window::Message;
 use crate::codec::{Properties, Table};
 
 const VERSION: u8 = 1;
-/// A larger message is not stored.
-const BYTES_MAX: usize = 1024 * 1024;
+/// A larger message is not stored. RabbitMQ accepts 16 MiB by default.
+const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The headers in which a quorum queue counts deliveries.
 const DELIVERY_HEADERS: [&[u8]; 2] = [b"x-delivery-count", b"x-acquired-count"];
 
@@ -78,5 +78,11 @@ mod tests {
         assert_eq!(encode(&message), VERSION_1);
         assert!(decode(NO_PROBE).is_none());
         assert!(decode(&VERSION_1[..VERSION_1.len() - 1]).is_none());
+    }
+
+    #[test]
+    fn largest_message_of_a_default_rabbitmq_is_kept() {
+        let message = Message { body: vec![7; 16 << 20], ..decode(VERSION_1).unwrap() };
+        assert!(decode(&encode(&message)).unwrap().body == message.body);
     }
 }
