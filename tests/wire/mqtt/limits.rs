@@ -168,7 +168,7 @@ fn stored_state_has_an_eighth_of_the_index() {
 fn takeover_needs_no_room_in_a_connection_limit() {
     for (route, limit) in [
         ("PUT /admin/v1/users/eve", "connections per user"),
-        ("PUT /admin/v1/vhosts/%2F", "connections per vhost"),
+        ("PUT /admin/v1/limits", "connections per vhost"),
     ] {
         let gateway = start(USERS);
         let permissions = json!([{"vhost": "/", "configure": "", "write": ".*", "read": ".*"}]);

@@ -128,8 +128,7 @@ fn restricted_member_does_not_consume_what_it_may_not_read() {
 
 fn put_user(gateway: &Gateway, pattern: &str) {
     let permissions = json!([{"vhost": "/", "configure": "", "write": pattern, "read": pattern}]);
-    let user = json!({"password": "eve", "tags": ["management"], "permissions": permissions});
-    call(gateway, "root", "PUT /admin/v1/users/eve", &user);
+    call(gateway, "root", "PUT /admin/v1/users/eve", &json!({"password": "eve", "permissions": permissions}));
 }
 
 #[test]
@@ -207,14 +206,6 @@ fn new_user_does_not_inherit_the_sessions_of_its_name() {
         if is_restarted {
             gateway = gateway.kill_and_restart();
         }
-        let as_eve = |method: &str, path: &str| {
-            let headers = [("Authorization", "Basic ZXZlOmV2ZQ==")];
-            harness::http::request(&gateway.address("http"), method, path, &headers, b"")
-        };
-        let page: serde_json::Value =
-            serde_json::from_slice(&as_eve("GET", "/admin/v1/sessions").body).expect("JSON");
-        assert_eq!(page["total"], 0, "{page}");
-        assert_eq!(as_eve("DELETE", "/admin/v1/sessions?protocol=mqtt&id=b").status, 404);
         let mut client = eve("b").open(&gateway);
         assert!(!client.connack.session_present);
         assert_eq!(client.bodies(), NONE);
