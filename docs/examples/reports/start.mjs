@@ -32,13 +32,15 @@ const binary = FRAMEGATE_BIN ?? builds.find((path) => fs.existsSync(path)) ?? "f
 const config = beside("framegate.toml");
 const server = spawn(binary, ["--config", config, "--listen", `http=127.0.0.1:${BROKER_PORT}`], {
   stdio: ["ignore", "pipe", "inherit"],
+  // Otherwise Ctrl-C would reach the server twice, and a second signal cuts its connections.
+  detached: true,
 });
 server.on("error", () => fail(`Cannot run ${binary}. Build it with \`cargo build --locked\`, or set FRAMEGATE_BIN.`));
 server.on("exit", (code) => process.exit(code ?? 1));
 process.on("exit", () => server.kill());
 const stopping = new AbortController();
 stopping.signal.onabort = () => server.kill();
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => stopping.abort());
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => stopping.abort());
 
 // The server prints "http ADDRESS" once it is ready.
 const [line] = await once(createInterface(server.stdout), "line");
