@@ -21,6 +21,7 @@ use super::routes::with_password;
 use super::target::selected_vhost;
 use super::{VhostTarget, definitions};
 use crate::exit::{Exit, FatalError};
+use crate::terminal;
 
 /// The queues that are moved at the same time.
 const PARALLEL_MAX: usize = 16;
@@ -128,7 +129,7 @@ pub(crate) fn import(
     if !dry_run {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&list, &mut queues) {
-            eprintln!("framegate: warning: cannot count the messages that are left: {}", error.message);
+            terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
             queues.iter_mut().for_each(|queue| queue.left = None);
         }
         queues.iter_mut().for_each(Queue::conclude);
@@ -254,7 +255,7 @@ fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
             if let Some(error) = &error
                 && !std::mem::replace(&mut queue.has_warned, true)
             {
-                progress.suspend(|| eprintln!("framegate: warning: queue {:?}: {error}", queue.name));
+                progress.suspend(|| terminal::warn(format_args!("queue {:?}: {error}", queue.name)));
             }
             let error = error.unwrap_or_else(|| "no message has arrived for two minutes".to_owned());
             // Waiting cannot help if the route was refused, the queue or the permission is missing, or another
