@@ -3,10 +3,12 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use framegate_management::Error;
+use framegate_broker::external::patterns_overlap;
+use framegate_management::{Connection, Error};
 
+use super::input::flag;
 use super::paging::Listing;
-use super::{Admin, ApiResult, Json};
+use super::{Admin, ApiResult, Json, name};
 
 pub(super) fn routes() -> Router {
     Router::new()
@@ -16,11 +18,26 @@ pub(super) fn routes() -> Router {
 }
 
 async fn list(admin: Admin) -> ApiResult {
-    let connections = match admin.scope()? {
+    let topic = admin.query.get("topic").map(|topic| name(topic)).transpose()?;
+    let clients_only = flag(&admin.query, "clients_only")?;
+    let mut connections = match admin.scope()? {
         Some(_) if !admin.query.contains_key("vhost") => admin.vhost()?.caller().shard_connections().await?,
         scope => admin.caller.connections(scope.as_ref()).await?,
     };
+    connections.retain(|connection| {
+        (!clients_only || connection.protocol.is_some())
+            && topic.as_ref().is_none_or(|topic| is_subscriber(connection, topic.as_str()))
+    });
     Listing::new("connections", &["name", "label", "user", "peer"]).respond(&admin.query, connections)
+}
+
+/// Returns whether the topic counts the connection among its subscribers.
+fn is_subscriber(connection: &Connection, topic: &str) -> bool {
+    // MQTT filters have another syntax, and belong to stored sessions, which a topic does not count.
+    connection.protocol.as_deref() != Some("mqtt")
+        && connection.subscriptions.iter().any(|pattern| {
+            pattern == topic || (pattern.contains(['*', '#']) && patterns_overlap(pattern, topic))
+        })
 }
 
 async fn show(admin: Admin, Path(id): Path<String>) -> ApiResult {

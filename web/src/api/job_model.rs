@@ -47,6 +47,8 @@ pub(super) struct JobQueue<'a> {
     completed: u64,
     failed: u64,
     dependent: u64,
+    /// All completions so far, including those of jobs that were not kept.
+    completed_total: u64,
 }
 
 impl<'a> JobQueue<'a> {
@@ -62,6 +64,7 @@ impl<'a> JobQueue<'a> {
             completed: counts.completed,
             failed: counts.failed,
             dependent: counts.dependent,
+            completed_total: stats.ended[0],
         }
     }
 }

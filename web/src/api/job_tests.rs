@@ -87,7 +87,7 @@ async fn queues_are_counted_by_state_and_jobs_are_listed() {
     let (status, queues) = call(&routes, "GET", "/admin/v1/job-queues", None).await;
     assert_eq!(status, 200);
     let expected = json!({ "name": "mails", "paused": false, "waiting": 0, "prioritized": 0, "delayed": 1, "active": 0,
-        "completed": 1, "failed": 1, "dependent": 0 });
+        "completed": 1, "failed": 1, "dependent": 0, "completed_total": 1 });
     assert_eq!(queues["queues"], json!([expected]));
     let ids = |list: &Value| -> Vec<Value> {
         list["jobs"].as_array().expect("a list").iter().map(|job| job["id"].clone()).collect()

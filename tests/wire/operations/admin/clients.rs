@@ -52,6 +52,8 @@ fn event_stream_is_listed_and_closed_but_a_route_is_not_closed() {
     admin.fails(&format!("DELETE /connections/{}", route["id"]), Value::Null, 409, "belongs to the server");
     let subscriber = wait_until("the subscriber", || find("transport", "sse"));
     assert_eq!(subscriber["subscriptions"], json!(["orders"]));
+    let total = |filter: &str| admin.get(&format!("/connections?{filter}"))["total"].take();
+    assert_eq!(["topic=orders", "topic=orders.eu", "clients_only=true"].map(total), [1, 0, 1]);
     admin.ok(&format!("DELETE /connections/{}", subscriber["id"]), Value::Null);
     while stream.try_next().expect("the stream ends").is_some() {}
 }

@@ -443,6 +443,8 @@ export type JobQueue = {
   completed: number;
   failed: number;
   dependent: number;
+  /** All completions so far, including those of jobs that were not kept. */
+  completed_total: number;
 };
 
 export type JobState = {

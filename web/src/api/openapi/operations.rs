@@ -114,7 +114,7 @@ const OPERATIONS: &[Row] = {
         "vhost agent", "", Page("tasks", "AgentTask")),
 
     ("GET /connections", "listConnections", "List the connections",
-        "vhost all_vhosts", "", Page("connections", "Connection")),
+        "vhost all_vhosts topic clients_only", "", Page("connections", "Connection")),
     ("GET /connections/{id}", "getConnection", "Show a connection", "vhost", "", Ok("Connection")),
     ("DELETE /connections/{id}", "closeConnection", "Close a connection", "vhost reason", "", Ok("Empty")),
     ("GET /consumers", "listConsumers", "List the consumers",
@@ -177,6 +177,8 @@ fn parameter(path: &str, name: &str) -> (&'static str, Value) {
         "max" if of_sessions => ("The maximum number of rows: 100 by default, and at most 1,000.", count()),
         "protocol" if of_sessions => ("The session's protocol.", text()),
         "id" if of_sessions => ("The session's id.", text()),
+        "topic" if path == "/connections" => ("Only the subscribers of this topic.", text()),
+        "clients_only" => ("Leave out the server's own connections, such as those of routes.", boolean()),
         "vhost" => ("The vhost. The default is that of the listener.", text()),
         "all_vhosts" => ("Cover every vhost that the user may enter.", boolean()),
         "search" => ("Only rows whose names contain this text, in any letter case.", text()),
