@@ -240,6 +240,8 @@ fn start_history(
     vhost: &Name,
     query: HistoryQuery,
 ) -> Result<(), BrokerError> {
+    // An event may have been confirmed earlier in this pass, and its publisher expects to find it.
+    shard.topics.release(&shard.log, &shard.topology, &shard.ctx.shared);
     let topic = resolve(shard, vhost, &query.topic)?;
     if let Some(read) = shard.topics.replay(&shard.log).history(topic, &query) {
         return shard.bodies.readers().history(to, read);

@@ -100,6 +100,20 @@ fn history_page_stops_at_a_relocating_event_unless_it_is_first() {
 }
 
 #[test]
+fn history_has_an_event_that_became_durable_in_the_same_pass() {
+    let (mut rig, mut peer) = start_uncached();
+    rig.put(&mut peer, Publish::to_topic(name("t"), frame("a")));
+    rig.send(&mut peer, vec![Request::Publish(Publish::to_topic(name("t"), frame("b")))]);
+    rig.pass();
+    assert!(rig.store.release(usize::MAX) > 0);
+    rig.handle_queued_commands();
+    let from = GroupStart::Earliest;
+    let query = HistoryQuery { topic: name("t"), from, before: None, until_ms: None, max: 10 };
+    let id = rig.send(&mut peer, vec![Request::Query(Query::History(query))])[0];
+    assert_eq!(rig.wait_for_history(&mut peer, id).events.len(), 2);
+}
+
+#[test]
 fn idle_shard_writes_no_snapshots() {
     let mut rig = start(Limits { snapshot_every_ms: 1000, ..Limits::default() });
     let mut peer = rig.connect();
