@@ -100,3 +100,38 @@ fn permissions_of_sessions_count_as_definitions() {
     let mut codes = numbers(0..50).into_iter().map(|id| v5(&id).stored().with_login("u", "u").code(&gateway));
     assert_eq!(codes.find(|code| *code != 0), Some(0x97));
 }
+
+#[test]
+fn qos_0_subscription_collects_nothing_while_its_client_is_offline() {
+    for is_killed in [false, true] {
+        let mut gateway = start("protocols.mqtt.queued_messages_max = 4");
+        let connect = v5("c").stored();
+        let mut client = subscriber(&gateway, &connect, "commands/+", 1);
+        client.subscribe("#", 0);
+        client.disconnect();
+        if is_killed {
+            gateway = gateway.kill_and_restart();
+        }
+        let mut publisher = v5("").open(&gateway);
+        publisher.publish(&message("commands/1", "kept"));
+        (0..10).for_each(|_| publisher.publish(&message("telemetry", "stale")));
+        assert_eq!(connect.resume(&gateway).bodies(), ["kept"]);
+    }
+}
+
+#[test]
+fn messages_of_an_ended_subscription_are_dropped_first() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 6");
+    let connect = v5("c").stored().with_number(RECEIVE_MAX, 1);
+    let mut client = subscriber(&gateway, &connect, "keep", 1);
+    client.subscribe("noise", 1);
+    let mut publisher = v5("").open(&gateway);
+    numbers(0..3).iter().for_each(|body| publisher.publish(&message("keep", body)));
+    (0..3).for_each(|_| publisher.publish(&message("noise", "x")));
+    client.expect(PUBLISH);
+    client.unsubscribe("noise");
+    client.disconnect();
+
+    numbers(3..6).iter().for_each(|body| publisher.publish(&message("keep", body)));
+    assert_eq!(v5("c").stored().resume(&gateway).bodies(), numbers(0..6));
+}

@@ -12,8 +12,9 @@ pub(super) struct Options(pub(super) u64);
 
 impl Options {
     pub(super) fn new(options: u8, subscription_id: Option<u32>) -> Self {
+        let live_only = if options & 3 == 0 { SessionSubscription::LIVE_ONLY } else { 0 };
         // Retain Handling applies only to the request.
-        Self(u64::from(options & 0x0f) | (u64::from(subscription_id.unwrap_or(0)) << 8))
+        Self(u64::from(options & 0x0f) | live_only | (u64::from(subscription_id.unwrap_or(0)) << 8))
     }
 
     pub(super) fn qos(self) -> u8 {

@@ -12,6 +12,7 @@ use framegate_storage::Lsn;
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
+use crate::routing::pattern_matches;
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
@@ -35,6 +36,8 @@ pub(crate) struct Session {
     pub(crate) offline_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
     pub(crate) dropped: u64,
+    /// Whether the queue may have messages of a subscription that has ended.
+    pub(crate) may_have_leftovers: bool,
     /// The record of the newest logged message in the queue. Deliveries wait until it is durable.
     pub(crate) last_queued: Lsn,
     /// Sorted by group and pattern.
@@ -114,6 +117,7 @@ impl Session {
             offline_since_ms,
             will,
             dropped: 0,
+            may_have_leftovers: false,
             last_queued: Lsn(0),
             subscriptions,
             due_ms,
@@ -130,6 +134,18 @@ impl Session {
 
     pub(crate) fn subscription(&self, group: &Name, pattern: &Name) -> Option<&Subscription> {
         self.position(group, pattern).ok().map(|index| &self.subscriptions[index])
+    }
+
+    /// Returns whether a subscription that is not shared, and has none of the options `excluded`, matches a key.
+    pub(crate) fn is_subscribed(&self, keys: &[Name], excluded: u64) -> bool {
+        let counts = |subscription: &Subscription| subscription.options & excluded == 0;
+        let own = || self.subscriptions.iter().take_while(|subscription| subscription.group.is_empty());
+        // Most subscriptions of a large session have no wildcard.
+        keys.iter().any(|key| {
+            self.subscription(&Name::default(), key).is_some_and(counts)
+                || own()
+                    .any(|subscription| counts(subscription) && pattern_matches(&subscription.pattern, key))
+        })
     }
 
     fn position(&self, group: &Name, pattern: &Name) -> Result<usize, usize> {
@@ -319,6 +335,10 @@ impl Sessions {
         let session = self.by_queue.get_mut(&queue)?;
         let index = session.position(group, pattern).ok()?;
         self.memory_bytes -= footprint::of_subscription(pattern, group);
+        if group.is_empty() {
+            session.may_have_leftovers = true;
+            self.scans.remove(&queue);
+        }
         if let Some(replays) = self.replays.get_mut(&queue).filter(|_| group.is_empty()) {
             replays.retain(|replay| replay.pattern != *pattern);
         }

@@ -115,7 +115,7 @@ pub struct SessionSubscription {
     /// Empty, or the name under which sessions share the subscription. Each message then goes to one of them.
     pub group: Name,
     /// A value of the protocol, which is stored and returned when the session is resumed. The broker reads only
-    /// the bit [`NO_LOCAL`](Self::NO_LOCAL).
+    /// the bits [`NO_LOCAL`](Self::NO_LOCAL) and [`LIVE_ONLY`](Self::LIVE_ONLY).
     pub options: u64,
     /// Whether subscribing also queues the matching retained messages. Ignored with a group.
     pub wants_retained: bool,
@@ -125,6 +125,8 @@ impl SessionSubscription {
     /// The option of a subscription that excludes its own connection's messages. They then take no room in a
     /// backlog, but the protocol must still skip those that it receives.
     pub const NO_LOCAL: u64 = 4;
+    /// The option of a subscription that collects nothing while its session is offline. Ignored with a group.
+    pub const LIVE_ONLY: u64 = 16;
 
     /// Creates a subscription that asks for no retained messages.
     #[must_use]

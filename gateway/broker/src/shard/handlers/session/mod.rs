@@ -38,7 +38,7 @@ use crate::types::principal::Principal;
 use crate::types::read_filter::ReadFilter;
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
-use crate::types::session::{SessionRequest, SessionSpec};
+use crate::types::session::{SessionRequest, SessionSpec, SessionSubscription};
 
 /// A message takes about 32 bytes of the index, so sessions add about 3 % of it between two checks of their share.
 const INDEX_BYTES_PER_CHECK: usize = 1024;
@@ -300,7 +300,11 @@ pub(super) fn distribute(
             outcome.published.routed = true;
             // Transient messages must not displace the confirmed ones that wait for an absent client.
             let is_present = match shard.sessions.get(queue) {
-                Some(session) => session.connection.is_some(),
+                Some(session) if session.connection.is_some() => true,
+                Some(session) if !session.is_subscribed(&envelope.keys, SessionSubscription::LIVE_ONLY) => {
+                    continue;
+                }
+                Some(_) => false,
                 None => shard.consumers.active_count(queue) > 0,
             };
             if is_crowded(shard, queue) {

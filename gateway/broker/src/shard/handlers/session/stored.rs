@@ -93,6 +93,7 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
         [] => Some(QueueOwner::Group(key)),
         [user, expiry, since, login @ ..] => {
             let mut session = Session::new(key, name(user)?, expiry.as_u64()?, since.as_u64()?);
+            session.may_have_leftovers = true;
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
             Some(QueueOwner::Session(session, login.get(1).map(ReadFilter::from_json)))
         }

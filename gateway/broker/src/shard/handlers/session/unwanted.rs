@@ -1,6 +1,7 @@
 //! Keeps the messages that a session can never receive from displacing the others in its full queue.
 //!
-//! Such a message has expired, is forbidden to the session's last login, or is the session's own under No Local.
+//! Such a message has expired, is forbidden to the session's last login, belongs to a subscription that has ended,
+//! or is the session's own under No Local.
 //! Permissions are checked only once a queue is full, so they usually cost the shard nothing.
 
 use super::super::{Shard, dead_letter, expiry};
@@ -65,7 +66,8 @@ pub(crate) fn make_room(shard: &mut Shard, id: QueueId) -> bool {
 pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
     let mut scan = shard.sessions.scans.remove(&id).unwrap_or_else(|| new_scan(shard, id));
     let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return true };
-    if scan.filters.is_empty() && !queue.may_expire() {
+    let unsubscribed = shard.sessions.get(id).is_some_and(|session| session.may_have_leftovers);
+    if scan.filters.is_empty() && !unsubscribed && !queue.may_expire() {
         // Finding the filters of a shared subscription is too slow to repeat.
         if shard.sessions.get(id).is_none() {
             shard.sessions.scans.insert(id, scan);
@@ -76,7 +78,7 @@ pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
     if scan.restart_at_ms < now_ms {
         (scan.next, scan.latest_expiry_ms, scan.restart_at_ms) = (0, 0, u64::MAX);
     }
-    let (mut expired, mut forbidden) = (Vec::new(), Vec::new());
+    let (mut expired, mut unwanted) = (Vec::new(), Vec::new());
     let mut budget = excess.saturating_mul(EXAMINED_PER_EXCESS);
     for (number, _) in state.slots.iter_from(scan.next) {
         if budget == 0 {
@@ -88,16 +90,20 @@ pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
             continue;
         }
         budget -= 1;
-        if !scan.filters.is_empty()
+        if (unsubscribed || !scan.filters.is_empty())
             && number >= scan.allowed_before
             && let Some(envelope) = state.envelope(seq)
-            && !scan
-                .filters
-                .iter()
-                .any(|filter| shard.sessions.filter_cache.allows(filter, &envelope.keys[..]))
         {
-            forbidden.push(seq);
-            continue;
+            let keys = &envelope.keys[..];
+            let is_leftover = unsubscribed
+                && !queue.is_sent_by_session(state, number)
+                && shard.sessions.get(id).is_some_and(|session| !session.is_subscribed(keys, 0));
+            let is_allowed = scan.filters.is_empty()
+                || scan.filters.iter().any(|filter| shard.sessions.filter_cache.allows(filter, keys));
+            if is_leftover || !is_allowed {
+                unwanted.push(seq);
+                continue;
+            }
         }
         let expires_ms = match state.times(seq).expires_at_ms {
             at_ms if at_ms == 0 || queue.is_sent_by_session(state, number) => u64::MAX,
@@ -116,15 +122,15 @@ pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
     let is_complete = state.slots.at_or_after(scan.next).is_none();
     shard.sessions.scans.insert(id, scan);
 
-    for seq in expired.iter().chain(&forbidden) {
+    for seq in expired.iter().chain(&unwanted) {
         shard.queues.withdraw(id, *seq, &shard.log);
     }
     if !expired.is_empty() {
         expiry::expire(shard, id, expired);
     }
-    if !forbidden.is_empty() {
-        super::count_dropped(shard, id, forbidden.len() as u64);
-        dead_letter::handle(shard, id, &SeqSet::from_unsorted(forbidden), DeathReason::MaxLen);
+    if !unwanted.is_empty() {
+        super::count_dropped(shard, id, unwanted.len() as u64);
+        dead_letter::handle(shard, id, &SeqSet::from_unsorted(unwanted), DeathReason::MaxLen);
     }
     is_complete
 }
