@@ -18,8 +18,8 @@ impl Broker {
     ///
     /// If the broker has started with wills that have such references, no session expires and no will is
     /// published until this is called. Only the first call has an effect.
-    pub fn set_login_restorer(&self, restore: Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>) {
-        let _ = self.shared().login_restorer.set(restore);
+    pub fn set_login_restorer(&self, restore: impl Fn(&str) -> Option<Principal> + Send + Sync + 'static) {
+        let _ = self.shared().login_restorer.set(Box::new(restore));
     }
 
     /// Returns a range of at most 1,000 of the sessions whose id contains `search`. A principal that may not

@@ -51,7 +51,7 @@ impl RouteLinks {
                     _ if is_target(to) => return true,
                     Endpoint::Topic(name) => reached.extend(topology.bound_queues(vhost, name)),
                     Endpoint::Queue(name) | Endpoint::Jobs(name) => {
-                        reached.extend(topology.queue(vhost, name))
+                        reached.extend(topology.queue(vhost, name));
                     }
                     Endpoint::Exchange(_) => {}
                 }

@@ -118,7 +118,7 @@ impl LocalShard {
         identity.guard(node, &broker);
         // After the guard, so that stored wills are not checked against outdated users.
         let users = Arc::downgrade(&node.users);
-        broker.set_login_restorer(Box::new(move |reference| users.upgrade()?.restore_login(reference)));
+        broker.set_login_restorer(move |reference| users.upgrade()?.restore_login(reference));
         let standbys = Standbys::default();
         Ok(Arc::new(Self {
             index,
