@@ -6,7 +6,7 @@ import { assertLayout } from "./pages.mjs";
 import { ADMIN } from "./server.mjs";
 
 /** The buttons that only change the view. Those in table headings sort. */
-const VIEW_BUTTONS = /^(Previous|Next|Show the newest|\d+ (min|h))$/;
+const VIEW_BUTTONS = /^(Previous|Next|Show the newest|Fit|Zoom (in|out)|\d+ (min|h))$/;
 
 const CHANGES = [
   ["POST", "queues", { name: "new" }],
@@ -68,6 +68,8 @@ export async function checkAccess(browser, clients, pages) {
       );
     }
     assert.equal(await ui.page.getByRole("link", { name: "Users" }).count(), 0);
+    await ui.go("definitions");
+    await ui.expectText("Access denied");
     await ui.navigate("Playground");
     assert.equal(await ui.button("Publish").count(), 0);
   });

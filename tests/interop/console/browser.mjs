@@ -8,7 +8,7 @@ import { eventually, WAIT_MS } from "./harness.mjs";
 /** @typedef {import("playwright-core").Locator} Locator */
 /** @typedef {{user: string, password: string} | {token: string}} Credentials */
 
-export const DESKTOP = { width: 1440, height: 900 };
+export const DESKTOP = { width: 1280, height: 900 };
 export const PHONE = { width: 360, height: 740 };
 
 /** @type {(args?: string[]) => Promise<import("playwright-core").Browser>} */

@@ -5,6 +5,7 @@ import type { IconName } from "./components/icon";
 import { AgentPage, AgentsPage } from "./pages/agents";
 import { ClusterPage } from "./pages/cluster";
 import { ConnectionPage, ConnectionsPage } from "./pages/connections";
+import { DefinitionsPage } from "./pages/definitions";
 import { ExchangePage, ExchangesPage } from "./pages/exchanges";
 import { FlowPage } from "./pages/flow";
 import { GroupPage } from "./pages/groups";
@@ -132,6 +133,13 @@ const SECTIONS: Section[] = [
     icon: "user",
     isOpenTo: (identity) => identity.may_administer,
     pages: { users: () => <UsersPage />, "users/*": (name) => <UserPage name={name} /> },
+  },
+  {
+    id: "definitions",
+    label: "Definitions",
+    icon: "file",
+    isOpenTo: (identity) => identity.may_administer,
+    pages: { definitions: () => <DefinitionsPage /> },
   },
 ];
 

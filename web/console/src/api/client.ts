@@ -42,6 +42,7 @@ export const urlOf = (relative: string): string => new URL(relative, location.hr
 export interface RequestOptions {
   /** The selected vhost is added, unless `vhost` is given or `null`. */
   params?: Params;
+  /** A `Blob` is sent as it is, and anything else as JSON. */
   body?: unknown;
   headers?: Record<string, string>;
   signal?: AbortSignal;
@@ -67,9 +68,8 @@ export async function send(method: string, target: string, options: RequestOptio
     ...options.headers,
   });
   const url = urlOf(target + queryString({ vhost: vhost(), ...params }));
-  const response = await fetch(url, { method, headers, body: JSON.stringify(body), signal }).catch(
-    () => null,
-  );
+  const payload = body instanceof Blob ? body : JSON.stringify(body);
+  const response = await fetch(url, { method, headers, body: payload, signal }).catch(() => null);
   const error = response ? (response.ok ? null : await errorOf(response)) : new UnreachableError();
   if (signal?.reason?.name !== "AbortError") isConnected.set(!(error instanceof UnreachableError));
   const isCurrentLogin = session.value.state === "in" && credentials === authorization() && !isReplacingLogin;

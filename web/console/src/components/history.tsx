@@ -21,6 +21,7 @@ interface Props {
   history: Resource<History>;
   rates?: Labels;
   backlog?: Labels;
+  backlogTitle?: string;
 }
 
 export function HistoryCharts(props: Props): JSX.Element {
@@ -28,6 +29,7 @@ export function HistoryCharts(props: Props): JSX.Element {
     history,
     rates = { published: "Published", delivered: "Delivered", acked: "Acked", redelivered: "Redelivered" },
     backlog = { ready: "Ready", unacked: "Unacked" },
+    backlogTitle = "Backlog",
   } = props;
   const wanted = Number(useLocation().query.get("minutes"));
   const [minutes] = RANGES.find(([value]) => value === wanted) ?? RANGES[0];
@@ -65,7 +67,7 @@ export function HistoryCharts(props: Props): JSX.Element {
       <Card title="Message rates" actions={ranges}>
         {chart("message rates", rates, rate)}
       </Card>
-      <Card title="Backlog">{chart("backlog", backlog, count)}</Card>
+      <Card title={backlogTitle}>{chart(backlogTitle.toLowerCase(), backlog, count)}</Card>
     </div>
   );
 }

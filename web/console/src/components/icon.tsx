@@ -20,6 +20,7 @@ const PATHS = {
   policy: "M12 3 4 6v6c0 5 4 8 8 9 4-1 8-4 8-9V6zM9 12l2 2 4-4",
   node: "M3 4h18v6H3zM3 14h18v6H3zM7 7h1M7 17h1",
   playground: "M3 4h18v16H3zM7 9l3 3-3 3M13 15h4",
+  file: "M6 3h8l5 5v13H6zM14 3v5h5M9 13h7M9 17h7",
   menu: "M4 6h16M4 12h16M4 18h16",
   close: "M6 6l12 12M18 6 6 18",
   search: `${circle(11, 11, 6)}M15.5 15.5 20 20`,

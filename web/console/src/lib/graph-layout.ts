@@ -1,11 +1,11 @@
 // Lays out the flow graph in columns from left to right, in the manner of Sugiyama's method.
 import type { FlowEdge, FlowNode } from "../api/types";
 
-export const NODE_HEIGHT = 54;
-const NODE_WIDTH_MIN = 124;
+export const NODE_HEIGHT = 64;
+const NODE_WIDTH_MIN = 116;
 const NODE_WIDTH_MAX = 200;
-const COLUMN_GAP_MIN = 60;
-const ROW_GAP = 14;
+const COLUMN_GAP_MIN = 48;
+const ROW_GAP = 10;
 const ORDERING_SWEEPS = 4;
 
 /** A place in a column: a node, or a lane that lets a long edge pass between nodes. */
@@ -66,6 +66,17 @@ function arrange(column: Slot[], neighbours: (slot: Slot) => Slot[]): void {
   for (const slot of column) slot.y -= drift;
 }
 
+/** Moves the slots up to start at 0, and closes the empty bands that unconnected parts leave between them. */
+function closeGaps(slots: Slot[]): void {
+  const top = (slot: Slot) => slot.y - heightOf(slot) / 2;
+  let [bottom, shift] = [-ROW_GAP, -Infinity];
+  for (const slot of slots.toSorted((a, b) => top(a) - top(b))) {
+    shift = Math.max(shift, top(slot) - bottom - ROW_GAP);
+    slot.y -= shift;
+    bottom = Math.max(bottom, top(slot) + heightOf(slot));
+  }
+}
+
 export function layOut(unordered: FlowNode[], unorderedEdges: FlowEdge[], availableWidth: number): Layout {
   // The server orders by rate. A fixed order keeps the picture still while rates change.
   const nodes = unordered.toSorted((a, b) => a.id.localeCompare(b.id));
@@ -98,8 +109,7 @@ export function layOut(unordered: FlowNode[], unorderedEdges: FlowEdge[], availa
   }
   for (const column of columns) arrange(column, (slot) => [...slot.sources, ...slot.targets]);
   const all = columns.flat();
-  const top = Math.min(...all.map((slot) => slot.y)) - NODE_HEIGHT / 2;
-  for (const slot of all) slot.y -= top;
+  closeGaps(all);
 
   const gaps = columns.length - 1;
   const fitting = (availableWidth - gaps * COLUMN_GAP_MIN) / columns.length;
@@ -111,7 +121,7 @@ export function layOut(unordered: FlowNode[], unorderedEdges: FlowEdge[], availa
 
   return {
     width: columns.length * nodeWidth + gaps * gap,
-    height: Math.max(...all.map((slot) => slot.y)) + NODE_HEIGHT / 2,
+    height: Math.max(...all.map((slot) => slot.y + heightOf(slot) / 2)),
     nodeWidth,
     nodes: all.flatMap((slot) =>
       slot.node ? [{ node: slot.node, x: left(slot), y: slot.y - NODE_HEIGHT / 2 }] : [],

@@ -34,10 +34,13 @@ function nodeState({ alarms, shards }: Node): JSX.Element {
   return shards.length > 0 ? <Badge tone="good">healthy</Badge> : <Badge>standby</Badge>;
 }
 
+const shardsOf = ({ shards }: Node): string =>
+  shards.length === 0 ? "0" : `${shards.length} (${shards.map((shard) => `#${shard}`).join(", ")})`;
+
 const NODE_COLUMNS: Column<Node>[] = [
   { title: "Node", kind: "name", sort: "name", cell: (node) => node.name },
   { title: "State", cell: nodeState },
-  { title: "Shards", secondary: true, cell: (node) => node.shards.join(", ") },
+  { title: "Shards", secondary: true, cell: shardsOf },
   { title: "Version", secondary: true, cell: (node) => node.version },
   numeric("Uptime", "uptime_ms", { format: duration, secondary: true }),
   numeric("Memory", "memory_bytes", { format: bytes, secondary: true }),

@@ -1,4 +1,4 @@
-// The list of connections, and the page of one connection.
+// The lists of connections and of a topic's subscribers, and the page of one connection.
 import type { JSX } from "preact";
 import { path } from "../api/client";
 import { useResource } from "../api/resource";
@@ -6,9 +6,9 @@ import type { Connection } from "../api/types";
 import { actionColumn, Actions } from "../components/action";
 import { Badge, Card, DetailPage, Facts, members, Page, Stats, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
-import { type Column, List, numeric } from "../components/table";
-import { bytes, count, time } from "../lib/format";
-import { href } from "../lib/router";
+import { type Column, Filter, List, numeric, SubList } from "../components/table";
+import { bytes, count, NONE, plural, time, truncate } from "../lib/format";
+import { href, useLocation } from "../lib/router";
 import { closing, CONSUMER_LIST, Consumers } from "./consumers";
 
 const nameOf = (connection: Connection): string => connection.name ?? connection.peer ?? connection.label;
@@ -22,26 +22,93 @@ function Protocol({ connection }: { connection: Connection }): JSX.Element {
   );
 }
 
-const COLUMNS: Column<Connection>[] = [
+const TRANSPORTS: Record<string, string> = {
+  tcp: "TCP",
+  websocket: "WebSocket",
+  sse: "SSE",
+  "long-poll": "Long poll",
+};
+
+const transportOf = ({ transport }: Connection): string | null =>
+  transport && (TRANSPORTS[transport] ?? transport);
+
+const CLIENT_COLUMNS: Column<Connection>[] = [
   {
     title: "Name",
     kind: "name",
     sort: "name",
-    cell: (connection) => <Link to={["connections", connection.id]} label={nameOf(connection)} />,
+    cell: (connection) => (
+      <>
+        <Link to={["connections", connection.id]} label={nameOf(connection)} />
+        <small class="narrow muted">{[connection.user, connection.protocol ?? "internal"].join(" · ")}</small>
+      </>
+    ),
   },
-  { title: "Protocol", sort: "protocol", cell: (connection) => <Protocol connection={connection} /> },
   { title: "User", kind: "text", sort: "user", secondary: true, cell: ({ user }) => user },
-  numeric("Consumers", "consumers", { secondary: true }),
-  numeric("Unacked", "unacked", { secondary: true }),
+  {
+    title: "Protocol",
+    sort: "protocol",
+    secondary: true,
+    cell: (connection) => <Protocol connection={connection} />,
+  },
+  { title: "Transport", sort: "transport", cell: (connection) => transportOf(connection) ?? NONE },
+];
+
+const SINCE = numeric<Connection>("Since", "connected_ms", { format: time, secondary: true });
+const CLOSE = actionColumn<Connection>((connection) => [
+  connection.protocol !== null && closing(connection.id, nameOf(connection)),
+]);
+
+function reads({ consumers, subscriptions, unacked }: Connection): JSX.Element[] | string {
+  const lines = [
+    consumers > 0 && plural(consumers, "consumer"),
+    subscriptions.length > 0 && plural(subscriptions.length, "subscription"),
+    unacked > 0 && `${count(unacked)} unacked`,
+  ].filter((line) => line !== false);
+  return lines.length === 0 ? NONE : lines.map((line) => <div key={line}>{line}</div>);
+}
+
+const COLUMNS: Column<Connection>[] = [
+  ...CLIENT_COLUMNS,
+  { title: "Reads", sort: "consumers", secondary: true, cell: reads },
   numeric("Received", "bytes_in", { format: bytes, secondary: true }),
   numeric("Sent", "bytes_out", { format: bytes, secondary: true }),
-  numeric("Since", "connected_ms", { format: time, secondary: true }),
-  actionColumn((connection) => [connection.protocol !== null && closing(connection.id, nameOf(connection))]),
+  SINCE,
+  CLOSE,
 ];
+
+const SUBSCRIBER_COLUMNS: Column<Connection>[] = [
+  ...CLIENT_COLUMNS,
+  {
+    title: "Subscriptions",
+    kind: "text",
+    secondary: true,
+    cell: ({ subscriptions }) => truncate(subscriptions.join(", "), 100),
+  },
+  SINCE,
+  CLOSE,
+];
+
+export function Subscribers({ topic }: { topic: string }): JSX.Element {
+  return (
+    <Card title="Subscribers">
+      <SubList
+        label="Subscribers"
+        path="connections"
+        params={{ topic }}
+        defaultSort="-connected_ms"
+        columns={SUBSCRIBER_COLUMNS}
+        rowKey={({ id }) => id}
+        emptyHint="MQTT clients are listed under Sessions."
+      />
+    </Card>
+  );
+}
 
 const TABS = { connections: "Connections", consumers: "Consumers" };
 
 export function ConnectionsPage(): JSX.Element {
+  const { query } = useLocation();
   return (
     <Page title="Connections">
       <Tabs tabs={TABS} />
@@ -51,6 +118,8 @@ export function ConnectionsPage(): JSX.Element {
         <List
           label="Connections"
           path="connections"
+          params={{ clients_only: !query.has("internal") }}
+          filters={<Filter name="internal" label="Include internal connections" />}
           defaultSort="-connected_ms"
           columns={COLUMNS}
           rowKey={({ id }) => id}
@@ -94,7 +163,7 @@ export function ConnectionPage({ id }: { id: string }): JSX.Element {
                   ["User", connection.user],
                   ["Peer", connection.peer],
                   ["Listener", connection.listener],
-                  ["Transport", connection.transport],
+                  ["Transport", transportOf(connection)],
                   ["Node", connection.node],
                   ["Connected", connection.connected_ms !== null && time(connection.connected_ms)],
                   ["Id in the log", connection.log_id],

@@ -12,6 +12,8 @@ import { layOut, NODE_HEIGHT } from "../lib/graph-layout";
 import { href, setParams, useLocation } from "../lib/router";
 
 const SIZES = [20, 50, 100] as const;
+const ZOOM_STEP = 1.5;
+const SCALE_MAX = 2;
 
 const nameOf = (node: FlowNode): string => node.name || "(default)";
 
@@ -25,14 +27,52 @@ function linkOf({ kind, name, topic }: FlowNode): string | undefined {
   return kind === "queue" || kind === "topic" || kind === "route" ? href([`${kind}s`, name]) : undefined;
 }
 
-function summary({ kind, rate_in, rate_out, messages }: FlowNode): string {
-  const backlog = messages && ["queue", "group", "sessions"].includes(kind) ? ` · depth ${compact(messages)}` : "";
-  return rate(Math.max(rate_in, rate_out)) + backlog;
+/** A node's rates differ when it copies, drops or holds messages. */
+function rates({ kind, rate_in, rate_out }: FlowNode): string {
+  if (kind === "consumer") return rate(rate_in);
+  // What enters a subscription is not measured.
+  if (kind === "publisher" || kind === "subscription") return rate(rate_out);
+  const short = (value: number) =>
+    value < 1000 ? rate(value) : `${compact(Number(value.toPrecision(3)))}/s`;
+  return `${short(rate_in).replace("/s", "")} → ${short(rate_out)}`;
+}
+
+function backlog({ kind, messages }: FlowNode): JSX.Element | null {
+  if (!messages || !["queue", "group", "sessions"].includes(kind)) return null;
+  return <small>depth {compact(messages)}</small>;
+}
+
+/** `null` stands for the scale at which the diagram fits. */
+function Zoom(props: {
+  scale: number;
+  fitting: number;
+  onZoom: (scale: number | null) => void;
+}): JSX.Element {
+  const { scale, fitting, onZoom } = props;
+  const zoomBy = (factor: number) => () =>
+    onZoom(scale * factor < fitting * 1.01 ? null : Math.min(scale * factor, SCALE_MAX));
+  return (
+    <div class="toolbar">
+      <div class="segmented" role="group" aria-label="Zoom">
+        <button type="button" aria-pressed={scale === fitting} onClick={() => onZoom(null)}>
+          Fit
+        </button>
+        <button type="button" onClick={zoomBy(1 / ZOOM_STEP)}>
+          Zoom out
+        </button>
+        <button type="button" onClick={zoomBy(ZOOM_STEP)}>
+          Zoom in
+        </button>
+      </div>
+      <span class="muted">{Math.round(scale * 100)}%</span>
+    </div>
+  );
 }
 
 function Diagram({ flow }: { flow: Flow }): JSX.Element {
   const frame = useRef<HTMLDivElement>(null);
   const [width, setWidth] = useState(0);
+  const [zoom, setZoom] = useState<number | null>(null);
   const [selected, setSelected] = useState<string | null>(null);
   useLayoutEffect(() => {
     const observer = new ResizeObserver(([entry]) => setWidth(entry?.contentRect.width ?? 0));
@@ -48,50 +88,62 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
   const peak = Math.max(1, ...flow.edges.map((edge) => edge.rate ?? 0));
   const isDimmed = (edge: FlowEdge) => selected !== null && edge.from !== selected && edge.to !== selected;
   const keyOf = (edge: FlowEdge) => JSON.stringify([edge.from, edge.to]);
+  const fitting = Math.min(1, width / layout.width);
+  const scale = Math.max(zoom ?? 0, fitting);
+  const size = (factor: number) => ({
+    width: `${layout.width * factor}px`,
+    height: `${layout.height * factor}px`,
+  });
   return (
-    <div ref={frame} class="flow scroll" tabIndex={0} role="group" aria-label="Flow diagram">
-      <div class="flow-canvas" style={{ width: `${layout.width}px`, height: `${layout.height}px` }}>
-        <svg width={layout.width} height={layout.height} aria-hidden="true">
-          {layout.edges.map(({ edge, path }) => (
-            <path
-              key={keyOf(edge)}
-              class={`${edge.rate ? "busy" : "idle"} ${isDimmed(edge) ? "dimmed" : ""}`}
-              d={path}
-              stroke-width={1.5 + 4.5 * Math.sqrt((edge.rate ?? 0) / peak)}
-            />
-          ))}
-          {layout.edges
-            .filter(({ edge }) => edge.rate && !isDimmed(edge))
-            .map(({ edge, x, y }) => (
-              <text key={`label ${keyOf(edge)}`} x={x} y={y}>
-                {rate(edge.rate)}
-              </text>
+    <>
+      <Zoom scale={scale} fitting={fitting} onZoom={setZoom} />
+      <div ref={frame} class="flow scroll" tabIndex={0} role="group" aria-label="Flow diagram">
+        <div class="flow-extent" style={size(scale)}>
+          <div class="flow-canvas" style={{ ...size(1), scale: String(scale) }}>
+            <svg width={layout.width} height={layout.height} aria-hidden="true">
+              {layout.edges.map(({ edge, path }) => (
+                <path
+                  key={keyOf(edge)}
+                  class={`${edge.rate ? "busy" : "idle"} ${isDimmed(edge) ? "dimmed" : ""}`}
+                  d={path}
+                  stroke-width={1.5 + 4.5 * Math.sqrt((edge.rate ?? 0) / peak)}
+                />
+              ))}
+              {layout.edges
+                .filter(({ edge }) => edge.rate && !isDimmed(edge))
+                .map(({ edge, x, y }) => (
+                  <text key={`label ${keyOf(edge)}`} x={x} y={y}>
+                    {rate(edge.rate)}
+                  </text>
+                ))}
+            </svg>
+            {layout.nodes.map(({ node, x, y }) => (
+              <a
+                key={node.id}
+                class={`flow-node ${node.kind}`}
+                href={linkOf(node)}
+                title={nameOf(node)}
+                style={{
+                  left: `${x}px`,
+                  top: `${y}px`,
+                  width: `${layout.nodeWidth}px`,
+                  height: `${NODE_HEIGHT}px`,
+                }}
+                onPointerEnter={() => setSelected(node.id)}
+                onPointerLeave={() => setSelected(null)}
+                onFocus={() => setSelected(node.id)}
+                onBlur={() => setSelected(null)}
+              >
+                <small class="kind">{node.kind}</small>
+                <strong>{nameOf(node)}</strong>
+                <small>{rates(node)}</small>
+                {backlog(node)}
+              </a>
             ))}
-        </svg>
-        {layout.nodes.map(({ node, x, y }) => (
-          <a
-            key={node.id}
-            class={`flow-node ${node.kind}`}
-            href={linkOf(node)}
-            title={nameOf(node)}
-            style={{
-              left: `${x}px`,
-              top: `${y}px`,
-              width: `${layout.nodeWidth}px`,
-              height: `${NODE_HEIGHT}px`,
-            }}
-            onPointerEnter={() => setSelected(node.id)}
-            onPointerLeave={() => setSelected(null)}
-            onFocus={() => setSelected(node.id)}
-            onBlur={() => setSelected(null)}
-          >
-            <small class="kind">{node.kind}</small>
-            <strong>{nameOf(node)}</strong>
-            <small>{summary(node)}</small>
-          </a>
-        ))}
+          </div>
+        </div>
       </div>
-    </div>
+    </>
   );
 }
 
@@ -99,7 +151,7 @@ function Footnote({ flow }: { flow: Flow }): JSX.Element {
   const hidden = flow.omitted.nodes + flow.nodes.filter((node) => !isLinked(flow, node)).length;
   return (
     <p class="pager muted">
-      Dashed lines are idle or not measured.
+      Objects show their rates as in → out. Dashed lines are idle or not measured.
       {hidden > 0 && ` Not shown: ${plural(hidden, "quieter or unconnected object")}.`}
     </p>
   );

@@ -1,37 +1,42 @@
 // The list of job queues, and the jobs of one queue.
 import type { JSX } from "preact";
 import { admin, path } from "../api/client";
-import { useResource } from "../api/resource";
+import { findJobs, type JobQuery, RETRIED_MAX, retryFailed, SEARCHED_MAX } from "../api/jobs";
+import { usePolling, useResource } from "../api/resource";
 import { JOB_STATES, type JobQueue, type JobState, type JobSummary } from "../api/types";
 import { type Action, ActionButton, actionColumn } from "../components/action";
 import type { Field } from "../components/form";
 import { DetailPage, Page, Status, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
 import { Empty, Loaded } from "../components/states";
-import { type Column, List, PAGE_SIZE, Pager, Table, useOffset } from "../components/table";
-import { count, time } from "../lib/format";
-import { href, setParams } from "../lib/router";
+import { type Column, List, PAGE_SIZE, Pager, Search, Table, useOffset } from "../components/table";
+import { count, errorText, plural, time } from "../lib/format";
+import { href, setParams, useLocation } from "../lib/router";
 import { runActions } from "./job";
 import { SCHEDULE_LIST } from "./schedules";
 
 const title = (state: JobState): string => state.charAt(0).toUpperCase() + state.slice(1);
 
+/** Completed jobs may be removed at once, as those that routes and other protocols add are. */
+const totalOf = (queue: JobQueue, state: JobState): number =>
+  state === "completed" && queue.completed_total > queue.completed ? queue.completed_total : queue[state];
+
 function stateColumn(state: JobState): Column<JobQueue> {
   return {
     title: title(state),
     kind: "number",
-    sort: state,
+    sort: state === "completed" ? "completed_total" : state,
     secondary: state !== "waiting" && state !== "failed",
     cell: (queue) =>
-      queue[state] === 0 ? (
+      totalOf(queue, state) === 0 ? (
         <span class="muted">0</span>
       ) : (
         <a
           class={state === "failed" ? "text-bad" : undefined}
           href={href(["jobs", queue.name], { tab: state })}
-          aria-label={`${count(queue[state])} ${state} in ${queue.name}`}
+          aria-label={`${count(totalOf(queue, state))} ${state} in ${queue.name}`}
         >
-          {count(queue[state])}
+          {count(totalOf(queue, state))}
         </a>
       ),
   };
@@ -126,48 +131,109 @@ const JOB_COLUMNS: Column<JobSummary>[] = [
   actionColumn(runActions),
 ];
 
+function retrying(query: JobQuery): Action {
+  const { queue, search } = query;
+  return {
+    label: search ? "Retry matching" : "Retry all",
+    title: `Retry the failed jobs ${search ? `that match “${search}”` : `of “${queue}”`}?`,
+    description: `Up to ${count(RETRIED_MAX)} jobs are retried at once. Keep this page open until they are.`,
+    async run() {
+      const { jobs, isPartial } = await findJobs(query, RETRIED_MAX);
+      const { retried, error } = await retryFailed(jobs);
+      const done = `Retried ${plural(retried, "job")}.`;
+      if (error) throw new Error(`${done} The next one failed: ${errorText(error)}`);
+      return isPartial ? `${done} There may be more.` : done;
+    },
+  };
+}
+
+function JobPager({ total, noun }: { total: number; noun: string }): JSX.Element | null {
+  const offset = useOffset();
+  if (offset === 0 && total <= PAGE_SIZE) return null;
+  return (
+    <Pager
+      summary={`From ${noun} ${count(offset + 1)} of ${count(total)}, newest first`}
+      previous={offset > 0 ? () => setParams({ offset: Math.max(offset - PAGE_SIZE, 0) }) : undefined}
+      next={offset + PAGE_SIZE < total ? () => setParams({ offset: offset + PAGE_SIZE }) : undefined}
+    />
+  );
+}
+
+function JobTable({ jobs, emptyTitle }: { jobs: JobSummary[]; emptyTitle: string }): JSX.Element {
+  if (jobs.length === 0) return <Empty title={emptyTitle} />;
+  return <Table label="Jobs" columns={JOB_COLUMNS} rows={jobs} rowKey={({ id }) => id} />;
+}
+
+function AllJobs({ query: { queue, state }, total }: { query: JobQuery; total: number }): JSX.Element {
+  const params = { state, offset: useOffset(), max: PAGE_SIZE };
+  const resource = useResource<{ jobs: JobSummary[] }>(path`job-queues/${queue}/jobs`, params);
+  return (
+    <Loaded resource={resource}>
+      {({ jobs }) => (
+        <div aria-busy={resource.isLoading}>
+          <JobTable jobs={jobs} emptyTitle={state ? `No ${state} jobs` : "No jobs"} />
+          <JobPager total={total} noun="job" />
+        </div>
+      )}
+    </Loaded>
+  );
+}
+
+function MatchingJobs({ query }: { query: JobQuery }): JSX.Element {
+  const offset = useOffset();
+  // A search reads many jobs, so it is repeated only after a change.
+  const resource = usePolling(query.queue, { ...query }, null, (signal) => findJobs(query, Infinity, signal));
+  return (
+    <Loaded resource={resource}>
+      {({ jobs, isPartial }) => (
+        <div aria-busy={resource.isLoading}>
+          {isPartial && (
+            <p class="notice warn" role="status">
+              Only the newest {count(SEARCHED_MAX)} jobs were searched. A whole id also finds an older one.
+            </p>
+          )}
+          <JobTable
+            jobs={jobs.slice(offset, offset + PAGE_SIZE)}
+            emptyTitle={`No jobs match “${query.search}”`}
+          />
+          <JobPager total={jobs.length} noun="match" />
+        </div>
+      )}
+    </Loaded>
+  );
+}
+
+function tabLabel(queue: JobQueue, state: JobState): string {
+  const [kept, total] = [queue[state], totalOf(queue, state)];
+  return `${title(state)} (${count(total)}${kept < total ? `, ${count(kept)} kept` : ""})`;
+}
+
 function JobList({ queue }: { queue: JobQueue }): JSX.Element {
   const total = JOB_STATES.reduce((sum, state) => sum + queue[state], 0);
   const tabs = Object.fromEntries([
     ["all", `All (${count(total)})`],
-    ...JOB_STATES.map((state) => [state, `${title(state)} (${count(queue[state])})`]),
+    ...JOB_STATES.map((state) => [state, tabLabel(queue, state)]),
   ]) as Record<JobState | "all", string>;
   const tab = useTab(tabs);
-  const offset = useOffset();
-  const resource = useResource<{ jobs: JobSummary[] }>(path`job-queues/${queue.name}/jobs`, {
-    state: tab === "all" ? null : tab,
-    offset,
-    max: PAGE_SIZE,
-  });
-  const available = tab === "all" ? total : queue[tab];
+  const search = useLocation().query.get("search") ?? "";
+  const query = { queue: queue.name, state: tab === "all" ? null : tab, search };
   return (
     <>
       <Tabs tabs={tabs} />
-      <div class="card" aria-busy={resource.isLoading}>
-        <Loaded resource={resource}>
-          {({ jobs }) => (
-            <>
-              {jobs.length > 0 ? (
-                <Table label="Jobs" columns={JOB_COLUMNS} rows={jobs} rowKey={({ id }) => id} />
-              ) : (
-                <Empty title={tab === "all" ? "No jobs" : `No ${tab} jobs`} />
-              )}
-              {(offset > 0 || available > PAGE_SIZE) && (
-                <Pager
-                  summary={`From job ${count(offset + 1)} of ${count(available)}, newest first`}
-                  previous={
-                    offset > 0 ? () => setParams({ offset: Math.max(offset - PAGE_SIZE, 0) }) : undefined
-                  }
-                  next={
-                    offset + PAGE_SIZE < available
-                      ? () => setParams({ offset: offset + PAGE_SIZE })
-                      : undefined
-                  }
-                />
-              )}
-            </>
-          )}
-        </Loaded>
+      <div class="card">
+        <div class="toolbar">
+          <Search
+            label="Search by id, name or error"
+            value={search}
+            onSearch={(search) => setParams({ search, offset: null })}
+          />
+          {tab === "failed" && queue.failed > 0 && <ActionButton action={retrying(query)} />}
+        </div>
+        {search ? (
+          <MatchingJobs query={query} />
+        ) : (
+          <AllJobs query={query} total={tab === "all" ? total : queue[tab]} />
+        )}
       </div>
     </>
   );

@@ -1,5 +1,6 @@
 // The start page: alarms, rates, backlog, traffic by protocol, the deepest queues, nodes and engines.
 import type { JSX } from "preact";
+import { useMemo } from "preact/hooks";
 import { useHistory } from "../api/history";
 import { useResource } from "../api/resource";
 import type { History, Queue } from "../api/types";
@@ -60,14 +61,25 @@ function DeepestQueues({ queues }: { queues: Queue[] }): JSX.Element {
   return <Table label="Deepest queues" columns={columns} rows={rows} rowKey={(queue) => queue.name} />;
 }
 
+/** The vhost's own rates count a message for every object that stores it, so they exceed those of its clients. */
+function withClientRates(history: History): History {
+  const total = (direction: "published" | "delivered") =>
+    history.time_ms.map((_, index) =>
+      (history.protocols ?? []).reduce((sum, protocol) => sum + (protocol[direction][index] ?? 0), 0),
+    );
+  return { ...history, published: total("published"), delivered: total("delivered") };
+}
+
 export function OverviewPage(): JSX.Element {
-  const history = useHistory("history");
+  const stored = useHistory("history");
+  const data = useMemo(() => stored.data && withClientRates(stored.data), [stored.data]);
+  const history = { ...stored, data };
   const queues = useResource<{ queues: Queue[]; total: number }>("queues", {
     sort: "-messages",
     max: DEEPEST_QUEUES,
   });
   // The totals of `/overview` cover the whole shard, so the vhost's come from the lists.
-  const connections = useResource<{ total: number }>("connections", { max: 0 });
+  const connections = useResource<{ total: number }>("connections", { max: 0, clients_only: true });
   const allQueues = <a href={href(["queues"])}>All queues</a>;
   return (
     <Page title="Overview">

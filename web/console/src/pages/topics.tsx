@@ -13,6 +13,7 @@ import { Link, policyFacts } from "../components/links";
 import { type Column, Filter, List, numeric, SubList } from "../components/table";
 import { bytes, count, duration, rate } from "../lib/format";
 import { href, navigate, useLocation } from "../lib/router";
+import { Subscribers } from "./connections";
 import { GROUP_LIST } from "./groups";
 import { Messages, MESSAGES_PER_PAGE } from "./messages";
 
@@ -103,8 +104,10 @@ function Activity({ topic }: { topic: Topic }): JSX.Element {
       <HistoryCharts
         history={useHistory(path`topics/${topic.name}/history`)}
         rates={{ published: "Published" }}
-        backlog={{ ready: "Retained events" }}
+        backlog={{ ready: "Events" }}
+        backlogTitle="Retained events"
       />
+      <Subscribers topic={topic.name} />
       <Card title="Consumer groups">
         <SubList {...GROUP_LIST} params={{ topic: topic.name }} />
       </Card>
