@@ -19,6 +19,45 @@ pub(crate) type IdMap<K, V> = HashMap<K, V, FixedState>;
 /// A set with the same hasher as [`IdMap`].
 pub(crate) type IdSet<K> = HashSet<K, FixedState>;
 
+/// State for each queue that is allocated when it first changes. Many queues, such as those of sessions, are unused.
+#[derive(Default)]
+pub(crate) struct QueueTable<T>(IdMap<QueueId, Option<Box<T>>>);
+
+impl<T: Default> QueueTable<T> {
+    /// Adds a queue, or returns it to the default state.
+    pub(crate) fn reset(&mut self, queue: QueueId) {
+        self.0.insert(queue, None);
+    }
+
+    pub(crate) fn remove(&mut self, queue: QueueId) {
+        self.0.remove(&queue);
+    }
+
+    /// Returns `None` for a queue that does not exist or is unused.
+    pub(crate) fn get(&self, queue: QueueId) -> Option<&T> {
+        self.0.get(&queue)?.as_deref()
+    }
+
+    /// Like `get`, so it allocates nothing.
+    pub(crate) fn used_mut(&mut self, queue: QueueId) -> Option<&mut T> {
+        self.0.get_mut(&queue)?.as_deref_mut()
+    }
+
+    /// Returns `None` only for a queue that does not exist.
+    pub(crate) fn get_mut(&mut self, queue: QueueId) -> Option<&mut T> {
+        Some(self.0.get_mut(&queue)?.get_or_insert_default())
+    }
+
+    pub(crate) fn get_or_add(&mut self, queue: QueueId) -> &mut T {
+        self.0.entry(queue).or_default().get_or_insert_default()
+    }
+
+    /// Iterates over the queues that are used.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (QueueId, &T)> {
+        self.0.iter().filter_map(|(queue, state)| Some((*queue, state.as_deref()?)))
+    }
+}
+
 /// Identifies a consumer within the shard.
 pub(crate) type ConsumerKey = (ConnectionId, ConsumerId);
 

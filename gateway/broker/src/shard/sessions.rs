@@ -178,6 +178,8 @@ pub(crate) struct Sessions {
     filters: IdMap<QueueId, ReadFilter>,
     pub(crate) filter_cache: FilterCache,
     pub(crate) scans: IdMap<QueueId, Scan>,
+    /// The name that all hidden queues have, and that of their argument.
+    pub(crate) names: Option<(Name, Name)>,
     deadlines: BTreeSet<(u64, QueueId)>,
     timer: Deadline,
     replays: IdMap<QueueId, VecDeque<Replay>>,

@@ -23,7 +23,7 @@ use crate::metrics::Metrics;
 use crate::record::{Body, Record};
 use crate::shard::command::{CommandSender, FetchedBody};
 use crate::shard::context::Context;
-use crate::shard::ids::{IdMap, IdSet};
+use crate::shard::ids::{IdSet, QueueTable};
 use crate::shard::log::ShardLog;
 use crate::shard::timers::Timer;
 use crate::shared::{BodySource, Shared};
@@ -67,21 +67,6 @@ struct QueueBodies {
     read: ReadState,
 }
 
-/// Allocates the state of a queue when it first changes. Many queues, such as those of sessions, stay empty.
-#[derive(Default)]
-struct QueueTable(IdMap<QueueId, Option<Box<QueueBodies>>>);
-
-impl QueueTable {
-    /// Returns `None` for a queue that does not exist or has never had a body.
-    fn get(&self, queue: QueueId) -> Option<&QueueBodies> {
-        self.0.get(&queue)?.as_deref()
-    }
-
-    fn get_mut(&mut self, queue: QueueId) -> Option<&mut QueueBodies> {
-        Some(self.0.get_mut(&queue)?.get_or_insert_default())
-    }
-}
-
 /// The frames that count against one budget.
 #[derive(Default)]
 struct EvictionList {
@@ -113,7 +98,7 @@ pub(crate) struct ReadOutcome {
 }
 
 pub(crate) struct BodyCache {
-    queues: QueueTable,
+    queues: QueueTable<QueueBodies>,
     cached: EvictionList,
     prefetched: EvictionList,
     budget: ReadBudget,
@@ -151,12 +136,12 @@ impl BodyCache {
     }
 
     pub(crate) fn add_queue(&mut self, queue: QueueId) {
-        self.queues.0.insert(queue, None);
+        self.queues.reset(queue);
     }
 
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
         self.clear(queue);
-        self.queues.0.remove(&queue);
+        self.queues.remove(queue);
     }
 
     pub(crate) fn frame(&self, queue: QueueId, seq: u64) -> Option<&Frame> {
@@ -211,7 +196,7 @@ impl BodyCache {
     }
 
     pub(crate) fn clear(&mut self, queue: QueueId) {
-        let Some(Some(bodies)) = self.queues.0.get_mut(&queue) else { return };
+        let Some(bodies) = self.queues.used_mut(queue) else { return };
         bodies.prefetched.clear();
         self.prefetched.bytes -= mem::take(&mut bodies.prefetched_bytes);
         self.cached.bytes -= mem::take(&mut bodies.cached_bytes);
@@ -443,7 +428,7 @@ impl BodyCache {
     }
 
     pub(crate) fn has_pending_reads(&self) -> bool {
-        self.queues.0.values().flatten().any(|bodies| bodies.read == ReadState::Pending)
+        self.queues.iter().any(|(_, bodies)| bodies.read == ReadState::Pending)
     }
 
     pub(crate) fn simulate_pending_read(&mut self, queue: QueueId) {
@@ -453,14 +438,12 @@ impl BodyCache {
     pub(crate) fn check_invariants(&self) {
         let total: usize = self
             .queues
-            .0
-            .values()
-            .flatten()
-            .flat_map(|bodies| bodies.frames.iter())
+            .iter()
+            .flat_map(|(_, bodies)| bodies.frames.iter())
             .map(|(_, frame)| cost(frame))
             .sum();
         assert_eq!(self.cached.bytes + self.prefetched.bytes, total, "bytes in memory");
-        let prefetched: usize = self.queues.0.values().flatten().map(|bodies| bodies.prefetched_bytes).sum();
+        let prefetched: usize = self.queues.iter().map(|(_, bodies)| bodies.prefetched_bytes).sum();
         assert_eq!(self.prefetched.bytes, prefetched, "prefetched bytes");
     }
 }

@@ -22,7 +22,7 @@ use crate::limits::WORK_BATCH_MAX;
 use crate::limits::{CONSUMER_BYTES, CONSUMERS_PER_CHECK};
 use crate::metrics::add_in_pass;
 use crate::shard::context::Context;
-use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap, PullId};
+use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap, PullId, QueueTable};
 use crate::shard::log::{QueueKind, ShardLog};
 use crate::shard::queue::Recipient;
 use crate::shared::Window;
@@ -66,7 +66,7 @@ pub(crate) struct Revoked {
 #[derive(Default)]
 pub(crate) struct Consumers {
     connections: IdMap<ConnectionId, ConnectionConsumers>,
-    wait_lists: IdMap<QueueId, WaitList>,
+    wait_lists: QueueTable<WaitList>,
     tokens: IdMap<Token, (ConsumerKey, Seq)>,
     pulls: IdMap<PullId, Pull>,
     last_pull: PullId,
@@ -94,11 +94,14 @@ impl Consumers {
     }
 
     pub(crate) fn add_queue(&mut self, queue: QueueId, log: &ShardLog) {
-        self.wait_lists.insert(queue, WaitList::new(log.properties(queue)));
+        self.wait_lists.reset(queue);
+        if log.properties(queue).is_some_and(|properties| properties.single_active) {
+            *self.wait_lists.get_or_add(queue) = WaitList::with_single_active();
+        }
     }
 
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
-        self.wait_lists.remove(&queue);
+        self.wait_lists.remove(queue);
     }
 
     /// Returns a connection's consumers in ascending order.
@@ -120,12 +123,12 @@ impl Consumers {
 
     /// Returns the number of push consumers of a queue.
     pub(crate) fn active_count(&self, queue: QueueId) -> u32 {
-        self.wait_lists.get(&queue).map_or(0, WaitList::active_count)
+        self.wait_lists.get(queue).map_or(0, WaitList::active_count)
     }
 
     /// Returns whether a queue has any push consumer, pending pull or lease.
     pub(crate) fn has_holders(&self, queue: QueueId) -> bool {
-        self.wait_lists.get(&queue).is_some_and(|list| !list.consumers.is_empty())
+        self.wait_lists.get(queue).is_some_and(|list| !list.consumers.is_empty())
     }
 
     pub(crate) fn is_active(&self, key: ConsumerKey) -> bool {
@@ -151,7 +154,7 @@ impl Consumers {
         if connection.consumers.len() >= max {
             return Err(BrokerError::too_many_consumers(max));
         }
-        self.wait_lists.entry(queue).or_default().register((id, request.consumer), request)?;
+        self.wait_lists.get_or_add(queue).register((id, request.consumer), request)?;
         connection.add(queue, request);
         Ok(())
     }
@@ -182,7 +185,11 @@ impl Consumers {
         consumer.is_active = false;
         let Consumer { queue, priority, pending_pulls, .. } = *consumer;
         self.remove_if_idle(key);
-        let successor = self.wait_lists.get_mut(&queue)?.unregister(key, priority);
+        let list = self.wait_lists.used_mut(queue)?;
+        let successor = list.unregister(key, priority);
+        if list.is_unused() {
+            self.wait_lists.reset(queue);
+        }
         Some(Cancelled { queue, has_pending_pulls: pending_pulls > 0, successor })
     }
 
@@ -194,7 +201,7 @@ impl Consumers {
 
     pub(crate) fn remove(&mut self, key: ConsumerKey) {
         if let Some(consumer) = self.connections.get_mut(&key.0).and_then(|c| c.consumers.remove(&key.1))
-            && let Some(list) = self.wait_lists.get_mut(&consumer.queue)
+            && let Some(list) = self.wait_lists.get_mut(consumer.queue)
         {
             list.consumers.remove(&key);
         }
@@ -213,7 +220,7 @@ impl Consumers {
     /// Adds a consumer to its queue's wait list if it can receive again, and then returns that queue.
     pub(crate) fn wake(&mut self, key: ConsumerKey) -> Option<QueueId> {
         let consumer = self.connections.get_mut(&key.0)?.consumer_to_wake(key.1)?;
-        let list = self.wait_lists.get_mut(&consumer.queue).filter(|list| !list.is_standby(key))?;
+        let list = self.wait_lists.get_mut(consumer.queue).filter(|list| !list.is_standby(key))?;
         consumer.is_waiting = true;
         list.push_back(WaitEntry::consumer(key, consumer.priority));
         Some(consumer.queue)
@@ -231,19 +238,19 @@ impl Consumers {
 
     /// Removes and returns the first entry of a queue's wait list.
     pub(crate) fn pop_waiter(&mut self, queue: QueueId) -> Option<WaitEntry> {
-        self.wait_lists.get_mut(&queue)?.pop()
+        self.wait_lists.used_mut(queue)?.pop()
     }
 
     /// Puts back a waiter that was served.
     pub(crate) fn push_back(&mut self, queue: QueueId, entry: WaitEntry) {
-        if let Some(list) = self.wait_lists.get_mut(&queue) {
+        if let Some(list) = self.wait_lists.get_mut(queue) {
             list.push_back(entry);
         }
     }
 
     /// Puts back a waiter that could not be served.
     pub(crate) fn push_front(&mut self, queue: QueueId, entry: WaitEntry) {
-        if let Some(list) = self.wait_lists.get_mut(&queue) {
+        if let Some(list) = self.wait_lists.get_mut(queue) {
             list.push_front(entry);
         }
     }
@@ -269,7 +276,7 @@ impl Consumers {
         frame: &Frame,
         ctx: &Context,
     ) -> Option<ConsumerKey> {
-        let list = self.wait_lists.get_mut(&queue)?;
+        let list = self.wait_lists.used_mut(queue)?;
         loop {
             let entry = list.pop()?;
             if let Waiter::Consumer(key) = entry.waiter
@@ -387,7 +394,7 @@ impl Consumers {
     /// Returns the consumer `key`, or creates an inactive one that only holds leases.
     fn holder(&mut self, key: ConsumerKey, queue: QueueId) -> Option<&mut Consumer> {
         let connection = self.connections.get_mut(&key.0)?;
-        if let Some(list) = self.wait_lists.get_mut(&queue) {
+        if let Some(list) = self.wait_lists.get_mut(queue) {
             list.consumers.insert(key);
         }
         Some(connection.consumers.entry(key.1).or_insert_with(|| Box::new(Consumer::holder(queue))))
@@ -406,7 +413,7 @@ impl Consumers {
     }
 
     pub(crate) fn pulls_of(&self, queue: QueueId) -> impl Iterator<Item = PullId> {
-        self.wait_lists.get(&queue).into_iter().flat_map(WaitList::pulls)
+        self.wait_lists.get(queue).into_iter().flat_map(WaitList::pulls)
     }
 
     /// Removes a pull that has already been popped from the wait list.
@@ -417,7 +424,7 @@ impl Consumers {
     /// Removes a pull that may still be in the wait list.
     pub(crate) fn cancel_pull(&mut self, id: PullId) -> Option<Pull> {
         let pull = self.take_pull(id)?;
-        if let Some(list) = self.wait_lists.get_mut(&pull.queue) {
+        if let Some(list) = self.wait_lists.get_mut(pull.queue) {
             list.remove(WaitEntry::pull(id));
         }
         Some(pull)
@@ -528,7 +535,7 @@ impl Consumers {
     /// Ends every lease on a queue. Returns one entry for each of the queue's consumers.
     pub(crate) fn revoke_leases(&mut self, queue: QueueId) -> Vec<Revoked> {
         let mut revoked = Vec::new();
-        for &key in self.wait_lists.get(&queue).into_iter().flat_map(|list| &list.consumers) {
+        for &key in self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers) {
             let Some(connection) = self.connections.get_mut(&key.0) else { continue };
             let Some(consumer) = connection.consumers.get_mut(&key.1) else { continue };
             let (was_active, pool, leases) = (consumer.is_active, consumer.pool, consumer.leases.take_all());
@@ -549,7 +556,8 @@ impl Consumers {
         for (id, connection) in &self.connections {
             connection.check_pools();
             for (consumer_id, consumer) in &connection.consumers {
-                assert!(self.wait_lists[&consumer.queue].consumers.contains(&(*id, *consumer_id)));
+                let list = self.wait_lists.get(consumer.queue).expect("a wait list");
+                assert!(list.consumers.contains(&(*id, *consumer_id)));
                 for (seq, lease) in consumer.leases.entries() {
                     assert!(leased.entry(consumer.queue).or_default().insert(*seq), "leased twice");
                     tokens += usize::from(lease.token.is_some());
@@ -557,8 +565,8 @@ impl Consumers {
             }
         }
         assert_eq!(self.tokens.len(), tokens, "tokens");
-        for (queue, list) in &self.wait_lists {
-            assert!(list.consumers.iter().all(|key| self.get(*key).is_some_and(|c| c.queue == *queue)));
+        for (queue, list) in self.wait_lists.iter() {
+            assert!(list.consumers.iter().all(|key| self.get(*key).is_some_and(|c| c.queue == queue)));
             let active = list.consumers.iter().filter(|key| self.is_active(**key)).count();
             assert_eq!(list.active_count() as usize, active, "consumers of {queue}");
         }

@@ -18,7 +18,7 @@ impl Consumers {
         ctx: &Context,
     ) -> Vec<ConsumerInfo> {
         let lists =
-            self.wait_lists.iter().filter(|(id, list)| !list.consumers.is_empty() && is_selected(**id));
+            self.wait_lists.iter().filter(|(id, list)| !list.consumers.is_empty() && is_selected(*id));
         let keys = lists.flat_map(|(_, list)| &list.consumers);
         keys.filter_map(|key| self.describe_one(*key, peer(key.0)?, log, ctx)).collect()
     }
@@ -31,7 +31,7 @@ impl Consumers {
         ctx: &Context,
     ) -> Option<ConsumerInfo> {
         let consumer = self.get(key)?;
-        let list = self.wait_lists.get(&consumer.queue)?;
+        let list = self.wait_lists.get(consumer.queue)?;
         let (vhost, queue) = log.source_name(consumer.queue)?;
         let oldest_ms = consumer.leases.entries().values().map(|lease| lease.since_ms).min();
         Some(ConsumerInfo {

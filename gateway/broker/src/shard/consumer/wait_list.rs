@@ -6,7 +6,6 @@ use std::collections::{BTreeSet, VecDeque};
 use super::single_active::SingleActive;
 use crate::shard::ids::{ConsumerKey, PullId};
 use crate::types::error::{BrokerError, Kind};
-use crate::types::properties::QueueProperties;
 use crate::types::request::Consume;
 
 /// A receiver that is waiting for a message.
@@ -46,11 +45,16 @@ pub(super) struct WaitList {
 }
 
 impl WaitList {
-    pub(super) fn new(properties: Option<&QueueProperties>) -> Self {
-        Self {
-            single_active: properties.is_some_and(|p| p.single_active).then(Box::default),
-            ..Self::default()
-        }
+    pub(super) fn with_single_active() -> Self {
+        Self { single_active: Some(Box::default()), ..Self::default() }
+    }
+
+    /// Returns whether the default list could replace this one.
+    pub(super) fn is_unused(&self) -> bool {
+        self.consumers.is_empty()
+            && self.active_count == 0
+            && self.single_active.is_none()
+            && self.waiters.iter().all(|(_, list)| list.is_empty())
     }
 
     pub(super) fn active_count(&self) -> u32 {
@@ -84,10 +88,6 @@ impl WaitList {
     pub(super) fn unregister(&mut self, key: ConsumerKey, priority: i32) -> Option<ConsumerKey> {
         self.remove(WaitEntry::consumer(key, priority));
         self.active_count -= 1;
-        if self.consumers.is_empty() && self.waiters.iter().all(|(_, list)| list.is_empty()) {
-            // Emptied collections keep their memory, which adds up over many offline sessions.
-            (self.consumers, self.waiters) = Default::default();
-        }
         self.exclusive.take_if(|exclusive| *exclusive == key);
         self.single_active.as_mut()?.leave(key)
     }

@@ -179,7 +179,8 @@ fn create(
     Ok(queue)
 }
 
-fn create_queue(shard: &mut Shard, vhost: &Name, spec: QueueSpec) -> Result<QueueId, BrokerError> {
+fn create_queue(shard: &mut Shard, vhost: &Name, mut spec: QueueSpec) -> Result<QueueId, BrokerError> {
+    stored::share_names(shard, &mut spec);
     let (id, lsn) = define::log_definition(shard, vhost, spec)?;
     let queue = Queue::new(id, lsn, &shard.log).with_declaration(None, shard.topology.version(), &shard.log);
     define::register(shard, queue);
@@ -196,8 +197,9 @@ fn delete_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
 fn save(shard: &mut Shard, id: QueueId, messages_max: Option<u64>) {
     let Some((session, state)) = shard.sessions.get(id).zip(shard.log.queue(id)) else { return };
     let length_max = messages_max.or(state.spec.properties.length_max);
-    let spec = stored::session_spec(session, shard.sessions.filter(id), true, length_max);
+    let mut spec = stored::session_spec(session, shard.sessions.filter(id), true, length_max);
     if !is_volatile(id) && spec != state.spec {
+        stored::share_names(shard, &mut spec);
         shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });
         shard.queues.check_overflow(id, &shard.log);
     }

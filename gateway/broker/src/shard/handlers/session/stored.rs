@@ -54,6 +54,13 @@ pub(super) struct RetainedKey<'a> {
     pub(super) expires_at_ms: u64,
 }
 
+/// Makes a queue's definition share its constant names with those of the other sessions.
+pub(super) fn share_names(shard: &mut Shard, spec: &mut QueueSpec) {
+    let Some((argument, _)) = spec.properties.arguments.first_mut() else { return };
+    let shared = shard.sessions.names.get_or_insert_with(|| (spec.name.clone(), argument.clone()));
+    (spec.name, *argument) = shared.clone();
+}
+
 fn queue_spec(argument: &serde_json::Value, durable: bool, length_max: Option<u64>) -> QueueSpec {
     let arguments = vec![(Name::from_static(ARGUMENT), argument.to_string().into_boxed_str().into_string())];
     let properties = QueueProperties { length_max, arguments, ..QueueProperties::default() };
