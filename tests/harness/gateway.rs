@@ -200,10 +200,13 @@ impl Gateway {
         self.signal(Signal::SIGTERM);
     }
 
-    /// Sends a signal to the process group.
+    /// Sends a signal to the process group. `SIGSTOP` has taken effect when this returns.
     pub fn signal(&self, signal: Signal) {
         let group = Pid::from_raw(i32::try_from(self.child.id()).expect("process id"));
         let _ = killpg(group, signal);
+        if signal == Signal::SIGSTOP {
+            crate::wait::wait_until_stopped(self.child.id());
+        }
     }
 
     /// Waits for the process to exit.

@@ -24,3 +24,16 @@ pub fn wait_until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) ->
 fn pause() {
     std::thread::sleep(Duration::from_millis(5));
 }
+
+/// Waits until every thread of a process has stopped. After `SIGSTOP`, they go on running until one of them is
+/// scheduled to take the signal, which on a busy machine is long enough to serve a client.
+pub fn wait_until_stopped(pid: u32) {
+    let is_running = |thread: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['T', 'Z', 'X']))
+    };
+    wait_until("the process to stop", || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
+        (!threads.into_iter().flatten().flatten().any(is_running)).then_some(())
+    });
+}

@@ -60,6 +60,7 @@ fn a_claim_outlasts_each_hung_follower() {
     for follower in [1, 2] {
         let pid = Pid::from_raw(nats.pid(follower) as i32);
         kill(pid, Signal::SIGSTOP).expect("stopped");
+        harness::wait::wait_until_stopped(nats.pid(follower));
         log.write(600 << 10);
         log.fetch(follower - 1).expect("fetch failed");
         assert_eq!(owner(&standby).epoch, log.claim.epoch);
