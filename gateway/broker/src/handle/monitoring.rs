@@ -16,6 +16,12 @@ use crate::types::refusals::LimitRefusals;
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics, TopicStats, TopicSummary};
 
 impl Broker {
+    /// Returns the free space below which publishers are blocked, under the quota that is in force.
+    #[must_use]
+    pub fn disk_free_min_bytes(&self) -> u64 {
+        self.limits().disk_free_min_bytes_within(self.shared().space.quota())
+    }
+
     /// Returns the counts of the clients that a limit has refused since startup.
     #[must_use]
     pub fn limit_refusals(&self) -> &LimitRefusals {

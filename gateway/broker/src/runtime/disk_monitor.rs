@@ -52,12 +52,13 @@ fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Re
     loop {
         let mut free = None;
         shared.space.measure(&shared.limits, &shared.admission, &mut || {
-            let usage = store.usage(shard);
+            // The quota comes first, so that the free space is never from before it was set.
+            let (capacity, usage) = (store.capacity_bytes(shard), store.usage(shard));
             let last = last_usage.replace(usage).unwrap_or(usage);
             // A quota that was removed must not leave publishers blocked.
             free = usage.free_bytes.or(last.free_bytes.map(|_| u64::MAX));
             let grown = usage.disk_bytes.saturating_sub(last.disk_bytes);
-            Measurement { capacity: store.capacity_bytes(shard), free: usage.free_bytes, grown }
+            Measurement { capacity, free: usage.free_bytes, grown }
         });
         let free_min = shared.space.free_min_bytes();
         let records = shared.metrics.records.load(Ordering::Relaxed);

@@ -80,10 +80,11 @@ impl Space {
             // A publish that does not fit raises the alarm, which also starts to free space.
             free_min = free_min.max(floor + wanted);
         }
-        self.capacity.store(capacity.unwrap_or(UNLIMITED), Relaxed);
         self.free_min_bytes.store(free_min, Relaxed);
         self.grown_since_snapshot.fetch_add(grown, Relaxed);
         self.credit.store(credit, Release);
+        // Last, so that a quota is in force by the time it is reported.
+        self.capacity.store(capacity.unwrap_or(UNLIMITED), Release);
         self.measured.notify_waiters();
     }
 
@@ -120,8 +121,13 @@ impl Space {
         self.free_min_bytes.load(Relaxed)
     }
 
+    /// Returns the quota that is in force.
+    pub(crate) fn quota(&self) -> Option<u64> {
+        Some(self.capacity.load(Acquire)).filter(|capacity| *capacity != UNLIMITED)
+    }
+
     pub(crate) fn has_quota(&self) -> bool {
-        self.capacity.load(Relaxed) != UNLIMITED
+        self.quota().is_some()
     }
 
     /// Returns whether more than half of a quota's reserve is used.

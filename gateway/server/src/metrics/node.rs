@@ -121,8 +121,7 @@ fn collect_storage(samples: &mut Samples, shard: &LocalShard) {
     if let Some(free) = usage.free_bytes {
         samples.gauge("storage_free_bytes", "Free bytes of the file system or quota", free);
     }
-    let free_min =
-        shard.broker().limits().disk_free_min_bytes_within(shard.store().capacity_bytes(ShardId(0)));
+    let free_min = shard.broker().disk_free_min_bytes();
     samples.gauge("storage_free_min_bytes", "Free bytes below which publishers are blocked", free_min);
     samples.gauge("storage_blocks_in_flight", "Blocks not yet durable", usage.blocks_in_flight);
     samples.counter("storage_syncs", "Times that the log was synced to stable storage", usage.syncs);
