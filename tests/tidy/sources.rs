@@ -66,6 +66,8 @@ const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
     ("adaptors/api/src/sharding.rs", "CLIENT_STOPPING"),
     // A broken invariant is a bug of the process, and is found where no server's state is at hand.
     ("gateway/broker/src/invariant.rs", "VIOLATIONS"),
+    // Interned copies of string literals, which are the same for every server.
+    ("gateway/broker/src/mirror/error.rs", "LITERALS"),
 ];
 
 /// Several servers can run in one process, so they must not share state.

@@ -135,6 +135,7 @@ impl From<BrokerError> for Problem {
             BrokerError::NotSupported { .. } => (501, "not_implemented", None),
             BrokerError::Held { .. } => (503, "held", Some(5)),
             BrokerError::Stopping => (503, "draining", Some(5)),
+            BrokerError::Interrupted => (503, "interrupted", Some(1)),
             BrokerError::StorageFailed => (503, "storage_failed", Some(30)),
             BrokerError::Engine { failure, .. } => {
                 let (status, code) = engine_problem(*failure);

@@ -236,6 +236,9 @@ pub enum BrokerError {
         /// The name, possibly truncated.
         name: String,
     },
+    /// This gateway lost its connection to the shard's owner before the reply arrived. The request may be retried.
+    #[error("the connection to the shard's owner was interrupted; the request may have taken effect")]
+    Interrupted,
 }
 
 const EXCLUSIVE_QUEUE: &str = "it is exclusive to another connection";
