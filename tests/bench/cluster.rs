@@ -1,4 +1,4 @@
-//! Runs three gateways on three NATS JetStream nodes.
+//! Runs gateways on three NATS JetStream nodes.
 
 use std::fs;
 use std::io;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::servers::{Server, free_ports, get, is_ok, poll_until};
+use crate::servers::{Binary, Server, free_ports, get, is_ok, poll_until};
 
 pub(crate) const NODES: usize = 3;
 /// The cluster is idle if it uses less than [`IDLE_CORES_MAX`] for this long.
@@ -19,12 +19,13 @@ pub(crate) struct Cluster {
     /// The framegate nodes. Declared first, so that they stop while NATS is still available.
     gateways: Vec<Server>,
     nats: Vec<Server>,
+    binary: Binary,
 }
 
 impl Cluster {
-    pub(crate) fn start() -> io::Result<Self> {
-        let mut cluster = Self { gateways: Vec::new(), nats: start_nats()? };
-        for index in 0..NODES {
+    pub(crate) fn start(binary: Binary, gateways: usize) -> io::Result<Self> {
+        let mut cluster = Self { gateways: Vec::new(), nats: start_nats()?, binary };
+        for index in 0..gateways {
             cluster.gateways.push(cluster.start_gateway(index)?);
         }
         cluster.wait_until_idle()?;
@@ -42,7 +43,7 @@ impl Cluster {
 
     /// Returns the index of the gateway that owns the shard.
     pub(crate) fn owner(&self) -> io::Result<usize> {
-        poll_until(|| (0..NODES).find(|index| self.owner_seen_by(*index) == Some(*index)))
+        poll_until(|| (0..self.gateways.len()).find(|index| self.owner_seen_by(*index) == Some(*index)))
             .ok_or_else(|| io::Error::other("the shard has no owner"))
     }
 
@@ -59,7 +60,8 @@ impl Cluster {
         self.wait_until_idle()
     }
 
-    fn wait_until_idle(&self) -> io::Result<()> {
+    /// Waits until all gateways are ready, and the cluster has finished its work.
+    pub(crate) fn wait_until_idle(&self) -> io::Result<()> {
         let sample = || {
             let cpu_seconds: f64 = self.servers().iter().map(|server| server.tree().cpu_seconds()).sum();
             (Instant::now(), cpu_seconds)
@@ -79,7 +81,7 @@ impl Cluster {
 
     fn start_gateway(&self, index: usize) -> io::Result<Server> {
         let urls: Vec<_> = self.nats.iter().map(|node| format!("nats://{}", node.native_address)).collect();
-        Server::framegate_with(&[
+        self.binary.start(&[
             ("FRAMEGATE_STORAGE__BACKEND", "jetstream"),
             ("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &json!(urls).to_string()),
             ("FRAMEGATE_CLUSTER__NODE", &format!("g{index}")),

@@ -20,7 +20,7 @@ use crate::servers::Server;
 use crate::subscriber::read;
 
 /// Maximum number of subscribers connecting concurrently.
-const CONNECTING_MAX: u64 = 64;
+pub(crate) const CONNECTING_MAX: u64 = 64;
 const RUN_TIMEOUT: Duration = Duration::from_secs(90);
 /// Bounds on the events that a saturated run prepares. The run ends early if a server exceeds them.
 const DELIVERIES_PER_SECOND_MAX: u64 = 10_000_000;

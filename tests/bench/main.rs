@@ -9,6 +9,7 @@ mod cluster;
 mod depth;
 mod eventmesh;
 mod fanout;
+mod gateways;
 mod growth;
 mod http;
 mod idle;
@@ -41,7 +42,7 @@ use pubsub::Transport;
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--baseline BINARY]... [--quick] \
     [--only TEXT] [--runs N] [--seconds N] [--subscribers N] [--window N] [--count N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
-    eventmesh mqtt simple cluster kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
+    eventmesh mqtt simple cluster gateways kafka depth recover idle jobs growth scaling scrape topics subscriptions streams\n\
     peers: rabbitmq redis nats nchan null bunqueue mosquitto";
 
 fn main() -> ExitCode {
@@ -71,6 +72,7 @@ fn main() -> ExitCode {
         "http" => http::run(&options),
         "hostile-amqp" => amqp::hostile(&runtime, options.quick, options.only.as_deref()),
         "cluster" => amqp::replicated(&runtime, &options),
+        "gateways" => gateways::run(&runtime, &options),
         #[cfg(feature = "kafka")]
         "kafka" => amqp::kafka(&runtime, &options),
         #[cfg(not(feature = "kafka"))]

@@ -10,8 +10,19 @@ use crate::servers::Binary;
 const SECONDS_MAX: u64 = 30;
 const PERFTEST_SECONDS_MAX: u64 = 60;
 /// The groups whose runs last for a given time.
-const TIMED_GROUPS: [&str; 10] =
-    ["perftest", "amqp-clients", "amqp", "amqp-ws", "sse", "ws", "http", "messagex", "jobs", "mqtt"];
+const TIMED_GROUPS: [&str; 11] = [
+    "perftest",
+    "amqp-clients",
+    "amqp",
+    "amqp-ws",
+    "sse",
+    "ws",
+    "http",
+    "messagex",
+    "jobs",
+    "mqtt",
+    "gateways",
+];
 
 #[derive(Debug, Default)]
 pub(crate) struct Options {

@@ -57,6 +57,13 @@ impl ProcessTree {
         self.pids().iter().filter_map(|pid| read_status_field(*pid, "VmRSS:")).sum()
     }
 
+    /// Returns the number of open sockets, including listeners.
+    pub(crate) fn sockets(self) -> usize {
+        let tables = self.pids().into_iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
+        let files = tables.flatten().flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
+        files.filter(|file| file.to_string_lossy().starts_with("socket:")).count()
+    }
+
     /// Returns the peak resident memory.
     pub(crate) fn peak_kib(self) -> u64 {
         self.pids().iter().filter_map(|pid| read_status_field(*pid, "VmHWM:")).sum()

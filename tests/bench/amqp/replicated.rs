@@ -13,7 +13,7 @@ use crate::options::Options;
 use crate::rabbitmq::QuorumCluster;
 use crate::report::RatioTargets;
 use crate::runner::alternate;
-use crate::servers::{Server, poll_until};
+use crate::servers::{Binary, Server, poll_until};
 
 const BODY_BYTES: usize = 256;
 /// Minimum throughput relative to a quorum queue.
@@ -66,7 +66,7 @@ fn throughput(runtime: &Runtime, options: &Options, count: u64) -> io::Result<()
         // The node that declares a quorum queue becomes its leader.
         peer = Some(median_run("cluster throughput, queue leader", nodes[0], &nodes)?);
     }
-    let cluster = Cluster::start()?;
+    let cluster = Cluster::start(Binary::UNDER_TEST, NODES)?;
     for (name, offset) in [("cluster throughput, owner", 0), ("cluster throughput, standby", 1)] {
         let entry = &cluster.gateways()[(cluster.owner()? + offset) % NODES];
         let ours = median_run(name, entry, &cluster.servers())?;
@@ -78,7 +78,7 @@ fn throughput(runtime: &Runtime, options: &Options, count: u64) -> io::Result<()
 }
 
 fn failover(runtime: &Runtime, count: u64, repetitions: usize) -> io::Result<()> {
-    let mut cluster = Cluster::start()?;
+    let mut cluster = Cluster::start(Binary::UNDER_TEST, NODES)?;
     report_failovers(runtime, &mut cluster, "cluster failover, empty", repetitions)?;
 
     let path = format!("cluster failover, {count} messages");

@@ -1,6 +1,6 @@
 //! How many topics, subscriptions and streams a server with the default settings holds.
 
-mod socket;
+pub(crate) mod socket;
 pub(crate) mod streams;
 pub(crate) mod subscriptions;
 pub(crate) mod topics;

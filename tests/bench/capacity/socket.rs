@@ -14,10 +14,10 @@ const PING: u8 = 9;
 const BATCH: usize = 500;
 pub(super) const BODY_BYTES: usize = 256;
 
-pub(super) struct Socket(BufReader<TcpStream>);
+pub(crate) struct Socket(BufReader<TcpStream>);
 
 impl Socket {
-    pub(super) async fn connect(address: &str) -> io::Result<Self> {
+    pub(crate) async fn connect(address: &str) -> io::Result<Self> {
         let handshake = Handshake::get("/v1/ws", &upgrade("Sec-WebSocket-Protocol: framegate.v1.json\r\n"));
         let mut socket = handshake.connect(address).await?;
         // The server sends no message before the first operation.
@@ -36,8 +36,15 @@ impl Socket {
 
     /// Publishes one event for each pair of a topic and an id.
     pub(super) async fn publish(&mut self, events: impl Iterator<Item = (String, u64)>) -> io::Result<()> {
-        let data = "x".repeat(BODY_BYTES);
-        let mut operations = events.map(|(topic, id)| {
+        self.publish_data(events.map(|(topic, id)| (topic, id, "x".repeat(BODY_BYTES)))).await
+    }
+
+    /// Publishes one event for each topic, id and text. The text must need no escaping in JSON.
+    pub(crate) async fn publish_data(
+        &mut self,
+        events: impl Iterator<Item = (String, u64, String)>,
+    ) -> io::Result<()> {
+        let mut operations = events.map(|(topic, id, data)| {
             format!(
                 r#""op":"publish","topic":"{topic}","event":{{"specversion":"1.0","id":"{id}","source":"/bench","type":"t","data":"{data}"}}"#
             )
