@@ -4,7 +4,17 @@
 image: ""
 imagePullSecrets: []
 
+# The gateways that can own shards.
 replicas: 3
+
+# Edge gateways serve clients through the Service RELEASE-edge, but follow no log and own no shard.
+edge:
+  replicas: 0
+  # Replaces `resources` unless it is empty.
+  resources: {}
+  service:
+    type: ClusterIP
+    annotations: {}
 
 # An existing Secret with the keys cluster-secret, admin-password, tls.crt and tls.key, which
 # deploy/cluster/create-secrets generates. All of its keys are mounted in /etc/framegate/secrets.
@@ -22,6 +32,8 @@ jetstream:
 
 cluster:
   leaseMs: 2000
+  # Sets cluster.spread_after_ms. 0 keeps shards from spreading over the gateways.
+  # spreadAfterMs: 30000
   # Verifies peers against the key ca.crt of the Secret, so that a rolling restart can replace tls.crt. The
   # certificate must be valid for *.RELEASE-peers.NAMESPACE.svc, as a server and as a client.
   mutualTls: false

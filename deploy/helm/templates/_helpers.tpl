@@ -1,5 +1,6 @@
+{{/* Edges have their own name, because the selector of an installed StatefulSet cannot be narrowed. */}}
 {{- define "framegate.selector" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/name: {{ .Chart.Name }}{{ if .isEdge }}-edge{{ end }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
@@ -7,6 +8,14 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ include "framegate.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{- define "framegate.clientPorts" -}}
+{{- range $name, $port := .Values.listeners }}
+{{- if $port }}
+- { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/*

@@ -29,6 +29,9 @@ data:
 
     [cluster]
     lease_ms = {{ int .Values.cluster.leaseMs }}
+    {{- if hasKey .Values.cluster "spreadAfterMs" }}
+    spread_after_ms = {{ int .Values.cluster.spreadAfterMs }}
+    {{- end }}
     secret_file = "/etc/framegate/secrets/cluster-secret"
 
     [listeners.cluster]

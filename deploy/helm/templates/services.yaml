@@ -7,12 +7,7 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "framegate.selector" . | nindent 4 }}
-  ports:
-    {{- range $name, $port := .Values.listeners }}
-    {{- if $port }}
-    - { name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }} }
-    {{- end }}
-    {{- end }}
+  ports: {{- include "framegate.clientPorts" . | trim | nindent 4 }}
 ---
 apiVersion: v1
 kind: Service

@@ -54,8 +54,8 @@ class Containers(unittest.TestCase):
         env = {name: self.relocate(value) for name, value in (image | environment).items()}
         return tomllib.loads(run(os.environ["FRAMEGATE_BIN"], "serve", "--check", *map(self.relocate, args), env=env))
 
-    def render_chart(self, *options):
-        """Returns the container of the first pod and its effective configuration."""
+    def render_chart(self, *options, workload=("StatefulSet", "fg")):
+        """Returns the container of a workload's first pod and its effective configuration."""
         run("helm", "lint", "--strict", *CHART, *options)
         template = ["template", "fg", *CHART, "--namespace=shop", *options]
         manifests = list(yaml.safe_load_all(run("helm", *template)))
@@ -64,7 +64,7 @@ class Containers(unittest.TestCase):
         (self.home / "config").mkdir()
         for name, text in objects["ConfigMap", "fg"]["data"].items():
             (self.home / "config" / name).write_text(self.relocate(text))
-        pod = objects["StatefulSet", "fg"]["spec"]["template"]["spec"]
+        pod = objects[workload]["spec"]["template"]["spec"]
         [container] = pod["containers"]
         environment = {}
         for variable in container["env"]:
@@ -77,7 +77,7 @@ class Containers(unittest.TestCase):
 
         ports = listener_ports(config)
         self.assertEqual({port["name"]: port["containerPort"] for port in container["ports"]}, ports)
-        exposed = objects["Service", "fg"]["spec"]["ports"] + objects["Service", "fg-peers"]["spec"]["ports"]
+        exposed = objects["Service", workload[1]]["spec"]["ports"] + objects["Service", "fg-peers"]["spec"]["ports"]
         self.assertEqual({port["targetPort"]: port["port"] for port in exposed}, ports)
         return container, config
 
@@ -97,12 +97,37 @@ class Containers(unittest.TestCase):
             [["nats://a:4222", "nats://b:4222"], "shop", 5, "gateway", 60000],
         )
         self.assertEqual((config["shards"], config["placement"]), (2, {"/": 0, "billing": 1}))
-        self.assertEqual(config["cluster"]["lease_ms"], 5000)
+        self.assertEqual([config["cluster"][key] for key in ["lease_ms", "spread_after_ms", "edge"]], [5000, 0, False])
         self.assertEqual(config["shutdown"], {"drain_ms": 3_600_000, "grace_ms": 40_000})
         self.assertIn("client_authority_file", config["listeners"]["cluster"]["tls"])
         ports = listener_ports(config)
         self.assertEqual([ports.get(name) for name in ["amqp", "eventmesh", "billing-jobs"]], [5673, None, 6800])
         self.assertEqual(container["readinessProbe"]["httpGet"]["scheme"], "HTTPS")
+
+    def test_edges_share_the_configuration_and_may_have_other_resources(self) -> None:
+        options = ["--set=edge.replicas=2", "--set=edge.resources.limits.memory=2Gi", "--set=listeners.amqp=5673"]
+        container, config = self.render_chart(*options, workload=("Deployment", "fg-edge"))
+        self.assertTrue(config["cluster"]["edge"])
+        self.assertEqual(listener_ports(config)["amqp"], 5673)
+        self.assertEqual(container["resources"], {"limits": {"memory": "2Gi"}})
+
+    def test_edges_scale_without_changing_or_selecting_the_other_gateways(self) -> None:
+        without, with_edges = (
+            list(yaml.safe_load_all(run("helm", "template", "fg", *CHART, *options)))
+            for options in [[], ["--set=edge.replicas=20", "--set=edge.service.type=LoadBalancer"]]
+        )
+        edges = {manifest["kind"]: manifest["spec"] for manifest in with_edges if manifest not in without}
+        self.assertCountEqual(edges, ["Deployment", "Service", "PodDisruptionBudget"])
+        self.assertEqual(len(with_edges), len(without) + len(edges))
+        self.assertEqual((edges["Deployment"]["replicas"], edges["Service"]["type"]), (20, "LoadBalancer"))
+        pods = {m["metadata"]["name"]: m["spec"]["template"] for m in with_edges if "template" in m.get("spec", {})}
+        resources = [pod["spec"]["containers"][0]["resources"] for pod in pods.values()]
+        self.assertEqual(resources, [{"requests": {"cpu": "500m", "memory": "256Mi"}}] * 2)
+        for manifest in with_edges:
+            if selector := manifest.get("spec", {}).get("selector"):
+                labels = selector.get("matchLabels", selector).items()
+                selected = [name for name, pod in pods.items() if labels <= pod["metadata"]["labels"].items()]
+                self.assertEqual(selected, [manifest["metadata"]["name"].removesuffix("-peers")])
 
     def test_chart_has_the_version_of_the_workspace(self) -> None:
         version = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]["version"]
@@ -130,6 +155,8 @@ class Containers(unittest.TestCase):
             ("image=", "image is required"),
             ("shards=65", "shards"),
             ("replica=3", "replica"),
+            ("edge.replicas=-1", "replicas"),
+            ("edge.service.type=Public", "type"),
             ("vhosts.billing=1", 'invalid shard 1 for vhost "billing"'),
         ]:
             self.assertIn(message, run("helm", "template", *CHART, "--set", value, code=1))

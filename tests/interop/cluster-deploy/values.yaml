@@ -9,6 +9,7 @@ jetstream:
     timeout_ms: 60000
 cluster:
   leaseMs: 5000
+  spreadAfterMs: 0
   mutualTls: true
 shutdown:
   drainSeconds: 3600

@@ -1,0 +1,90 @@
+{{/* The pod template of a gateway, or of an edge gateway if .isEdge is set. */}}
+{{- define "framegate.pod" -}}
+metadata:
+  labels: {{- include "framegate.labels" . | nindent 4 }}
+  annotations:
+    checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum }}
+    {{- with .Values.podAnnotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  # Service links would add FRAMEGATE_* variables, which the server reads as configuration.
+  enableServiceLinks: false
+  automountServiceAccountToken: false
+  terminationGracePeriodSeconds: {{ add .Values.shutdown.drainSeconds .Values.shutdown.stopSeconds }}
+  imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 4 }}
+  nodeSelector: {{- toYaml .Values.nodeSelector | nindent 4 }}
+  tolerations: {{- toYaml .Values.tolerations | nindent 4 }}
+  topologySpreadConstraints:
+    - maxSkew: 1
+      topologyKey: kubernetes.io/hostname
+      whenUnsatisfiable: ScheduleAnyway
+      labelSelector:
+        matchLabels: {{- include "framegate.selector" . | nindent 10 }}
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 10001
+    runAsGroup: 10001
+    fsGroup: 10001
+    seccompProfile: { type: RuntimeDefault }
+  containers:
+    - name: framegate
+      image: {{ required "image is required: build deploy/Dockerfile and pass --set image=NAME:TAG" .Values.image | quote }}
+      # Addresses are flags so that extraConfig can add a [listeners.NAME] table for any listener.
+      args:
+        - --config=/etc/framegate/config/framegate.toml
+        {{- range $name, $port := .Values.listeners }}
+        - --listen={{ $name }}={{ if $port }}0.0.0.0:{{ $port }}{{ else }}off{{ end }}
+        {{- end }}
+      env:
+        - name: FRAMEGATE_CLUSTER__NODE
+          valueFrom:
+            fieldRef: { fieldPath: metadata.name }
+        {{- if .isEdge }}
+        - { name: FRAMEGATE_CLUSTER__EDGE, value: "true" }
+        {{- else }}
+        - name: FRAMEGATE_CLUSTER__ADVERTISE
+          value: $(FRAMEGATE_CLUSTER__NODE).{{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc:7400
+        {{- end }}
+        {{- with .Values.shutdown.drainSeconds }}
+        - name: FRAMEGATE_SHUTDOWN__DRAIN_MS
+          value: {{ mul . 1000 | quote }}
+        {{- end }}
+      ports:
+        - { name: cluster, containerPort: 7400 }
+        {{- range $name, $port := .Values.listeners }}
+        {{- if $port }}
+        - { name: {{ $name }}, containerPort: {{ $port }} }
+        {{- end }}
+        {{- end }}
+      # A gateway waits for NATS for as long as it takes, and answers no probe until then.
+      startupProbe:
+        httpGet: { path: /healthz, {{ include "framegate.probe" . }} }
+        periodSeconds: 2
+        failureThreshold: 1000000
+      livenessProbe:
+        httpGet: { path: /healthz, {{ include "framegate.probe" . }} }
+        timeoutSeconds: 5
+      # All pods are unready during a failover or a NATS election. The threshold outlasts both.
+      readinessProbe:
+        httpGet: { path: /readyz, {{ include "framegate.probe" . }} }
+        periodSeconds: 5
+        timeoutSeconds: 5
+        failureThreshold: 4
+      resources: {{- toYaml (and .isEdge .Values.edge.resources | default .Values.resources) | nindent 8 }}
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities: { drop: [ALL] }
+      volumeMounts:
+        - { name: config, mountPath: /etc/framegate/config, readOnly: true }
+        - { name: secrets, mountPath: /etc/framegate/secrets, readOnly: true }
+        - { name: data, mountPath: /var/lib/framegate }
+  volumes:
+    - name: config
+      configMap: { name: {{ .Release.Name }} }
+    - name: secrets
+      secret: { secretName: {{ .Values.secretName | quote }}, defaultMode: 0440 }
+    - name: data
+      emptyDir: {}
+{{- end }}
