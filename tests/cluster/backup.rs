@@ -15,7 +15,7 @@ fn start(nats: &Nats, node: &str) -> Gateway {
     let config = format!(
         "{TWO_SHARDS}[storage]\nbackend = 'jetstream'\n[limits]\nsnapshot_every_ms = 200\n\
          [storage.jetstream]\nservers = {:?}\nreplicas = 1\n\
-         [cluster]\nnode = '{node}'\nsecret = 'a secret for tests'\nlease_ms = 60000\n",
+         [cluster]\nnode = '{node}'\nsecret = 'a secret for tests'\nlease_ms = 60000\nspread_after_ms = 0\n",
         nats.urls()
     );
     Gateway::start_with(

@@ -6,13 +6,13 @@ use harness::{Gateway, Options, wait_until};
 
 use crate::nats::Nats;
 
-/// Returns a node's options. The lease is longer than any test, so a shard moves only if its owner releases
-/// it.
+/// Returns a node's options. The lease is longer than any test and spreading is off, so a shard moves only if
+/// its owner releases it.
 pub(crate) fn options(nats: &Nats, node: &str, config: &str) -> Options {
     Options::default().config(config).env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0").config(
         &format!(
             "\n[storage]\nbackend = 'jetstream'\n[storage.jetstream]\nservers = {:?}\nreplicas = 1\n\
-         [cluster]\nnode = '{node}'\nsecret = 'a secret for tests'\nlease_ms = 60000\n",
+         [cluster]\nnode = '{node}'\nsecret = 'a secret for tests'\nlease_ms = 60000\nspread_after_ms = 0\n",
             nats.urls()
         ),
     )

@@ -2,6 +2,7 @@
 
 mod backup;
 mod compat;
+mod edges;
 mod fencing;
 mod gateways;
 mod identity;
@@ -15,6 +16,7 @@ mod nats;
 mod rabbitmq;
 mod relays;
 mod rolling;
+mod spreading;
 mod standby;
 mod storage_faults;
 #[allow(dead_code, reason = "the wire tests use the rest")]

@@ -53,7 +53,7 @@ fn the_owner_sees_the_client_and_applies_the_policy() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, "[http]\nbody_bytes_max = 1024");
     let shards = json!([{"shard": 0, "owner": "g0", "epoch": 1}]);
-    assert_eq!(get(&standby, "/clusterz").json(), json!({"node": "g1", "shards": shards}));
+    assert_eq!(get(&standby, "/clusterz").json(), json!({"node": "g1", "role": "standby", "shards": shards}));
     assert_eq!([&owner, &standby].map(|node| node.metric("framegate_cluster_shard_owned")), [1.0, 0.0]);
 
     let mut client = Amqp::connect(&standby.address("amqp"));

@@ -54,7 +54,7 @@ fn a_placement_that_separates_a_vhost_from_its_data_is_refused() {
 fn probes_cover_all_shards_and_memory_limits_are_divided() {
     let gateway = start("[cluster]\nnode = 'g0'\n[limits]\ncache_bytes_max = 64000000\n");
     let shards = [0, 1].map(|shard| json!({"shard": shard, "owner": "g0", "epoch": 1}));
-    assert_eq!(get(&gateway, "/clusterz").json(), json!({"node": "g0", "shards": shards}));
+    assert_eq!(get(&gateway, "/clusterz").json(), json!({"node": "g0", "role": "owner", "shards": shards}));
     assert_eq!(gateway.metric("framegate_cache_bytes_max{shard=\"1\"}"), 32e6);
     assert_eq!(gateway.metric("framegate_cache_bytes_max"), 64e6);
     assert_eq!(get(&gateway, "/metrics").text().matches("# TYPE framegate_messages_removed ").count(), 1);

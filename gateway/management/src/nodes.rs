@@ -106,9 +106,17 @@ impl Shards {
             }
             let oldest_first = reported.into_iter().chain(owners).chain([local]);
             let by_name: BTreeMap<_, _> = oldest_first.map(|node| (node.name.clone(), node)).collect();
-            by_name.into_values().collect()
+            by_name.into_values().map(with_current_role).collect()
         })
     }
+}
+
+/// Derives the role from the shards, because a report may be out of date, and release 0.1.1 sends no role.
+fn with_current_role(mut node: Node) -> Node {
+    if node.role != "edge" {
+        node.role = if node.shards.is_empty() { "standby" } else { "owner" }.to_owned();
+    }
+    node
 }
 
 impl Caller {

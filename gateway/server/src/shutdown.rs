@@ -55,10 +55,10 @@ impl Shutdown {
     /// until they notice. Another stop request ends the wait.
     async fn drain(&mut self, name: &str, requests: &mut StopRequests) -> Result<(), FatalError> {
         let drain_ms = self.node.config.shutdown.drain_ms;
+        self.node.shards.set_leaving();
         if drain_ms == 0 {
             return Ok(());
         }
-        self.node.shards.set_leaving();
         tracing::info!("{name}: draining; the listeners stay open for {drain_ms} ms");
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(drain_ms)) => Ok(()),

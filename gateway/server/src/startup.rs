@@ -214,6 +214,7 @@ async fn start_node(
         budget: UnfinishedBudget::new(config.limits.unfinished_bytes_max),
         outbound_max: connections.outbound,
         shards: ShardTable::new(config.shards),
+        spreading: cluster::Spreading::default(),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
         imported: imported.subscribe(),
         stopping: stopping.subscribe(),

@@ -28,6 +28,9 @@ class Cluster:
         """
         placement = dict.fromkeys(on_shard_1, 1)
         certificate = create_certificate(home) if tls else None
+        if not binary:
+            # The faults expect a shard to stay where it is. An older `binary` would refuse the setting.
+            environment = {"FRAMEGATE_CLUSTER__SPREAD_AFTER_MS": "0", **(environment or {})}
         binary = binary or Path(os.environ["FRAMEGATE_BIN"])
         self.jetstream = JetStream(home, 2 if on_shard_1 else 1, store_mib, certificate)
         self.gateways = [

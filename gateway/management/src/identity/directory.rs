@@ -6,6 +6,7 @@ use std::sync::Arc;
 use framegate_broker::sort::SharedSort as _;
 
 use super::account::{TokenAccount, UserAccount};
+use super::change::IdentityError;
 use super::configured::Configured;
 use super::model::{Source, Token, User, Vhost};
 use super::records::{Records, Table};
@@ -122,6 +123,12 @@ impl Directory {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.records.settings.revision
+    }
+
+    /// Returns the stored keys and values, including password hashes, for another node of the cluster.
+    #[doc(hidden)]
+    pub fn stored_entries(&self) -> Result<Vec<(String, String)>, IdentityError> {
+        self.records.entries()
     }
 
     /// Returns whether the server has credentials, or ever had stored ones.

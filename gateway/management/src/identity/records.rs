@@ -102,6 +102,15 @@ impl Records {
         Ok(records)
     }
 
+    /// Returns every key with its value, as [`decode`](Self::decode) reads them.
+    pub(super) fn entries(&self) -> Result<Vec<(String, String)>, IdentityError> {
+        let mut entries = vec![entry(SETTINGS_KEY.to_owned(), &self.settings)];
+        entries.extend(self.users.iter().map(|(name, user)| entry(format!("user/{name}"), &**user)));
+        entries.extend(self.tokens.iter().map(|(name, token)| entry(format!("token/{name}"), &**token)));
+        entries.extend(self.vhosts.iter().map(|(name, vhost)| entry(format!("vhost/{name}"), &**vhost)));
+        entries.into_iter().collect()
+    }
+
     /// Adds the writes that turn `previous` into these records.
     pub(super) fn encode_changes(
         &self,
@@ -132,9 +141,14 @@ fn encode_table<T: PartialEq + Serialize>(
 }
 
 fn put(batch: &mut WriteBatch, key: &str, value: &impl Serialize) -> Result<(), IdentityError> {
-    let json = serde_json::to_vec(value).map_err(|error| IdentityError::invalid("entry", key, error))?;
-    batch.put(key, &json);
+    let (key, json) = entry(key.to_owned(), value)?;
+    batch.put(&key, json.as_bytes());
     Ok(())
+}
+
+fn entry(key: String, value: &impl Serialize) -> Result<(String, String), IdentityError> {
+    let json = serde_json::to_string(value).map_err(|error| IdentityError::invalid("entry", &key, error))?;
+    Ok((key, json))
 }
 
 fn parse<T: DeserializeOwned>(entry: &KvEntry) -> Result<T, IdentityError> {

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::{ServerState, now_ms, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Broker, BrokerError, KvReplica, Name, Principal};
+use framegate_broker::{Broker, BrokerError, KvEntry, KvReplica, Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -276,6 +276,13 @@ impl Identity {
     /// `Invalid` if an entry cannot be decoded.
     pub fn follow(&self, replica: &KvReplica) -> Result<(), IdentityError> {
         Records::decode(replica.entries()).map(|records| self.advance(records))
+    }
+
+    /// Like [`follow`](Self::follow), for the [`Directory::stored_entries`] of another node.
+    #[doc(hidden)]
+    pub fn follow_entries(&self, entries: Vec<(String, String)>) -> Result<(), IdentityError> {
+        let entries = entries.into_iter().map(|(key, value)| KvEntry::new(&key, value));
+        Records::decode(entries).map(|records| self.advance(records))
     }
 
     /// Replaces the configured entries. A server that required a login keeps requiring it.

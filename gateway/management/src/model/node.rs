@@ -15,6 +15,9 @@ pub struct Node {
     pub name: String,
     /// The version of framegate.
     pub version: String,
+    /// `owner` if the node owns a shard, `standby` if it could take one, or `edge`.
+    #[serde(default)]
+    pub role: String,
     /// The time since the process started.
     pub uptime_ms: u64,
     /// The shards that the node owns.

@@ -15,6 +15,7 @@ use crate::exit::{Exit, FatalError};
 const NODES: &Columns = &[
     ("name", "name", Left),
     ("version", "version", Left),
+    ("role", "role", Left),
     ("shards", "shards", Left),
     ("uptime", "uptime_ms", Elapsed),
     ("memory", "memory_bytes", Size),

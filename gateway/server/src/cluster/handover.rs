@@ -1,6 +1,7 @@
 //! Moves a shard to a chosen standby. The owner records that successor, and other nodes delay their claims.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use framegate_broker::sort::SharedSort as _;
@@ -17,28 +18,46 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The nodes that have a heartbeat link to a local shard.
 #[derive(Default)]
 pub(crate) struct Standbys {
-    /// The sorted names of the standbys, one entry per link.
-    names: watch::Sender<Vec<String>>,
+    /// One entry per link, sorted.
+    linked: watch::Sender<Vec<Linked>>,
     /// How often each standby has announced that it is stopping.
     departures: watch::Sender<BTreeMap<String, u64>>,
     /// The standby that was chosen to take the shard, once a handover has started.
     successor: watch::Sender<Option<String>>,
+    /// Whether an operator handed the shard to this node, so that spreading leaves it here.
+    is_pinned: AtomicBool,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Linked {
+    name: String,
+    is_edge: bool,
+}
+
+fn contains(linked: &[Linked], name: &str) -> bool {
+    linked.iter().any(|node| node.name == name)
 }
 
 /// Keeps a standby registered until it is dropped.
-pub(super) struct Registration<'a>(&'a Standbys, String);
+pub(super) struct Registration<'a>(&'a Standbys, Linked);
 
 impl Standbys {
+    /// Returns the number of nodes that could take the shard, which excludes edges.
     pub(crate) fn count(&self) -> usize {
-        self.names.borrow().len()
+        self.linked.borrow().iter().filter(|node| !node.is_edge).count()
     }
 
-    pub(super) fn register(&self, name: String) -> Registration<'_> {
-        self.names.send_modify(|names| {
-            names.push(name.clone());
-            names.shared_sort();
+    pub(super) fn has_edges(&self) -> bool {
+        self.linked.borrow().iter().any(|node| node.is_edge)
+    }
+
+    pub(super) fn register(&self, name: String, is_edge: bool) -> Registration<'_> {
+        let node = Linked { name, is_edge };
+        self.linked.send_modify(|linked| {
+            linked.push(node.clone());
+            linked.shared_sort();
         });
-        Registration(self, name)
+        Registration(self, node)
     }
 
     pub(super) fn announce_departure(&self, name: String) {
@@ -54,33 +73,53 @@ impl Standbys {
 
     /// Completes when a standby has had no heartbeat link for `duration`, or the shard is dropped.
     pub(super) fn absent(&self, name: String, duration: Duration) -> impl Future<Output = ()> + use<> {
-        let mut names = self.names.subscribe();
+        let mut linked = self.linked.subscribe();
         async move {
-            while names.wait_for(|names| !names.contains(&name)).await.is_ok() {
-                if timeout(duration, names.wait_for(|names| names.contains(&name))).await.is_err() {
+            while linked.wait_for(|linked| !contains(linked, &name)).await.is_ok() {
+                if timeout(duration, linked.wait_for(|linked| contains(linked, &name))).await.is_err() {
                     return;
                 }
             }
         }
     }
 
-    /// Starts a handover, unless `name` is not a standby or another one has been chosen.
+    /// Like [`Self::choose`], but first gives the standby time to link.
     pub(super) async fn nominate(&self, node: &Node, name: &str) -> Result<(), String> {
-        let mut names = self.names.subscribe();
-        if timeout(REGISTRATION_TIMEOUT, names.wait_for(|names| names.iter().any(|n| n == name)))
-            .await
-            .is_err()
-        {
-            return Err(format!(
-                "node {name:?} is not a connected standby: expected one of {:?}",
-                *names.borrow()
-            ));
+        let mut linked = self.linked.subscribe();
+        drop(timeout(REGISTRATION_TIMEOUT, linked.wait_for(|linked| contains(linked, name))).await);
+        self.choose(node, name)
+    }
+
+    /// Starts a handover, unless `name` is not a standby or another one has been chosen.
+    pub(super) fn choose(&self, node: &Node, name: &str) -> Result<(), String> {
+        let linked = self.linked.borrow().clone();
+        let standbys: Vec<&str> =
+            linked.iter().filter(|node| !node.is_edge).map(|node| &*node.name).collect();
+        if !standbys.contains(&name) {
+            let problem = if contains(&linked, name) {
+                "is an edge gateway, which cannot own a shard"
+            } else {
+                "is not a connected standby"
+            };
+            return Err(format!("node {name:?} {problem}: expected one of {standbys:?}"));
         }
         crate::rolling::check_successor(node, name)?;
         let mut chosen = String::new();
         self.successor
             .send_modify(|successor| chosen.clone_from(successor.get_or_insert_with(|| name.to_owned())));
         if chosen == name { Ok(()) } else { Err(format!("a handover to node {chosen:?} is in progress")) }
+    }
+
+    pub(super) fn has_successor(&self) -> bool {
+        self.successor.borrow().is_some()
+    }
+
+    pub(super) fn pin(&self) {
+        self.is_pinned.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.is_pinned.load(Ordering::Relaxed)
     }
 
     /// Waits for a handover to start. Cancel-safe.
@@ -91,9 +130,9 @@ impl Standbys {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.0.names.send_modify(|names| {
-            if let Ok(position) = names.binary_search(&self.1) {
-                names.remove(position);
+        self.0.linked.send_modify(|linked| {
+            if let Ok(position) = linked.binary_search(&self.1) {
+                linked.remove(position);
             }
         });
     }

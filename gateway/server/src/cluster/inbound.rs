@@ -55,6 +55,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
         }
         _ => None,
     };
+    let is_edge = preamble.is_from_edge();
     let result = match preamble.purpose {
         Purpose::Client(client) => shard.track(Box::pin(serve_client(node, &shard, stream, client))).await,
         Purpose::Heartbeat { standby, is_stopping: true } => {
@@ -63,7 +64,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(stream.flush().await?);
         }
         Purpose::Heartbeat { standby, is_stopping: false } => {
-            let _registration = shard.standbys().register(standby);
+            let _registration = shard.standbys().register(standby, is_edge);
             until_signalled(&mut shard.stopped(), pin!(send_heartbeats(node, &shard, stream))).await
         }
         Purpose::FailedLogin(login) => {
@@ -74,6 +75,13 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             let request = timeout(CALL_TIMEOUT, call::read_message(&mut stream)).await??;
             let outcome = serve_call(&shard, &service, request).await;
             return Ok(timeout(CALL_TIMEOUT, call::reply(&mut stream, outcome)).await??);
+        }
+        Purpose::Calls { service } => {
+            until_signalled(&mut shard.draining(), Box::pin(serve_calls(&shard, &service, stream))).await
+        }
+        Purpose::Spread { successor, owned } => {
+            let answer = super::spreading::answer(node, &shard, &successor, owned);
+            return Ok(write_json(&mut stream, &answer).await?);
         }
         Purpose::Route => {
             relays::serve(node, &shard, Box::new(stream)).await;
@@ -136,6 +144,15 @@ async fn serve_until(
         None => return Err(LinkError::Refused(format!("unknown listener {:?}", client.listener))),
     }
     Ok(())
+}
+
+/// Answers requests to one service until the link closes or is idle.
+async fn serve_calls(shard: &LocalShard, service: &str, mut stream: AcceptedStream) -> Result<(), LinkError> {
+    loop {
+        let request = timeout(CALL_TIMEOUT, call::read_message(&mut stream)).await??;
+        let outcome = serve_call(shard, service, request).await;
+        timeout(CALL_TIMEOUT, call::reply(&mut stream, outcome)).await??;
+    }
 }
 
 /// Sends heartbeats, each of which says whether this node holds the lease, until the standby fails to echo

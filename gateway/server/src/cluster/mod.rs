@@ -2,14 +2,17 @@
 //!
 //! For each shard, a node alternates between two roles. As a standby it follows the log, watches the owner
 //! and forwards its clients. As the owner it runs the broker and serves the links of the standbys. The store
-//! fences a replaced owner, so the timing in this module affects only availability.
+//! fences a replaced owner, so the timing in this module affects only availability. An edge gateway takes
+//! neither role: it only watches the owners.
 
+mod edge;
 mod forwarded;
 mod handover;
 mod inbound;
 mod observer;
 mod ownership;
 mod placement;
+mod spreading;
 mod standby;
 
 use std::time::Duration;
@@ -17,6 +20,7 @@ use std::time::Duration;
 pub(crate) use handover::{HandoverError, Standbys, hand_over};
 pub(crate) use inbound::serve_link;
 pub(crate) use ownership::start;
+pub(crate) use spreading::Spreading;
 
 /// Polls of the store, and heartbeats on a link, per lease.
 const POLLS_PER_LEASE: u32 = 8;

@@ -13,6 +13,7 @@ use super::placement::PlacementGuard;
 use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE};
 use crate::link::{LinkError, Purpose};
 use crate::node::{LinkStatus, Location, Node, RemoteShard};
+use crate::rolling::is_previous_release;
 use crate::shutdown::blocking;
 
 /// A short lease must still leave enough time for a TLS handshake.
@@ -198,6 +199,10 @@ async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
 async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infallible, LinkError> {
     let links =
         node.links.as_ref().ok_or_else(|| LinkError::Refused("listeners.cluster is off".to_owned()))?;
+    // Such an owner would take the edge for a standby, and could not send it the users.
+    if node.config.cluster.edge && is_previous_release(&remote.owner) {
+        return Err(LinkError::Refused("it runs release 0.1.1, which cannot serve edge gateways".to_owned()));
+    }
     let (lease, purpose) =
         (remote.owner.lease, Purpose::Heartbeat { standby: node.name.clone(), is_stopping: false });
     let open = links.open(remote.index, &remote.owner, &purpose);

@@ -11,10 +11,10 @@ use framegate_storage::{Owner, ShardId, ShardStore, StoreError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::FAILOVER_INTERVAL;
 use super::observer::{Observer, read_owner};
 use super::placement::PlacementGuard;
 use super::standby::{OwnedShards, Standby, is_recoverable};
+use super::{FAILOVER_INTERVAL, edge, spreading};
 use crate::exit::{Exit, FatalError};
 use crate::listeners::CLUSTER;
 use crate::node::{LocalShard, Location, Node};
@@ -46,6 +46,10 @@ pub(crate) async fn start(
     mut cancelled: watch::Receiver<bool>,
 ) -> Result<(), FatalError> {
     crate::management::report_status(node);
+    if node.config.cluster.edge {
+        edge::start(node, tasks);
+        return Ok(());
+    }
     let bound = node.addresses.iter().find(|(name, _)| name == CLUSTER);
     let address = bound.map(|(_, bound)| node.config.cluster.advertise.as_ref().unwrap_or(bound).clone());
     let load_when_available = async {
@@ -73,15 +77,21 @@ pub(crate) async fn start(
             let Standby { node, index, store, .. } = standby;
             // Releases a claim that was interrupted or whose broker did not start.
             let _ = timeout(CLOSE_TIMEOUT, blocking(move || store.shutdown())).await;
-            if result.is_ok() {
-                crate::link::announce_departure(&node, index).await;
-                let _ = timeout(CLOSE_TIMEOUT, signalled(&mut node.abort.clone())).await;
-            }
-            node.shards.set(index, Location::Vacant(node.shards.get(index).epoch()));
+            leave(&node, index, result.is_ok()).await;
             result
         });
     }
+    spreading::start(node);
     Ok(())
+}
+
+/// Closes the links of a stopping node to a shard. If it stops gracefully, its clients are notified first.
+pub(super) async fn leave(node: &Node, index: u16, is_graceful: bool) {
+    if is_graceful {
+        crate::link::announce_departure(node, index).await;
+        let _ = timeout(CLOSE_TIMEOUT, signalled(&mut node.abort.clone())).await;
+    }
+    node.shards.set(index, Location::Vacant(node.shards.get(index).epoch()));
 }
 
 /// Makes one attempt to open, replay and record all shards. It claims none, so it can be cancelled.
@@ -135,7 +145,7 @@ async fn record_claim(node: &Arc<Node>, is_recorded: &AtomicBool) -> Result<(), 
 }
 
 /// Reads a shard's owner at startup, retrying for a limited time while the store is unavailable.
-async fn initial_owner(node: &Node, store: &Arc<dyn ShardStore>) -> Result<Owner, StoreError> {
+pub(super) async fn initial_owner(node: &Node, store: &Arc<dyn ShardStore>) -> Result<Owner, StoreError> {
     let deadline = Instant::now() + node.owner_timeout();
     loop {
         match read_owner(store).await {
@@ -159,7 +169,7 @@ async fn run(
     loop {
         let (vacancy, vacancies) = watch::channel(None);
         let observer = Observer::new(node, *index, Arc::clone(store), &standby.placement, address, &vacancy);
-        let (broker, _owned) = tokio::select! {
+        let (broker, previous, _owned) = tokio::select! {
             biased;
             () = signalled(&mut stopping) => return Ok(()),
             Err(error) = observer.run() => return Err(error.into()),
@@ -171,7 +181,12 @@ async fn run(
             return Err(error);
         }
         let outcome = match LocalShard::start(node, *index, broker.clone(), Arc::clone(store)).await {
-            Ok(shard) => serve(node, shard).await,
+            Ok(shard) => {
+                if node.spreading.is_operators_choice(&node.name, *index, &previous) {
+                    shard.standbys().pin();
+                }
+                serve(node, shard).await
+            }
             // A storage failure takes precedence, because it may have caused the error.
             Err(error) => Err(broker.stop().await.err().ok_or(error)?),
         };
@@ -230,9 +245,24 @@ async fn drain_on_request(node: &Node, shard: &LocalShard) {
         tracing::info!(shard = shard.index(), successor, "handing the shard over");
         ownership.set_successor(ShardId(0), successor);
     }
-    if successor.is_none() && shard.standbys().count() == 0 {
-        signalled(&mut node.abort.clone()).await;
-    } else {
+    if successor.is_some() || shard.standbys().count() > 0 {
         let _ = timeout(RELEASE_DRAIN_TIMEOUT, shard.idle()).await;
+        return;
     }
+    // No node can take the shard, so its clients get the whole grace period. `abort` would also wait for the
+    // links of edges, which close only after the release.
+    let mut abort = node.abort.clone();
+    tokio::select! {
+        () = signalled(&mut abort) => {}
+        () = clients_closed(node, shard), if shard.standbys().has_edges() => {}
+    }
+}
+
+/// Waits for the node's own clients, and for those that other nodes forward to the shard.
+async fn clients_closed(node: &Node, shard: &LocalShard) {
+    let for_clients = || node.listeners.iter().filter(|listener| listener.plan.name != CLUSTER);
+    while for_clients().any(|listener| listener.stats.open() > 0) {
+        sleep(FAILOVER_INTERVAL).await;
+    }
+    shard.idle().await;
 }

@@ -100,12 +100,13 @@ impl Standby {
         storage::check_placement(&config, self.index, follower)
     }
 
-    /// Follows the log until a claim succeeds. If this is cancelled, the caller must shut the store down.
+    /// Follows the log until a claim succeeds, and also returns the claim that it replaced. If this is
+    /// cancelled, the caller must shut the store down.
     pub(super) async fn take_over(
         &self,
         mut follower: Box<Follower>,
         mut vacancies: watch::Receiver<Option<Vacancy>>,
-    ) -> Result<(Broker, OwnedGuard), FatalError> {
+    ) -> Result<(Broker, Owner, OwnedGuard), FatalError> {
         // However long the lease is, the directory must not go stale between two reads.
         let interval = self.node.lease().min(DIRECTORY_AGE_MAX) / POLLS_PER_LEASE;
         loop {
@@ -116,9 +117,9 @@ impl Standby {
                 () = sleep(interval) => None,
             };
             if let Some((previous, guard)) = claimable {
-                let standby = self.clone();
-                match blocking(move || standby.claim(follower, &previous)).await? {
-                    Attempt::Won(broker) => return Ok((broker, guard)),
+                let (standby, seen) = (self.clone(), previous.clone());
+                match blocking(move || standby.claim(follower, &seen)).await? {
+                    Attempt::Won(broker) => return Ok((broker, previous, guard)),
                     Attempt::Lost(returned) => follower = returned,
                 }
                 drop(guard);

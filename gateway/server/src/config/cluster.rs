@@ -29,6 +29,10 @@ pub(crate) struct ClusterSection {
     pub(crate) advertise: Option<String>,
     /// Lets this node join and take over although it would remove data that the owner keeps.
     pub(crate) allow_lower_retention: bool,
+    /// Makes this node an edge gateway, which serves clients but follows no log and never owns a shard.
+    pub(crate) edge: bool,
+    /// How long a node must have been ready before it takes shards from more loaded ones. 0 turns that off.
+    pub(crate) spread_after_ms: u64,
 }
 
 impl Default for ClusterSection {
@@ -40,6 +44,8 @@ impl Default for ClusterSection {
             secret_file: None,
             advertise: None,
             allow_lower_retention: false,
+            edge: false,
+            spread_after_ms: 30_000,
         }
     }
 }
@@ -85,7 +91,8 @@ impl ClusterSection {
             let detail = format!("{addr} is not a loopback address, so the cluster listener requires TLS");
             return Err(origins.error("listeners.cluster.tls", "(unset)", detail));
         }
-        if addr.ip().is_unspecified() && self.advertise.is_none() {
+        // No node connects to an edge.
+        if addr.ip().is_unspecified() && self.advertise.is_none() && !self.edge {
             let detail = format!("is required because other nodes cannot connect to {addr}");
             return Err(origins.error("cluster.advertise", "(unset)", detail));
         }

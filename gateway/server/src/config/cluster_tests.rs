@@ -28,6 +28,7 @@ fn invalid_settings_name_the_key_and_hide_secrets() {
         ("storage.jetstream.password = 'hunter2'", "user = (unset): is required"),
         ("storage.jetstream.key_file = 'k'", "certificate_file = (unset): is required"),
         ("cluster.lease_ms = 1", "lease_ms = 1: must be from 100"),
+        ("cluster.spread_after_ms = '2d'", "spread_after_ms = 172800000: must be from 0 to 86400000"),
         ("cluster.node = ''", "cluster.node = \"\": must be 1 to 255"),
         ("cluster.advertise = 'g0'", "advertise = \"g0\": must be HOST:PORT"),
         ("cluster = { secret = 'hunter2', secret_file = 'f' }", "secret = ***: set either"),

@@ -54,6 +54,18 @@ fn check_backend(config: &Config, origins: &Origins) -> Result<(), ConfigError> 
                       directory, with: cargo build --release --locked -p framegate --features jetstream";
         return Err(origins.error("storage.backend", "\"jetstream\"", detail));
     }
+    if config.cluster.edge && !is_jetstream {
+        return Err(origins.error(
+            "cluster.edge",
+            true,
+            "an edge gateway requires storage.backend = \"jetstream\"",
+        ));
+    }
+    if config.cluster.edge && config.cluster_listener().is_none() {
+        let detail =
+            "an edge gateway requires listeners.cluster, whose settings secure its links to the owners";
+        return Err(origins.error("cluster.edge", true, detail));
+    }
     if let Some((_, addr)) = config.cluster_listener().filter(|_| !is_jetstream) {
         let detail = "a cluster requires storage.backend = \"jetstream\"";
         return Err(origins.error("listeners.cluster.addr", format!("\"{addr}\""), detail));
@@ -101,6 +113,7 @@ fn check_ranges(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
     between("storage.jetstream.timeout_ms", storage.jetstream.timeout_ms, 100, 3_600_000)?;
     between("shards", config.shards.into(), 1, SHARDS_MAX.into())?;
     between("cluster.lease_ms", config.cluster.lease_ms, 100, 600_000)?;
+    between("cluster.spread_after_ms", config.cluster.spread_after_ms, 0, 86_400_000)?;
     let http = &config.http;
     between("http.request_timeout_ms", http.request_timeout_ms, 1, 3_600_000)?;
     between("http.head_timeout_ms", http.head_timeout_ms, 1, 3_600_000)?;

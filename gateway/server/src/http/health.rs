@@ -55,7 +55,7 @@ async fn cluster(State(node): State<Arc<Node>>) -> Response {
     let shards = node.shards.iter().map(|(index, location)| {
         json!({ "shard": index, "owner": location.owner(&node.name), "epoch": location.epoch().0 })
     });
-    json_response(&json!({ "node": node.name, "shards": shards.collect::<Value>() }))
+    json_response(&json!({ "node": node.name, "role": node.role(), "shards": shards.collect::<Value>() }))
 }
 
 pub(super) fn json_response(body: &Value) -> Response {

@@ -46,6 +46,8 @@ struct Details {
     has_login_rule: bool,
     /// Whether the file has a user, a token or JWT settings.
     has_logins: bool,
+    /// An edge never owns a shard, so its routes and retention never apply.
+    is_edge: bool,
 }
 
 impl Details {
@@ -107,6 +109,7 @@ impl Fingerprint {
                 || config.auth.require_login
                 || !config.auth.anonymous_read.is_empty(),
             has_logins: false,
+            is_edge: config.cluster.edge,
         };
         Self { current: current.collect(), earlier: BTreeMap::new(), details: Some(details) }
             .with_auth(key, auth)
@@ -134,6 +137,10 @@ impl Fingerprint {
         self.details.as_ref().is_some_and(|details| details.has_joined)
     }
 
+    pub(super) fn is_edge(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.is_edge)
+    }
+
     pub(super) fn mark_joined(&mut self) {
         if let Some(details) = &mut self.details {
             details.has_joined = true;
@@ -152,7 +159,9 @@ impl Fingerprint {
     /// Returns the keys of all settings that differ.
     pub(super) fn differences(&self, other: &Self) -> Vec<String> {
         let mut keys: Vec<String> = self.differing_digests(other).map(str::to_owned).collect();
-        if let Some((ours, theirs)) = self.details_with(other) {
+        if other.is_edge() {
+            keys.retain(|key| key != "routes");
+        } else if let Some((ours, theirs)) = self.details_with(other) {
             keys.extend(ours.retention.differences(&theirs.retention).map(|(key, ..)| key.to_owned()));
         }
         keys
@@ -161,7 +170,7 @@ impl Fingerprint {
     /// Fails if `standby` would remove data that this node keeps.
     pub(super) fn check_retention_of(&self, standby: &Self) -> Result<(), String> {
         match self.details_with(standby) {
-            Some((ours, theirs)) if !theirs.allows_lower_retention => {
+            Some((ours, theirs)) if !theirs.allows_lower_retention && !theirs.is_edge => {
                 theirs.retention.check_covers(&ours.retention)
             }
             _ => Ok(()),

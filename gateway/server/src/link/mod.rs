@@ -48,6 +48,12 @@ pub(crate) struct Preamble {
     fingerprint: Fingerprint,
 }
 
+impl Preamble {
+    pub(crate) fn is_from_edge(&self) -> bool {
+        self.fingerprint.is_edge()
+    }
+}
+
 /// What a link carries after the handshake.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -68,6 +74,10 @@ pub(crate) enum Purpose {
     FailedLogin(FailedLogin),
     /// One request to a management service and its outcome; see [`call`].
     Call { service: String },
+    /// Like `Call`, but any number of requests, one after the other.
+    Calls { service: String },
+    /// One frame with the owner's answer to a standby that has `owned` shards and asks for this one.
+    Spread { successor: String, owned: usize },
     /// The bytes of a route's connection to a vhost of the shard.
     Route,
 }

@@ -87,10 +87,19 @@ impl Peers {
         keys.len()
     }
 
-    /// Returns whether `shard` has a standby, and all of its standbys have this node's routes.
+    /// Returns the settings in which the standby `name` differs from this node.
+    pub(crate) fn differences_of(&self, name: &str) -> Vec<String> {
+        let state = self.lock();
+        let newest_link = state.standbys.values().rfind(|standby| standby.name == name);
+        newest_link.map(|standby| standby.differences.clone()).unwrap_or_default()
+    }
+
+    /// Returns whether `shard` has a standby, and all of its standbys have this node's routes. Edges do not
+    /// count.
     pub(crate) fn agree_on_routes(&self, shard: u16) -> bool {
         let state = self.lock();
-        let mut standbys = state.standbys.values().filter(|standby| standby.shard == shard).peekable();
+        let could_own = |standby: &&Standby| standby.shard == shard && !standby.fingerprint.is_edge();
+        let mut standbys = state.standbys.values().filter(could_own).peekable();
         standbys.peek().is_some() && standbys.all(|standby| state.own.has_routes_of(&standby.fingerprint))
     }
 

@@ -52,6 +52,13 @@ impl ListenerStats {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Returns the number of open connections.
+    pub(crate) fn open(&self) -> u64 {
+        // Read `closed` first, so that a concurrent close cannot make the difference negative.
+        let closed = self.closed.load(Ordering::Relaxed);
+        self.accepted.load(Ordering::Relaxed).saturating_sub(closed)
+    }
+
     pub(crate) fn accept_error(&self) {
         self.accept_errors.fetch_add(1, Ordering::Relaxed);
     }
@@ -81,14 +88,11 @@ impl ListenerStats {
     /// Returns the name, help text and value of each metric, in the same order for every listener.
     pub(crate) fn snapshot(&self) -> Vec<(&'static str, &'static str, u64)> {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        // Read `closed` first, so that a concurrent close cannot make the difference negative.
-        let closed = read(&self.closed);
-        let accepted = read(&self.accepted);
         let shed: u64 = self.refusals.counts().iter().map(|(_, count)| count).sum();
         let driver = &self.driver;
         vec![
-            ("connections", "Connections accepted", accepted),
-            ("connections_open", "Connections open now", accepted.saturating_sub(closed)),
+            ("connections", "Connections accepted", read(&self.accepted)),
+            ("connections_open", "Connections open now", self.open()),
             ("accept_errors", "Failures to accept a connection", read(&self.accept_errors)),
             ("shed", "Requests and streams refused because there were too many", shed),
             ("sessions", "Sessions started", read(&driver.connections_total)),

@@ -7,6 +7,7 @@ use crate::node::Node;
 
 pub(crate) fn read(node: &Node) -> NodeStatus {
     let mut status = NodeStatus::new(&node.name);
+    status.role = node.role().to_owned();
     status.uptime_ms = u64::try_from(node.started.elapsed().as_millis()).unwrap_or(u64::MAX);
     status.listeners = node.addresses.iter().map(|(name, addr)| Listener::new(name, addr)).collect();
     status.memory_bytes = resident_bytes();

@@ -36,7 +36,7 @@ struct Confirmation {
 }
 
 impl IdentityPolls {
-    /// Makes a standby of shard 0 read the log at once.
+    /// Makes a standby of shard 0 read the log at once, and an edge ask the owner.
     pub(crate) fn request(&self) {
         self.requested.notify_one();
     }

@@ -23,6 +23,7 @@ pub(crate) use self::shard::{LocalShard, Service};
 pub(crate) use self::table::{LinkStatus, Location, RemoteShard, ShardTable};
 pub(crate) use self::upstream::{Upstream, connect};
 use crate::auth::Logins;
+use crate::cluster::Spreading;
 use crate::config::Config;
 use crate::engines::PreparedEngine;
 use crate::exit::FatalError;
@@ -56,6 +57,7 @@ pub(crate) struct Node {
     /// Connections that all shards together may open to webhook receivers and agents.
     pub(crate) outbound_max: usize,
     pub(crate) shards: ShardTable,
+    pub(crate) spreading: Spreading,
     /// The connections to and from other nodes. `None` without a cluster listener.
     pub(crate) links: Option<Links>,
     /// Becomes `true` when the definitions of the configuration, if any, have been imported.
@@ -93,6 +95,15 @@ impl Node {
     /// Returns the signal at which a tunnel to the owner of a shard stops forwarding input.
     pub(crate) fn input_ended(&self, index: u16) -> watch::Receiver<bool> {
         self.shards.input_ended(index).unwrap_or_else(|| self.stopping.clone())
+    }
+
+    /// Returns the role that the admin API and `/clusterz` show.
+    pub(crate) fn role(&self) -> &'static str {
+        match self.shards.local().next() {
+            Some(_) => "owner",
+            None if self.config.cluster.edge => "edge",
+            None => "standby",
+        }
     }
 
     pub(crate) fn lease(&self) -> Duration {

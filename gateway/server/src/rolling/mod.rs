@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::retention::Retention;
 pub(crate) use self::routes::{release_routes, start_routes};
-pub(crate) use self::succession::{ClaimSettings, Succession, check_successor, describe_engine};
+pub(crate) use self::succession::{
+    ClaimSettings, Succession, check_successor, check_takeover, describe_engine, is_previous_release,
+};
 use crate::node::Node;
 
 inventory::submit! { ShardService::of::<Announce>() }

@@ -536,6 +536,8 @@ export type Node = {
   name: string;
   /** The version of framegate. */
   version: string;
+  /** `owner` if the node owns a shard, `standby` if it could take one, or `edge`. */
+  role: string;
   /** The time since the process started. */
   uptime_ms: number;
   /** The shards that the node owns. */

@@ -1,0 +1,222 @@
+//! Edge gateways, which serve clients but follow no log and never own a shard.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use framegate_storage::{ShardId, ShardStore as _};
+use framegate_storage_jetstream::JetStreamStore;
+use harness::gateway::run;
+use harness::messagex::MessageX;
+use harness::peers::amqp::Amqp;
+use harness::sharding::{TWO_SHARDS, check_vhost_selection, get, log_in};
+use harness::sse::Sse;
+use harness::{Gateway, Options, http, wait_until};
+use serde_json::{Value, json};
+
+use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready, with_short_lease};
+use crate::nats::Nats;
+
+/// `admin:secret`.
+const ADMIN: &str = "Basic YWRtaW46c2VjcmV0";
+
+fn edge(nats: &Nats, config: &str) -> Options {
+    options(nats, "e0", config).env("FRAMEGATE_CLUSTER__EDGE", "true")
+}
+
+fn stop(node: &mut Gateway) {
+    node.terminate();
+    assert!(node.wait().success(), "{}", node.log());
+}
+
+fn publish(node: &Gateway, data: &[u8]) -> Value {
+    let response = http::request(&node.address("http"), "POST", "/v1/topics/t/events", &[], data);
+    assert_eq!(response.status, 202, "{}", response.text());
+    response.json()["id"].take()
+}
+
+#[test]
+fn an_edge_serves_every_vhost_and_shows_its_role() {
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, TWO_SHARDS);
+    let mut edge = Gateway::start_with(edge(&nats, TWO_SHARDS));
+    check_vhost_selection(&edge, "via-edge");
+    let roles = [&edge, &owner, &standby].map(|node| get(node, "/clusterz").json()["role"].take());
+    assert_eq!(roles, ["edge", "owner", "standby"]);
+    wait_until("the roles of all nodes", || {
+        let (_, table, _) = run(&["nodes", "--url", &owner.address("http")], &[], owner.home());
+        table
+            .lines()
+            .filter_map(|row| row.split_whitespace().nth(2))
+            .eq(["role", "edge", "owner", "standby"])
+            .then_some(())
+    });
+    assert_eq!(owner.metric("framegate_cluster_standbys{shard=\"0\"}"), 1.0);
+    assert_eq!(owner.metric("framegate_cluster_settings_differing"), 0.0);
+
+    let error = hand_over(&edge, "1", "e0").expect_err("refused");
+    let expected = r#"node "e0" is an edge gateway, which cannot own a shard: expected one of ["g1"]"#;
+    assert!(error.contains(expected), "{error}");
+    hand_over(&edge, "1", "g1").expect("handed over");
+
+    let _clients = (Amqp::connect(&edge.address("amqp")), Sse::open(&edge.address("http"), "topic=t", &[]));
+    stop(&mut edge);
+}
+
+#[test]
+fn an_edge_neither_creates_nor_claims_a_shard() {
+    let nats = Nats::single();
+    let edge = Gateway::spawn(edge(&nats, ""));
+    wait_until("the warning", || {
+        edge.log().contains("that is not an edge to create the shard").then_some(())
+    });
+    wait_until_unready(&edge, "it has no owner");
+    assert_eq!(nats.request("$JS.API.STREAM.NAMES", b"{}").expect("a reply")["total"], 0);
+
+    let config = "shutdown.grace_ms = '1h'\n";
+    let [mut owner] = start(&nats, config);
+    wait_for_owner(&edge, 0, "g0");
+    let id = publish(&edge, b"x");
+    // The owner stops as soon as its clients have gone, although the edge keeps its links open.
+    let _clients = [&owner, &edge].map(|node| Amqp::connect(&node.address("amqp")));
+    stop(&mut owner);
+    wait_until_unready(&edge, "it has no owner");
+
+    let _owner = Gateway::start_with(options(&nats, "g1", ""));
+    wait_for_owner(&edge, 0, "g1");
+    assert_eq!(Sse::open(&edge.address("http"), "topic=t&from=earliest", &[]).next_event().json()["id"], id);
+    assert_eq!(edge.metric("framegate_cluster_takeovers_total"), 0.0);
+}
+
+/// Routes a node's connections to NATS through a proxy, which counts the bytes that the node receives.
+fn count_received(nats: &Nats, options: Options) -> (Options, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let servers = format!("['nats://{}']", listener.local_addr().expect("an address"));
+    let (target, received) = (nats.address(0).to_owned(), Arc::<AtomicUsize>::default());
+    let relay = |from: &TcpStream, to: &TcpStream, count: Arc<AtomicUsize>| {
+        let [mut from, mut to] = [from, to].map(|socket| socket.try_clone().expect("a socket"));
+        let _ = to.set_nodelay(true);
+        thread::spawn(move || {
+            let mut buffer = vec![0; 1 << 16];
+            while let Ok(len @ 1..) = from.read(&mut buffer) {
+                count.fetch_add(len, Ordering::Relaxed);
+                if to.write_all(&buffer[..len]).is_err() {
+                    break;
+                }
+            }
+            let _ = to.shutdown(Shutdown::Both);
+        });
+    };
+    let counter = Arc::downgrade(&received);
+    thread::spawn(move || {
+        while let (Ok((client, _)), Some(counter)) = (listener.accept(), counter.upgrade()) {
+            let Ok(server) = TcpStream::connect(&target) else { return };
+            relay(&client, &server, Arc::default());
+            relay(&server, &client, counter);
+        }
+    });
+    (options.env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers), received)
+}
+
+#[test]
+fn an_edge_does_not_read_the_log_that_a_standby_reads() {
+    const BATCH_BYTES: usize = 2 << 20;
+    let nats = Nats::single();
+    let [owner] = start(&nats, "");
+    let publish_batch = |node| (0..8).for_each(|_| drop(publish(node, &vec![b'x'; BATCH_BYTES / 8])));
+    publish_batch(&owner);
+    let (edge, by_edge) = count_received(&nats, edge(&nats, ""));
+    let (standby, by_standby) = count_received(&nats, options(&nats, "g1", ""));
+    let [_standby, edge] = [standby, edge].map(Gateway::start_with);
+    publish_batch(&edge);
+    wait_until("the standby's reads", || {
+        (by_standby.load(Ordering::Relaxed) > 2 * BATCH_BYTES).then_some(())
+    });
+    let received = by_edge.load(Ordering::Relaxed);
+    assert!((1..BATCH_BYTES).contains(&received), "the edge received {received} bytes");
+}
+
+fn admin(node: &Gateway, route: &str, body: &Value) -> http::Response {
+    let (method, path) = route.split_once(' ').expect("a method and a path");
+    let (path, body) =
+        (format!("/admin/v1{path}"), if body.is_null() { String::new() } else { body.to_string() });
+    let response =
+        http::request(&node.address("http"), method, &path, &[("Authorization", ADMIN)], body.as_bytes());
+    assert!(response.status < 300, "{route}: {}", response.text());
+    response
+}
+
+#[test]
+fn an_edge_knows_the_stored_users_tokens_and_vhosts_of_each_owner() {
+    let (nats, config) = (Nats::single(), "shards = 2\nplacement.shop = 1\n");
+    let [mut first, second] = start(&nats, config);
+    let everything = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
+    let user =
+        json!({"password": "secret", "tags": ["administrator"], "permissions": everything}).to_string();
+    let created = http::request(&first.address("http"), "PUT", "/admin/v1/users/admin", &[], user.as_bytes());
+    assert_eq!(created.status, 201);
+    let edge = Gateway::start_with(edge(&nats, config));
+    // The edge itself authorizes a handover. Shard 9 does not exist, so 404 means that the caller was accepted.
+    let status = |headers: &[(&str, &str)]| {
+        http::request(&edge.address("http"), "POST", "/admin/v1/shards/9/handover", headers, b"").status
+    };
+    assert_eq!([status(&[]), status(&[("Authorization", ADMIN)])], [401, 404]);
+
+    admin(&first, "PUT /vhosts/shop", &json!({}));
+    let mut client = MessageX::connect(&edge.address("messagex"));
+    client.ok("AUTH", json!({"username": "admin", "password": "secret", "vhost": "shop"}));
+    client.declare("q");
+    drop(client);
+    let token = admin(&edge, "POST /tokens", &json!({"name": "ci", "tags": ["administrator"]})).json();
+    let bearer = format!("Bearer {}", token["token"].as_str().expect("a secret"));
+    assert_eq!(status(&[("Authorization", &bearer)]), 404);
+
+    stop(&mut first);
+    (0..2).for_each(|shard| wait_for_owner(&second, shard, "g1"));
+    admin(&second, "DELETE /tokens/ci", &Value::Null);
+    assert_eq!([status(&[("Authorization", &bearer)]), status(&[("Authorization", ADMIN)])], [401, 404]);
+}
+
+#[test]
+fn an_edge_has_no_say_in_routes_or_retention() {
+    let (nats, route) = (Nats::single(), "[[routes]]\nname = 'old'\nfrom = 'topic:t'\nto = 'queue:q'\n");
+    let [mut old] = start(&nats, route);
+    let edge = Gateway::start_with(edge(&nats, &format!("limits.topic_age_ms_max = 1\n{route}")));
+    let owner = Gateway::start_with(with_short_lease(options(&nats, "g1", "")));
+    stop(&mut old);
+    wait_for_owner(&edge, 0, "g1");
+    let _standby = Gateway::start_with(options(&nats, "g0", ""));
+    wait_until("the route's removal", || {
+        (get(&owner, "/admin/v1/routes").json()["routes"] == json!([])).then_some(())
+    });
+    assert_eq!(owner.metric("framegate_cluster_settings_differing"), 0.0);
+    edge.wait_until_ready();
+    log_in(&edge, "/").declare("served");
+}
+
+#[test]
+fn an_edge_is_not_ready_while_an_owner_runs_the_previous_release() {
+    let nats = Nats::single();
+    // Release 0.1.1 stores no settings in its claims.
+    let mut claimant = nats.options();
+    claimant.node = "old".to_owned();
+    let store = JetStreamStore::open(claimant).expect("the store opens");
+    store.claim(ShardId(0), Box::new(drop)).expect("claimed");
+    let edge = Gateway::spawn(edge(&nats, ""));
+    wait_until_unready(&edge, "node old: it runs release 0.1.1, which cannot serve edge gateways");
+}
+
+#[test]
+fn an_edge_needs_jetstream_and_the_cluster_listener() {
+    let home = tempfile::tempdir().expect("temporary directory");
+    for (backend, expected) in [
+        ("journal", "cluster.edge = true: an edge gateway requires storage.backend = \"jetstream\""),
+        ("jetstream", "cluster.edge = true: an edge gateway requires listeners.cluster"),
+    ] {
+        let env = [("FRAMEGATE_CLUSTER__EDGE", "true"), ("FRAMEGATE_STORAGE__BACKEND", backend)];
+        let (code, _, error) = run(&["serve", "--check"], &env, home.path());
+        assert!(code == Some(2) && error.contains(expected), "{error}");
+    }
+}
