@@ -17,7 +17,7 @@ type Layers<'a> = &'a [&'a str];
 const BROKER: Layers<'_> = &[
     "sort", "lock", "shared_map", "invariant", "limits", "metrics", "histogram", "clock", "rate_limit",
     "types", "schedule", "routing", "presence", "feed", "record", "state", "shared", "destination",
-    "shard", "runtime", "handle", "external", "policy", "routes", "inspect", "migrate", "backup",
+    "shard", "runtime", "handle", "mirror", "external", "policy", "routes", "inspect", "migrate", "backup",
     "compat", "tests",
 ];
 
@@ -38,7 +38,7 @@ const PLUGIN_API: Layers<'_> = &[
 #[rustfmt::skip]
 const SERVER: Layers<'_> = &[
     "exit", "terminal", "files", "config", "log", "engines", "client",
-    "auth cluster http link listeners management metrics node rolling shutdown storage",
+    "auth cluster http link listeners management metrics mirror node rolling shutdown storage",
     "definitions", "startup", "reload", "gateway",
     "backup cli import migrate offline serve",
     "help", "entry",

@@ -8,6 +8,7 @@
 //! the shard that this parameter selects.
 
 use axum::Router;
+use axum::http::{Method, Uri};
 use tokio::sync::watch;
 
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
@@ -39,6 +40,7 @@ pub struct VhostRoutes {
     matches: fn(&str) -> bool,
     build: fn(&HttpContext) -> Router,
     direct: Option<BuildDirect>,
+    is_mirrored: Option<fn(&Method, &Uri) -> bool>,
 }
 
 type BuildDirect = fn(&HttpContext) -> Box<dyn DirectRoute>;
@@ -55,13 +57,28 @@ impl VhostRoutes {
         matches: fn(&str) -> bool,
         build: fn(&HttpContext) -> Router,
     ) -> Self {
-        Self { mount, matches, build, direct: None }
+        Self { mount, matches, build, direct: None, is_mirrored: None }
     }
 
     /// Adds a shortcut to some of these routes. Like `build`, `direct` runs on every shard.
     #[must_use]
     pub const fn with_direct(self, direct: BuildDirect) -> Self {
         Self { direct: Some(direct), ..self }
+    }
+
+    /// Selects the requests that a gateway serves itself instead of forwarding them to the shard's owner. Their
+    /// broker has no data, and only passes topic subscriptions and connections on to the owner.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_mirrored(self, is_mirrored: fn(&Method, &Uri) -> bool) -> Self {
+        Self { is_mirrored: Some(is_mirrored), ..self }
+    }
+
+    /// Returns the selection of [`with_mirrored`](Self::with_mirrored).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mirrored(&self) -> Option<fn(&Method, &Uri) -> bool> {
+        self.is_mirrored
     }
 
     /// Returns the descriptor of a mount, if it has one.

@@ -33,6 +33,8 @@ pub mod limits;
 pub mod lock;
 mod metrics;
 pub mod migrate;
+#[doc(hidden)]
+pub mod mirror;
 pub mod policy;
 mod presence;
 pub mod rate_limit;

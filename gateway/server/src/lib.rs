@@ -32,6 +32,7 @@ mod log;
 mod management;
 mod metrics;
 mod migrate;
+mod mirror;
 mod node;
 mod offline;
 mod reload;

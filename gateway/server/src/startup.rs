@@ -21,6 +21,7 @@ use crate::listeners::{
     BoundListener, ConnectionLimiter, ListenerKind, ListenerPlan, ListenerStats, Tls, bind, check_exposure,
     effective, plan,
 };
+use crate::mirror::Mirrors;
 use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity};
 use crate::rolling::release_routes;
 use crate::shutdown::{ShardTasks, Shutdown, blocking, next_error, signalled};
@@ -215,6 +216,7 @@ async fn start_node(
         outbound_max: connections.outbound,
         shards: ShardTable::new(config.shards),
         spreading: cluster::Spreading::default(),
+        mirrors: Mirrors::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
         imported: imported.subscribe(),
         stopping: stopping.subscribe(),

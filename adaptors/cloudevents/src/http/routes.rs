@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{DirectRoute, LongPoll, extend_timeout};
@@ -44,6 +44,16 @@ framegate_adaptor_api::submit_bundled! {
         |http| routes().with_state(Arc::new(Context::new(http))),
     )
     .with_direct(|http| Box::new(Publishes(Context::new(http))))
+    .with_mirrored(is_mirrored)
+}
+
+/// Returns whether a gateway of a cluster serves a request itself: a stream of topics.
+fn is_mirrored(method: &Method, uri: &Uri) -> bool {
+    let resource = Resource::find_named(RESOURCES, uri.path().trim_end_matches('/'));
+    resource.is_some_and(|(resource, _)| resource.action(method) == Some(Action::Stream)) && {
+        let query = Query::parse(uri.query());
+        query.get("queue").is_none() && query.get("group").is_none()
+    }
 }
 
 /// The publish routes, which the server calls without its router.

@@ -21,6 +21,10 @@ impl TopicAuthorizer {
         Self { principal, vhost, last: None }
     }
 
+    pub(crate) fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
     pub(super) fn set_principal(&mut self, principal: &Principal) {
         (self.principal, self.last) = (principal.clone(), None);
     }

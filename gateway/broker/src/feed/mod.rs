@@ -19,6 +19,7 @@ mod replay;
 mod ring;
 mod runs;
 mod slow;
+mod source;
 mod subscribe;
 mod subscription;
 #[cfg(test)]
@@ -43,4 +44,5 @@ pub(crate) use parts::{Start, SubscriptionParts};
 pub(crate) use plan::Plan;
 pub(crate) use replay::{Page, PageFuture, PageQuery, Replay};
 pub(crate) use runs::{Run, Runs};
+pub(crate) use source::{FeedSource, SubscribeFuture};
 pub(crate) use watch::Watch;

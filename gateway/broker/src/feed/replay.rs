@@ -11,6 +11,8 @@ use framegate_storage::Lsn;
 use super::authorizer::TopicAuthorizer;
 use super::plan::Plan;
 use crate::lock::LockExt as _;
+use crate::presence::RemotePresence;
+use crate::types::cursor::Cursor;
 use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
@@ -29,7 +31,7 @@ pub(crate) struct PageQuery {
     /// Excludes the topics that the user may not read, together with their losses.
     pub(crate) authorizer: Option<Box<TopicAuthorizer>>,
     /// What the shard keeps between the pages of one replay.
-    pub(super) plan: Arc<Mutex<Option<Plan>>>,
+    pub(crate) plan: Arc<Mutex<Option<Plan>>>,
 }
 
 impl PageQuery {
@@ -67,6 +69,16 @@ pub(crate) trait Replay: Send + Sync {
     /// If `position` is too old to prove that a subscriber has missed nothing, returns a position up to which
     /// all events have been pushed to their watches.
     fn renew_position(&self, _position: Lsn) -> Option<Lsn> {
+        None
+    }
+
+    /// Returns the cursor of a position, if the subscription can outlive the run in which it started.
+    fn cursor(&self, _position: Lsn) -> Option<Cursor> {
+        None
+    }
+
+    /// Starts watching the presence of the subscription's topics, if another node keeps it.
+    fn watch_presence(&self) -> Option<Box<dyn RemotePresence>> {
         None
     }
 }

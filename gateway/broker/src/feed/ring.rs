@@ -128,6 +128,19 @@ impl Ring {
         self.drop_read_entries();
     }
 
+    /// Records that events up to `position` will never be pushed. Every reader finds that it has missed a
+    /// live-only event, so it reports a loss and replays the retained ones.
+    pub(super) fn skip_to(&mut self, position: Lsn) {
+        while !self.entries.is_empty() {
+            self.pop();
+        }
+        self.first += 1;
+        self.live_only_count += 1;
+        self.head = self.head.max(position);
+        self.floor = self.head;
+        self.drop_read_entries();
+    }
+
     /// Adds a reader of the events that will be pushed.
     pub(super) fn add_reader(&mut self) -> Reader {
         self.readers_at_end += 1;

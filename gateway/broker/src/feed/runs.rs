@@ -32,6 +32,10 @@ impl Runs {
         Self([&[Run { id: store, first: Lsn(0) }], restarts].concat().into())
     }
 
+    pub(crate) fn all(&self) -> &[Run] {
+        &self.0
+    }
+
     pub(crate) fn current(&self) -> Run {
         self.0[self.0.len() - 1]
     }

@@ -172,7 +172,10 @@ impl Subscription {
     /// Starts watching who subscribes to the topics that this subscription names without wildcards.
     #[must_use]
     pub fn watch_presence(&self) -> PresenceWatcher {
-        self.attendance.watch()
+        match self.replay.watch_presence() {
+            Some(remote) => PresenceWatcher::remote(remote),
+            None => self.attendance.watch(),
+        }
     }
 
     pub(crate) fn with_fence(mut self, fence: Fence) -> Self {
@@ -329,7 +332,10 @@ impl Subscription {
 
     /// The cursor after advancing to `position`.
     fn cursor_at(&self, position: Lsn) -> Cursor {
-        if position > self.cursor.position { self.runs.cursor(position) } else { self.cursor }
+        if position <= self.cursor.position {
+            return self.cursor;
+        }
+        self.replay.cursor(position).unwrap_or_else(|| self.runs.cursor(position))
     }
 
     fn drain_ready(&mut self, items: &mut Vec<FeedItem>, max: usize) {

@@ -49,6 +49,16 @@ impl Watch {
         self.state().ring.push(event);
     }
 
+    /// Gives every subscription a loss notice for the events up to `position`, without waking it.
+    pub(crate) fn skip_to(&self, position: Lsn) {
+        self.state().ring.skip_to(position);
+    }
+
+    /// Returns the position of the newest event, or the floor if there has been none.
+    pub(crate) fn head(&self) -> Lsn {
+        self.state().ring.head()
+    }
+
     /// Wakes waiting subscriptions on the calling thread, at about 80 ns each. The shard uses `Hub::wake`.
     pub(crate) fn wake(&self) {
         self.wake_with(Waiters::take_waiting);

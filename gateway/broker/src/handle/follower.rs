@@ -12,6 +12,7 @@ use crate::record::{Encoder, plan_parts, split_block};
 use crate::shard::log::recovery::{Batch, Recovered, StartError, check_bodies};
 use crate::state::RecordLocation;
 use crate::types::external::ExternalTopics;
+use crate::types::fence::Fence;
 use crate::types::headers::HeaderTable;
 use crate::types::name::Name;
 
@@ -109,18 +110,30 @@ impl Follower {
     /// # Errors
     /// As for `claim`.
     pub fn promote(
+        self,
+        limits: Limits,
+        headers: HeaderTable,
+        vhosts: Vec<Name>,
+    ) -> Result<Broker, StartError> {
+        let fence = Fence::new(&self.store);
+        self.promote_behind(fence, limits, headers, vhosts)
+    }
+
+    /// Like [`promote`](Self::promote), with a fence that need not be the store's.
+    pub(crate) fn promote_behind(
         mut self,
+        fence: Fence,
         limits: Limits,
         headers: HeaderTable,
         vhosts: Vec<Name>,
     ) -> Result<Broker, StartError> {
         let Phase::Claimed(recovered, claim, reports) = self.phase else {
             self.claim()?;
-            return self.promote(limits, headers, vhosts);
+            return self.promote_behind(fence, limits, headers, vhosts);
         };
         self.external.retain(|topics| vhosts.contains(&topics.vhost));
         let startup = Startup { store: Arc::clone(&self.store), limits, headers, vhosts };
-        let executor = startup::start(startup, self.external, *recovered, claim, reports)
+        let executor = startup::start(startup, self.external, fence, *recovered, claim, reports)
             .inspect_err(|_| release(&*self.store))?;
         Ok(Broker::new(executor, self.store, claim.epoch))
     }

@@ -284,6 +284,11 @@ impl Broker {
         let patterns = &request.request().patterns;
         let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);
+        if let Some(source) = self.shared().feed_source.get() {
+            let started =
+                source.subscribe(principal, vhost, request.request().clone(), request.authorizer(vhost));
+            return Ok(started.await?.with_fence(self.fence().clone()).with_counter(counter));
+        }
         let topics = request.topics().cloned().collect();
         let subscription = self.start_subscription(vhost, request).await?.with_counter(counter);
         Ok(subscription.with_attendance(self.attend(principal, vhost, topics)))

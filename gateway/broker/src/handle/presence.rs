@@ -25,7 +25,7 @@ impl Broker {
     }
 
     /// Lists a subscriber as present in `topics`, which it must be allowed to read.
-    pub(super) fn attend(&self, principal: &Principal, vhost: &Name, topics: Vec<Name>) -> Attendance {
+    pub(crate) fn attend(&self, principal: &Principal, vhost: &Name, topics: Vec<Name>) -> Attendance {
         self.shared().presence.attend(principal, vhost, topics, self.fence(), system_time_ms())
     }
 }

@@ -60,6 +60,7 @@ impl ReportChannel {
 pub(super) fn start(
     startup: Startup,
     external: Vec<ExternalTopics>,
+    fence: Fence,
     recovered: Recovered,
     claim: Claim,
     reports: ReportChannel,
@@ -68,8 +69,7 @@ pub(super) fn start(
     let ReportChannel { commands, receiver, executor: executor_slot } = reports;
 
     let stored_vhosts = recovered.state.defined_vhosts();
-    let shared =
-        Shared::new(limits, headers, vhosts, stored_vhosts, external, claim.generation, Fence::new(&store));
+    let shared = Shared::new(limits, headers, vhosts, stored_vhosts, external, claim.generation, fence);
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));

@@ -17,6 +17,7 @@ pub use watcher::PresenceWatcher;
 
 pub(crate) use attendance::Attendance;
 pub(crate) use rooms::Registry;
+pub(crate) use watcher::RemotePresence;
 
 use std::sync::{Mutex, MutexGuard};
 

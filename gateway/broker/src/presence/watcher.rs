@@ -20,7 +20,20 @@ use crate::types::name::Name;
 ///
 /// The first event of each topic is a [`Sync`](PresenceChange::Sync). A watcher that falls behind gets another
 /// one in place of the changes that it has missed. An anonymous reader gets only those, without names.
-pub struct PresenceWatcher {
+pub struct PresenceWatcher(Source);
+
+enum Source {
+    Local(RoomWatcher),
+    Remote(Box<dyn RemotePresence>),
+}
+
+/// The presence events that a watcher on another node yields.
+pub(crate) trait RemotePresence: Send {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<PresenceEvent>;
+}
+
+/// Watches the rooms of this broker.
+struct RoomWatcher {
     /// `None` if there are no topics.
     rooms: Option<Arc<Rooms>>,
     topics: Box<[Watched]>,
@@ -72,12 +85,25 @@ impl PresenceWatcher {
         };
         let topics: Box<[_]> = topics.iter().filter_map(watch).collect();
         let signal = Arc::new(Signal(Mutex::new(((0..topics.len()).collect(), None))));
-        Self { rooms, topics, signal, users_max, fence_wait: None }
+        Self(Source::Local(RoomWatcher { rooms, topics, signal, users_max, fence_wait: None }))
+    }
+
+    pub(crate) fn remote(source: Box<dyn RemotePresence>) -> Self {
+        Self(Source::Remote(source))
     }
 
     /// Returns the next event, or registers the task's waker. Once the broker has lost its shard, this stays
     /// pending, and the subscription reports the end.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<PresenceEvent> {
+        match &mut self.0 {
+            Source::Local(watcher) => watcher.poll_next(context),
+            Source::Remote(watcher) => watcher.poll_next(context),
+        }
+    }
+}
+
+impl RoomWatcher {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<PresenceEvent> {
         let Some(rooms) = &self.rooms else { return Poll::Pending };
         if self.fence_wait.is_some() || !rooms.fence.is_open() {
             let opened =
@@ -109,7 +135,7 @@ impl PresenceWatcher {
     }
 }
 
-impl Drop for PresenceWatcher {
+impl Drop for RoomWatcher {
     fn drop(&mut self) {
         let Some(rooms) = &self.rooms else { return };
         for Watched { topic, position, .. } in &self.topics {
@@ -122,6 +148,6 @@ impl Drop for PresenceWatcher {
 
 impl fmt::Debug for PresenceWatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PresenceWatcher").field("topics", &self.topics.len()).finish_non_exhaustive()
+        f.debug_struct("PresenceWatcher").finish_non_exhaustive()
     }
 }

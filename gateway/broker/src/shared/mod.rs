@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use self::route_links::RouteLinks;
 use self::space::Space;
 use self::vhosts::ServedVhosts;
-use crate::feed::Hub;
+use crate::feed::{FeedSource, Hub};
 use crate::histogram::Latencies;
 use crate::limits::{Limits, PACING_LATENCY_MS};
 use crate::metrics::Metrics;
@@ -90,6 +90,8 @@ pub(crate) struct Shared {
     pub(crate) fence: Fence,
     /// Wakes the subscribers of topics that have new events.
     pub(crate) hub: Hub,
+    /// Starts the subscriptions of a mirror. Its state is behind locks that tolerate a panic.
+    pub(crate) feed_source: AssertUnwindSafe<OnceLock<Arc<dyn FeedSource>>>,
     /// The users who subscribe to each topic.
     pub(crate) presence: presence::Registry,
     /// The senders to the topic engines.
@@ -151,6 +153,7 @@ impl Shared {
             gate: Gate::default(),
             fence,
             hub: Hub::default(),
+            feed_source: AssertUnwindSafe(OnceLock::new()),
             presence: presence::Registry::default(),
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),

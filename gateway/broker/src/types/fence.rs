@@ -29,8 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct Fence(Option<Arc<AssertUnwindSafe<Lease>>>);
 
 struct Lease {
-    /// Weak, so that a subscription does not keep the store and its claim alive.
-    store: Weak<dyn ShardStore>,
+    /// Weak, so that a subscription does not keep the store and its claim alive. `None` if only the condition
+    /// counts.
+    store: Option<Weak<dyn ShardStore>>,
     /// Set once the broker has stopped. The store may then hold the lease of a later broker.
     end: OnceLock<ClaimEnd>,
     condition: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -59,16 +60,25 @@ enum Status {
 
 impl Fence {
     pub(crate) fn new(store: &Arc<dyn ShardStore>) -> Self {
-        Self(store.ownership().map(|_| {
-            Arc::new(AssertUnwindSafe(Lease {
-                store: Arc::downgrade(store),
-                end: OnceLock::new(),
-                condition: OnceLock::new(),
-                is_draining: AtomicBool::new(false),
-                is_polled: AtomicBool::new(false),
-                changed: Notify::new(),
-            }))
-        }))
+        store.ownership().map_or_else(Self::default, |_| Self::closable(Some(Arc::downgrade(store))))
+    }
+
+    /// Creates a fence without a lease, which is open while `condition` holds.
+    pub(crate) fn conditional(condition: Box<dyn Fn() -> bool + Send + Sync>) -> Self {
+        let fence = Self::closable(None);
+        fence.require(condition);
+        fence
+    }
+
+    fn closable(store: Option<Weak<dyn ShardStore>>) -> Self {
+        Self(Some(Arc::new(AssertUnwindSafe(Lease {
+            store,
+            end: OnceLock::new(),
+            condition: OnceLock::new(),
+            is_draining: AtomicBool::new(false),
+            is_polled: AtomicBool::new(false),
+            changed: Notify::new(),
+        }))))
     }
 
     /// Also closes the fence while `condition` returns `false`. Requests then wait as well, because their
@@ -147,9 +157,10 @@ pub(crate) type Wait = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Se
 
 impl Lease {
     fn status(&self) -> Status {
-        let store = self.store.upgrade();
+        let holds_lease =
+            |store: &Weak<dyn ShardStore>| Some(store.upgrade()?.ownership()?.holds_lease(ShardId(0)));
         // The lease is read first: if the claim has not ended afterwards, it was this broker's lease.
-        let is_held = store.as_ref().and_then(|store| Some(store.ownership()?.holds_lease(ShardId(0))));
+        let is_held = self.store.as_ref().map_or(Some(true), holds_lease);
         match (self.end.get(), is_held) {
             (Some(ClaimEnd::Lost), _) | (None, None) => Status::Ended,
             (None, Some(false)) => Status::Closed,

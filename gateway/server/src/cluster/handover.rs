@@ -72,7 +72,7 @@ impl Standbys {
     }
 
     /// Completes when a standby has had no heartbeat link for `duration`, or the shard is dropped.
-    pub(super) fn absent(&self, name: String, duration: Duration) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn absent(&self, name: String, duration: Duration) -> impl Future<Output = ()> + use<> {
         let mut linked = self.linked.subscribe();
         async move {
             while linked.wait_for(|linked| !contains(linked, &name)).await.is_ok() {

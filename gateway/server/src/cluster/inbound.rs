@@ -22,6 +22,7 @@ use crate::link::{
 };
 use crate::listeners::{AcceptedStream, CLUSTER};
 use crate::management::{CALL_TIMEOUT, serve_call};
+use crate::mirror;
 use crate::node::{LocalShard, Node, Service, relays};
 use crate::shutdown::until_signalled;
 
@@ -72,6 +73,9 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(());
         }
         Purpose::Call { service } => {
+            if let Some(kind) = mirror::Kind::of_service(&service) {
+                return Box::pin(mirror::serve_link(kind, node, &shard, stream)).await;
+            }
             let request = timeout(CALL_TIMEOUT, call::read_message(&mut stream)).await??;
             let outcome = serve_call(&shard, &service, request).await;
             return Ok(timeout(CALL_TIMEOUT, call::reply(&mut stream, outcome)).await??);

@@ -1,4 +1,4 @@
-//! Passes each HTTP request to the shard of its vhost, on this node or another.
+//! Passes each HTTP request to the shard of its vhost, on this node or another, or to the shard's mirror.
 //!
 //! The shard's router applies the listener's policy and limits, so requests reach it unchanged.
 
@@ -23,6 +23,7 @@ use super::service::{Routes, Shortcut};
 use super::shard_unavailable;
 use super::subscribers::{admit_connection, asks_for_websocket, starts_stream};
 use crate::listeners::{ConnectionSlot, HTTP};
+use crate::mirror;
 use crate::node::{Listener, LocalShard, Node, Service};
 
 /// Builds the routes of a listener whose shard can change, or can differ from one request to the next.
@@ -94,7 +95,7 @@ async fn update_users(State(node): State<Arc<Node>>, request: Request, next: Nex
     next.run(request).await
 }
 
-async fn dispatch(node: &Node, listener: &Listener, mut request: Request) -> Result<Response, String> {
+async fn dispatch(node: &Arc<Node>, listener: &Listener, mut request: Request) -> Result<Response, String> {
     node.wait_for_directory().await?;
     let (index, name) = (select_shard(node, listener, request.uri()), listener.plan.name);
     let forwarder = request.extensions_mut().remove::<Arc<Forwarder>>();
@@ -103,6 +104,14 @@ async fn dispatch(node: &Node, listener: &Listener, mut request: Request) -> Res
         && let Err(refusal) = admit_connection(slot.as_deref())
     {
         return Ok(refusal.respond(&listener.stats));
+    }
+    if forwarder.is_some() && node.shards.serving(index).is_none() {
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let mirror = Box::pin(mirror::select(node, listener, index, (&method, &uri))).await?;
+        if let Some(router) = mirror.and_then(|mirror| Some(mirror.routes(name)?.router().clone())) {
+            let Ok(response) = router.oneshot(request).await;
+            return Ok(response);
+        }
     }
     let (shard, request) = match (node.shards.serving(index), forwarder) {
         (Some(shard), _) => (shard, request),

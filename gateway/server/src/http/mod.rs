@@ -28,7 +28,7 @@ pub(crate) use connection::{Role, Server};
 pub(crate) use dispatch::dispatching_routes;
 pub(crate) use fence::ShardFence;
 pub(crate) use policy::Policy;
-pub(crate) use routes::{build_routes, console_url};
+pub(crate) use routes::{build_mirror_routes, build_routes, console_url};
 pub(crate) use service::Routes;
 
 fn shard_unavailable(detail: &str) -> Response {

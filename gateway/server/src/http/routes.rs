@@ -71,6 +71,30 @@ pub(crate) fn build_routes(
     Ok(Routes::new(router, Shortcut::Own(Arc::new(DirectRoutes { routes: direct, middleware }))))
 }
 
+/// Builds the routes of one listener on a mirror: its WebSockets, and the mounts that select requests for it.
+pub(crate) fn build_mirror_routes(
+    node: &Arc<Node>,
+    listener: &Listener,
+    context: &HttpContext,
+    fence: ShardFence,
+) -> Result<Routes, FatalError> {
+    let (Listener { plan, stats }, mut router) = (listener, Router::new());
+    for HttpMount { protocol, mount } in plan.mounts() {
+        let context = HttpContext { settings: node.settings(protocol), ..context.clone() };
+        let routes = if matches!(mount.serve, Serve::WebSocket { .. }) {
+            websocket_router(mount, &context, stats.driver())
+        } else {
+            let authenticator = audited_authenticator(node, listener, protocol);
+            let routes = VhostRoutes::find(mount.name).filter(|routes| routes.mirrored().is_some());
+            routes.map(|routes| routes.build(&HttpContext { authenticator, ..context }))
+        };
+        router = try_merge(router, routes.unwrap_or_default(), plan.name, protocol)?;
+    }
+    let limits = Some(Arc::new(Limits::new(&node.config.http, stats)));
+    let middleware = Middleware { fence: Some(fence), limits, ..node_middleware(node, listener) };
+    Ok(middleware.apply(router.fallback(not_found).method_not_allowed_fallback(not_allowed)).into())
+}
+
 /// Returns a URL at which a browser on this machine finds the console, if a listener serves it.
 pub(crate) fn console_url(node: &Node) -> Option<String> {
     let consoles = node.listeners.iter().filter(|l| l.plan.kind_name == HTTP && !is_site(l));

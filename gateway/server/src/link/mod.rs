@@ -1,6 +1,7 @@
 //! Links: authenticated connections from a node to the owner of a shard.
 
 pub(crate) mod call;
+pub(crate) mod channel;
 mod departure;
 mod fingerprint;
 mod handshake;
@@ -72,7 +73,8 @@ pub(crate) enum Purpose {
     Handover { successor: String },
     /// No data. The owner emits the failed-login event for a client that was never forwarded to it.
     FailedLogin(FailedLogin),
-    /// One request to a management service and its outcome; see [`call`].
+    /// One request to a management service and its outcome; see [`call`]. The services of mirrors then go on
+    /// with a [`channel`]. They are calls, because an owner that lacks one refuses it without a warning.
     Call { service: String },
     /// Like `Call`, but any number of requests, one after the other.
     Calls { service: String },

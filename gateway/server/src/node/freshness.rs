@@ -51,6 +51,11 @@ impl IdentityPolls {
         self.as_of().is_some_and(|as_of| as_of >= time && as_of.elapsed() < DIRECTORY_AGE_MAX)
     }
 
+    /// Returns whether the directory contains every change that was stored at least `age` ago.
+    pub(crate) fn is_younger_than(&self, age: Duration) -> bool {
+        self.as_of().is_some_and(|as_of| as_of.elapsed() < age)
+    }
+
     fn as_of(&self) -> Option<Instant> {
         self.latest.borrow().map(|latest| latest.as_of)
     }
@@ -68,6 +73,7 @@ impl Node {
         if latest.borrow().is_none_or(|latest| latest.revision != revision) {
             // The confirmation releases held output, so revoked connections must be closed first.
             self.shards.local().for_each(|shard| _ = shard.state().get::<Connections>().revalidate());
+            self.mirrors.iter().for_each(|shard| _ = shard.state().get::<Connections>().revalidate());
         }
         latest.send_modify(|latest| {
             let as_of = latest.map_or(as_of, |latest| latest.as_of.max(as_of));

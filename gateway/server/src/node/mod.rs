@@ -30,6 +30,7 @@ use crate::exit::FatalError;
 use crate::http::Policy;
 use crate::link::Links;
 use crate::listeners::{ListenerPlan, ListenerStats, Tls};
+use crate::mirror::Mirrors;
 
 /// What all listeners and shards of a process share.
 pub(crate) struct Node {
@@ -58,6 +59,8 @@ pub(crate) struct Node {
     pub(crate) outbound_max: usize,
     pub(crate) shards: ShardTable,
     pub(crate) spreading: Spreading,
+    /// The stand-ins for the shards of other nodes, which serve this node's subscribers.
+    pub(crate) mirrors: Mirrors,
     /// The connections to and from other nodes. `None` without a cluster listener.
     pub(crate) links: Option<Links>,
     /// Becomes `true` when the definitions of the configuration, if any, have been imported.

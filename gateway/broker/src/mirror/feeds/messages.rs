@@ -1,0 +1,278 @@
+//! The messages of the feeds channel.
+//!
+//! A mirror sends a sequence of [`Order`]s in JSON. The owner sends a sequence of [`Item`]s, of which only the
+//! rare ones are JSON.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use framegate_storage::Lsn;
+use serde::{Deserialize, Serialize};
+
+use crate::feed::{From, Start};
+use crate::mirror::wire::{Reader, Writer};
+use crate::presence::{PresenceChange, PresenceEvent, PresentUser, UserPage};
+use crate::types::feed_event::FeedEvent;
+use crate::types::ids::{Offset, TopicId, WatchId};
+use crate::types::message::{Origin, SharedEvent};
+use crate::types::name::Name;
+
+/// A message ends with the item that takes it to this size.
+const MESSAGE_BYTES: usize = 256 * 1024;
+
+const EVENT: u8 = 0;
+const LIVE: u8 = 1;
+const NOTICE: u8 = 2;
+
+/// A request of the mirror. Watches and seats have the mirror's numbers.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Order {
+    /// Starts an upstream subscription, at the next event or `after` a cursor.
+    Watch {
+        watch: u32,
+        vhost: String,
+        patterns: Vec<String>,
+        after: Option<String>,
+    },
+    Unwatch {
+        watch: u32,
+    },
+    /// `principal` is JSON, so that the owner can compile each distinct one once.
+    Join {
+        seat: u64,
+        watch: u32,
+        principal: String,
+        from: Position,
+    },
+    Leave {
+        seat: u64,
+    },
+    Page(PageOrder),
+    /// Asks for the next presence events. A new watcher starts with the current lists.
+    Presence {
+        seat: u64,
+        is_new: bool,
+    },
+}
+
+/// A [`PageQuery`](crate::feed::PageQuery).
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct PageOrder {
+    pub(super) seat: u64,
+    pub(super) after: u64,
+    pub(super) reported_to: u64,
+    pub(super) last_events_at: Option<u64>,
+    pub(super) events_max: usize,
+    pub(super) bytes_max: usize,
+    /// Set if the user may not read every topic.
+    pub(super) principal: Option<String>,
+    /// Whether the plan of the previous page no longer applies.
+    pub(super) is_new: bool,
+}
+
+/// A [`From`].
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "From")]
+enum FromFields {
+    Latest,
+    Earliest,
+    After(String),
+    Time(u64),
+    Ago(u64),
+    Last(u32),
+    Offset(#[serde(with = "OffsetField")] Offset),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Offset")]
+struct OffsetField(u64);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Position(#[serde(with = "FromFields")] pub(super) From);
+
+/// A report of the owner. Errors are [encoded](crate::mirror::error), and cursors are text.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Notice {
+    /// The id and first position of each run of the log. It precedes every cursor of the channel.
+    Runs(Vec<(u64, u64)>),
+    /// The upstream subscription has started, and will send every event after `cursor`.
+    Opened {
+        watch: u32,
+        cursor: String,
+    },
+    /// The upstream subscription has ended or cannot start.
+    Closed {
+        watch: u32,
+        error: Vec<u8>,
+    },
+    /// Events up to `cursor` were lost.
+    Lost {
+        watch: u32,
+        cursor: String,
+    },
+    /// There has been no further event up to `cursor`, and earlier cursors are getting too old to resume from.
+    Renewed {
+        watch: u32,
+        cursor: String,
+    },
+    Seated(Seated),
+    /// A seat could not be taken, or its page could not be read.
+    Failed {
+        seat: u64,
+        error: Vec<u8>,
+    },
+    /// Completes a page, which consists of the preceding events.
+    Page {
+        seat: u64,
+        complete_to: u64,
+        trimmed_to: Option<u64>,
+        reported_to: u64,
+    },
+    Presence {
+        seat: u64,
+        events: Vec<Change>,
+    },
+}
+
+/// Where a seat's subscription starts.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Seated {
+    pub(super) seat: u64,
+    pub(super) generation: u64,
+    pub(super) position: u64,
+    pub(super) is_live: bool,
+    pub(super) last_events_at: Option<u64>,
+    pub(super) lost: Option<(Option<String>, String)>,
+    pub(super) reported_to: u64,
+}
+
+impl Seated {
+    /// Returns the start in a ring whose newest event is at `head`.
+    pub(super) fn start(&self, head: Lsn) -> Start {
+        let after = Lsn(self.position);
+        match self.last_events_at {
+            Some(at) => Start::LastEvents { after, at: Lsn(at) },
+            None if self.is_live && head >= after => Start::Live,
+            // A ring that is behind the owner's will still receive events from before the subscription.
+            None => Start::After(after),
+        }
+    }
+}
+
+/// The name, display name, connections and start time of a [`PresentUser`].
+type User = (String, Option<String>, u32, u64);
+
+/// A [`PresenceEvent`], with its topic first.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Change {
+    Sync(String, Vec<User>, usize, Option<String>),
+    Join(String, User),
+    Leave(String, User),
+}
+
+impl Change {
+    pub(super) fn encode(event: &PresenceEvent) -> Self {
+        let text = |name: &Option<Name>| name.as_ref().map(Name::to_string);
+        let user =
+            |user: &PresentUser| (user.user.to_string(), text(&user.name), user.connections, user.since_ms);
+        let topic = event.topic.to_string();
+        match &event.change {
+            PresenceChange::Sync(page) => {
+                Self::Sync(topic, page.users.iter().map(user).collect(), page.total, text(&page.next))
+            }
+            PresenceChange::Join(joined) => Self::Join(topic, user(joined)),
+            PresenceChange::Leave(left) => Self::Leave(topic, user(left)),
+        }
+    }
+
+    pub(super) fn decode(self) -> Option<PresenceEvent> {
+        let optional = |text: Option<String>| Name::new(&text?).ok();
+        let user = |(user, name, connections, since_ms): User| {
+            Some(PresentUser { user: Name::new(&user).ok()?, name: optional(name), connections, since_ms })
+        };
+        let (topic, change) = match self {
+            Self::Sync(topic, users, total, next) => {
+                let users = users.into_iter().map(user).collect::<Option<_>>()?;
+                (topic, PresenceChange::Sync(UserPage { users, total, next: optional(next) }))
+            }
+            Self::Join(topic, joined) => (topic, PresenceChange::Join(user(joined)?)),
+            Self::Leave(topic, left) => (topic, PresenceChange::Leave(user(left)?)),
+        };
+        Some(PresenceEvent { topic: Name::new(&topic).ok()?, change })
+    }
+}
+
+/// One part of the owner's output.
+pub(super) enum Item {
+    Event(SharedEvent),
+    /// The preceding events are the next ones of an upstream subscription.
+    Live(WatchId),
+    Notice(Notice),
+}
+
+impl Item {
+    pub(super) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        match reader.number::<u8>()? {
+            EVENT => read_event(reader).map(|event| Self::Event(Arc::new(event))),
+            LIVE => reader.number().map(|watch| Self::Live(WatchId(watch))),
+            NOTICE => reader.json().map(Self::Notice),
+            _ => None,
+        }
+    }
+}
+
+fn read_event(reader: &mut Reader<'_>) -> Option<FeedEvent> {
+    let (topic, vhost, cursor) = (reader.name()?, reader.name()?, reader.cursor()?);
+    let (is_retained, id, seq) = (reader.number::<u8>()? == 1, reader.number()?, reader.number()?);
+    let (envelope, frame) = (reader.envelope(&topic)?, reader.frame()?);
+    let origin = Origin { vhost, name: topic.clone(), id, seq };
+    let kept = is_retained.then_some((TopicId(id), Offset(seq)));
+    Some(FeedEvent::new(topic, kept, cursor, envelope, frame, origin))
+}
+
+/// The messages that the owner has yet to send.
+#[derive(Default)]
+pub(super) struct Output {
+    complete: VecDeque<Bytes>,
+    open: Writer,
+}
+
+impl Output {
+    pub(super) fn is_empty(&self) -> bool {
+        self.complete.is_empty() && self.open.is_empty()
+    }
+
+    /// Returns whether there is enough for a message, so that no more should be read.
+    pub(super) fn is_full(&self) -> bool {
+        !self.complete.is_empty()
+    }
+
+    pub(super) fn take(&mut self) -> Bytes {
+        self.complete.pop_front().unwrap_or_else(|| self.open.take())
+    }
+
+    pub(super) fn event(&mut self, event: &FeedEvent) {
+        let FeedEvent { topic, kept, cursor, envelope, frame, origin, .. } = event;
+        let writer = self.open.number(EVENT).name(topic).name(&origin.vhost).cursor(*cursor);
+        writer.number(kept.is_some()).number(origin.id).number(origin.seq);
+        writer.envelope(envelope, topic).frame(frame);
+        self.end_item();
+    }
+
+    pub(super) fn live(&mut self, watch: u32) {
+        self.open.number(LIVE).number(watch);
+        self.end_item();
+    }
+
+    pub(super) fn notice(&mut self, notice: &Notice) {
+        self.open.number(NOTICE).json(notice);
+        self.end_item();
+    }
+
+    fn end_item(&mut self) {
+        if self.open.len() >= MESSAGE_BYTES {
+            self.complete.push_back(self.open.take());
+        }
+    }
+}

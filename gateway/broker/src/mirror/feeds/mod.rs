@@ -1,0 +1,17 @@
+//! Carries topic subscriptions between a mirror and the shard's owner.
+//!
+//! For each set of patterns, the owner runs one *upstream* subscription, whose events fill a ring on the mirror.
+//! It is an ordinary subscription, so it sends only durable events, replays them if the channel is slow, and
+//! reports what it has lost. With a new owner, it resumes from its cursor.
+//!
+//! Each subscription on the mirror has a *seat* at the owner, which costs nothing per event. The seat finds the
+//! start, counts as a subscriber, is listed as present, and reads the pages of a replay.
+
+mod local;
+mod messages;
+mod owner;
+mod ready;
+mod seat;
+
+pub(super) use local::MirroredFeeds;
+pub use owner::serve_feeds;

@@ -1,0 +1,94 @@
+//! A mirror: the stand-in for a shard on a gateway that does not own it.
+//!
+//! A mirror is a broker without data. Its subscriptions read the events that the shard's owner sends over a
+//! [`Channel`], and continue on the channel to the next owner. This module is for the server only.
+
+mod error;
+mod feeds;
+mod wire;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+
+use self::feeds::MirroredFeeds;
+pub use self::feeds::serve_feeds;
+use crate::handle::{Broker, Follower, Startup};
+use crate::shard::log::recovery::StartError;
+use crate::types::fence::Fence;
+
+/// One end of an ordered stream of messages between a mirror and an owner.
+///
+/// Both queues are short, so an end must go on receiving while it waits to send.
+#[non_exhaustive]
+pub struct Channel {
+    /// The messages of the other end.
+    pub incoming: mpsc::Receiver<Bytes>,
+    /// The messages for the other end.
+    pub outgoing: mpsc::Sender<Bytes>,
+}
+
+impl Channel {
+    /// The size limit of a message.
+    pub const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
+    /// The number of messages in each queue.
+    const QUEUED_MAX: usize = 4;
+
+    /// Creates both ends of a channel.
+    #[must_use]
+    pub fn pair() -> (Self, Self) {
+        let [(to_first, first), (to_second, second)] = [Self::QUEUED_MAX; 2].map(mpsc::channel);
+        (Self { incoming: first, outgoing: to_second }, Self { incoming: second, outgoing: to_first })
+    }
+}
+
+/// A handle to a mirror. Clones refer to the same mirror.
+#[derive(Clone)]
+pub struct Mirror {
+    broker: Broker,
+    feeds: Arc<MirroredFeeds>,
+}
+
+impl Mirror {
+    /// Starts a mirror on an empty, volatile store. It delivers nothing while `is_current` returns `false`.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// As for [`Broker::start`].
+    pub fn start(
+        startup: Startup,
+        is_current: Box<dyn Fn() -> bool + Send + Sync>,
+    ) -> Result<Self, StartError> {
+        let Startup { store, limits, headers, vhosts } = startup;
+        let broker =
+            Follower::new(store).promote_behind(Fence::conditional(is_current), limits, headers, vhosts)?;
+        let feeds = MirroredFeeds::new(broker.shared().hub.clone(), broker.fence().clone());
+        broker.shared().feed_source.get_or_init(|| Arc::new(Arc::clone(&feeds)));
+        Ok(Self { broker, feeds })
+    }
+
+    /// Returns the broker that serves the mirror's clients.
+    #[must_use]
+    pub fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
+    /// Returns the number of topic subscriptions.
+    #[must_use]
+    pub fn subscriptions(&self) -> usize {
+        self.feeds.subscriptions()
+    }
+
+    /// Feeds the subscriptions from an owner that runs [`serve_feeds`], until the channel ends. Cancel-safe:
+    /// the next call resumes every subscription. Only one call may run at a time.
+    pub async fn run_feeds(&self, channel: Channel) {
+        self.feeds.run(channel).await;
+    }
+
+    /// Ends all subscriptions, and refuses further subscriptions and publishes.
+    pub fn close(&self) {
+        self.broker.refuse_publishes();
+        self.feeds.close();
+    }
+}

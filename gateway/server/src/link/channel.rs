@@ -1,0 +1,47 @@
+//! Carries a [`Channel`] over a link. Each message is preceded by its length as a big-endian `u32`.
+
+use std::io;
+
+use bytes::BytesMut;
+use framegate_broker::mirror::Channel;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter, split};
+
+use crate::listeners::Io;
+
+const BUFFER_BYTES: usize = 32 * 1024;
+
+/// Passes messages both ways until the link or the channel has ended.
+pub(crate) async fn carry(io: impl Io, channel: Channel) {
+    let (Channel { mut incoming, outgoing, .. }, (reader, writer)) = (channel, split(io));
+    let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
+    let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+    let receive = async {
+        loop {
+            let length = reader.read_u32().await? as usize;
+            if length > Channel::MESSAGE_BYTES_MAX {
+                return Err(io::Error::other(format!("a message of {length} bytes is too large")));
+            }
+            let mut message = BytesMut::zeroed(length);
+            reader.read_exact(&mut message).await?;
+            // If the other end has stopped, its last messages must still be sent.
+            let _ = outgoing.send(message.freeze()).await;
+        }
+    };
+    let send = async {
+        while let Some(message) = incoming.recv().await {
+            writer.write_u32(u32::try_from(message.len()).map_err(io::Error::other)?).await?;
+            writer.write_all(&message).await?;
+            if incoming.is_empty() {
+                writer.flush().await?;
+            }
+        }
+        writer.shutdown().await
+    };
+    let result: io::Result<()> = tokio::select! {
+        result = receive => result,
+        result = send => result,
+    };
+    if let Err(error) = result {
+        tracing::debug!("channel closed: {error}");
+    }
+}

@@ -1,0 +1,92 @@
+//! The kinds of channels between a mirror and the shard's owner, and what runs at their two ends.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use framegate_broker::mirror::{Channel, serve_feeds};
+use futures_util::future::join;
+use tokio::time::{sleep, timeout};
+
+use super::MirrorShard;
+use crate::link::{HANDSHAKE_TIMEOUT, LinkError, call, channel};
+use crate::listeners::Io;
+use crate::node::{LocalShard, Node};
+use crate::shutdown::signalled;
+
+/// How long a shard that is being released goes on serving its channels, for the work of its last clients.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A gateway needs time to link again, however short the lease is.
+const ABSENCE_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    /// Topic subscriptions and their presence.
+    Feeds,
+}
+
+impl Kind {
+    pub(super) const ALL: &[Self] = &[Self::Feeds];
+
+    /// Returns the name of the call that opens such a channel. It ends with the version of the messages.
+    pub(super) fn service(self) -> &'static str {
+        match self {
+            Self::Feeds => "mirror.feeds.1",
+        }
+    }
+
+    pub(crate) fn of_service(service: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.service() == service)
+    }
+}
+
+/// Runs the gateway's end of a channel.
+pub(super) async fn run(kind: Kind, _node: &Node, mirror: &MirrorShard, channel: Channel) {
+    match kind {
+        Kind::Feeds => mirror.mirror().run_feeds(channel).await,
+    }
+}
+
+/// Runs the owner's end of a channel, until the shard stops.
+pub(super) async fn serve(kind: Kind, _node: &Node, shard: &LocalShard, _gateway: &str, channel: Channel) {
+    let serve = async {
+        match kind {
+            Kind::Feeds => serve_feeds(shard.broker(), channel).await,
+        }
+    };
+    let (mut draining, mut stopped) = (shard.draining(), shard.stopped());
+    let released = async {
+        signalled(&mut draining).await;
+        let _ = timeout(DRAIN_TIMEOUT, signalled(&mut stopped)).await;
+    };
+    tokio::select! {
+        () = Box::pin(serve) => {}
+        () = released => {}
+    }
+}
+
+/// Serves a channel that another gateway has opened. The request of its call is the gateway's name.
+pub(crate) async fn serve_link(
+    kind: Kind,
+    node: &Node,
+    shard: &LocalShard,
+    mut stream: impl Io,
+) -> Result<(), LinkError> {
+    let gateway = timeout(HANDSHAKE_TIMEOUT, call::read_message(&mut stream)).await??;
+    let gateway = String::from_utf8_lossy(&gateway).into_owned();
+    call::reply(&mut stream, Ok(Vec::new())).await?;
+    let (near, far) = Channel::pair();
+    let served = pin!(join(serve(kind, node, shard, &gateway, near), channel::carry(stream, far)));
+    // A hung gateway leaves its links open, and does not read what is left to send.
+    let absent = shard.standbys().absent(gateway.clone(), node.lease().max(ABSENCE_MIN));
+    let mut draining = shard.draining();
+    let released = async {
+        signalled(&mut draining).await;
+        sleep(2 * DRAIN_TIMEOUT).await;
+    };
+    tokio::select! {
+        _ = served => {}
+        () = absent => {}
+        () = released => {}
+    }
+    Ok(())
+}

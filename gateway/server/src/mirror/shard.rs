@@ -1,0 +1,149 @@
+//! A mirror with the routes and plugin state that serve its clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+
+use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::http::EngineTopics;
+use framegate_adaptor_api::{HttpContext, ServerState, Views, task};
+use framegate_broker::mirror::Mirror;
+use framegate_broker::{Broker, Name, Startup};
+use framegate_management::identity::Identity;
+use framegate_storage_memory::MemoryStore;
+use tokio::sync::{Mutex, watch};
+
+use crate::engines;
+use crate::exit::FatalError;
+use crate::http::{Routes, ShardFence, build_mirror_routes};
+use crate::listeners::ListenerKind;
+use crate::node::{DIRECTORY_AGE_MAX, Node, collect_adaptors};
+use crate::shutdown::{blocking, until_signalled};
+
+/// The stand-in for a shard that another node owns.
+pub(crate) struct MirrorShard {
+    index: u16,
+    mirror: Mirror,
+    state: ServerState,
+    identity: Arc<Identity>,
+    placement: BTreeMap<String, u16>,
+    /// The revision of the directory whose vhosts the broker serves.
+    vhosts_revision: Mutex<Option<u64>>,
+    /// The routes of each HTTP listener, by listener name.
+    routes: BTreeMap<&'static str, Routes>,
+    /// Becomes `true` when the clients must close.
+    draining: watch::Sender<bool>,
+}
+
+impl MirrorShard {
+    pub(super) async fn start(node: &Arc<Node>, index: u16) -> Result<Arc<Self>, FatalError> {
+        let config = &node.config;
+        let adaptors = collect_adaptors(config)?;
+        let startup = Startup {
+            store: Arc::new(MemoryStore::new()),
+            limits: config.shard_limits(),
+            headers: adaptors.headers().clone(),
+            vhosts: config.vhosts_of(index),
+        };
+        // This node authorizes the clients, so a revocation that it has missed must stop their deliveries.
+        let (polls, age_max) = (Arc::clone(&node.poll_identity), node.lease().min(DIRECTORY_AGE_MAX));
+        let is_current = Box::new(move || polls.is_younger_than(age_max));
+        let mirror = blocking(move || Mirror::start(startup, is_current)).await?;
+        let (broker, state, identity) = (mirror.broker(), adaptors.state().clone(), node.users.identity());
+        broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
+        state.get_or_init(|| {
+            Connections::for_shard(index, config.shards)
+                .with_id_source(broker.connection_id_source())
+                .with_login_log(Arc::clone(&node.login_log))
+        });
+        state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
+        state.get_or_init(|| broker.limit_refusals().clone());
+        identity.install(&state);
+        let draining = watch::Sender::new(false);
+        let (waker, mut on_drain) = (Box::pin(broker.wake_subscribers()), draining.subscribe());
+        task::spawn(async move { until_signalled(&mut on_drain, waker).await });
+        let context = HttpContext {
+            broker: broker.clone(),
+            authenticator: node.users.clone(),
+            adaptors,
+            budget: node.budget.clone(),
+            vhost: Name::from_static("/"),
+            anonymous: node.allows_anonymous(),
+            settings: Arc::default(),
+            message_bytes_max: config.limits.message_bytes_max,
+            stopping: draining.subscribe(),
+            listeners: Arc::new(OnceLock::from(node.addresses.clone())),
+            views: Views::default(),
+        };
+        let mut routes = BTreeMap::new();
+        for listener in node.listeners.iter().filter(|l| matches!(l.plan.kind, ListenerKind::Http(_))) {
+            let context = HttpContext { vhost: listener.plan.vhost.clone(), ..context.clone() };
+            let fence = ShardFence { index, fence: broker.fence().clone(), wait_max: node.owner_timeout() };
+            routes.insert(listener.plan.name, build_mirror_routes(node, listener, &context, fence)?);
+        }
+        let (identity, placement) = (Arc::clone(identity), config.placement.clone());
+        let vhosts_revision = Mutex::default();
+        Ok(Arc::new(Self { index, mirror, state, identity, placement, vhosts_revision, routes, draining }))
+    }
+
+    pub(crate) fn index(&self) -> u16 {
+        self.index
+    }
+
+    pub(crate) fn mirror(&self) -> &Mirror {
+        &self.mirror
+    }
+
+    pub(crate) fn broker(&self) -> &Broker {
+        self.mirror.broker()
+    }
+
+    pub(crate) fn state(&self) -> &ServerState {
+        &self.state
+    }
+
+    pub(crate) fn routes(&self, listener: &str) -> Option<&Routes> {
+        self.routes.get(listener)
+    }
+
+    /// Closes the connections that a change of the directory or a reload has revoked.
+    pub(super) async fn follow_directory(&self) -> Infallible {
+        let mut changes = self.identity.subscribe();
+        while changes.changed().await.is_ok() {
+            self.state.get::<Connections>().revalidate();
+        }
+        std::future::pending().await
+    }
+
+    /// Makes the broker serve the shard's vhosts in the current directory.
+    pub(super) async fn update_vhosts(&self) {
+        let mut revision = self.vhosts_revision.lock().await;
+        let directory = self.identity.directory();
+        if *revision == Some(directory.revision()) {
+            return;
+        }
+        let is_placed_here = |name: &&String| self.placement.get(*name).copied().unwrap_or(0) == self.index;
+        let names = directory.vhosts().map(|vhost| &vhost.name).filter(is_placed_here);
+        let wanted: BTreeSet<_> = names.filter_map(|name| Name::new(name).ok()).collect();
+        // Both fail only if the broker has stopped, and it then refuses the client anyway.
+        for vhost in self.broker().vhosts().iter().filter(|vhost| !wanted.contains(*vhost)) {
+            let _ = self.broker().remove_vhost(vhost).await;
+        }
+        for vhost in wanted.iter().filter(|vhost| !self.broker().has_vhost(vhost)) {
+            let _ = self.broker().add_vhost(vhost).await;
+        }
+        *revision = Some(directory.revision());
+    }
+
+    /// Asks the clients to close.
+    pub(super) fn drain(&self) {
+        self.draining.send_replace(true);
+        self.broker().refuse_publishes();
+    }
+
+    pub(super) async fn stop(&self) {
+        self.mirror.close();
+        // The store is volatile, so nothing depends on a clean stop.
+        let _ = self.broker().stop().await;
+    }
+}

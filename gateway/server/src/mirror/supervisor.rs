@@ -1,0 +1,151 @@
+//! Keeps a mirror linked to the current owner of its shard, and ends it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use framegate_broker::mirror::Channel;
+use futures_util::future::{BoxFuture, FutureExt as _, select_all};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::channels::{self, Kind};
+use super::{MirrorShard, State};
+use crate::link::{HANDSHAKE_TIMEOUT, Purpose, call, channel};
+use crate::listeners::Io;
+use crate::node::{LinkStatus, Location, Node, Upstream, connect};
+use crate::shutdown::{signalled, until_signalled};
+
+/// The pause before the channels are opened again.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often the mirror checks that it can serve its clients.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the clients of an ended mirror may take to close, unless the node is stopping.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why channels could not be opened.
+enum Failure {
+    /// The owner of this epoch does not know them.
+    Unsupported(u64),
+    Interrupted,
+}
+
+/// Runs until the mirror has ended.
+pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
+    let (index, mut stopping) = (mirror.index(), node.stopping.clone());
+    let mut linked = Box::pin(stay_linked(&node, &mirror));
+    let refused_epoch = tokio::select! {
+        epoch = &mut linked => Some(epoch),
+        () = wait_for_outage(&node, &mirror) => {
+            tracing::warn!(shard = index, "closing this node's subscribers: the owner or the users are unavailable");
+            None
+        }
+        never = mirror.follow_directory() => match never {},
+        () = signalled(&mut stopping) => {
+            // The channels stay up for the replies to the clients' last requests.
+            mirror.drain();
+            until_signalled(&mut node.abort.clone(), &mut linked).await
+        }
+    };
+    drop(linked);
+    node.mirrors.slot(index).state.send_replace(State { refused_epoch, ..State::default() });
+    mirror.drain();
+    if !*stopping.borrow() {
+        sleep(CLOSE_TIMEOUT).await;
+    }
+    mirror.stop().await;
+}
+
+/// Completes when the mirror has been unable to deliver for as long as a new client would wait. Its clients are
+/// then better served by another gateway.
+async fn wait_for_outage(node: &Node, mirror: &MirrorShard) {
+    let mut served_at = Instant::now();
+    while served_at.elapsed() < node.owner_timeout() {
+        sleep(CHECK_INTERVAL).await;
+        if node.mirrors.is_linked(mirror.index()) && mirror.broker().fence().is_open() {
+            served_at = Instant::now();
+        }
+    }
+}
+
+/// Runs the channels with one owner after another. Returns the epoch of the first that does not support them.
+async fn stay_linked(node: &Node, mirror: &MirrorShard) -> u64 {
+    let state = &node.mirrors.slot(mirror.index()).state;
+    loop {
+        match open_all(node, mirror).await {
+            Ok(channels) => {
+                state.send_modify(|state| state.is_linked = true);
+                tokio::select! {
+                    _ = select_all(channels) => {}
+                    () = wait_for_silence(node, mirror.index()) => {}
+                }
+                state.send_modify(|state| state.is_linked = false);
+            }
+            Err(Failure::Unsupported(epoch)) => {
+                tracing::info!(
+                    shard = mirror.index(),
+                    "the owner cannot feed this node; forwarding subscribers"
+                );
+                return epoch;
+            }
+            Err(Failure::Interrupted) => {}
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Completes when the heartbeat link to another node has been down for a lease.
+async fn wait_for_silence(node: &Node, index: u16) {
+    let is_up = |location: &Location| {
+        matches!(location, Location::Local(_) | Location::Remote(_, LinkStatus::Up { .. }))
+    };
+    let mut locations = node.shards.watch(index);
+    while locations.wait_for(|location| !is_up(location)).await.is_ok() {
+        if timeout(node.lease(), locations.wait_for(is_up)).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Opens one channel of each kind. Each future runs until its channel ends.
+async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Result<Vec<BoxFuture<'a, ()>>, Failure> {
+    let mut opened = Vec::new();
+    for &kind in Kind::ALL {
+        let purpose = Purpose::Call { service: kind.service().to_owned() };
+        let upstream = connect(node, mirror.index(), &purpose).await.map_err(|_| Failure::Interrupted)?;
+        let (near, far) = Channel::pair();
+        let far_end = match upstream {
+            Upstream::Local(shard) => {
+                async move { channels::serve(kind, node, &shard, &node.name, far).await }.boxed()
+            }
+            Upstream::Remote(link, mut replaced) => {
+                let (epoch, mut io) = (node.shards.get(mirror.index()).epoch().0, link.io);
+                let request = Box::pin(timeout(HANDSHAKE_TIMEOUT, call::send(&mut io, node.name.as_bytes())));
+                match until_signalled(&mut replaced, request).await {
+                    Some(Ok(Ok(Ok(_)))) => carry_until(io, far, replaced).boxed(),
+                    Some(Ok(Ok(Err(error)))) if error.status() != 503 && !*replaced.borrow() => {
+                        return Err(Failure::Unsupported(epoch));
+                    }
+                    _ => return Err(Failure::Interrupted),
+                }
+            }
+        };
+        let near_end = channels::run(kind, node, mirror, near);
+        // The far end closes the channel when it ends, and the near end then handles what is left in it.
+        let far_end = far_end.then(|()| std::future::pending::<Infallible>());
+        opened.push(
+            async {
+                tokio::select! {
+                    () = near_end => {}
+                    never = far_end => match never {},
+                }
+            }
+            .boxed(),
+        );
+    }
+    Ok(opened)
+}
+
+async fn carry_until(io: impl Io, channel: Channel, mut replaced: watch::Receiver<bool>) {
+    until_signalled(&mut replaced, Box::pin(channel::carry(io, channel))).await;
+}
