@@ -12,6 +12,7 @@ mod large_messages;
 mod long_delays;
 #[path = "support/mirror.rs"]
 mod mirror;
+mod mirrored_feeds;
 mod moves;
 mod policies;
 mod queues;

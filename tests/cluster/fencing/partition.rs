@@ -12,13 +12,13 @@ use crate::nats::Nats;
 /// The text at which a connection stalls, while the partition lasts.
 type Trigger = Arc<(Mutex<Option<&'static str>>, Condvar)>;
 
-pub(super) struct Partition {
+pub(crate) struct Partition {
     address: SocketAddr,
     trigger: Trigger,
 }
 
 impl Partition {
-    pub(super) fn new(nats: &Nats) -> Self {
+    pub(crate) fn new(nats: &Nats) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let this = Self { address: listener.local_addr().expect("an address"), trigger: Arc::default() };
         let (target, trigger) = (nats.address(0).to_owned(), Arc::downgrade(&this.trigger));
@@ -33,20 +33,20 @@ impl Partition {
     }
 
     /// Returns `options` changed to reach NATS through this proxy.
-    pub(super) fn route(&self, options: Options) -> Options {
+    pub(crate) fn route(&self, options: Options) -> Options {
         options.env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &format!("[\"nats://{}\"]", self.address))
     }
 
-    pub(super) fn cut_all(&self) {
+    pub(crate) fn cut_all(&self) {
         self.set(Some(""));
     }
 
     /// Stalls only the connections that read shard 0.
-    pub(super) fn cut_shard_0(&self) {
+    pub(crate) fn cut_shard_0(&self) {
         self.set(Some("FG_framegate_0"));
     }
 
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.set(None);
     }
 

@@ -1,0 +1,188 @@
+//! Topic streams that a standby serves itself.
+
+use harness::sharding::get;
+use harness::sse::Sse;
+use harness::{Gateway, http, wait_until};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use crate::fencing::partition::Partition;
+use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready, with_short_lease};
+use crate::nats::Nats;
+
+const USERS: &str = "[[auth.tokens]]\nname = 'admin'\ntoken = 'the-token-of-the-admin'\ntags = ['administrator']\n\
+    permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]\n";
+const ADMIN: (&str, &str) = ("Authorization", "Bearer the-token-of-the-admin");
+
+fn send(node: &Gateway, method: &str, path: &str, body: &str) -> http::Response {
+    let headers = [ADMIN, ("Content-Type", "application/json")];
+    let response = http::request(&node.address("http"), method, path, &headers, body.as_bytes());
+    assert!(response.status < 300, "{method} {path}: {}", response.text());
+    response
+}
+
+fn publish(node: &Gateway, topic: &str, data: u32) {
+    send(node, "POST", &format!("/v1/topics/{topic}/events"), &data.to_string());
+}
+
+/// Creates a token that may only read the matching topics, and returns its header value.
+fn create_reader(node: &Gateway, name: &str, pattern: &str) -> String {
+    let permissions = json!([{"vhost": "*", "configure": "", "write": "", "read": pattern}]);
+    let token = send(
+        node,
+        "POST",
+        "/admin/v1/tokens",
+        &json!({"name": name, "permissions": permissions}).to_string(),
+    );
+    format!("Bearer {}", token.json()["token"].as_str().expect("a token"))
+}
+
+fn open_as(node: &Gateway, authorization: &str, query: &str) -> Sse {
+    Sse::open(&node.address("http"), query, &[("Authorization", authorization)])
+}
+
+fn open(node: &Gateway, query: &str) -> Sse {
+    let stream = open_as(node, ADMIN.1, query);
+    assert_eq!(stream.status, 200, "{query}");
+    stream
+}
+
+/// Returns the data of the next event. A loss notice or the end of the stream fails the test.
+fn next_data(stream: &mut Sse) -> Value {
+    loop {
+        let event = stream.try_next().expect("a readable stream").expect("an open stream");
+        if event.name != "framegate" {
+            return event.json()["data"].take();
+        }
+        assert!(event.json()["lost"].is_null() && event.json()["closing"].is_null(), "{event:?}");
+    }
+}
+
+/// Returns the data of all events up to the end of the stream.
+fn remaining_data(stream: &mut Sse) -> Vec<Value> {
+    let events = std::iter::from_fn(|| stream.try_next().ok().flatten());
+    events.filter(|event| event.name != "framegate").map(|event| event.json()["data"].take()).collect()
+}
+
+#[test]
+fn streams_stay_open_through_a_kill_a_freeze_and_a_stop_of_the_owner() {
+    let nats = Nats::single();
+    let mut nodes: Vec<_> = (0..4)
+        .map(|n| Gateway::start_with(with_short_lease(options(&nats, &format!("g{n}"), USERS))))
+        .collect();
+    let mut streams: Vec<_> = nodes.iter().map(|node| open(node, "topic=t")).collect();
+    assert!(nodes.iter().all(|node| node.metric("framegate_cluster_links_open") == 0.0));
+    let mut gone = Vec::new();
+    for (round, signal) in (0..).zip([Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGTERM]) {
+        let owner = nodes.iter().position(|node| node.metric("framegate_cluster_shard_owned") == 1.0);
+        let (owner, _stream) = owner.map(|at| (nodes.remove(at), streams.remove(at))).expect("an owner");
+        publish(&owner, "t", 2 * round);
+        let name = get(&owner, "/clusterz").json()["node"].take();
+        owner.signal(signal);
+        gone.push(owner);
+        for node in &nodes {
+            wait_until("another owner", || {
+                let owner = get(node, "/clusterz").json()["shards"][0]["owner"].take();
+                (owner.is_string() && owner != name).then_some(())
+            });
+            node.wait_until_ready();
+        }
+        publish(&nodes[0], "t", 2 * round + 1);
+        for stream in &mut streams {
+            assert_eq!([next_data(stream), next_data(stream)], [2 * round, 2 * round + 1]);
+        }
+    }
+}
+
+#[test]
+fn a_restricted_user_replays_and_resumes_on_any_gateway() {
+    let nats = Nats::single();
+    let [owner, first, second] = start(&nats, USERS);
+    for data in 0..4 {
+        publish(&owner, ["rooms.a", "rooms.b"][data as usize % 2], data);
+    }
+    // The standby must know the token as soon as it has been created.
+    let ann = create_reader(&owner, "ann", "^rooms\\.a$");
+    let mut stream = open_as(&first, &ann, "topic=rooms.*&from=earliest");
+    let cursor = stream.next_event().id;
+    assert_eq!(open_as(&first, &ann, "topic=rooms.b").status, 403);
+    assert_eq!(Sse::open(&first.address("http"), "topic=rooms.a", &[]).status, 401);
+
+    let headers = [("Authorization", ann.as_str()), ("Last-Event-ID", &cursor)];
+    let mut resumed = Sse::open(&second.address("http"), "topic=rooms.*", &headers);
+    assert_eq!(resumed.header("x-framegate-resume"), Some("exact"));
+    publish(&first, "rooms.b", 4);
+    publish(&second, "rooms.a", 5);
+    for stream in [&mut stream, &mut resumed] {
+        assert_eq!([next_data(stream), next_data(stream)], [2, 5]);
+    }
+}
+
+#[test]
+fn a_vhost_on_another_shard_is_served_from_its_creation_to_its_deletion() {
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, &format!("shards = 2\n[placement]\nshop = 1\n{USERS}"));
+    assert_eq!(open_as(&standby, ADMIN.1, "topic=t&vhost=shop").status, 404);
+    send(&owner, "PUT", "/admin/v1/vhosts/shop", "{}");
+    let mut stream = open(&standby, "topic=t&vhost=shop");
+    publish(&owner, "t", 0);
+    send(&owner, "POST", "/v1/topics/t/events?vhost=shop", "1");
+    assert_eq!(next_data(&mut stream), 1);
+    send(&owner, "DELETE", "/admin/v1/vhosts/shop", "");
+    assert_eq!(remaining_data(&mut stream), [0; 0]);
+}
+
+#[test]
+fn presence_lists_the_users_of_all_gateways_after_a_handover() {
+    let nats = Nats::single();
+    let [owner, first, second] = start(&nats, "auth.allow_anonymous = true");
+    let everything = json!([{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}]);
+    let _streams = [(&first, "ann"), (&second, "bob")].map(|(node, name)| {
+        let token = json!({"name": name, "tags": ["administrator"], "permissions": everything}).to_string();
+        let token = http::request(&owner.address("http"), "POST", "/admin/v1/tokens", &[], token.as_bytes());
+        open_as(node, &format!("Bearer {}", token.json()["token"].as_str().expect("a token")), "topic=room")
+    });
+    let counts = |node| {
+        let page = get(node, "/v1/topics/room/presence").json();
+        (page["subscribers"] == 2 && page["userCount"] == 2).then_some(())
+    };
+    assert!(counts(&owner).is_some());
+    hand_over(&owner, "0", "g1").expect("handed over");
+    wait_for_owner(&second, 0, "g1");
+    wait_until("both users", || counts(&second));
+}
+
+#[test]
+fn a_gateway_that_cannot_read_the_users_delivers_nothing_to_a_revoked_token() {
+    let nats = Nats::single();
+    let partition = Partition::new(&nats);
+    let owner = Gateway::start_with(with_short_lease(options(&nats, "g0", USERS)));
+    let cut_off = Gateway::start_with(partition.route(with_short_lease(options(&nats, "g1", USERS))));
+    let ann = create_reader(&owner, "ann", ".*");
+    let (mut revoked, mut valid) = (open_as(&cut_off, &ann, "topic=t"), open(&cut_off, "topic=t"));
+    publish(&owner, "t", 0);
+    assert_eq!([next_data(&mut revoked), next_data(&mut valid)], [0, 0]);
+
+    partition.cut_all();
+    send(&owner, "DELETE", "/admin/v1/tokens/ann", "");
+    // That takes longer than a lease.
+    wait_until_unready(&cut_off, "stale");
+    publish(&owner, "t", 1);
+    partition.heal();
+    assert_eq!(remaining_data(&mut revoked), [0; 0]);
+    assert_eq!(next_data(&mut valid), 1);
+}
+
+#[test]
+fn a_gateway_closes_its_streams_when_it_cannot_serve_them_for_long() {
+    let nats = Nats::single();
+    let [mut owner, standby] = [("g0", "30000"), ("g1", "5000")].map(|(node, timeout_ms)| {
+        let options = options(&nats, node, USERS);
+        Gateway::start_with(options.env("FRAMEGATE_STORAGE__JETSTREAM__TIMEOUT_MS", timeout_ms))
+    });
+    let mut stream = open(&standby, "topic=t");
+    // The lease outlasts the test, so there is no new owner.
+    owner.kill();
+    let events: Vec<_> = std::iter::from_fn(|| stream.try_next().expect("a complete stream")).collect();
+    assert!(events.last().is_some_and(|event| event.json()["closing"] == true), "{events:?}");
+}
