@@ -11,6 +11,7 @@ mod load_balancers;
 mod lost_shards;
 mod management;
 mod migrate;
+mod mirror_clients;
 mod mirrors;
 mod mqtt;
 mod nats;

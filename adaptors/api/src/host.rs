@@ -4,6 +4,8 @@ pub use crate::driver::{DriverDeps, DriverMetrics, ServerSocket, drive_stream, d
 pub use crate::http::websocket::websocket_router;
 pub use crate::plugin::bundled::{Bundled, CopyName, registered, replaced_protocols};
 pub use crate::plugin::counters::server_counters;
+#[doc(hidden)]
+pub use crate::plugin::counters::state_counters;
 pub use crate::plugin::import::imports;
 pub use crate::plugin::registry::{protocols, start_tasks};
 

@@ -153,7 +153,7 @@ impl Caller {
             .into_values()
             .filter(|info| id.is_none_or(|id| id == info.id.0) && is_listed(&info.user, &info.vhost));
         connections.extend(internal.map(Connection::of_broker));
-        for connection in &mut connections {
+        for connection in connections.iter_mut().filter(|connection| connection.node.is_empty()) {
             shard.shards().node_name().clone_into(&mut connection.node);
         }
         connections.shared_sort_by_key(|connection| connection.id);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::now_ms;
 use framegate_broker::routes::Routes;
 use framegate_broker::{
@@ -25,6 +26,7 @@ const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Sampler {
     broker: Broker,
     principal: Principal,
+    connections: Arc<Connections>,
     routes: Arc<Routes>,
     rates: Arc<RateTable>,
     history: Arc<HistoryTable>,
@@ -44,6 +46,7 @@ impl Sampler {
         Self {
             broker: shard.broker().clone(),
             principal: Principal::unrestricted(Name::from_static("management")),
+            connections: shard.state().get(),
             routes: shard.state().get(),
             rates: shard.state().get(),
             history: shard.state().get(),
@@ -155,6 +158,7 @@ impl Sampler {
     }
 
     async fn read_paths(&self, elapsed: Duration) -> Result<HashMap<Name, Vec<PathRate>>, BrokerError> {
+        self.connections.collect_mirror_traffic().await;
         let transfers = self.broker.take_transfers();
         let is_delivery = |transfer: &Transfer| matches!(transfer.path, TransferPath::ToConsumer { .. });
         let members = match self.has_groups && transfers.iter().any(is_delivery) {

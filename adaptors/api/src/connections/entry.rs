@@ -9,6 +9,8 @@ use framegate_broker::{ConnectionId, Name, Principal};
 use tokio::sync::oneshot;
 
 use super::http::HttpDetails;
+use super::messages::Order;
+use super::remote::Gateway;
 use super::stream::OpenStream;
 use super::{ClientId, ConnectionDetails, ConnectionStatus, Disconnect, Endpoint, Transport};
 
@@ -24,6 +26,8 @@ pub(super) struct Entry {
     pub(super) connected_at_ms: u64,
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
+    /// Where the connection is, if a mirror serves it.
+    pub(super) gateway: Option<Arc<Gateway>>,
     /// What the task has yet to handle. It lets the task skip the lock on every ordinary poll.
     signals: AtomicU8,
     state: Mutex<State>,
@@ -56,6 +60,7 @@ impl Entry {
             connected_at_ms: crate::now_ms(),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
+            gateway: None,
             signals: AtomicU8::new(0),
             state: Mutex::default(),
         }
@@ -73,6 +78,7 @@ impl Entry {
             broker_connection: state.broker_connection,
             endpoint: self.endpoint,
             transport: self.transport,
+            node: self.gateway.as_ref().map(|gateway| gateway.name.clone()),
             principal,
             vhost,
             connected_at_ms: self.connected_at_ms,
@@ -87,6 +93,13 @@ impl Entry {
         let mut state = self.state();
         if state.has_ended || state.disconnect.is_some() {
             return false;
+        }
+        if let Some(gateway) = &self.gateway {
+            gateway.order(Order::Close {
+                id: self.id,
+                cause: disconnect.cause,
+                reason: disconnect.reason.clone(),
+            });
         }
         state.disconnect = Some(Box::new(disconnect));
         let stream = state.stream.upgrade();
@@ -106,9 +119,20 @@ impl Entry {
         } else if !state.has_ended {
             state.inquiries.retain(|inquiry| !inquiry.is_closed());
             state.inquiries.push(sender);
-            self.signal(DESCRIBE, state);
+            match &self.gateway {
+                Some(gateway) => gateway.request_details(self.id),
+                None => self.signal(DESCRIBE, state),
+            }
         }
         receiver
+    }
+
+    /// Sends the details to the callers that wait for them.
+    pub(super) fn answer(&self, details: &ConnectionDetails) {
+        let inquiries = std::mem::take(&mut self.state().inquiries);
+        for inquiry in inquiries {
+            drop(inquiry.send(details.clone()));
+        }
     }
 
     /// Returns and clears the signals.

@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Extensions, HeaderMap, HeaderValue, Response, header};
 use framegate_broker::{Access, BrokerError, ConnectionId, Kind, Name};
+use futures_util::future::BoxFuture;
 
 use super::details::NAME_BYTES_MAX;
 use super::stream::{ControlledBody, OpenStream, PlainBody};
@@ -17,7 +18,7 @@ use super::{
     ConnectionDetails, Disconnect, Endpoint, LoginStage, Registration, Severity, Transport, truncate,
 };
 use crate::http::{FORWARDED_PROTO, unwatch_login};
-use crate::{Client, LoginError, ServerState};
+use crate::{Client, HttpContext, LoginError, ServerState};
 
 /// The client of an HTTP request. Create it before the request is consumed; that does not allocate.
 ///
@@ -72,6 +73,51 @@ impl HttpPeer {
         if transport == Transport::LongPoll {
             crate::http::admit_long_poll()?;
         }
+        let mut registration = self.log_in(state, client, transport)?;
+        // From here on, the route reports a revocation in its protocol's format. A stream takes over later.
+        if transport != Transport::EventStream {
+            unwatch_login();
+        }
+        // A client repeats a long poll for every batch of messages.
+        registration.log_opened(if transport == Transport::LongPoll {
+            Severity::Debug
+        } else {
+            Severity::Info
+        });
+        Ok(Tracked(registration))
+    }
+
+    /// Like [`track`](Self::track), for an event stream that a mirror may serve. There, it waits until the
+    /// shard's owner has applied the connection limits.
+    #[doc(hidden)]
+    pub fn track_stream<'a>(
+        &'a self,
+        context: &'a HttpContext,
+        client: &'a Client,
+    ) -> BoxFuture<'a, Result<Tracked, BrokerError>> {
+        Box::pin(async move {
+            let mut registration = self.log_in(context.state(), client, Transport::EventStream)?;
+            let mut stopping = context.stopping.clone();
+            let admission = tokio::select! {
+                biased;
+                admission = poll_fn(|cx| registration.poll_admission(cx)) => admission,
+                _ = stopping.wait_for(|is_stopping| *is_stopping) => Err(BrokerError::Stopping),
+            };
+            if let Err(error) = admission {
+                registration.log_failed_login(client.principal.name(), &error.clone().into());
+                return Err(error);
+            }
+            registration.log_opened(Severity::Info);
+            Ok(Tracked(registration))
+        })
+    }
+
+    fn log_in(
+        &self,
+        state: &ServerState,
+        client: &Client,
+        transport: Transport,
+    ) -> Result<Registration, BrokerError> {
         let Client { principal, vhost, .. } = client;
         let mut registration = Registration::new(state, self.endpoint, transport);
         // Copied, because a header value keeps the connection's whole read buffer alive.
@@ -91,17 +137,7 @@ impl HttpPeer {
                 },
             });
         }
-        // From here on, the route reports a revocation in its protocol's format. A stream takes over later.
-        if transport != Transport::EventStream {
-            unwatch_login();
-        }
-        // A client repeats a long poll for every batch of messages.
-        registration.log_opened(if transport == Transport::LongPoll {
-            Severity::Debug
-        } else {
-            Severity::Info
-        });
-        Ok(Tracked(registration))
+        Ok(registration)
     }
 }
 

@@ -4,6 +4,8 @@
 //! polls and own WebSockets with [`HttpPeer::track`]. A registered connection is closed when its credentials
 //! are revoked or expire, and counts towards the connection limits of its user and its vhost.
 //!
+//! In a cluster, the registry of a shard's owner also lists the subscribers that other gateways serve.
+//!
 //! ```
 //! use framegate_adaptor_api::ServerState;
 //! use framegate_adaptor_api::connections::{Connections, Disconnect, DisconnectCause};
@@ -18,9 +20,12 @@ mod details;
 mod entry;
 mod http;
 mod log;
+mod messages;
+mod mirror;
 mod notice;
 mod registration;
 mod registry;
+mod remote;
 mod status;
 mod stream;
 
@@ -29,6 +34,8 @@ pub use entry::ConnectionHandle;
 pub use http::{HttpPeer, Tracked};
 pub use log::LogLimit;
 pub(crate) use log::Severity;
+#[doc(hidden)]
+pub use mirror::MirrorHost;
 pub use notice::CloseNotice;
 pub(crate) use registration::{Registration, wait_for_expiry};
 pub(crate) use registry::LoginStage;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use framegate_broker::{BrokerError, ConnectionId, Name, Principal, Revocation};
@@ -90,6 +90,16 @@ impl Registration {
         result
     }
 
+    /// On a mirror, polls until the shard's owner has checked the login against the connection limits. After an
+    /// error the connection is logged out.
+    pub(crate) fn poll_admission(&mut self, cx: &Context<'_>) -> Poll<Result<(), BrokerError>> {
+        let admission = self.registry.poll_admission(self.entry.id, cx);
+        if matches!(admission, Poll::Ready(Err(_))) {
+            self.log_out();
+        }
+        admission
+    }
+
     pub(crate) fn log_out(&mut self) {
         self.set_expiry(None);
         self.registry.log_out(&self.entry);
@@ -97,6 +107,9 @@ impl Registration {
 
     pub(crate) fn set_broker_connection(&self, id: ConnectionId) {
         self.entry.state().broker_connection = Some(id);
+        if let Some(unreported) = &mut self.registry.table().unreported {
+            unreported.mark(self.entry.id);
+        }
     }
 
     pub(crate) fn add_bytes_in(&self, bytes: usize) {
@@ -123,10 +136,7 @@ impl Registration {
 
     /// Sends the session's details to the callers that wait for them.
     pub(crate) fn answer(&self, details: &ConnectionDetails) {
-        let inquiries = std::mem::take(&mut self.entry.state().inquiries);
-        for inquiry in inquiries {
-            drop(inquiry.send(details.clone()));
-        }
+        self.entry.answer(details);
     }
 
     /// Logs that the client has logged in. Only the first call has an effect.

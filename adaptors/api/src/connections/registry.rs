@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, LimitRefusals, Name, Principal};
+use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout_at};
 
 use super::entry::{Entry, State};
 use super::log::{ConnectionLog, LogLimit};
+use super::mirror::Unreported;
+use super::remote::Gateway;
 use super::{ClientId, ConnectionStatus, Disconnect, Endpoint, Transport};
 
 /// How long a listing waits for sessions to describe themselves. They answer even while output is blocked.
@@ -18,6 +21,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The `what` of the [`BrokerError::Limit`] with which a full vhost refuses a login.
 pub const VHOST_CONNECTIONS: &str = "connections per vhost";
+pub(super) const USER_CONNECTIONS: &str = "connections per user";
 
 /// Whether a login has selected its vhost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,13 +48,17 @@ pub struct Connections {
     limits: AssertUnwindSafe<OnceLock<(VhostLimit, LimitRefusals)>>,
 }
 
-struct Table {
-    entries: BTreeMap<ClientId, Arc<Entry>>,
+pub(super) struct Table {
+    pub(super) entries: BTreeMap<ClientId, Arc<Entry>>,
     /// The number of entries that are logged in, by user name.
     users: Counts,
     /// The number of entries with a final login. They count without a limit too, because one may be set later.
     vhosts: Counts,
     last_id: u64,
+    /// The mirrors whose clients are listed here, from the oldest channel to the newest.
+    pub(super) gateways: Vec<Arc<Gateway>>,
+    /// Set if this is the registry of a mirror.
+    pub(super) unreported: Option<Unreported>,
 }
 
 impl Default for Connections {
@@ -68,6 +76,8 @@ impl Connections {
             users: Counts::default(),
             vhosts: Counts::default(),
             last_id: index.into(),
+            gateways: Vec::new(),
+            unreported: None,
         };
         Self {
             table: Mutex::new(table),
@@ -198,14 +208,19 @@ impl Connections {
         stage: LoginStage,
     ) -> Result<Option<BrokerError>, BrokerError> {
         let limits = self.limits.get().filter(|_| stage != LoginStage::Provisional);
-        let vhost_max = limits.and_then(|(vhost_limit, _)| vhost_limit(vhost));
-        // Half of the vhost's connections remain for users who log in.
-        let vhost_max = vhost_max.map(|max| if principal.is_anonymous_reader() { max / 2 } else { max });
+        let vhost_max = limits.and_then(|_| self.vhost_max(principal, vhost));
         let result = self.table().log_in(entry, principal, vhost, stage, vhost_max);
         if let (Err(error), Some((_, refusals))) = (&result, limits) {
             refusals.observe(error);
         }
         result
+    }
+
+    /// Returns the connection limit of a vhost for a user.
+    pub(super) fn vhost_max(&self, principal: &Principal, vhost: &Name) -> Option<u32> {
+        let max = self.limits.get().and_then(|(vhost_limit, _)| vhost_limit(vhost))?;
+        // Half of the vhost's connections remain for users who log in.
+        Some(if principal.is_anonymous_reader() { max / 2 } else { max })
     }
 
     pub(super) fn log_out(&self, entry: &Entry) {
@@ -221,13 +236,13 @@ impl Connections {
         self.table().entries.get(&id).cloned()
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
         self.table.locked()
     }
 }
 
 impl Table {
-    fn log_in(
+    pub(super) fn log_in(
         &mut self,
         entry: &Entry,
         principal: &Principal,
@@ -237,11 +252,19 @@ impl Table {
     ) -> Result<Option<BrokerError>, BrokerError> {
         let mut state = entry.state();
         let (previous, mut room) = (state.login.as_ref(), Ok(()));
-        if previous.is_none_or(|(user, _)| user.name() != principal.name()) {
-            room = self.users.check(principal.name(), principal.connections_max(), "connections per user");
+        let is_new_user = previous.is_none_or(|(user, _)| user.name() != principal.name());
+        let is_new_vhost =
+            !state.is_counted_in_vhost || previous.is_none_or(|(_, previous)| previous != vhost);
+        if is_new_user {
+            room = self.users.check(principal.name(), principal.connections_max(), USER_CONNECTIONS);
         }
-        if !state.is_counted_in_vhost || previous.is_none_or(|(_, previous)| previous != vhost) {
+        if is_new_vhost {
             room = room.and_then(|()| self.vhosts.check(vhost, vhost_max, VHOST_CONNECTIONS));
+        }
+        if let Some(unreported) = self.unreported.as_mut().filter(|_| is_new_user || is_new_vhost) {
+            // The owner decides, and counts the refusal.
+            unreported.request_admission(entry.id);
+            room = Ok(());
         }
         let exceeded = match room {
             Err(error) if stage != LoginStage::Takeover => return Err(error),
@@ -257,8 +280,11 @@ impl Table {
         Ok(exceeded)
     }
 
-    fn log_out(&mut self, entry: &Entry) {
+    pub(super) fn log_out(&mut self, entry: &Entry) {
         let mut state = entry.state();
+        if let Some(unreported) = self.unreported.as_mut().filter(|_| state.login.is_some()) {
+            unreported.log_out(entry.id);
+        }
         state.broker_connection = None;
         self.release(&mut state);
     }
@@ -297,15 +323,29 @@ impl Counts {
 }
 
 /// Collects the details of all entries, and omits those that end meanwhile.
-async fn describe(entries: Vec<Arc<Entry>>) -> Vec<ConnectionStatus> {
-    let deadline = Instant::now() + DESCRIBE_TIMEOUT;
+pub(super) async fn describe(entries: Vec<Arc<Entry>>) -> Vec<ConnectionStatus> {
+    let asked_at = Instant::now();
+    let deadline = asked_at + DESCRIBE_TIMEOUT;
     let inquiries: Vec<_> = entries.iter().map(|entry| (entry.status(), entry.inquire())).collect();
     let mut statuses = Vec::with_capacity(inquiries.len());
-    for (mut status, inquiry) in inquiries {
-        match timeout_at(deadline, inquiry).await {
-            Ok(Ok(details)) => status.details = details,
-            Ok(Err(_)) => continue,
-            Err(_) => status.details.truncated = true,
+    for (entry, (mut status, inquiry)) in entries.iter().zip(inquiries) {
+        let answer = match &entry.gateway {
+            Some(gateway) => {
+                let answer = gateway.wait_for_details(inquiry, asked_at, deadline).await;
+                // The answer has also updated the byte counts.
+                let ConnectionStatus { bytes_in, bytes_out, broker_connection, .. } = entry.status();
+                status = ConnectionStatus { bytes_in, bytes_out, broker_connection, ..status };
+                answer
+            }
+            None => match timeout_at(deadline, inquiry).await {
+                Ok(answer) => answer.map_err(|_| TryRecvError::Closed),
+                Err(_) => Err(TryRecvError::Empty),
+            },
+        };
+        match answer {
+            Ok(details) => status.details = details,
+            Err(TryRecvError::Closed) => continue,
+            Err(TryRecvError::Empty) => status.details.truncated = true,
         }
         status.details.enforce_limits();
         statuses.push(status);

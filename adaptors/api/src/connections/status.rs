@@ -22,7 +22,7 @@ impl fmt::Display for ClientId {
 }
 
 /// How a connection carries its protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Transport {
     /// A byte stream.
@@ -96,7 +96,9 @@ pub struct ConnectionStatus {
     pub endpoint: Endpoint,
     /// How the protocol is carried.
     pub transport: Transport,
-    /// The user, or `None` before login.
+    /// The node whose mirror of the shard serves the client, or `None` if the shard's owner does.
+    pub node: Option<Name>,
+    /// The user, or `None` before login. For a client of a [mirror](Self::node), it has no permissions.
     pub principal: Option<Principal>,
     /// The vhost, or `None` before login.
     pub vhost: Option<Name>,
@@ -111,7 +113,7 @@ pub struct ConnectionStatus {
 }
 
 /// Why the server closes a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum DisconnectCause {
     /// An operator closed it.

@@ -9,10 +9,12 @@ use axum::http::Response;
 use bytes::Bytes;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Principal, Revocation};
+use futures_util::future::BoxFuture;
 use http_body::Frame;
 
 use super::entry::Entry;
 use super::{ClientId, ConnectionHandle, Connections, Disconnect, LoginStage, Registration};
+use crate::Credentials;
 
 type PolledFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
 
@@ -41,6 +43,9 @@ pub enum RenewalError {
     /// The new credentials are no longer valid.
     #[error(transparent)]
     Revoked(Revocation),
+    /// Another gateway serves the stream, and has not confirmed the renewal.
+    #[error("the gateway that serves the stream cannot renew it now; try again later")]
+    Unavailable,
 }
 
 impl Entry {
@@ -56,9 +61,7 @@ impl Connections {
     /// # Errors
     /// See [`RenewalError`]. The stream then keeps its login, unless the new one was revoked during the call.
     pub fn renew_stream(&self, id: &str, principal: &Principal) -> Result<(), RenewalError> {
-        let client = id.split_once('-').and_then(|(client, _)| client.parse().ok());
-        let entry = client.and_then(|client| self.entry(ClientId(client)));
-        let entry = entry.filter(|entry| entry.stream_id() == id).ok_or(RenewalError::UnknownStream)?;
+        let entry = self.stream_entry(id)?;
         let stream = entry.state().stream.upgrade().ok_or(RenewalError::UnknownStream)?;
         let result = stream.renew(principal);
         let handle = ConnectionHandle(entry);
@@ -68,6 +71,31 @@ impl Connections {
             Err(_) => {}
         }
         result
+    }
+
+    /// Like [`renew_stream`](Self::renew_stream), and also reaches a stream that a mirror serves. `principal`
+    /// must be the result of logging in with `credentials`.
+    #[doc(hidden)]
+    pub fn renew_stream_anywhere<'a>(
+        &'a self,
+        id: &'a str,
+        principal: &'a Principal,
+        credentials: Credentials,
+    ) -> BoxFuture<'a, Result<(), RenewalError>> {
+        Box::pin(async move {
+            let entry = self.stream_entry(id)?;
+            let Some(gateway) = &entry.gateway else { return self.renew_stream(id, principal) };
+            if entry.state().login.as_ref().is_none_or(|(user, _)| user.name() != principal.name()) {
+                return Err(RenewalError::UnknownStream);
+            }
+            gateway.renew(id, credentials).await
+        })
+    }
+
+    fn stream_entry(&self, id: &str) -> Result<Arc<Entry>, RenewalError> {
+        let client = id.split_once('-').and_then(|(client, _)| client.parse().ok());
+        let entry = client.and_then(|client| self.entry(ClientId(client)));
+        entry.filter(|entry| entry.stream_id() == id).ok_or(RenewalError::UnknownStream)
     }
 }
 

@@ -68,6 +68,8 @@ pub(super) struct Uplink<P: Port> {
     login: Option<Box<(Login, Option<String>)>>,
     /// The login whose credentials are being checked.
     attempt: Option<Box<LoginAttempt>>,
+    /// The result of a login on a mirror, which is withheld until the shard's owner has admitted it.
+    unadmitted: Option<Box<Event>>,
     /// The latest login, if it failed.
     failed_login: Option<Box<FailedLogin>>,
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
@@ -97,6 +99,7 @@ impl<P: Port> Uplink<P> {
             backlog: VecDeque::new(),
             login: None,
             attempt: None,
+            unadmitted: None,
             failed_login: None,
             unwritten_bytes: 0,
             replies: PendingReplies::default(),
@@ -176,7 +179,7 @@ impl<P: Port> Uplink<P> {
 
     /// Returns whether no batch or login is in progress.
     pub(super) fn idle(&self) -> bool {
-        self.is_flushed() && self.login.is_none() && self.attempt.is_none()
+        self.is_flushed() && self.login.is_none() && self.attempt.is_none() && self.unadmitted.is_none()
     }
 
     /// Returns the end of the pause between two reads, if there is one.
@@ -223,6 +226,9 @@ impl<P: Port> Uplink<P> {
 
     /// Advances the current batch or login. Also returns `Pending` if there is none.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        if let Some(event) = self.unadmitted.take() {
+            return self.poll_admission(*event, cx);
+        }
         if let Some(current) = self.current.as_ref().filter(|_| !self.store.is_empty())
             && self.submitting.is_none()
         {
@@ -257,13 +263,31 @@ impl<P: Port> Uplink<P> {
             Some((id, vhost)) => result.map(|principal| principal.with_client_id(id, vhost)),
             None => result,
         };
-        Poll::Ready(match self.is_renewal {
-            true => Event::Renewed {
-                result: result.and_then(|principal| self.renew(principal)),
-                user: attempt.user,
-            },
-            false => self.finish_login(*attempt, result),
-        })
+        if self.is_renewal {
+            let result = result.and_then(|principal| self.renew(principal));
+            return Poll::Ready(Event::Renewed { result, user: attempt.user });
+        }
+        let event = self.finish_login(*attempt, result);
+        self.poll_admission(event, cx)
+    }
+
+    /// Passes on the result of a login once it has its place under the connection limits.
+    fn poll_admission(&mut self, event: Event, cx: &Context<'_>) -> Poll<Event> {
+        let Event::LoggedIn { result: Ok(welcome), user, .. } = &event else { return Poll::Ready(event) };
+        match self.registration.poll_admission(cx) {
+            Poll::Pending => {
+                self.unadmitted = Some(Box::new(event));
+                Poll::Pending
+            }
+            Poll::Ready(Ok(())) => Poll::Ready(event),
+            Poll::Ready(Err(error)) => {
+                self.disconnect();
+                let (vhost, user, error) = (welcome.vhost.clone(), user.clone(), LoginError::from(error));
+                self.failed_login =
+                    Some(Box::new(FailedLogin { vhost, user: user.clone(), error: error.clone() }));
+                Poll::Ready(Event::LoggedIn { result: Err(error), user, keeps_access: false })
+            }
+        }
     }
 
     /// Returns the next batch of effects, or `None` if the broker has stopped. Pending before login.
@@ -272,8 +296,8 @@ impl<P: Port> Uplink<P> {
             return Poll::Ready(Some(effects));
         }
         match &mut self.current {
-            Some(current) => current.effects.poll_next_unpin(cx),
-            None => Poll::Pending,
+            Some(current) if self.unadmitted.is_none() => current.effects.poll_next_unpin(cx),
+            _ => Poll::Pending,
         }
     }
 
@@ -332,6 +356,7 @@ impl<P: Port> Uplink<P> {
     pub(super) fn cancel_login(&mut self) {
         self.login = None;
         self.attempt = None;
+        self.unadmitted = None;
     }
 
     /// Closes the broker connection, releasing its leases and dropping unsubmitted requests.

@@ -63,7 +63,8 @@ pub(crate) fn process_counters() -> impl Iterator<Item = Sample> {
         .flat_map(|plugin| (plugin.read)().into_iter().map(|(name, value)| (plugin.name, name, value)))
 }
 
-pub(crate) fn state_counters(state: &ServerState) -> impl Iterator<Item = Sample> {
+/// Returns the counters of one server alone, in no order.
+pub fn state_counters(state: &ServerState) -> impl Iterator<Item = Sample> {
     registered::<ServerCounterPlugin>().flat_map(|plugin| {
         (plugin.read)(state).into_iter().map(|(name, value)| (plugin.protocol, name, value))
     })

@@ -1,8 +1,8 @@
 //! Admits a request by its origin, and logs it in.
 
 use axum::http::{Extensions, HeaderMap, header};
-use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::origin::{self, BrowserApi, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
+use framegate_adaptor_api::{Client, Credentials, credentials_of};
 
 use super::Context;
 use super::problem::Problem;
@@ -35,4 +35,12 @@ pub(crate) async fn log_in(
         }
         _ => http.client(headers, token).await?,
     })
+}
+
+/// Returns the credentials that [`log_in`] checks.
+pub(crate) fn credentials(headers: &HeaderMap, extensions: &Extensions, query: &Query) -> Credentials {
+    match (credentials_of(headers, query.get("access_token")), extensions.get::<DefaultLogin>()) {
+        (Credentials::Anonymous, Some(DefaultLogin::Cookie(cookie))) => Credentials::Token(cookie.clone()),
+        (credentials, _) => credentials,
+    }
 }

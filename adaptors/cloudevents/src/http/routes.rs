@@ -176,7 +176,7 @@ async fn dispatch(
             }
             LongPoll::begin(request.extensions());
             extend_timeout(poll.wait());
-            let tracked = track(context, &client, &request, Transport::LongPoll)?;
+            let tracked = track_poll(context, &client, &request)?;
             tracked
                 .run(Box::pin(poll::poll(client, poll, &codec, stopping)))
                 .await
@@ -198,24 +198,23 @@ async fn dispatch(
             Ok(json_response(StatusCode::OK, &acks::settle_all(&client, codec, &body).await?))
         }
         Action::Stream => {
-            let tracked = track(context, &client, &request, Transport::EventStream)?;
+            let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
+            let tracked = peer.track_stream(&context.http, &client).await?;
             sse::open(context, client, tracked, request.headers(), query).await
         }
         Action::StreamHead => sse::head(request.headers(), query),
-        Action::RefreshStream => sse::refresh(context, &client, query),
+        Action::RefreshStream => {
+            let credentials = super::access::credentials(request.headers(), request.extensions(), query);
+            sse::refresh(context, &client, credentials, query).await
+        }
         Action::Describe => Ok(typed_response("application/json", context.openapi())),
     }
 }
 
-/// Enters a stream or a long poll in the connection registry.
-fn track(
-    context: &Context,
-    client: &Client,
-    request: &Request,
-    transport: Transport,
-) -> Result<Tracked, Problem> {
+/// Enters a long poll in the connection registry.
+fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<Tracked, Problem> {
     let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
-    Ok(peer.track(context.http.state(), client, transport)?)
+    Ok(peer.track(context.http.state(), client, Transport::LongPoll)?)
 }
 
 /// Returns whether a query parameter can have an effect on `action`.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use framegate_adaptor_api::connections::{Connections, ControlledBody, RenewalError, Tracked};
-use framegate_adaptor_api::{Client, Clocks, LoginError};
+use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
 use framegate_broker::Subscribe;
 use framegate_broker::feed::From as Start;
 use uuid::Uuid;
@@ -97,14 +97,23 @@ pub(crate) async fn open(
 }
 
 /// Responds to `POST /v1/sse/refresh`, whose credentials replace those of a running stream.
-pub(crate) fn refresh(context: &Context, client: &Client, query: &Query) -> Result<Response<Body>, Problem> {
+pub(crate) async fn refresh(
+    context: &Context,
+    client: &Client,
+    credentials: Credentials,
+    query: &Query,
+) -> Result<Response<Body>, Problem> {
     let id = query.get("stream").ok_or_else(|| Problem::at(Location::Query("stream"), "is missing"))?;
-    context.http.state().get::<Connections>().renew_stream(id, &client.principal).map_err(|error| {
+    let connections = context.http.state().get::<Connections>();
+    connections.renew_stream_anywhere(id, &client.principal, credentials).await.map_err(|error| {
         let detail = error.to_string();
         match error {
             RenewalError::UnknownStream => Problem::new(404, "not_found", detail),
             RenewalError::RightsLost => {
                 Problem { reason: Some("rights_lost"), ..Problem::new(403, "forbidden", detail) }
+            }
+            RenewalError::Unavailable => {
+                Problem { retry_after_s: Some(2), ..Problem::new(503, "shard_unavailable", detail) }
             }
             _ => Problem { detail, ..LoginError::Refused.into() },
         }

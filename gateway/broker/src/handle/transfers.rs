@@ -45,6 +45,24 @@ impl Broker {
         });
         transfers
     }
+
+    /// Counts events that a mirror has delivered to the subscribers of `patterns`, or of unrecorded topics if
+    /// there are none.
+    #[doc(hidden)]
+    pub fn count_remote_deliveries(
+        &self,
+        vhost: Name,
+        protocol: &'static str,
+        patterns: Vec<Name>,
+        events: u64,
+    ) {
+        let path = match patterns.is_empty() {
+            true => TransferPath::FromOther,
+            false => TransferPath::FromSubscription(patterns.into()),
+        };
+        let add = |tally: &mut Tally<'_>| tally.add(Path::Named(path), events as usize);
+        self.shared().meter.count(ConnectionId(0), (vhost, protocol), add);
+    }
 }
 
 /// The client whose messages are counted.

@@ -73,9 +73,12 @@ impl Tally<'_> {
         let path = match path {
             path if *self.paths < PATHS_MAX || self.counts.contains_key(&path) => path,
             Path::Named(TransferPath::Published(_)) => Path::Named(TransferPath::Published(Name::default())),
-            Path::Named(TransferPath::FromJobQueue(_) | TransferPath::ToConsumer { .. }) => {
-                Path::Named(TransferPath::FromOther)
-            }
+            Path::Named(
+                TransferPath::FromJobQueue(_)
+                | TransferPath::ToConsumer { .. }
+                | TransferPath::FromSubscription(_)
+                | TransferPath::FromOther,
+            ) => Path::Named(TransferPath::FromOther),
             path @ Path::Named(TransferPath::FromSessions) => path,
             _ => return,
         };

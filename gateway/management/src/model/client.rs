@@ -95,6 +95,7 @@ impl Connection {
             log_id: Some(status.id.0),
             user: principal.name().to_string(),
             vhost: vhost.to_string(),
+            node: status.node.as_deref().unwrap_or_default().to_owned(),
             name: status.details.name,
             protocol: Some(endpoint.protocol.to_owned()),
             listener: Some(endpoint.listener.to_owned()),

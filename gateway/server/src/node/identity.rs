@@ -226,7 +226,8 @@ impl ShardCall for Apply {
         timeout(DIRECTORY_AGE_MAX, wait_for_revision(&shard.identity, &shard.poll_now, self.revision))
             .await
             .map_err(|_| Error::unavailable("the shard's owner cannot read shard 0"))?;
-        shard.update_vhosts().await.map_err(|error| Error::unavailable(error.to_string()))
+        let ((), updated) = join(shard.connections.revalidate_mirrors(), shard.update_vhosts()).await;
+        updated.map_err(|error| Error::unavailable(error.to_string()))
     }
 }
 
