@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use framegate_broker::mirror::Channel;
 use framegate_broker::{Broker, BrokerError, Name, Principal, Transfer, TransferPath};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -133,8 +134,7 @@ impl Connections {
     pub fn report_to_owner<'a>(
         &'a self,
         host: &'a dyn MirrorHost,
-        mut incoming: mpsc::Receiver<Bytes>,
-        outgoing: mpsc::Sender<Bytes>,
+        Channel { mut incoming, outgoing, .. }: Channel,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             tokio::select! {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_broker::lock::LockExt as _;
+use framegate_broker::mirror::Channel;
 use framegate_broker::{Broker, BrokerError, ConnectionId, Name, Principal, Revocation};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -131,8 +132,7 @@ impl Connections {
         broker: &'a Broker,
         gateway: &'a str,
         listeners: &'a [&'static str],
-        mut incoming: mpsc::Receiver<Bytes>,
-        outgoing: mpsc::Sender<Bytes>,
+        Channel { mut incoming, outgoing, .. }: Channel,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let link = Link { registry: self, broker, listeners, gateway: self.add_gateway(gateway) };

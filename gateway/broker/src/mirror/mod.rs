@@ -63,6 +63,7 @@ impl Mirror {
         let Startup { store, limits, headers, vhosts } = startup;
         let broker =
             Follower::new(store).promote_behind(Fence::conditional(is_current), limits, headers, vhosts)?;
+        broker.shared().admission.randomize_ids();
         let feeds = MirroredFeeds::new(broker.shared().hub.clone(), broker.fence().clone());
         broker.shared().feed_source.get_or_init(|| Arc::new(Arc::clone(&feeds)));
         Ok(Self { broker, feeds })

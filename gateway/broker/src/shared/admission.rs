@@ -70,6 +70,12 @@ impl Admission {
         ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// Continues the ids at a random number that no shard reaches by counting, and that JavaScript holds exactly.
+    /// The ids of a mirror are then unique in the cluster, whichever node owns the shard.
+    pub(crate) fn randomize_ids(&self) {
+        self.next_connection.store(rand::random_range(1 << 50..1 << 52), Ordering::Relaxed);
+    }
+
     /// Returns a function that allocates ids like [`Self::next_connection_id`].
     pub(crate) fn id_source(&self) -> impl Fn() -> u64 + Send + Sync + 'static + use<> {
         let next = Arc::clone(&self.next_connection);

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::host::state_counters;
 use framegate_adaptor_api::{ServerCounterPlugin, server_counters};
 use framegate_broker::{Broker, LimitRefusals, Metrics};
 use framegate_storage::ShardId;
@@ -13,6 +15,7 @@ use super::engines;
 use super::process::Process;
 use super::samples::Samples;
 use crate::config::Backend;
+use crate::mirror::MirrorShard;
 use crate::node::{LocalShard, Location, Node};
 
 /// Marks the description of a broker metric that is not a counter.
@@ -21,6 +24,9 @@ const GAUGE_MARK: &str = " (gauge)";
 pub(super) fn collect(samples: &mut Samples, node: &Node) {
     for shard in node.shards.local() {
         with_shard_label(samples, node, shard.index(), |samples| collect_shard(samples, &shard));
+    }
+    for mirror in node.mirrors.iter() {
+        with_shard_label(samples, node, mirror.index(), |samples| collect_mirror(samples, &mirror));
     }
     if node.config.storage.backend == Backend::JetStream {
         collect_cluster(samples, node);
@@ -57,7 +63,20 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
     }
     let offset = broker.clock_offset_ms() as f64 / 1000.0;
     samples.add("clock_offset_seconds", "Broker time minus system time", ConstGauge::new(offset));
-    for (protocol, name, value) in server_counters(shard.state()) {
+    collect_protocols(samples, &server_counters(shard.state()));
+}
+
+/// A mirror outlives this node's ownership of the shard, so its counters are series of their own.
+fn collect_mirror(samples: &mut Samples, mirror: &MirrorShard) {
+    let counters: Vec<_> = state_counters(mirror.state()).filter(|(.., value)| *value > 0).collect();
+    samples.with_label("mirror", true, |samples| {
+        collect_protocols(samples, &counters);
+        collect_refusals(samples, mirror.broker().limit_refusals());
+    });
+}
+
+fn collect_protocols(samples: &mut Samples, counters: &[(&str, &str, u64)]) {
+    for &(protocol, name, value) in counters {
         let help = ServerCounterPlugin::help(protocol, name)
             .map_or_else(|| format!("Protocol {protocol}: {}", name.replace('_', " ")), str::to_owned);
         samples.counter(&format!("{protocol}_{name}"), &help, value);
@@ -147,6 +166,12 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
             samples.gauge("cluster_shard_epoch", "Epoch of the newest known claim", location.epoch().0);
             let takeovers = node.shards.takeovers(index);
             samples.counter("cluster_takeovers", "Times that this node became the owner", takeovers);
+            let clients =
+                node.mirrors.get(index).map_or(0, |mirror| mirror.state().get::<Connections>().len());
+            let help = "Event streams and WebSockets that this node serves from its mirror of the shard";
+            samples.gauge("cluster_mirror_clients", help, clients as u64);
+            let help = "1 while this node has a mirror of the shard that is linked to the owner";
+            samples.gauge("cluster_mirror_linked", help, node.mirrors.is_linked(index).into());
             if let Location::Local(shard) = &location {
                 let standbys = shard.standbys().count() as u64;
                 samples.gauge("cluster_standbys", "Standbys connected to this owner", standbys);

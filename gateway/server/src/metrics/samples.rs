@@ -65,7 +65,7 @@ impl Samples {
             let Some(first) = samples.first() else { continue };
             let mut family =
                 encoder.encode_descriptor(&first.name, &first.help, None, first.metric.metric_type())?;
-            if first.labels.is_empty() {
+            if samples.iter().all(|sample| sample.labels.is_empty()) {
                 first.metric.encode(family)?;
                 continue;
             }

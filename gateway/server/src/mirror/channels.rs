@@ -7,7 +7,7 @@ use framegate_broker::mirror::{Channel, serve_feeds};
 use futures_util::future::join;
 use tokio::time::{sleep, timeout};
 
-use super::MirrorShard;
+use super::{MirrorShard, clients};
 use crate::link::{HANDSHAKE_TIMEOUT, LinkError, call, channel};
 use crate::listeners::Io;
 use crate::node::{LocalShard, Node};
@@ -22,15 +22,18 @@ const ABSENCE_MIN: Duration = Duration::from_secs(1);
 pub(crate) enum Kind {
     /// Topic subscriptions and their presence.
     Feeds,
+    /// The list of clients, with their admission, closing and traffic.
+    Clients,
 }
 
 impl Kind {
-    pub(super) const ALL: &[Self] = &[Self::Feeds];
+    pub(super) const ALL: &[Self] = &[Self::Feeds, Self::Clients];
 
     /// Returns the name of the call that opens such a channel. It ends with the version of the messages.
     pub(super) fn service(self) -> &'static str {
         match self {
             Self::Feeds => "mirror.feeds.1",
+            Self::Clients => "mirror.clients.1",
         }
     }
 
@@ -40,17 +43,19 @@ impl Kind {
 }
 
 /// Runs the gateway's end of a channel.
-pub(super) async fn run(kind: Kind, _node: &Node, mirror: &MirrorShard, channel: Channel) {
+pub(super) async fn run(kind: Kind, node: &Node, mirror: &MirrorShard, channel: Channel) {
     match kind {
         Kind::Feeds => mirror.mirror().run_feeds(channel).await,
+        Kind::Clients => clients::run(node, mirror, channel).await,
     }
 }
 
 /// Runs the owner's end of a channel, until the shard stops.
-pub(super) async fn serve(kind: Kind, _node: &Node, shard: &LocalShard, _gateway: &str, channel: Channel) {
+pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: &str, channel: Channel) {
     let serve = async {
         match kind {
             Kind::Feeds => serve_feeds(shard.broker(), channel).await,
+            Kind::Clients => clients::serve(node, shard, gateway, channel).await,
         }
     };
     let (mut draining, mut stopped) = (shard.draining(), shard.stopped());

@@ -4,6 +4,7 @@
 //! been unable to serve its clients for as long as a new client would wait, or when an owner cannot feed it.
 
 mod channels;
+mod clients;
 mod select;
 mod shard;
 mod supervisor;

@@ -55,6 +55,7 @@ impl MirrorShard {
             Connections::for_shard(index, config.shards)
                 .with_id_source(broker.connection_id_source())
                 .with_login_log(Arc::clone(&node.login_log))
+                .mirrored()
         });
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         state.get_or_init(|| broker.limit_refusals().clone());
