@@ -122,7 +122,7 @@ fn a_restricted_user_replays_and_resumes_on_any_gateway() {
 fn a_vhost_on_another_shard_is_served_from_its_creation_to_its_deletion() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, &format!("shards = 2\n[placement]\nshop = 1\n{USERS}"));
-    assert_eq!(open_as(&standby, ADMIN.1, "topic=t&vhost=shop").status, 404);
+    assert_eq!([&owner, &standby].map(|node| open_as(node, ADMIN.1, "topic=t&vhost=shop").status), [403; 2]);
     send(&owner, "PUT", "/admin/v1/vhosts/shop", "{}");
     let mut stream = open(&standby, "topic=t&vhost=shop");
     publish(&owner, "t", 0);
