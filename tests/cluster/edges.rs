@@ -90,6 +90,20 @@ fn an_edge_neither_creates_nor_claims_a_shard() {
     assert_eq!(edge.metric("framegate_cluster_takeovers_total"), 0.0);
 }
 
+#[test]
+fn a_stream_on_an_edge_survives_a_takeover() {
+    let nats = Nats::single();
+    let [mut first, second] = start(&nats, "");
+    let edge = Gateway::start_with(edge(&nats, ""));
+    let mut stream = Sse::open(&edge.address("http"), "topic=t", &[]);
+    let id = publish(&first, b"before");
+    assert_eq!(stream.next_event().json()["id"], id);
+    stop(&mut first);
+    wait_for_owner(&second, 0, "g1");
+    let id = publish(&second, b"after");
+    assert_eq!(stream.next_event().json()["id"], id);
+}
+
 /// Routes a node's connections to NATS through a proxy, which counts the bytes that the node receives.
 fn count_received(nats: &Nats, options: Options) -> (Options, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -105,6 +105,10 @@ impl<'a> Observer<'a> {
             }
             // Trust the heartbeat link too: if the store is full, a live owner cannot renew its lease there.
             let is_alive = status == Some(LinkStatus::Up { holds_lease: true });
+            // An edge claims nothing, and the link shows when the owner goes. Many edges would load the store.
+            if is_alive && self.node.config.cluster.edge {
+                interval = self.node.lease();
+            }
             if !owner.released {
                 self.extend_lease_while_full(&owner).await;
             }

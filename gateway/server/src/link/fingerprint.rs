@@ -47,6 +47,7 @@ struct Details {
     /// Whether the file has a user, a token or JWT settings.
     has_logins: bool,
     /// An edge never owns a shard, so its routes and retention never apply.
+    #[serde(default)]
     is_edge: bool,
 }
 
