@@ -12,6 +12,7 @@ mod lost_shards;
 mod management;
 mod migrate;
 mod mirror_clients;
+mod mirror_websockets;
 mod mirrors;
 mod mqtt;
 mod nats;

@@ -74,6 +74,10 @@ impl Codec {
         }
     }
 
+    pub(crate) fn accept(&self) -> Accept {
+        self.accept
+    }
+
     pub(crate) fn with_converter(&self, converter: Converter) -> Arc<Self> {
         Arc::new(Self { converter, ..self.clone() })
     }

@@ -209,6 +209,15 @@ impl Outbound {
             .unwrap_or_default()
     }
 
+    /// Announces the [`present_users`](Self::present_users) call that follows a successful reply to the next
+    /// presence query, so that a gateway that does not own the shard can fetch the page with that reply.
+    #[doc(hidden)]
+    pub fn prefetch_present_users(&self, after: Option<&str>, limit: usize) {
+        if let Some(account) = &self.account {
+            account.check.prefetch_present_users(after, limit);
+        }
+    }
+
     /// Closes after writing.
     pub fn close(&mut self, code: u16, reason: impl Into<String>) {
         if self.close.is_none() {

@@ -7,26 +7,29 @@ mod view;
 pub use cesql::{Attributes, EvalError, Expression, Failure, ParseError, Value};
 
 use framegate_adaptor_api::Egress;
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::codec::Codec;
 use crate::limits::{FILTER_DEPTH_MAX, FILTERS_MAX};
 use view::ConsumerView;
 
-/// The filters of one subscription, all of which must match.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The filters of one subscription, all of which must match. Gateways exchange those of group members, which
+/// have no CESQL, in serialized form.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Filters(Vec<Filter>);
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Filter {
     Text(Comparison, Vec<(String, String)>),
     All(Vec<Filter>),
     Any(Vec<Filter>),
     Not(Box<Filter>),
+    #[serde(skip)]
     Sql(Expression),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Comparison {
     Exact,
     Prefix,

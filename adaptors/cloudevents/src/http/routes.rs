@@ -47,8 +47,11 @@ framegate_adaptor_api::submit_bundled! {
     .with_mirrored(is_mirrored)
 }
 
-/// Returns whether a gateway of a cluster serves a request itself: a stream of topics.
+/// Returns whether a gateway of a cluster serves a request itself: a WebSocket, or a stream of topics.
 fn is_mirrored(method: &Method, uri: &Uri) -> bool {
+    if uri.path() == crate::ws::PATH {
+        return true;
+    }
     let resource = Resource::find_named(RESOURCES, uri.path().trim_end_matches('/'));
     resource.is_some_and(|(resource, _)| resource.action(method) == Some(Action::Stream)) && {
         let query = Query::parse(uri.query());

@@ -1,9 +1,12 @@
 //! Consumer group membership. A group is created when its first member joins.
 
+use std::any::Any;
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use framegate_adaptor_api::{Client, Egress};
+use framegate_adaptor_api::payload::Accept;
+use framegate_adaptor_api::{Adaptors, Client, Egress, inventory};
+use framegate_broker::mirror::MemberFilterPlugin;
 use framegate_broker::{
     BrokerError, Define, Distribution, Envelope, Filter, GroupSpec, GroupStart, KeySource, Kind, Member,
     Name, Offset, Origin, Query as BrokerQuery, Reply, Request,
@@ -109,10 +112,8 @@ impl Membership {
     }
 
     pub(crate) fn member(&self, codec: &Arc<Codec>) -> Member {
-        let filter = (!self.filters.is_empty()).then(|| -> Arc<dyn Filter> {
-            let origin = Origin { vhost: Name::default(), name: self.topic.clone(), id: 0, seq: 0 };
-            Arc::new(MemberFilter { filters: self.filters.clone(), codec: Arc::clone(codec), origin })
-        });
+        let filter = (!self.filters.is_empty())
+            .then(|| member_filter(self.topic.clone(), self.filters.clone(), Arc::clone(codec)));
         Member { group: self.group.clone(), name: self.member.clone(), filter }
     }
 
@@ -147,6 +148,25 @@ impl Filter for MemberFilter {
         let (origin, headers) = (&self.origin, &self.codec.headers);
         self.filters.matches_message(&self.codec, Egress { envelope, frame, origin, headers })
     }
+
+    fn export(&self) -> Option<String> {
+        serde_json::to_string(&(self.origin.name.as_str(), self.codec.accept().as_str(), &self.filters)).ok()
+    }
+}
+
+fn member_filter(topic: Name, filters: Filters, codec: Arc<Codec>) -> Arc<dyn Filter> {
+    let origin = Origin { vhost: Name::default(), name: topic, id: 0, seq: 0 };
+    Arc::new(MemberFilter { filters, codec, origin })
+}
+
+inventory::submit! { MemberFilterPlugin::new(restore_filter) }
+
+/// Rebuilds the filter of a member on another gateway. `context` holds the shard's adaptors.
+fn restore_filter(text: &str, context: &dyn Any) -> Option<Arc<dyn Filter>> {
+    let (topic, accept, filters): (String, Option<String>, Filters) = serde_json::from_str(text).ok()?;
+    let accept = accept.map_or(Ok(Accept::Default), |accept| accept.parse()).ok()?;
+    let codec = Codec::new(context.downcast_ref::<Adaptors>()?).with_accept(accept);
+    Some(member_filter(Name::topic(&topic).ok()?, filters, codec))
 }
 
 /// Parses `latest`, `earliest`, `offset:N` or an RFC 3339 time.

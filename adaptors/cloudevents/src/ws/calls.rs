@@ -116,7 +116,18 @@ impl Calls {
     }
 
     pub(super) fn is_reply(&self, delivery: &Delivery) -> bool {
-        matches!(self.queue, ReplyQueue::Opening(consumer) | ReplyQueue::Open(consumer, _) if consumer == delivery.consumer)
+        self.has_consumer(delivery.consumer)
+    }
+
+    fn has_consumer(&self, id: ConsumerId) -> bool {
+        matches!(self.queue, ReplyQueue::Opening(consumer) | ReplyQueue::Open(consumer, _) if consumer == id)
+    }
+
+    /// Fails the requests whose reply queue was lost with the shard's owner. The next request opens a new one.
+    pub(super) fn on_interrupted(&mut self, consumer: ConsumerId, out: &mut Outbound) {
+        if self.has_consumer(consumer) {
+            self.fail_all(&BrokerError::Interrupted.into(), out);
+        }
     }
 
     /// Writes a reply. A message with an unknown correlation id is discarded.

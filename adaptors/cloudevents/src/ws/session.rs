@@ -13,8 +13,8 @@ use framegate_adaptor_api::{
     now_ms,
 };
 use framegate_broker::{
-    Answer, BrokerError, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal, Publish,
-    Query, Reply, Request,
+    Answer, BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal,
+    Publish, Query, Reply, Request,
 };
 use serde_json::json;
 
@@ -207,6 +207,7 @@ impl JsonSession {
                 pipeline.submit(Request::Query(Query::History(request.query)), pending, out);
             }
             Op::Presence(request) => {
+                out.prefetch_present_users(request.after.as_deref(), request.limit);
                 let query = Request::Query(Query::Presence(request.topic.clone()));
                 pipeline.submit(query, Pending::Presence { ticket, request }, out);
             }
@@ -412,6 +413,9 @@ impl Session for JsonSession {
                     self.subscriptions.on_delivery(&delivery, &mut self.pipeline, out);
                 }
                 return Ok(());
+            }
+            Effect::Cancelled { consumer, reason: CancelReason::Interrupted } => {
+                self.calls.on_interrupted(consumer, out);
             }
             Effect::Cancelled { consumer, .. } => {
                 self.subscriptions.on_cancelled(

@@ -14,7 +14,7 @@ use crate::destination;
 use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
-use crate::shared::{Meter, Shared, Window, mailbox};
+use crate::shared::{Meter, Remote, RemotePeer, Shared, Window, mailbox};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
@@ -87,16 +87,18 @@ impl Connection {
         let (sender, effects) = mailbox::channel();
         let window =
             Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
-        let peer = Peer {
-            vhost: vhost.clone(),
-            user: principal.name().clone(),
-            label: label.to_owned(),
-            is_relay: is_relay(principal),
-        };
-        let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
-        executor.send(Command::Connect(Box::new(new)));
-
         let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
+        let (user, label) = (principal.name().clone(), label.to_owned());
+        let remote = executor.shared().remote.get().cloned();
+        if let Some(remote) = &remote {
+            let peer = RemotePeer { vhost: vhost.clone(), user, label };
+            remote.open(id, peer, Arc::clone(&outbox_principal), sender);
+        } else {
+            let peer = Peer { vhost: vhost.clone(), user, label, is_relay: is_relay(principal) };
+            let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
+            executor.send(Command::Connect(Box::new(new)));
+        }
+
         let meter = Arc::clone(&executor.shared().meter);
         let outbox = Outbox {
             effects,
@@ -106,6 +108,7 @@ impl Connection {
             vhost: vhost.clone(),
             id,
             meter,
+            remote,
         };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
         let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
@@ -149,8 +152,8 @@ impl Connection {
     /// Returns a handle that authorizes publishes before they are buffered, as in a transaction.
     #[must_use]
     pub fn publish_check(&self) -> super::PublishCheck {
-        let Submitter { executor, vhost, .. } = self.submitter.clone();
-        super::PublishCheck { executor, principal: Arc::clone(&self.outbox_principal), vhost }
+        let Submitter { executor, vhost, id, .. } = self.submitter.clone();
+        super::PublishCheck { executor, principal: Arc::clone(&self.outbox_principal), vhost, id }
     }
 
     /// Submits requests in order. Permission checks and routing run on the calling task.
@@ -191,6 +194,7 @@ impl Connection {
     /// # Errors
     /// `Stopping` or `StorageFailed` if the broker has stopped.
     pub async fn commit(&self, id: RequestId, batch: WriteBatch) -> Result<(), BrokerError> {
+        self.require_local_shard()?;
         self.shared().pass_fence().await?;
         let task =
             route::route_batch(&self.submitter.executor, self.principal(), self.vhost(), batch).await?;
@@ -204,18 +208,31 @@ impl Connection {
         self.submitter.send_batch(vec![(id, Task::Route(task))], 0, None).await
     }
 
+    /// Fails on a mirror, which sends the owner only what [`submit`](Self::submit) takes.
+    fn require_local_shard(&self) -> Result<(), BrokerError> {
+        match self.shared().remote.get() {
+            Some(_) => Err(BrokerError::NotSupported { what: "stored state through another gateway" }),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn shared(&self) -> &Shared {
         self.submitter.executor.shared()
     }
 
     /// Reports a protocol event, which is ordered after the requests submitted so far. Never blocks.
     pub fn report(&self, event: ConnectionEvent) {
+        if let Some(remote) = self.shared().remote.get() {
+            return remote.report(self.id(), event);
+        }
         self.submitter.executor.send(Command::ConnectionEvent(self.id(), event));
     }
 
     /// Returns bytes to the delivery window after they have been written to the client.
     pub fn written(&self, bytes: usize) {
-        if self.window.release(bytes) {
+        if let Some(remote) = self.shared().remote.get() {
+            remote.written(self.id(), bytes);
+        } else if self.window.release(bytes) {
             self.submitter.executor.send(Command::Resume(self.id()));
         }
     }
@@ -229,6 +246,9 @@ impl Drop for Connection {
         }
         if self.counts_close {
             executor.shared().churn.count(|churn| &mut churn.connections_closed);
+        }
+        if let Some(remote) = executor.shared().remote.get() {
+            return remote.close(self.id());
         }
         executor.send(Command::Disconnect(self.id()));
     }
@@ -257,6 +277,9 @@ impl Submitter {
             if self.principal.revocation(&self.vhost).is_some() {
                 return Err(BrokerError::Stopping);
             }
+        }
+        if let Some(remote) = shared.remote.get() {
+            return remote.submit(self.id, requests).await;
         }
         let mut requests = requests.into_iter();
         while requests.len() > 0 {
@@ -355,6 +378,7 @@ pub struct Outbox {
     vhost: Name,
     id: ConnectionId,
     meter: Arc<Meter>,
+    remote: Option<Remote>,
 }
 
 impl Outbox {
@@ -380,6 +404,11 @@ impl Outbox {
     /// Filters lists and counts deliveries on the receiving task, which keeps both off the shard's thread.
     fn take_held(&mut self) -> Vec<Effect> {
         let mut effects = std::mem::take(&mut self.held);
+        if let Some(remote) = &self.remote {
+            // The owner's outbox has done both.
+            remote.received(self.id, &effects);
+            return effects;
+        }
         let principal = self.principal.load();
         Metered { meter: &self.meter, principal: &principal, vhost: &self.vhost, connection: self.id }
             .count_effects(&effects);

@@ -10,6 +10,7 @@ use super::{Broker, route};
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::types::error::{BrokerError, Kind};
+use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Publish, Request};
@@ -41,6 +42,7 @@ pub struct PublishCheck {
     pub(super) executor: Arc<Executor>,
     pub(super) principal: Arc<ArcSwap<Principal>>,
     pub(super) vhost: Name,
+    pub(super) id: ConnectionId,
 }
 
 impl PublishCheck {

@@ -446,6 +446,9 @@ impl Broker {
 
     /// Emits the `connection.close` event for a client that disconnected after a failed login. Never blocks.
     pub fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, reason: &str) {
+        if let Some(remote) = self.shared().remote.get() {
+            return remote.report_failed_login(vhost, label, user, reason);
+        }
         let (label, user, reason) = (label.into(), user.into(), reason.into());
         self.executor.send(Command::LoginFailed { vhost: vhost.clone(), label, user, reason });
     }
@@ -464,6 +467,9 @@ impl Broker {
         self.shared().stopping.store(true, Ordering::Release);
         self.shared().gate.open_permanently();
         self.fence().drain();
+        if let Some(remote) = self.shared().remote.get() {
+            remote.stop_waiting();
+        }
     }
 
     /// Shuts down cleanly: writes and syncs a final block, and then closes the store.

@@ -3,6 +3,7 @@
 use super::{Broker, PublishCheck};
 use crate::clock::system_time_ms;
 use crate::presence::{Attendance, UserPage};
+use crate::shared::UserQuery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
@@ -31,10 +32,22 @@ impl Broker {
 }
 
 impl PublishCheck {
+    /// Announces the [`present_users`](Self::present_users) call that follows a successful reply to the
+    /// connection's next presence query. A mirror fetches the page together with that reply.
+    #[doc(hidden)]
+    pub fn prefetch_present_users(&self, after: Option<&str>, limit: usize) {
+        if let Some(remote) = self.executor.shared().remote.get() {
+            remote.prefetch_users(self.id, UserQuery { after: after.map(str::to_owned), limit });
+        }
+    }
+
     /// Like [`Broker::present_users`], for the connection's user and vhost.
     #[doc(hidden)]
     #[must_use]
     pub fn present_users(&self, topic: &Name, after: Option<&str>, limit: usize) -> UserPage {
+        if let Some(remote) = self.executor.shared().remote.get() {
+            return remote.take_users(self.id);
+        }
         self.executor.shared().presence.users(&self.principal.load(), &self.vhost, topic, after, limit)
     }
 }

@@ -1,10 +1,12 @@
 //! A mirror: the stand-in for a shard on a gateway that does not own it.
 //!
 //! A mirror is a broker without data. Its subscriptions read the events that the shard's owner sends over a
-//! [`Channel`], and continue on the channel to the next owner. This module is for the server only.
+//! [`Channel`], and continue on the channel to the next owner. Its connections send their requests to the owner.
+//! This module is for the server only.
 
 mod error;
 mod feeds;
+mod requests;
 mod wire;
 
 use std::sync::Arc;
@@ -14,9 +16,12 @@ use tokio::sync::mpsc;
 
 use self::feeds::MirroredFeeds;
 pub use self::feeds::serve_feeds;
+use self::requests::Requests;
+pub use self::requests::{MemberFilterPlugin, serve_requests};
 use crate::handle::{Broker, Follower, Startup};
 use crate::shard::log::recovery::StartError;
 use crate::types::fence::Fence;
+use crate::types::ids::ConnectionId;
 
 /// One end of an ordered stream of messages between a mirror and an owner.
 ///
@@ -48,6 +53,7 @@ impl Channel {
 pub struct Mirror {
     broker: Broker,
     feeds: Arc<MirroredFeeds>,
+    requests: Arc<Requests>,
 }
 
 impl Mirror {
@@ -66,7 +72,9 @@ impl Mirror {
         broker.shared().admission.randomize_ids();
         let feeds = MirroredFeeds::new(broker.shared().hub.clone(), broker.fence().clone());
         broker.shared().feed_source.get_or_init(|| Arc::new(Arc::clone(&feeds)));
-        Ok(Self { broker, feeds })
+        let requests = Arc::<Requests>::default();
+        broker.shared().remote.get_or_init(|| Arc::<Requests>::clone(&requests));
+        Ok(Self { broker, feeds, requests })
     }
 
     /// Returns the broker that serves the mirror's clients.
@@ -85,6 +93,19 @@ impl Mirror {
     /// the next call resumes every subscription. Only one call may run at a time.
     pub async fn run_feeds(&self, channel: Channel) {
         self.feeds.run(channel).await;
+    }
+
+    /// Sends the requests of the connections to an owner that runs [`serve_requests`], until the channel ends.
+    /// Unanswered requests then fail, and connections that consume a queue or group end. Dropping the future does
+    /// the same. Only one call may run at a time.
+    pub async fn run_requests(&self, channel: Channel) {
+        self.requests.run(channel).await;
+    }
+
+    /// Returns the id of the owner's connection that serves a connection of this mirror, if there is one.
+    #[must_use]
+    pub fn owner_connection(&self, id: ConnectionId) -> Option<ConnectionId> {
+        self.requests.owner_id(id)
     }
 
     /// Ends all subscriptions, and refuses further subscriptions and publishes.

@@ -6,6 +6,7 @@ pub(crate) mod mailbox;
 mod meter;
 mod policies;
 mod read_alarm;
+mod remote;
 mod route_links;
 mod sinks;
 mod space;
@@ -47,6 +48,7 @@ pub(crate) use arguments::{ArgumentRecord, ArgumentRecords};
 pub(crate) use meter::{KeyHint, Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
+pub(crate) use remote::{Remote, RemotePeer, RemoteShard, UserQuery};
 pub(crate) use sinks::{SinkSlot, Sinks};
 pub(crate) use space::Measurement;
 pub(crate) use unread::{LARGE_BYTES_MIN, UnreadBudget};
@@ -92,6 +94,8 @@ pub(crate) struct Shared {
     pub(crate) hub: Hub,
     /// Starts the subscriptions of a mirror. Its state is behind locks that tolerate a panic.
     pub(crate) feed_source: AssertUnwindSafe<OnceLock<Arc<dyn FeedSource>>>,
+    /// Set on a mirror, whose connections are served by the shard's owner.
+    pub(crate) remote: OnceLock<Remote>,
     /// The users who subscribe to each topic.
     pub(crate) presence: presence::Registry,
     /// The senders to the topic engines.
@@ -154,6 +158,7 @@ impl Shared {
             fence,
             hub: Hub::default(),
             feed_source: AssertUnwindSafe(OnceLock::new()),
+            remote: OnceLock::new(),
             presence: presence::Registry::default(),
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),

@@ -199,6 +199,12 @@ impl Retry {
 pub trait Filter: Send + Sync {
     /// Returns whether the member accepts the event.
     fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool;
+
+    /// Returns a text from which the shard's owner can rebuild the filter of a member on another gateway.
+    #[doc(hidden)]
+    fn export(&self) -> Option<String> {
+        None
+    }
 }
 
 /// A consumer's membership in a group.

@@ -20,6 +20,7 @@ use super::service::{DirectRoutes, Routes, Shortcut};
 use super::{handover, health};
 use crate::exit::FatalError;
 use crate::listeners::{HTTP, HttpMount};
+use crate::mirror::CurrentUsers;
 use crate::node::{Listener, Node};
 
 /// The protocol under which the messages of the admin API are counted.
@@ -82,7 +83,8 @@ pub(crate) fn build_mirror_routes(
     for HttpMount { protocol, mount } in plan.mounts() {
         let context = HttpContext { settings: node.settings(protocol), ..context.clone() };
         let routes = if matches!(mount.serve, Serve::WebSocket { .. }) {
-            websocket_router(mount, &context, stats.driver())
+            let authenticator = Arc::new(CurrentUsers::new(node));
+            websocket_router(mount, &HttpContext { authenticator, ..context }, stats.driver())
         } else {
             let authenticator = audited_authenticator(node, listener, protocol);
             let routes = VhostRoutes::find(mount.name).filter(|routes| routes.mirrored().is_some());

@@ -1,9 +1,10 @@
 //! The kinds of channels between a mirror and the shard's owner, and what runs at their two ends.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::mirror::{Channel, serve_feeds};
+use framegate_broker::mirror::{Channel, serve_feeds, serve_requests};
 use futures_util::future::join;
 use tokio::time::{sleep, timeout};
 
@@ -24,16 +25,19 @@ pub(crate) enum Kind {
     Feeds,
     /// The list of clients, with their admission, closing and traffic.
     Clients,
+    /// The other requests of WebSockets, with their replies and deliveries.
+    Requests,
 }
 
 impl Kind {
-    pub(super) const ALL: &[Self] = &[Self::Feeds, Self::Clients];
+    pub(super) const ALL: &[Self] = &[Self::Feeds, Self::Clients, Self::Requests];
 
     /// Returns the name of the call that opens such a channel. It ends with the version of the messages.
     pub(super) fn service(self) -> &'static str {
         match self {
             Self::Feeds => "mirror.feeds.1",
             Self::Clients => "mirror.clients.1",
+            Self::Requests => "mirror.requests.1",
         }
     }
 
@@ -47,6 +51,7 @@ pub(super) async fn run(kind: Kind, node: &Node, mirror: &MirrorShard, channel: 
     match kind {
         Kind::Feeds => mirror.mirror().run_feeds(channel).await,
         Kind::Clients => clients::run(node, mirror, channel).await,
+        Kind::Requests => mirror.mirror().run_requests(channel).await,
     }
 }
 
@@ -56,6 +61,9 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
         match kind {
             Kind::Feeds => serve_feeds(shard.broker(), channel).await,
             Kind::Clients => clients::serve(node, shard, gateway, channel).await,
+            Kind::Requests => {
+                serve_requests(shard.broker(), Arc::new(shard.context().adaptors.clone()), channel).await;
+            }
         }
     };
     let (mut draining, mut stopped) = (shard.draining(), shard.stopped());

@@ -5,6 +5,7 @@
 
 mod channels;
 mod clients;
+mod login;
 mod select;
 mod shard;
 mod supervisor;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::channels::{Kind, serve_link};
+pub(crate) use self::login::CurrentUsers;
 pub(crate) use self::select::select;
 pub(crate) use self::shard::MirrorShard;
 

@@ -165,7 +165,7 @@ impl LocalShard {
         self.services.get(listener)
     }
 
-    pub(super) fn context(&self) -> &HttpContext {
+    pub(crate) fn context(&self) -> &HttpContext {
         &self.context
     }
 

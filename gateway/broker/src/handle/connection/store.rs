@@ -50,7 +50,9 @@ impl Connection {
         on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
         let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(1));
+        let is_supported = self.require_local_shard();
         Box::pin(async move {
+            is_supported?;
             // This makes the checks that precede every submission.
             submitter.clone().submit(Vec::new(), is_fenced).await?;
             let result = match namespace(protocol) {
@@ -77,7 +79,9 @@ impl Connection {
         commits: Vec<(RequestId, StoreBatch)>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
         let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(commits.len()));
+        let is_supported = self.require_local_shard();
         Box::pin(async move {
+            is_supported?;
             submitter.clone().submit(Vec::new(), is_fenced).await?;
             Store { submitter: &submitter, namespace: namespace(protocol)? }.commit(commits).await;
             Ok(())

@@ -269,6 +269,8 @@ pub enum Effect {
 pub enum CancelReason {
     /// The consumer's queue was deleted.
     QueueDeleted,
+    /// This gateway lost its connection to the shard's owner, and with it the consumer's reply queue.
+    Interrupted,
 }
 
 /// A message returned by a browse request.

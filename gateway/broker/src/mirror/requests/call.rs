@@ -1,0 +1,129 @@
+//! The requests that a mirror can send to the owner.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use crate::shared::UserQuery;
+use crate::types::error::BrokerError;
+use crate::types::group::{Filter, GroupSpec, HistoryQuery, Member};
+use crate::types::ids::ConsumerId;
+use crate::types::name::Name;
+use crate::types::request::{Answer, Consume, Credit, Define, Publish, Query, Request, Settle};
+
+type RestoreFilter = fn(&str, &dyn Any) -> Option<Arc<dyn Filter>>;
+
+/// Rebuilds the filter of a group member from its [`Filter::export`]. Register it with `inventory::submit!`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MemberFilterPlugin {
+    restore: RestoreFilter,
+}
+
+inventory::collect!(MemberFilterPlugin);
+
+impl MemberFilterPlugin {
+    /// Creates the descriptor. `restore` also gets the context of [`serve_requests`](super::serve_requests), and
+    /// returns `None` for the text of another plugin.
+    #[must_use]
+    pub const fn new(restore: RestoreFilter) -> Self {
+        Self { restore }
+    }
+}
+
+/// The subset of [`Request`] that WebSocket sessions use.
+pub(super) enum Call {
+    Publish(Publish),
+    Atomic(Vec<Publish>),
+    Consume(Consume),
+    ConsumeGroup { consume: Consume, group: Name, name: Option<Name>, filter: Option<String> },
+    Mailbox(ConsumerId, &'static str),
+    Credit(ConsumerId, Option<u32>),
+    Cancel(ConsumerId),
+    Settle(Settle),
+    Recover(Option<ConsumerId>),
+    DefineGroup(GroupSpec),
+    Group(Name, Name),
+    History(HistoryQuery),
+    Presence(Name, Option<UserQuery>),
+}
+
+impl Call {
+    /// Returns `None` if the request is not supported.
+    pub(super) fn new(request: Request) -> Option<Self> {
+        // Cumulative confirms and returned messages are not carried back.
+        let publish = |request| match request {
+            Request::Publish(publish) if publish.answer != Answer::Watermark && !publish.mandatory => {
+                Some(publish)
+            }
+            _ => None,
+        };
+        Some(match request {
+            Request::Publish(_) => Self::Publish(publish(request)?),
+            Request::Atomic(parts) => Self::Atomic(parts.into_iter().map(publish).collect::<Option<_>>()?),
+            Request::Consume(consume) => Self::Consume(consume),
+            Request::ConsumeGroup(consume, Member { group, name, filter }) => {
+                let filter = match filter {
+                    Some(filter) => Some(filter.export()?),
+                    None => None,
+                };
+                Self::ConsumeGroup { consume, group, name, filter }
+            }
+            Request::Mailbox { consumer, prefix } => Self::Mailbox(consumer, prefix),
+            Request::Credit(Credit::Consumer(consumer, prefetch)) => Self::Credit(consumer, prefetch),
+            Request::Cancel(consumer) => Self::Cancel(consumer),
+            Request::Settle(settle) => Self::Settle(settle),
+            Request::Recover(consumer) => Self::Recover(consumer),
+            Request::Define(Define::Group(spec)) => Self::DefineGroup(spec),
+            Request::Query(Query::Group { topic, group }) => Self::Group(topic, group),
+            Request::Query(Query::History(query)) => Self::History(query),
+            Request::Query(Query::Presence(topic)) => Self::Presence(topic, None),
+            _ => return None,
+        })
+    }
+
+    /// Fails with `NotSupported` if no plugin of this gateway knows a member's filter.
+    pub(super) fn into_request(self, context: &dyn Any) -> Result<Request, BrokerError> {
+        Ok(match self {
+            Self::Publish(publish) => Request::Publish(publish),
+            Self::Atomic(parts) => Request::Atomic(parts.into_iter().map(Request::Publish).collect()),
+            Self::Consume(consume) => Request::Consume(consume),
+            Self::ConsumeGroup { consume, group, name, filter } => {
+                let filter = filter.map(|text| restore_filter(&text, context)).transpose()?;
+                Request::ConsumeGroup(consume, Member { group, name, filter })
+            }
+            Self::Mailbox(consumer, prefix) => Request::Mailbox { consumer, prefix },
+            Self::Credit(consumer, prefetch) => Request::Credit(Credit::Consumer(consumer, prefetch)),
+            Self::Cancel(consumer) => Request::Cancel(consumer),
+            Self::Settle(settle) => Request::Settle(settle),
+            Self::Recover(consumer) => Request::Recover(consumer),
+            Self::DefineGroup(spec) => Request::Define(Define::Group(spec)),
+            Self::Group(topic, group) => Request::Query(Query::Group { topic, group }),
+            Self::History(query) => Request::Query(Query::History(query)),
+            Self::Presence(topic, _) => Request::Query(Query::Presence(topic)),
+        })
+    }
+
+    /// Returns whether the request gets a reply even if it succeeds.
+    pub(super) fn has_reply(&self) -> bool {
+        match self {
+            Self::Publish(publish) => publish.answer == Answer::Reply,
+            Self::Settle(settle) => settle.answer,
+            _ => true,
+        }
+    }
+
+    /// Returns the size of the published frames.
+    pub(super) fn frame_bytes(&self) -> usize {
+        match self {
+            Self::Publish(publish) => publish.frame.as_bytes().len(),
+            Self::Atomic(parts) => parts.iter().map(|publish| publish.frame.as_bytes().len()).sum(),
+            _ => 0,
+        }
+    }
+}
+
+fn restore_filter(text: &str, context: &dyn Any) -> Result<Arc<dyn Filter>, BrokerError> {
+    let filter =
+        inventory::iter::<MemberFilterPlugin>.into_iter().find_map(|plugin| (plugin.restore)(text, context));
+    filter.ok_or(BrokerError::NotSupported { what: "this filter of a group member" })
+}

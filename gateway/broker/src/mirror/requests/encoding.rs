@@ -1,0 +1,263 @@
+//! The encoding of the requests channel: a struct is its fields in order, and an enum is a tag and its fields.
+//!
+//! Gateways of different releases talk to each other, so a change needs a new tag.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use framegate_frame::Frame;
+
+use super::call::Call;
+use super::message::{ToGateway, ToOwner};
+use crate::mirror::error::{self, intern};
+use crate::mirror::wire::{Reader, Writer};
+use crate::presence::{PresentUser, UserPage};
+use crate::shared::{RemotePeer, UserQuery};
+use crate::types::cursor::Cursor;
+use crate::types::definition::QueueProperties;
+use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
+use crate::types::feed_event::FeedEvent;
+use crate::types::group::{
+    Distribution, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
+    MemberInfo, MemberState, Presence, Retry,
+};
+use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, RequestId, Seq, Token, TopicId};
+use crate::types::message::{Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent};
+use crate::types::name::Name;
+use crate::types::request::{
+    Answer, CancelReason, Consume, Effect, Lease, Outcome, Publish, Published, QueueInfo, Reply, Settle,
+};
+
+pub(super) fn encode(id: ConnectionId, message: &impl Field) -> Bytes {
+    let mut out = Writer::default();
+    id.write(&mut out);
+    message.write(&mut out);
+    out.take()
+}
+
+/// Returns `None` if the message is malformed.
+pub(super) fn decode<T: Field>(bytes: &Bytes) -> Option<(ConnectionId, T)> {
+    Field::read(&mut Reader::new(bytes))
+}
+
+pub(super) trait Field: Sized {
+    fn write(&self, out: &mut Writer);
+    fn read(input: &mut Reader<'_>) -> Option<Self>;
+}
+
+/// Implements [`Field`] with one expression for each direction.
+macro_rules! fields {
+    ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)*) => {$(
+        impl Field for $type {
+            fn write(&self, $out: &mut Writer) {
+                let $value = self;
+                $write;
+            }
+
+            fn read($input: &mut Reader<'_>) -> Option<Self> {
+                $read
+            }
+        }
+    )*};
+}
+
+macro_rules! newtypes {
+    ($($type:ident),*) => {
+        fields! { $($type: |id, out| id.0.write(out), |input| Field::read(input).map($type);)* }
+    };
+}
+
+macro_rules! structs {
+    ($($type:ident { $($field:ident),* $(; $omitted:ident: $default:expr)? })*) => {$(
+        impl Field for $type {
+            fn write(&self, out: &mut Writer) {
+                $(self.$field.write(out);)*
+            }
+
+            fn read(input: &mut Reader<'_>) -> Option<Self> {
+                Some(Self { $($field: Field::read(input)?,)* $($omitted: $default)? })
+            }
+        }
+    )*};
+}
+
+/// Variants that match the pattern after `;` never occur on this channel, and are written as a malformed message.
+macro_rules! enums {
+    ($($type:ty {
+        $($tag:literal $variant:ident $(($($item:ident),*))? $({$($field:ident),*})?),* $(; $other:pat)?
+    })*) => {$(
+        impl Field for $type {
+            fn write(&self, out: &mut Writer) {
+                match self {
+                    $(Self::$variant $(($($item),*))? $({$($field),*})? => {
+                        u8::write(&$tag, out);
+                        $($($item.write(out);)*)?
+                        $($($field.write(out);)*)?
+                    })*
+                    $($other => u8::MAX.write(out),)?
+                }
+            }
+
+            fn read(input: &mut Reader<'_>) -> Option<Self> {
+                match u8::read(input)? {
+                    $($tag => {
+                        $($(let $item = Field::read(input)?;)*)?
+                        $($(let $field = Field::read(input)?;)*)?
+                        Some(Self::$variant $(($($item),*))? $({$($field),*})?)
+                    })*
+                    _ => None,
+                }
+            }
+        }
+    )*};
+}
+
+fields! {
+    u64: |number, out| out.number(*number), |input| input.number();
+    u8: |number, out| u64::from(*number).write(out), |input| u64::read(input)?.try_into().ok();
+    u32: |number, out| u64::from(*number).write(out), |input| u64::read(input)?.try_into().ok();
+    usize: |number, out| (*number as u64).write(out), |input| u64::read(input)?.try_into().ok();
+    i32: |number, out| number.cast_unsigned().write(out), |input| u32::read(input).map(u32::cast_signed);
+    u128: |number, out| (*number as u64, (*number >> 64) as u64).write(out),
+        |input| <(u64, u64)>::read(input).map(|(low, high)| (u128::from(high) << 64) | u128::from(low));
+    [u8; 16]: |bytes, out| u128::from_le_bytes(*bytes).write(out), |input| u128::read(input).map(u128::to_le_bytes);
+    bool: |flag, out| u8::from(*flag).write(out), |input| Some(u8::read(input)? != 0);
+    String: |text, out| out.bytes(text.as_bytes()), |input| read_text(input).map(str::to_owned);
+    &'static str: |text, out| out.bytes(text.as_bytes()), |input| read_text(input).map(intern);
+    Name: |name, out| out.name(name), |input| input.name();
+    Keys: |keys, out| write_list(keys, out), |input| Vec::read(input).map(Keys::from_vec);
+    Frame: |frame, out| out.frame(frame), |input| input.frame();
+    Envelope: |envelope, out| out.envelope(envelope, &Name::default()), |input| input.envelope(&Name::default());
+    Cursor: |cursor, out| out.cursor(*cursor), |input| input.cursor();
+    BrokerError: |cause, out| out.bytes(&error::encode(cause)), |input| error::decode(input.bytes()?);
+    Box<GroupInfo>: |info, out| GroupInfo::write(info, out), |input| GroupInfo::read(input).map(Box::new);
+}
+
+newtypes!(ConnectionId, ConsumerId, Offset, PoolId, RequestId, Seq, Token, TopicId);
+
+structs! {
+    RemotePeer { vhost, user, label }
+    UserQuery { after, limit }
+    UserPage { users, total, next }
+    PresentUser { user, name, connections, since_ms }
+    Presence { subscribers, members }
+    Publish {
+        exchange, keys, mandatory, create_topic, create_queue, needs_queue, answer, refuse_held, persistent,
+        priority, ttl_ms, delay_ms, delay_by_exchange, dedup, publisher, frame
+    }
+    Dedup { key, content }
+    Published { queues, offset, cursor, duplicate, routed }
+    Consume { consumer, queue, prefetch, pool, exclusive, auto_ack, lease_ms, tokens, priority }
+    Delivery { consumer, position, token, attempt, redelivered, envelope, frame, origin }
+    Origin { vhost, name, id, seq }
+    Settle { lease, outcome, answer }
+    GroupSpec { topic, name, start, distribution, retry, dead_letter_topic, ttl_ms, lease_ms }
+    Retry { attempts_max, base_ms, max_ms, jitter_percent }
+    GroupInfo { spec, floor, settled_above, gaps, lag, unacked, waiting, paused, counts, members }
+    GroupCounts { lost, skipped, expired, dead_lettered, dropped, dropped_nested, damaged }
+    MemberInfo { group, name, connection, consumer, label, user, since_ms, unacked, assigned, state }
+    HistoryQuery { topic, from, before, until_ms, max }
+    History { events, next }
+    // The only such reply describes a reply queue, which is declared without properties.
+    QueueInfo {
+        name, durable, exclusive, auto_delete, ready, unacked, bytes, consumers;
+        properties: QueueProperties::default()
+    }
+}
+
+enums! {
+    ToOwner {
+        0 Announce(peer), 1 Login { peer, principal, protocol }, 2 Submit(calls), 3 Report(event),
+        4 Received(bytes), 5 Written(bytes), 6 Close, 7 LoginFailed { vhost, label, user, reason }
+    }
+    ToGateway { 0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred }
+    Call {
+        0 Publish(publish), 1 Atomic(publishes), 2 Consume(consume),
+        3 ConsumeGroup { consume, group, name, filter }, 4 Mailbox(consumer, prefix),
+        5 Credit(consumer, prefetch), 6 Cancel(consumer), 7 Settle(settle), 8 Recover(consumer),
+        9 DefineGroup(spec), 10 Group(topic, group), 11 History(query), 12 Presence(topic, users)
+    }
+    Effect { 0 Reply(id, result), 1 Delivery(delivery), 2 Cancelled { consumer, reason }, 3 Blocked(is_blocked); _ }
+    Result<Reply, BrokerError> { 0 Ok(reply), 1 Err(error) }
+    Reply {
+        0 Done, 1 Published(published), 2 Atomic(published), 3 Queue(info), 4 Settled { count }, 5 Group(info),
+        6 Presence(presence), 7 History(page);
+        _
+    }
+    ConnectionEvent {
+        0 ChannelOpened(channel), 1 ChannelClosed(channel), 2 ChannelFlow { channel, active }, 3 Failed(error),
+        4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic }
+    }
+    Answer { 0 None, 1 Watermark, 2 Reply }
+    Lease { 0 Positions(consumer, positions), 1 Token(token) }
+    Outcome { 0 Ack, 1 Requeue { delay_ms }, 2 Reject, 3 Undeliverable, 4 Extend { lease_ms } }
+    Position { 0 Queue(seq), 1 Topic(topic, offset) }
+    CancelReason { 0 QueueDeleted, 1 Interrupted }
+    GroupStart { 0 Earliest, 1 Latest, 2 Offset(offset), 3 Time(time_ms) }
+    Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered }
+    KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
+    MemberState { 0 Healthy, 1 Slow }
+}
+
+impl Field for SharedEvent {
+    fn write(&self, out: &mut Writer) {
+        self.topic.write(out);
+        self.kept.write(out);
+        self.cursor.write(out);
+        self.envelope.write(out);
+        self.frame.write(out);
+        self.origin.write(out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let ((topic, kept), cursor) = Field::read(input)?;
+        let ((envelope, frame), origin) = Field::read(input)?;
+        Some(Arc::new(FeedEvent::new(topic, kept, cursor, envelope, frame, origin)))
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn write(&self, out: &mut Writer) {
+        self.0.write(out);
+        self.1.write(out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        Some((A::read(input)?, B::read(input)?))
+    }
+}
+
+impl<T: Field> Field for Option<T> {
+    fn write(&self, out: &mut Writer) {
+        write_list(self.as_slice(), out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        if bool::read(input)? { T::read(input).map(Some) } else { Some(None) }
+    }
+}
+
+impl<T: Field> Field for Vec<T> {
+    fn write(&self, out: &mut Writer) {
+        write_list(self, out);
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        // The length is not trusted for an allocation.
+        let mut items = Self::new();
+        for _ in 0..usize::read(input)? {
+            items.push(T::read(input)?);
+        }
+        Some(items)
+    }
+}
+
+fn write_list<T: Field>(items: &[T], out: &mut Writer) {
+    items.len().write(out);
+    items.iter().for_each(|item| item.write(out));
+}
+
+fn read_text<'a>(input: &mut Reader<'a>) -> Option<&'a str> {
+    str::from_utf8(input.bytes()?).ok()
+}

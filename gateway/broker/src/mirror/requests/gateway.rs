@@ -1,0 +1,459 @@
+//! The gateway's side: sends the requests of a mirror's connections, and fails them if the channel is lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use foldhash::HashMap;
+use tokio::sync::{Notify, oneshot};
+
+use super::call::Call;
+use super::encoding::{decode, encode};
+use super::message::{ToGateway, ToOwner};
+use super::{MESSAGE_BYTES, effect_bytes};
+use crate::lock::LockExt as _;
+use crate::mirror::Channel;
+use crate::presence::UserPage;
+use crate::shared::{RemotePeer, RemoteShard, UserQuery, mailbox};
+use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
+use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{Answer, CancelReason, Effect, Request};
+
+/// The connections of a mirror.
+#[derive(Default)]
+pub(in crate::mirror) struct Requests {
+    state: Mutex<State>,
+    /// Signals the start or end of a channel, or that the mirror is stopping.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    link: Link,
+    /// The number of channels so far.
+    channels: u64,
+    clients: HashMap<ConnectionId, Client>,
+    is_stopping: bool,
+}
+
+/// The queue of messages for the owner. Without a channel, messages are discarded.
+#[derive(Default)]
+struct Link(Option<mailbox::Sender<Bytes>>);
+
+impl Link {
+    fn send(&self, id: ConnectionId, message: &ToOwner) {
+        if let Some(queue) = &self.0 {
+            queue.send(encode(id, message));
+        }
+    }
+}
+
+struct Client {
+    peer: RemotePeer,
+    principal: Arc<ArcSwap<Principal>>,
+    /// `None` once the connection has ended.
+    outbox: Option<mailbox::Sender<Vec<Effect>>>,
+    /// The report that every new owner needs.
+    safe_delivery_size: Option<(usize, usize)>,
+    /// The connection's id on the owner, if it is open there.
+    owner_id: Option<ConnectionId>,
+    // These two are boxed and created on first use, because most clients only subscribe.
+    session: Option<Box<Session>>,
+    users: Option<Box<Users>>,
+}
+
+/// What a connection has on the current owner.
+struct Session {
+    /// The principal that the owner has.
+    principal: Arc<Principal>,
+    /// The batches that the owner has yet to admit.
+    submissions: VecDeque<Submission>,
+    /// The unanswered requests, with the consumer that each starts.
+    pending: BTreeMap<RequestId, Option<ConsumerId>>,
+    /// The consumers that are running or starting.
+    consumers: BTreeMap<ConsumerId, ConsumerKind>,
+    is_blocked: bool,
+    /// The size of the effects that have left the outbox since the last `Received`.
+    received_bytes: usize,
+}
+
+/// A batch that has been sent. Dropping this completes the submission.
+struct Submission {
+    requests: Vec<RequestId>,
+    /// Tells the submitter to send the batch again on the next channel.
+    defer: oneshot::Sender<()>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConsumerKind {
+    QueueOrGroup,
+    ReplyQueue,
+}
+
+/// The pages of users for presence queries, in the order of those queries.
+#[derive(Default)]
+struct Users {
+    wanted: VecDeque<UserQuery>,
+    arrived: VecDeque<UserPage>,
+}
+
+/// What a call changes in a [`Session`]. It is noted before the call is encoded.
+#[derive(Clone, Copy)]
+struct Tracked {
+    id: RequestId,
+    has_reply: bool,
+    starts: Option<(ConsumerId, ConsumerKind)>,
+    cancels: Option<ConsumerId>,
+}
+
+impl Tracked {
+    fn new(id: RequestId, call: &Call) -> Self {
+        let starts = match call {
+            Call::Consume(consume) | Call::ConsumeGroup { consume, .. } => {
+                Some((consume.consumer, ConsumerKind::QueueOrGroup))
+            }
+            Call::Mailbox(consumer, _) => Some((*consumer, ConsumerKind::ReplyQueue)),
+            _ => None,
+        };
+        let cancels = if let Call::Cancel(consumer) = call { Some(*consumer) } else { None };
+        Self { id, has_reply: call.has_reply(), starts, cancels }
+    }
+}
+
+impl Session {
+    fn track(&mut self, Tracked { id, has_reply, starts, cancels }: Tracked) {
+        if has_reply {
+            self.pending.insert(id, starts.map(|(consumer, _)| consumer));
+        }
+        self.consumers.extend(starts);
+        if let Some(consumer) = cancels {
+            self.consumers.remove(&consumer);
+        }
+    }
+
+    fn on_deferred(&mut self) {
+        let Some(Submission { requests, defer }) = self.submissions.pop_front() else { return };
+        for consumer in requests.iter().filter_map(|id| self.pending.remove(id).flatten()) {
+            self.consumers.remove(&consumer);
+        }
+        let _ = defer.send(());
+    }
+
+    fn on_effect(&mut self, effect: &Effect) {
+        match effect {
+            Effect::Reply(id, result) => {
+                if let Some(consumer) = self.pending.remove(id).flatten()
+                    && result.as_ref().is_err_and(|error| *error != BrokerError::ConsumerExists)
+                {
+                    self.consumers.remove(&consumer);
+                }
+            }
+            Effect::Cancelled { consumer, .. } => drop(self.consumers.remove(consumer)),
+            Effect::Blocked(is_blocked) => self.is_blocked = *is_blocked,
+            _ => {}
+        }
+    }
+}
+
+impl Client {
+    fn push(&self, effects: Vec<Effect>) {
+        if let Some(outbox) = self.outbox.as_ref().filter(|_| !effects.is_empty()) {
+            outbox.send(effects);
+        }
+    }
+
+    /// Returns the session, after telling the owner of the current principal if it does not have it.
+    fn log_in(&mut self, id: ConnectionId, link: &Link) -> &mut Session {
+        let current = self.principal.load_full();
+        if !self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.principal, &current)) {
+            let principal = serde_json::to_string(&*current).unwrap_or_default();
+            link.send(
+                id,
+                &ToOwner::Login { peer: self.peer.clone(), principal, protocol: current.protocol() },
+            );
+            if let Some((data_bytes, attribute_bytes)) = self.safe_delivery_size {
+                link.send(
+                    id,
+                    &ToOwner::Report(ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes }),
+                );
+            }
+        }
+        let session = self.session.get_or_insert_with(|| {
+            Box::new(Session {
+                principal: Arc::clone(&current),
+                submissions: VecDeque::new(),
+                pending: BTreeMap::new(),
+                consumers: BTreeMap::new(),
+                is_blocked: false,
+                received_bytes: 0,
+            })
+        });
+        session.principal = current;
+        session
+    }
+
+    /// Fails the unanswered requests after the owner's connection is gone. A consumer of a queue or group has lost
+    /// its deliveries, so its connection ends. Any other logs in again with its next request.
+    fn interrupt(&mut self, error: &BrokerError) {
+        self.owner_id = None;
+        let Some(session) = self.session.take() else { return };
+        let Session { pending, consumers, is_blocked, .. } = *session;
+        let mut effects: Vec<_> =
+            pending.into_keys().map(|id| Effect::Reply(id, Err(error.clone()))).collect();
+        effects.extend(is_blocked.then_some(Effect::Blocked(false)));
+        let must_end = consumers.values().any(|kind| *kind == ConsumerKind::QueueOrGroup);
+        let reply_queues = consumers.into_iter().filter(|(_, kind)| *kind == ConsumerKind::ReplyQueue);
+        effects.extend(
+            reply_queues
+                .map(|(consumer, _)| Effect::Cancelled { consumer, reason: CancelReason::Interrupted }),
+        );
+        self.push(effects);
+        if must_end {
+            self.outbox = None;
+        }
+    }
+}
+
+/// Interrupts all connections when a channel's future ends or is dropped.
+struct Connected<'a>(&'a Requests);
+
+impl Drop for Connected<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.locked();
+        state.link = Link(None);
+        state.clients.values_mut().for_each(|client| client.interrupt(&BrokerError::Interrupted));
+        self.0.changed.notify_waiters();
+    }
+}
+
+impl Requests {
+    /// Serves the connections through `channel` until it ends. Only one call may run at a time.
+    pub(in crate::mirror) async fn run(&self, channel: Channel) {
+        let Channel { mut incoming, outgoing } = channel;
+        let (sender, mut queue) = mailbox::channel();
+        {
+            let mut state = self.state.locked();
+            state.link = Link(Some(sender));
+            state.channels += 1;
+        }
+        let _connected = Connected(self);
+        self.changed.notify_waiters();
+        let send = async {
+            while let Some(message) = queue.recv().await {
+                if outgoing.send(message).await.is_err() {
+                    break;
+                }
+            }
+        };
+        let receive = async {
+            while let Some(bytes) = incoming.recv().await {
+                let Some((id, message)) = decode(&bytes) else {
+                    return tracing::warn!("the shard's owner sent a malformed reply; reconnecting");
+                };
+                self.on_message(id, message);
+            }
+        };
+        tokio::select! {
+            () = send => {}
+            () = receive => {}
+        }
+    }
+
+    /// Returns the id that a connection has on the owner, if it is open there.
+    pub(in crate::mirror) fn owner_id(&self, id: ConnectionId) -> Option<ConnectionId> {
+        self.with_client(id, |client, _| client.owner_id).flatten()
+    }
+
+    fn with_client<T>(&self, id: ConnectionId, run: impl FnOnce(&mut Client, &Link) -> T) -> Option<T> {
+        let State { link, clients, .. } = &mut *self.state.locked();
+        clients.get_mut(&id).map(|client| run(client, link))
+    }
+
+    fn on_message(&self, id: ConnectionId, message: ToGateway) {
+        self.with_client(id, |client, link| match (message, &mut client.session) {
+            (ToGateway::Opened(owner_id), _) => client.owner_id = Some(owner_id),
+            (ToGateway::Admitted, Some(session)) => drop(session.submissions.pop_front()),
+            (ToGateway::Deferred, Some(session)) => session.on_deferred(),
+            (ToGateway::Effects(effects, pages), Some(session)) => {
+                effects.iter().for_each(|effect| session.on_effect(effect));
+                if let Some(users) = &mut client.users {
+                    users.arrived.extend(pages);
+                }
+                client.push(effects);
+            }
+            (ToGateway::Ended(error), _) => {
+                link.send(id, &ToOwner::Close);
+                client.interrupt(&error);
+            }
+            (ToGateway::Admitted | ToGateway::Deferred | ToGateway::Effects(..), None) => {}
+        });
+    }
+
+    /// Converts a request. Returns `None` if it needs no call, because it is a report or has been refused.
+    fn prepare(&self, id: ConnectionId, request_id: RequestId, request: Request) -> Option<Call> {
+        if let Request::Report(event) = request {
+            self.report(id, event);
+            return None;
+        }
+        let is_cumulative =
+            matches!(&request, Request::Publish(publish) if publish.answer == Answer::Watermark);
+        let mut call = Call::new(request);
+        match &mut call {
+            Some(Call::Presence(_, query)) => {
+                *query =
+                    self.with_client(id, |client, _| client.users.as_mut()?.wanted.pop_front()).flatten();
+            }
+            Some(_) => {}
+            None => {
+                let error = BrokerError::NotSupported { what: "this request through another gateway" };
+                let effect = match is_cumulative {
+                    true => Effect::Refused { id: request_id, error },
+                    false => Effect::Reply(request_id, Err(error)),
+                };
+                self.with_client(id, |client, _| client.push(vec![effect]));
+            }
+        }
+        call
+    }
+
+    /// Waits for a channel, sends a batch, and waits until it is admitted or interrupted.
+    async fn send_batch(&self, id: ConnectionId, calls: Vec<(RequestId, Call)>) -> Result<(), BrokerError> {
+        let tracked: Vec<_> = calls.iter().map(|(id, call)| Tracked::new(*id, call)).collect();
+        let message = encode(id, &ToOwner::Submit(calls));
+        let mut used_channel = 0;
+        loop {
+            let (changed, (defer, deferred)) = (self.changed.notified(), oneshot::channel());
+            let is_sent = {
+                let State { link, channels, clients, is_stopping } = &mut *self.state.locked();
+                // The end of the outbox reports an ended connection, after the effects that are still in it.
+                let Some(client) = clients.get_mut(&id).filter(|client| client.outbox.is_some()) else {
+                    return Ok(());
+                };
+                match link.0.as_ref().filter(|_| *channels > used_channel) {
+                    Some(queue) => {
+                        let session = client.log_in(id, link);
+                        tracked.iter().for_each(|call| session.track(*call));
+                        let requests = tracked.iter().map(|call| call.id).collect();
+                        session.submissions.push_back(Submission { requests, defer });
+                        queue.send(message.clone());
+                        used_channel = *channels;
+                        true
+                    }
+                    None if *is_stopping => return Err(BrokerError::Stopping),
+                    None => false,
+                }
+            };
+            if !is_sent {
+                changed.await;
+            } else if deferred.await.is_err() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl RemoteShard for Requests {
+    fn open(
+        &self,
+        id: ConnectionId,
+        peer: RemotePeer,
+        principal: Arc<ArcSwap<Principal>>,
+        outbox: mailbox::Sender<Vec<Effect>>,
+    ) {
+        let mut state = self.state.locked();
+        state.link.send(id, &ToOwner::Announce(peer.clone()));
+        let client = Client {
+            peer,
+            principal,
+            outbox: Some(outbox),
+            safe_delivery_size: None,
+            owner_id: None,
+            session: None,
+            users: None,
+        };
+        state.clients.insert(id, client);
+    }
+
+    fn submit(
+        &self,
+        id: ConnectionId,
+        requests: Vec<(RequestId, Request)>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send + '_>> {
+        Box::pin(async move {
+            let (mut calls, mut bytes) = (Vec::new(), 0);
+            for (request_id, request) in requests {
+                let Some(call) = self.prepare(id, request_id, request) else { continue };
+                bytes += call.frame_bytes();
+                calls.push((request_id, call));
+                if bytes >= MESSAGE_BYTES {
+                    self.send_batch(id, mem::take(&mut calls)).await?;
+                    bytes = 0;
+                }
+            }
+            if calls.is_empty() { Ok(()) } else { self.send_batch(id, calls).await }
+        })
+    }
+
+    fn report(&self, id: ConnectionId, event: ConnectionEvent) {
+        self.with_client(id, |client, link| {
+            if let ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes } = event {
+                client.safe_delivery_size = Some((data_bytes, attribute_bytes));
+                if client.session.is_none() {
+                    return;
+                }
+            } else if client.session.is_none() && client.owner_id.is_none() {
+                // The owner, or its interest in broker events, may be newer than the connection.
+                link.send(id, &ToOwner::Announce(client.peer.clone()));
+            }
+            link.send(id, &ToOwner::Report(event));
+        });
+    }
+
+    fn received(&self, id: ConnectionId, effects: &[Effect]) {
+        let bytes: usize = effects.iter().map(effect_bytes).sum();
+        self.with_client(id, |client, link| {
+            let Some(session) = &mut client.session else { return };
+            session.received_bytes += bytes;
+            if session.received_bytes >= MESSAGE_BYTES {
+                link.send(id, &ToOwner::Received(mem::take(&mut session.received_bytes)));
+            }
+        });
+    }
+
+    fn written(&self, id: ConnectionId, bytes: usize) {
+        self.state.locked().link.send(id, &ToOwner::Written(bytes));
+    }
+
+    fn prefetch_users(&self, id: ConnectionId, query: UserQuery) {
+        self.with_client(id, |client, _| client.users.get_or_insert_default().wanted.push_back(query));
+    }
+
+    fn take_users(&self, id: ConnectionId) -> UserPage {
+        self.with_client(id, |client, _| client.users.as_mut()?.arrived.pop_front())
+            .flatten()
+            .unwrap_or_default()
+    }
+
+    fn close(&self, id: ConnectionId) {
+        let mut state = self.state.locked();
+        state.clients.remove(&id);
+        state.link.send(id, &ToOwner::Close);
+    }
+
+    fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, reason: &str) {
+        let [label, user, reason] = [label, user, reason].map(str::to_owned);
+        let message = ToOwner::LoginFailed { vhost: vhost.clone(), label, user, reason };
+        self.state.locked().link.send(ConnectionId(0), &message);
+    }
+
+    fn stop_waiting(&self) {
+        self.state.locked().is_stopping = true;
+        self.changed.notify_waiters();
+    }
+}

@@ -1,0 +1,48 @@
+//! The messages of the requests channel. Each is preceded by the connection's id on the gateway.
+
+use super::call::Call;
+use crate::presence::UserPage;
+use crate::shared::RemotePeer;
+use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
+use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::name::Name;
+use crate::types::request::Effect;
+
+pub(super) enum ToOwner {
+    /// A client has made no request yet. The owner opens a connection only to emit its broker events.
+    Announce(RemotePeer),
+    /// Opens the connection if necessary, and sets its principal, which is in JSON.
+    Login {
+        peer: RemotePeer,
+        principal: String,
+        protocol: Option<&'static str>,
+    },
+    /// Answered by `Admitted` or `Deferred`.
+    Submit(Vec<(RequestId, Call)>),
+    Report(ConnectionEvent),
+    /// Effects of this [size](super::effect_bytes) have left the outbox.
+    Received(usize),
+    /// Deliveries of this size have been written to the client.
+    Written(usize),
+    Close,
+    /// Belongs to no connection.
+    LoginFailed {
+        vhost: Name,
+        label: String,
+        user: String,
+        reason: String,
+    },
+}
+
+pub(super) enum ToGateway {
+    /// The connection has this id on the owner.
+    Opened(ConnectionId),
+    Admitted,
+    /// The owner is stopping and has ignored the batch, which is for its successor.
+    Deferred,
+    /// Effects, and the pages of users for the presence replies among them.
+    Effects(Vec<Effect>, Vec<UserPage>),
+    /// The connection's last message. Unanswered requests fail with this error.
+    Ended(BrokerError),
+}

@@ -1,0 +1,273 @@
+//! The owner's side: runs a connection, on a task of its own, for each client of another gateway that needs one.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+use framegate_frame::Frame;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::call::Call;
+use super::encoding::{decode, encode};
+use super::message::{ToGateway, ToOwner};
+use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
+use crate::handle::{Broker, Connection, Outbox};
+use crate::mirror::Channel;
+use crate::routing::Targets;
+use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
+use crate::types::error::BrokerError;
+use crate::types::event::{AMQ_EVENT, EventKind};
+use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::message::Keys;
+use crate::types::name::Name;
+use crate::types::principal::{AccessRules, Principal, VhostGrant};
+use crate::types::request::{Effect, Reply};
+
+type Context = Arc<dyn Any + Send + Sync>;
+type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
+
+/// Serves the connections of one gateway until the channel ends. That, or dropping the future, closes them and
+/// requeues their deliveries. `context` is passed to each [`MemberFilterPlugin`](super::MemberFilterPlugin).
+pub fn serve_requests(
+    broker: &Broker,
+    context: Arc<dyn Any + Send + Sync>,
+    channel: Channel,
+) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    Box::pin(dispatch(broker, context, channel))
+}
+
+async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, outgoing }: Channel) {
+    let mut inboxes = HashMap::<ConnectionId, mailbox::Sender<ToOwner>>::default();
+    let mut tasks = JoinSet::new();
+    loop {
+        let bytes = tokio::select! {
+            bytes = incoming.recv() => bytes,
+            Some(_) = tasks.join_next() => continue,
+        };
+        let Some(bytes) = bytes else { return };
+        let Some((id, message)) = decode(&bytes) else {
+            return tracing::warn!("another gateway sent a malformed request; closing its connections");
+        };
+        match (inboxes.entry(id), &message) {
+            (_, ToOwner::LoginFailed { vhost, label, user, reason }) => {
+                broker.report_failed_login(vhost, label, user, reason);
+            }
+            (Entry::Occupied(inbox), ToOwner::Close) => drop(inbox.remove()),
+            (Entry::Occupied(inbox), _) => inbox.get().send(message),
+            (Entry::Vacant(_), ToOwner::Announce(peer)) if !emits_events(broker, &peer.vhost) => {}
+            (Entry::Vacant(slot), ToOwner::Announce(peer) | ToOwner::Login { peer, .. }) => {
+                let (sender, inbox) = mailbox::channel();
+                let opened = connect(broker, peer);
+                slot.insert(sender).send(message);
+                tasks.spawn(serve_client(id, opened, inbox, outgoing.clone(), Arc::clone(&context)));
+            }
+            (Entry::Vacant(_), _) => {}
+        }
+    }
+}
+
+/// Returns whether anything in the vhost receives the broker events of connections.
+fn emits_events(broker: &Broker, vhost: &Name) -> bool {
+    let kinds = [EventKind::ConnectionOpen, EventKind::ConnectionClose, EventKind::ConnectionError];
+    let keys: Keys = kinds.into_iter().map(|kind| Name::from_static(kind.name())).collect();
+    let mut targets = Targets::default();
+    broker.shared().topology.load().route(vhost, AMQ_EVENT, &keys, &|_| {}, &mut targets).is_ok()
+        && !(targets.queues.is_empty() && targets.watches.is_empty())
+}
+
+/// Opens a connection that has no permissions until its `Login`. The gateway has applied the connection limits.
+fn connect(broker: &Broker, peer: &RemotePeer) -> Result<(Connection, Outbox), BrokerError> {
+    let grant = VhostGrant::new(peer.vhost.clone(), AccessRules::new(None, None, None));
+    let principal = Principal::with_grants(peer.user.clone(), Vec::new(), vec![grant]);
+    broker.connect_internal(&principal, &peer.vhost, &peer.label)
+}
+
+async fn serve_client(
+    id: ConnectionId,
+    opened: Result<(Connection, Outbox), BrokerError>,
+    inbox: mailbox::Receiver<ToOwner>,
+    outgoing: mpsc::Sender<Bytes>,
+    context: Context,
+) {
+    let result = match opened {
+        Ok((connection, outbox)) => Client::new(connection, context).run(id, inbox, outbox, &outgoing).await,
+        Err(error) => Err(error),
+    };
+    if let Err(error) = result {
+        let message = encode(id, &ToGateway::Ended(error));
+        let _ = outgoing.send(message).await;
+    }
+}
+
+/// The owner's state of one client.
+struct Client {
+    connection: Connection,
+    context: Context,
+    /// The batches that have not been submitted yet.
+    batches: VecDeque<Vec<(RequestId, Call)>>,
+    /// The messages other than effects that wait for space in the channel.
+    notices: VecDeque<ToGateway>,
+    /// The effects that wait for credit, or for space in the channel.
+    effects: VecDeque<Effect>,
+    /// The size of the effects that have been sent, but have not left the gateway's outbox.
+    unread_bytes: usize,
+    /// The pages of users that unanswered presence queries want.
+    user_queries: HashMap<RequestId, (Name, UserQuery)>,
+    /// The window bytes of all deliveries that have been sent, and of those that the client has been given.
+    delivered_bytes: u64,
+    written_bytes: u64,
+    /// Large frames, each with `delivered_bytes` after it. Holding them until they are written keeps them in
+    /// the budget for unread deliveries.
+    large_frames: VecDeque<(u64, Frame)>,
+}
+
+impl Client {
+    fn new(connection: Connection, context: Context) -> Self {
+        Self {
+            notices: VecDeque::from([ToGateway::Opened(connection.id())]),
+            connection,
+            context,
+            batches: VecDeque::new(),
+            effects: VecDeque::new(),
+            unread_bytes: 0,
+            user_queries: HashMap::default(),
+            delivered_bytes: 0,
+            written_bytes: 0,
+            large_frames: VecDeque::new(),
+        }
+    }
+
+    /// Runs until the gateway closes the connection, or fails if the broker does.
+    async fn run(
+        mut self,
+        id: ConnectionId,
+        mut inbox: mailbox::Receiver<ToOwner>,
+        mut outbox: Outbox,
+        outgoing: &mpsc::Sender<Bytes>,
+    ) -> Result<(), BrokerError> {
+        let mut submission: Option<Submission> = None;
+        loop {
+            while submission.is_none()
+                && let Some(batch) = self.batches.pop_front()
+            {
+                submission = self.submit(batch);
+            }
+            let has_credit = self.unread_bytes < EFFECTS_UNREAD_BYTES_MAX;
+            let can_send = !self.notices.is_empty() || (has_credit && !self.effects.is_empty());
+            // No branch waits in its body: a submission that is not polled would hold up others at admission.
+            tokio::select! {
+                message = inbox.recv() => match message {
+                    Some(message) => self.on_message(message)?,
+                    None => return Ok(()),
+                },
+                result = complete(&mut submission) => {
+                    result.map_err(|_| BrokerError::Interrupted)?;
+                    submission = None;
+                    self.notices.push_back(ToGateway::Admitted);
+                }
+                effects = outbox.recv(), if self.effects.is_empty() => {
+                    self.effects = effects.ok_or(BrokerError::Interrupted)?.into();
+                }
+                permit = outgoing.reserve(), if can_send => {
+                    let Ok(permit) = permit else { return Ok(()) };
+                    let message = self.notices.pop_front().unwrap_or_else(|| self.take_effects());
+                    permit.send(encode(id, &message));
+                }
+            }
+        }
+    }
+
+    fn on_message(&mut self, message: ToOwner) -> Result<(), BrokerError> {
+        match message {
+            ToOwner::Login { principal, protocol, .. } => {
+                let principal: Principal = serde_json::from_str(&principal)
+                    .map_err(|_| BrokerError::NotSupported { what: "this login through another gateway" })?;
+                self.connection.set_principal(match protocol {
+                    Some(protocol) => principal.with_protocol(protocol),
+                    None => principal,
+                });
+            }
+            ToOwner::Submit(batch) => self.batches.push_back(batch),
+            ToOwner::Report(event) => self.connection.report(event),
+            ToOwner::Received(bytes) => self.unread_bytes = self.unread_bytes.saturating_sub(bytes),
+            ToOwner::Written(bytes) => {
+                // The count may include deliveries of the previous owner.
+                let bytes = (bytes as u64).min(self.delivered_bytes - self.written_bytes);
+                self.written_bytes += bytes;
+                while self.large_frames.front().is_some_and(|(end, _)| *end <= self.written_bytes) {
+                    self.large_frames.pop_front();
+                }
+                self.connection.written(bytes as usize);
+            }
+            ToOwner::Announce(_) | ToOwner::Close | ToOwner::LoginFailed { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the batch is deferred, because the broker would refuse its publishes.
+    fn submit(&mut self, batch: Vec<(RequestId, Call)>) -> Option<Submission> {
+        let is_stopping = self.connection.shared().stopping.load(Ordering::Acquire);
+        if is_stopping && batch.iter().any(|(_, call)| call.frame_bytes() > 0) {
+            self.notices.push_back(ToGateway::Deferred);
+            return None;
+        }
+        let mut requests = Vec::with_capacity(batch.len());
+        for (id, mut call) in batch {
+            if let Call::Presence(topic, query) = &mut call {
+                self.user_queries.extend(query.take().map(|query| (id, (topic.clone(), query))));
+            }
+            match call.into_request(&*self.context) {
+                Ok(request) => requests.push((id, request)),
+                Err(error) => self.effects.push_back(Effect::Reply(id, Err(error))),
+            }
+        }
+        Some(Box::pin(self.connection.submit(requests)))
+    }
+
+    fn take_effects(&mut self) -> ToGateway {
+        let (mut effects, mut pages, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while bytes < MESSAGE_BYTES
+            && let Some(effect) = self.effects.pop_front()
+        {
+            match &effect {
+                Effect::Delivery(delivery) => {
+                    self.delivered_bytes += delivery.window_bytes() as u64;
+                    if delivery.frame.as_bytes().len() >= LARGE_BYTES_MIN {
+                        self.large_frames.push_back((self.delivered_bytes, delivery.frame.clone()));
+                    }
+                }
+                Effect::Reply(id, result) => {
+                    if let Some((topic, UserQuery { after, limit })) = self.user_queries.remove(id)
+                        && let Ok(Reply::Presence(_)) = result
+                    {
+                        pages.push(self.connection.publish_check().present_users(
+                            &topic,
+                            after.as_deref(),
+                            limit,
+                        ));
+                    }
+                }
+                _ => {}
+            }
+            bytes += effect_bytes(&effect);
+            effects.push(effect);
+        }
+        self.unread_bytes += bytes;
+        ToGateway::Effects(effects, pages)
+    }
+}
+
+/// Waits for the submission, or forever if there is none.
+async fn complete(submission: &mut Option<Submission>) -> Result<(), BrokerError> {
+    match submission {
+        Some(submission) => submission.await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,73 @@
+//! The interface through which the connections of a mirror reach the shard's owner.
+
+use std::panic::RefUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::mailbox;
+use crate::presence::UserPage;
+use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
+use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{Effect, Request};
+
+/// Describes a client to operators.
+#[derive(Debug, Clone)]
+pub(crate) struct RemotePeer {
+    pub(crate) vhost: Name,
+    pub(crate) user: Name,
+    pub(crate) label: String,
+}
+
+/// Selects a page of a topic's users.
+#[derive(Debug)]
+pub(crate) struct UserQuery {
+    pub(crate) after: Option<String>,
+    pub(crate) limit: usize,
+}
+
+pub(crate) type Remote = Arc<dyn RemoteShard>;
+
+/// Takes the place of the shard for every connection of a mirror. No method blocks.
+pub(crate) trait RemoteShard: Send + Sync + RefUnwindSafe {
+    /// Registers a connection. `principal` holds its current login.
+    fn open(
+        &self,
+        id: ConnectionId,
+        peer: RemotePeer,
+        principal: Arc<ArcSwap<Principal>>,
+        outbox: mailbox::Sender<Vec<Effect>>,
+    );
+
+    /// Completes when the owner has admitted the requests, or when they have failed.
+    fn submit(
+        &self,
+        id: ConnectionId,
+        requests: Vec<(RequestId, Request)>,
+    ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send + '_>>;
+
+    fn report(&self, id: ConnectionId, event: ConnectionEvent);
+
+    /// Reports that effects have left the outbox.
+    fn received(&self, id: ConnectionId, effects: &[Effect]);
+
+    /// Reports that deliveries have been written to the client.
+    fn written(&self, id: ConnectionId, bytes: usize);
+
+    /// Asks for a page of users together with the reply to the next presence query.
+    fn prefetch_users(&self, id: ConnectionId, query: UserQuery);
+
+    /// Returns the oldest page that has arrived.
+    fn take_users(&self, id: ConnectionId) -> UserPage;
+
+    fn close(&self, id: ConnectionId);
+
+    fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, reason: &str);
+
+    /// Fails the submissions that wait for an owner, now and later.
+    fn stop_waiting(&self);
+}
