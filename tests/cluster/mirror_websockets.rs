@@ -2,7 +2,7 @@
 
 use harness::gateway::run;
 use harness::messagex::MessageX;
-use harness::sharding::log_in;
+use harness::sharding::{get, log_in};
 use harness::websocket::Ws;
 use harness::{Gateway, http, wait_until};
 use nix::sys::signal::Signal;
@@ -359,4 +359,26 @@ fn a_token_is_valid_on_an_open_websocket_as_soon_as_it_is_created() {
     let created =
         http::request(&owner.address("http"), "POST", "/admin/v1/tokens", &headers, token.as_bytes());
     assert_eq!(socket.call(json!({"op": "hello", "token": created.json()["token"]}))["op"], "welcome");
+}
+
+#[test]
+fn a_consumer_is_listed_once_with_its_deliveries_and_can_be_closed() {
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, "");
+    let mut client = log_in(&owner, "/");
+    client.declare("q");
+    client.publish("q", &json!("held"));
+    let mut socket = consume(&standby, "q");
+    socket.message();
+    // A busy gateway may fail to describe its client in time.
+    let row = wait_until("one row for the WebSocket", || {
+        let list = get(&owner, "/admin/v1/connections").json()["connections"].take();
+        let is_socket = |row: &&Value| row["node"] == "g1" || row["consumers"] == 1;
+        let rows: Vec<_> = list.as_array().expect("a list").iter().filter(is_socket).collect();
+        (rows.len() == 1).then(|| rows[0].clone())
+    });
+    assert_eq!((&row["node"], &row["consumers"], &row["unacked"]), (&json!("g1"), &json!(1), &json!(1)));
+    let path = format!("/admin/v1/connections/{}", row["id"]);
+    assert!(http::request(&owner.address("http"), "DELETE", &path, &[], b"").status < 300);
+    assert_eq!(wait_until("the requeued message", || client.get("q"))["body"], "held");
 }
