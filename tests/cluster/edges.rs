@@ -16,7 +16,7 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready, with_short_lease};
+use crate::gateways::{hand_over, options, start, wait_for_owner, wait_until_unready};
 use crate::nats::Nats;
 
 /// `admin:secret`.
@@ -198,7 +198,7 @@ fn an_edge_has_no_say_in_routes_or_retention() {
     let (nats, route) = (Nats::single(), "[[routes]]\nname = 'old'\nfrom = 'topic:t'\nto = 'queue:q'\n");
     let [mut old] = start(&nats, route);
     let edge = Gateway::start_with(edge(&nats, &format!("limits.topic_age_ms_max = 1\n{route}")));
-    let owner = Gateway::start_with(with_short_lease(options(&nats, "g1", "")));
+    let owner = Gateway::start_with(options(&nats, "g1", ""));
     stop(&mut old);
     wait_for_owner(&edge, 0, "g1");
     let _standby = Gateway::start_with(options(&nats, "g0", ""));

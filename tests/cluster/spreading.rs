@@ -54,6 +54,7 @@ fn shards_spread_at_the_first_start_and_when_a_gateway_returns() {
     assert_eq!([&first, &second, &third].map(|node| node.metric(TAKEOVERS)), [3.0, 1.0, 1.0]);
 
     stop(&mut third);
+    wait_until("the takeover", || (first.metric(TAKEOVERS) + second.metric(TAKEOVERS) == 5.0).then_some(()));
     let third = start(&nats, "g2", config);
     wait_for_counts(&[&first, &second, &third], &[1, 1, 1]);
     // One takeover when the gateway stopped, and one when it returned.
