@@ -88,11 +88,16 @@ fn publish(node: &Gateway) {
     admin(node, "POST /v1/topics/news/events", &json!({}));
 }
 
-/// Lists the clients by the name of their gateway.
+/// Lists the connections of `ann` and `bob` by the name of their gateway.
 fn clients(node: &Gateway) -> Vec<Value> {
     let list = admin(node, "GET /admin/v1/connections", &Value::Null)["connections"].take();
-    let mut rows: Vec<_> =
-        list.as_array().expect("a list").iter().filter(|row| row["user"] != "management").cloned().collect();
+    let mut rows: Vec<_> = list
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter(|row| row["user"] == "ann" || row["user"] == "bob")
+        .cloned()
+        .collect();
     rows.sort_by_key(|row| row["node"].to_string());
     rows
 }
@@ -256,14 +261,18 @@ fn websocket_is_listed_once_limited_and_closed() {
     create_user(&owner, "ann", Some(1));
     let mut client = socket(&first, ANN);
     client.subscribe("s", "news");
-    let id = described_clients(&owner, 1)[0]["id"].clone();
-    let reply = client.call(json!({"op": "publish", "topic": "other", "event": {"specversion": "1.0", "id": "1", "source": "/test", "type": "note"}}));
+    let log_id = described_clients(&owner, 1)[0]["log_id"].clone();
+    // The client gets a broker connection at the owner only now.
+    admin(&owner, "POST /admin/v1/queues", &json!({"name": "q"}));
+    let reply = client.call(json!({"op": "subscribe", "sub": "c", "queue": "q", "ack": "explicit"}));
     assert_eq!(reply["op"], "ok", "{reply}");
-    let rows = described_clients(&second, 1);
-    assert_eq!(
-        [&rows[0]["id"], &rows[0]["node"], &rows[0]["transport"]],
-        [&id, &json!("g1"), &json!("websocket")]
-    );
+    let consumers = admin(&second, "GET /admin/v1/consumers", &Value::Null)["consumers"].take();
+    let consumer =
+        consumers.as_array().expect("a list").iter().find(|row| row["queue"] == "q").expect("a consumer");
+    assert_eq!(consumer["protocol"], "cloudevents");
+    let (id, rows) = (&consumer["connection"], described_clients(&second, 1));
+    let fields = ["id", "log_id", "node", "transport", "consumers"].map(|field| rows[0][field].clone());
+    assert_eq!(json!(fields), json!([id, log_id, "g1", "websocket", 1]));
 
     for node in [&owner, &second] {
         let mut refused = socket(node, ANN);

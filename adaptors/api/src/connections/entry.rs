@@ -75,7 +75,10 @@ impl Entry {
         let (principal, vhost) = state.login.clone().unzip();
         ConnectionStatus {
             id: self.id,
-            broker_connection: state.broker_connection,
+            broker_connection: match &self.gateway {
+                Some(gateway) => state.broker_connection.and_then(|id| gateway.connections.get(id)),
+                None => state.broker_connection,
+            },
             endpoint: self.endpoint,
             transport: self.transport,
             node: self.gateway.as_ref().map(|gateway| gateway.name.clone()),

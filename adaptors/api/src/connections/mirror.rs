@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use framegate_broker::mirror::Channel;
-use framegate_broker::{Broker, BrokerError, ConnectionId, Name, Principal, Transfer, TransferPath};
+use framegate_broker::{Broker, BrokerError, Name, Principal, Transfer, TransferPath};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{Notify, mpsc};
@@ -27,9 +27,6 @@ const CHANGES_MAX: usize = 256;
 pub trait MirrorHost: Sync {
     /// Returns the mirror's broker.
     fn broker(&self) -> &Broker;
-
-    /// Returns the id that a connection of that broker has at the owner, which opens it on first use.
-    fn owner_connection(&self, id: ConnectionId) -> Option<ConnectionId>;
 
     /// Waits for a limited time until the node knows every stored change of users. Returns whether it does.
     fn update_users(&self) -> BoxFuture<'_, bool>;
@@ -95,7 +92,7 @@ impl Unreported {
     }
 
     /// Returns `None` unless the client is logged in.
-    fn client(&self, host: &dyn MirrorHost, entry: &Entry) -> Option<RemoteClient> {
+    fn client(&self, entry: &Entry) -> Option<RemoteClient> {
         let ticket = match self.admissions.get(&entry.id) {
             Some(Admission::Pending { ticket, .. }) => Some(*ticket),
             Some(Admission::Refused(_)) => return None,
@@ -106,7 +103,7 @@ impl Unreported {
         Some(RemoteClient {
             id: entry.id,
             ticket,
-            broker_connection: id_at_owner(host, state.broker_connection),
+            broker_connection: state.broker_connection.map(|id| id.0),
             protocol: endpoint.protocol.to_owned(),
             listener: endpoint.listener.to_owned(),
             transport: entry.transport,
@@ -141,7 +138,7 @@ impl Connections {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             tokio::select! {
-                _ = self.send_changes(host, &outgoing) => {}
+                _ = self.send_changes(&outgoing) => {}
                 _ = self.follow_orders(host, &mut incoming, &outgoing) => {}
             }
         })
@@ -159,10 +156,10 @@ impl Connections {
         }
     }
 
-    async fn send_changes(&self, host: &dyn MirrorHost, outgoing: &mpsc::Sender<Bytes>) -> Option<()> {
+    async fn send_changes(&self, outgoing: &mpsc::Sender<Bytes>) -> Option<()> {
         let has_changes = self.mark_all()?;
         loop {
-            match self.take_changes(host)? {
+            match self.take_changes()? {
                 reports if reports.is_empty() => has_changes.notified().await,
                 reports => messages::send(outgoing, reports).await?,
             }
@@ -179,13 +176,13 @@ impl Connections {
     }
 
     /// Takes the oldest connections first, which keep or free their places before new ones ask for one.
-    fn take_changes(&self, host: &dyn MirrorHost) -> Option<Vec<Report>> {
+    fn take_changes(&self) -> Option<Vec<Report>> {
         let Table { entries, unreported, .. } = &mut *self.table();
         let (unreported, mut reports) = (unreported.as_mut()?, Vec::new());
         while reports.len() < CHANGES_MAX
             && let Some(id) = unreported.changed.pop_first()
         {
-            let client = entries.get(&id).and_then(|entry| unreported.client(host, entry));
+            let client = entries.get(&id).and_then(|entry| unreported.client(entry));
             reports.push(client.map_or(Report::Left(id), |client| Report::Joined(Box::new(client))));
         }
         Some(reports)
@@ -209,7 +206,7 @@ impl Connections {
                         self.table().unreported.as_mut()?.admit(id, ticket, refusal);
                     }
                     Order::Close { id, cause, reason } => _ = self.close(id, Disconnect::new(cause, &reason)),
-                    Order::Describe(ids) => replies.push(Box::pin(self.send_details(host, ids, outgoing))),
+                    Order::Describe(ids) => replies.push(Box::pin(self.send_details(ids, outgoing))),
                     Order::Ask(number, question) => {
                         replies.push(Box::pin(self.answer(host, number, question, outgoing)));
                     }
@@ -219,14 +216,9 @@ impl Connections {
     }
 
     /// Omits the clients that have left, which the owner learns from the changes.
-    async fn send_details(
-        &self,
-        host: &dyn MirrorHost,
-        ids: Vec<ClientId>,
-        outgoing: &mpsc::Sender<Bytes>,
-    ) -> Option<()> {
+    async fn send_details(&self, ids: Vec<ClientId>, outgoing: &mpsc::Sender<Bytes>) -> Option<()> {
         let entries = ids.into_iter().filter_map(|id| self.entry(id)).collect();
-        let reports = describe(entries).await.into_iter().map(|status| described(host, status)).collect();
+        let reports = describe(entries).await.into_iter().map(described).collect();
         messages::send::<Report>(outgoing, reports).await
     }
 
@@ -269,13 +261,9 @@ impl Connections {
     }
 }
 
-fn id_at_owner(host: &dyn MirrorHost, connection: Option<ConnectionId>) -> Option<u64> {
-    host.owner_connection(connection?).map(|id| id.0)
-}
-
-fn described(host: &dyn MirrorHost, status: ConnectionStatus) -> Report {
+fn described(status: ConnectionStatus) -> Report {
     let ConnectionStatus { id, bytes_in, bytes_out, details, .. } = status;
-    let broker_connection = id_at_owner(host, status.broker_connection);
+    let broker_connection = status.broker_connection.map(|id| id.0);
     Report::Described(Box::new(Description { id, broker_connection, bytes_in, bytes_out, details }))
 }
 

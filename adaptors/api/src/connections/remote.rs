@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::mirror::Channel;
+use framegate_broker::mirror::{Channel, RemoteConnections, remote_connections};
 use framegate_broker::{Broker, BrokerError, ConnectionId, Name, Principal, Revocation};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -38,6 +38,8 @@ const UNKNOWN: &str = "unknown";
 /// The owner's end of one channel to a mirror.
 pub(super) struct Gateway {
     pub(super) name: Name,
+    /// Translates the broker connections of the mirror to those of this node.
+    pub(super) connections: RemoteConnections,
     /// Greater for a later channel. A gateway may reconnect before its previous channel has ended.
     serial: u64,
     clients: AtomicUsize,
@@ -135,7 +137,7 @@ impl Connections {
         Channel { mut incoming, outgoing, .. }: Channel,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let link = Link { registry: self, broker, listeners, gateway: self.add_gateway(gateway) };
+            let link = Link { registry: self, broker, listeners, gateway: self.add_gateway(gateway, broker) };
             let reports = async {
                 while let Some(reports) = messages::receive::<Report>(&mut incoming).await {
                     if let Err(error) = reports.into_iter().try_for_each(|report| link.apply(report)) {
@@ -175,10 +177,11 @@ impl Connections {
         }
     }
 
-    fn add_gateway(&self, name: &str) -> Arc<Gateway> {
+    fn add_gateway(&self, name: &str, broker: &Broker) -> Arc<Gateway> {
         let gateways = &mut self.table().gateways;
         let gateway = Arc::new(Gateway {
             name: Name::new(name).unwrap_or_default(),
+            connections: remote_connections(broker),
             serial: gateways.last().map_or(0, |last| last.serial + 1),
             clients: AtomicUsize::new(0),
             has_orders: Notify::new(),

@@ -20,8 +20,8 @@ use self::requests::Requests;
 pub use self::requests::{MemberFilterPlugin, serve_requests};
 use crate::handle::{Broker, Follower, Startup};
 use crate::shard::log::recovery::StartError;
+pub use crate::shared::RemoteConnections;
 use crate::types::fence::Fence;
-use crate::types::ids::ConnectionId;
 
 /// One end of an ordered stream of messages between a mirror and an owner.
 ///
@@ -46,6 +46,12 @@ impl Channel {
         let [(to_first, first), (to_second, second)] = [Self::QUEUED_MAX; 2].map(mpsc::channel);
         (Self { incoming: first, outgoing: to_second }, Self { incoming: second, outgoing: to_first })
     }
+}
+
+/// Returns the connections that the owner's `broker` runs for mirrors.
+#[must_use]
+pub fn remote_connections(broker: &Broker) -> RemoteConnections {
+    broker.shared().remote_connections.clone()
 }
 
 /// A handle to a mirror. Clones refer to the same mirror.
@@ -100,12 +106,6 @@ impl Mirror {
     /// the same. Only one call may run at a time.
     pub async fn run_requests(&self, channel: Channel) {
         self.requests.run(channel).await;
-    }
-
-    /// Returns the id of the owner's connection that serves a connection of this mirror, if there is one.
-    #[must_use]
-    pub fn owner_connection(&self, id: ConnectionId) -> Option<ConnectionId> {
-        self.requests.owner_id(id)
     }
 
     /// Ends all subscriptions, and refuses further subscriptions and publishes.

@@ -48,6 +48,7 @@ pub(crate) use arguments::{ArgumentRecord, ArgumentRecords};
 pub(crate) use meter::{KeyHint, Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
+pub use remote::RemoteConnections;
 pub(crate) use remote::{Remote, RemotePeer, RemoteShard, UserQuery};
 pub(crate) use sinks::{SinkSlot, Sinks};
 pub(crate) use space::Measurement;
@@ -96,6 +97,7 @@ pub(crate) struct Shared {
     pub(crate) feed_source: AssertUnwindSafe<OnceLock<Arc<dyn FeedSource>>>,
     /// Set on a mirror, whose connections are served by the shard's owner.
     pub(crate) remote: OnceLock<Remote>,
+    pub(crate) remote_connections: RemoteConnections,
     /// The users who subscribe to each topic.
     pub(crate) presence: presence::Registry,
     /// The senders to the topic engines.
@@ -159,6 +161,7 @@ impl Shared {
             hub: Hub::default(),
             feed_source: AssertUnwindSafe(OnceLock::new()),
             remote: OnceLock::new(),
+            remote_connections: RemoteConnections::default(),
             presence: presence::Registry::default(),
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),

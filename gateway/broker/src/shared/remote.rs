@@ -2,11 +2,13 @@
 
 use std::panic::RefUnwindSafe;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use foldhash::HashMap;
 
 use super::mailbox;
+use crate::lock::LockExt as _;
 use crate::presence::UserPage;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
@@ -28,6 +30,40 @@ pub(crate) struct RemotePeer {
 pub(crate) struct UserQuery {
     pub(crate) after: Option<String>,
     pub(crate) limit: usize,
+}
+
+/// The connections that an owner runs for mirrors, by their ids on those mirrors. Clones share the table.
+#[derive(Clone, Default)]
+pub struct RemoteConnections(Arc<Mutex<HashMap<ConnectionId, ConnectionId>>>);
+
+/// Keeps a connection in [`RemoteConnections`] until it is dropped.
+pub(crate) struct RemoteConnection {
+    table: RemoteConnections,
+    on_mirror: ConnectionId,
+    on_owner: ConnectionId,
+}
+
+impl RemoteConnections {
+    /// Returns the owner's connection that serves a connection of a mirror. It is opened on first use.
+    #[must_use]
+    pub fn get(&self, on_mirror: ConnectionId) -> Option<ConnectionId> {
+        self.0.locked().get(&on_mirror).copied()
+    }
+
+    pub(crate) fn insert(&self, on_mirror: ConnectionId, on_owner: ConnectionId) -> RemoteConnection {
+        self.0.locked().insert(on_mirror, on_owner);
+        RemoteConnection { table: self.clone(), on_mirror, on_owner }
+    }
+}
+
+impl Drop for RemoteConnection {
+    fn drop(&mut self) {
+        let mut table = self.table.0.locked();
+        // A newer channel may have opened another connection for the client.
+        if table.get(&self.on_mirror) == Some(&self.on_owner) {
+            table.remove(&self.on_mirror);
+        }
+    }
 }
 
 pub(crate) type Remote = Arc<dyn RemoteShard>;

@@ -2,8 +2,8 @@
 
 use framegate_adaptor_api::connections::{Connections, MirrorHost};
 use framegate_adaptor_api::{Authenticator as _, Credentials, LoginError};
-use framegate_broker::mirror::{Channel, Mirror};
-use framegate_broker::{Broker, ConnectionId, Principal};
+use framegate_broker::mirror::Channel;
+use framegate_broker::{Broker, Principal};
 use futures_util::future::BoxFuture;
 
 use super::MirrorShard;
@@ -11,7 +11,7 @@ use crate::node::{LocalShard, Node};
 
 /// Runs the gateway's end.
 pub(super) async fn run(node: &Node, mirror: &MirrorShard, channel: Channel) {
-    let host = Host { node, mirror: mirror.mirror() };
+    let host = Host { node, broker: mirror.broker() };
     mirror.state().get::<Connections>().report_to_owner(&host, channel).await;
 }
 
@@ -23,16 +23,12 @@ pub(super) async fn serve(node: &Node, shard: &LocalShard, gateway: &str, channe
 
 struct Host<'a> {
     node: &'a Node,
-    mirror: &'a Mirror,
+    broker: &'a Broker,
 }
 
 impl MirrorHost for Host<'_> {
     fn broker(&self) -> &Broker {
-        self.mirror.broker()
-    }
-
-    fn owner_connection(&self, id: ConnectionId) -> Option<ConnectionId> {
-        self.mirror.owner_connection(id)
+        self.broker
     }
 
     fn update_users(&self) -> BoxFuture<'_, bool> {

@@ -265,11 +265,6 @@ impl Requests {
         }
     }
 
-    /// Returns the id that a connection has on the owner, if it is open there.
-    pub(in crate::mirror) fn owner_id(&self, id: ConnectionId) -> Option<ConnectionId> {
-        self.with_client(id, |client, _| client.owner_id).flatten()
-    }
-
     fn with_client<T>(&self, id: ConnectionId, run: impl FnOnce(&mut Client, &Link) -> T) -> Option<T> {
         let State { link, clients, .. } = &mut *self.state.locked();
         clients.get_mut(&id).map(|client| run(client, link))

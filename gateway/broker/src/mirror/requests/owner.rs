@@ -97,7 +97,10 @@ async fn serve_client(
     context: Context,
 ) {
     let result = match opened {
-        Ok((connection, outbox)) => Client::new(connection, context).run(id, inbox, outbox, &outgoing).await,
+        Ok((connection, outbox)) => {
+            let _listed = connection.shared().remote_connections.insert(id, connection.id());
+            Client::new(connection, context).run(id, inbox, outbox, &outgoing).await
+        }
         Err(error) => Err(error),
     };
     if let Err(error) = result {
