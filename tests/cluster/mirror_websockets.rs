@@ -354,10 +354,12 @@ fn a_token_is_valid_on_an_open_websocket_as_soon_as_it_is_created() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, config);
     let mut socket = connect(&standby);
-    let token = json!({"name": "new", "permissions": [{"vhost": "/", "read": ".*"}]}).to_string();
+    let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]);
+    let token = json!({"name": "new", "permissions": permissions}).to_string();
     let headers = [("Authorization", "Bearer admin-secret")];
     let created =
         http::request(&owner.address("http"), "POST", "/admin/v1/tokens", &headers, token.as_bytes());
+    assert!(created.status < 300, "{}", created.text());
     assert_eq!(socket.call(json!({"op": "hello", "token": created.json()["token"]}))["op"], "welcome");
 }
 

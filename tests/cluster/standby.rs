@@ -41,9 +41,9 @@ fn wait_for_no_links(standby: &Gateway) {
 #[test]
 fn the_protocol_matrix_passes_through_a_standby() {
     let nats = Nats::single();
-    let owner =
-        Gateway::start_with(with_optional_listeners(options(&nats, "g0", "")).env("COUNT_CONVERSIONS", "1"));
-    let standby = Gateway::start_with(with_optional_listeners(options(&nats, "g1", "")));
+    let [owner, standby] = ["g0", "g1"].map(|node| {
+        Gateway::start_with(with_optional_listeners(options(&nats, node, "")).env("COUNT_CONVERSIONS", "1"))
+    });
     check_all_pairs(&standby, &owner);
     wait_for_no_links(&standby);
 }

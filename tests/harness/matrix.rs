@@ -45,8 +45,14 @@ pub fn conversions(gateway: &Gateway, protocol: &str, direction: &str) -> usize 
 
 /// Sends messages from every publisher to every consumer, both connected to `gateway`.
 ///
-/// Also checks that `owner`, started with `COUNT_CONVERSIONS`, converts each exactly once in each direction.
+/// Also checks that it and `owner`, started with `COUNT_CONVERSIONS`, convert each exactly once in each direction.
 pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
+    let total = |protocol: &str, direction: &str| {
+        // A standby serves topic streams and WebSockets of CloudEvents itself.
+        let is_shared = protocol == "cloudevents" && gateway.pid() != owner.pid();
+        let on_standby = if is_shared { conversions(gateway, protocol, direction) } else { 0 };
+        conversions(owner, protocol, direction) + on_standby
+    };
     let mut miscounted = BTreeSet::new();
     let mut checked = 0;
     for (i, publisher) in peers().into_iter().enumerate() {
@@ -58,7 +64,7 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
             let only_lines = publisher.preserves == PreservedParts::LineOfText
                 || consumer.preserves == PreservedParts::LineOfText;
             let ends = [(&publisher, "inbound"), (&consumer, "outbound")];
-            let before = ends.map(|(peer, direction)| conversions(owner, peer.protocol, direction));
+            let before = ends.map(|(peer, direction)| total(peer.protocol, direction));
             let mut samples = samples(&topic);
             samples.retain(|sample| !only_lines || sample.is_line());
             let sent = samples.len();
@@ -79,7 +85,7 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
                 checked += 1;
             }
             for ((peer, direction), before) in ends.into_iter().zip(before) {
-                let counted = conversions(owner, peer.protocol, direction) - before;
+                let counted = total(peer.protocol, direction) - before;
                 if counted != sent {
                     miscounted.insert(format!(
                         "{} {} {direction}: {counted} of {sent}",

@@ -155,10 +155,11 @@ fn a_protocol_is_found_after_a_test_item_but_not_in_tests_or_comments() {
 }
 
 #[test]
-fn broker_needs_a_runtime_only_for_routes() {
+fn broker_needs_a_runtime_only_for_routes_and_mirrors() {
     for path in files(&[".rs"]) {
         let name = relative(&path);
-        if !name.starts_with("gateway/broker/src/") || name.contains("/routes/") || name.contains("tests") {
+        let has_tasks = name.contains("/routes/") || name.contains("/mirror/");
+        if !name.starts_with("gateway/broker/src/") || has_tasks || name.contains("tests") {
             continue;
         }
         let text = fs::read_to_string(&path).expect("source");
