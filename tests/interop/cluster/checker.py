@@ -23,11 +23,19 @@ def runs_after_completion(history: History) -> list[JobName]:
 
 
 def stream_differences(history: History) -> Iterator[str]:
-    for subscriber, stream in history.streams.items():
-        for index, (actual, expected) in enumerate(itertools.zip_longest(stream, history.topic)):
+    for (vhost, subscriber), stream in history.streams.items():
+        for index, (actual, expected) in enumerate(itertools.zip_longest(stream, history.topics[vhost])):
             if actual != expected:
-                yield f"{subscriber} received {actual} instead of {expected} at position {index}"
+                yield f"{subscriber} in {vhost} received {actual} instead of {expected} at position {index}"
                 break
+
+
+def events_after_revocation(history: History) -> Iterator[str]:
+    """Judges by when an event was published, because a busy machine may delay the arrival of an earlier one."""
+    for stream in history.revoked_streams:
+        for name in stream.events:
+            if (delay := history.event_starts.get(name, 0) - stream.deadline) > 0:
+                yield f"{stream.name} received {name}, published {delay:.3f} s after the deadline"
 
 
 def cron_miscount(history: History) -> list[str]:
@@ -71,6 +79,8 @@ def early_violations(history: History) -> Violations:
     evidence: Violations = {
         "completed job ran again": runs_after_completion(history),
         "loss notice": history.loss_notices,
+        "stream closed by the fault of another gateway": history.closed_streams,
+        "revoked token still receives": list(events_after_revocation(history)),
         "cron slot ran twice": repeated(created_ms // 1000 for _, created_ms in set(history.cron_jobs)),
         "exclusive queue held twice": list(shared_holds(history)),
         **stale_uses((use, use.accepted) for use in history.uses if use.accepted is not None),
@@ -80,13 +90,13 @@ def early_violations(history: History) -> Violations:
 
 def violations(history: History) -> Violations:
     """Returns the evidence for each violated guarantee."""
-    routed = set(history.routed)
+    routed, topics = set(history.routed), history.topics.values()
     evidence: Violations = {
         "confirmed message not delivered": missing(history.confirmed_messages, history.delivered_messages),
         "confirmed message lost": missing(history.confirmed_messages, history.backlog),
-        "stored twice": repeated(history.backlog) + repeated(history.topic) + repeated(history.routed),
+        "stored twice": [name for stored in [history.backlog, history.routed, *topics] for name in repeated(stored)],
         "confirmed job lost": missing(history.confirmed_jobs, (name for name, _ in history.job_runs)),
-        "confirmed event lost": missing(history.confirmed_events, history.topic),
+        "confirmed event lost": missing(history.confirmed_events, itertools.chain(*topics)),
         "resumed stream differs": list(stream_differences(history)),
         "cron executions miscounted": cron_miscount(history),
         **stale_uses((use, use.name in routed) for use in history.uses if use.accepted is None),

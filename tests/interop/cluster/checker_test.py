@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 from checker import unreleased, violations
-from history import History, Hold, Kind, Resource, Use
+from history import History, Hold, Kind, Resource, RevokedStream, Use
 
 CREDENTIALS_AND_VHOSTS: list[Kind] = ["user", "token", "vhost"]
 
@@ -26,8 +26,10 @@ VALID = History(
     job_runs=[("j", 1), ("j", 2)],
     job_completions=[("j", 3)],
     confirmed_events=["x", "z"],
-    streams={"s": ["x", "y", "z"]},
-    topic=["x", "y", "z"],
+    event_starts={"x": 1, "y": 2, "z": 3},
+    streams={("/", "s"): ["x", "y", "z"], ("shop", "s"): ["v"]},
+    revoked_streams=[RevokedStream("r", ["x", "y"], deadline=2.5)],
+    topics={"/": ["x", "y", "z"], "shop": ["v"]},
     cron_jobs=[(1, 1000), (1, 1000), (2, 4500), (3, 5000)],
     cron_executions=2,
     cron_next_ms=5000,
@@ -58,13 +60,16 @@ INVALID: list[tuple[str, dict[str, Any]]] = [
     ("confirmed message lost", {"backlog": ["b"]}),
     ("stored twice", {"backlog": ["a", "a"]}),
     ("stored twice", {"routed": ["bound", "bound"]}),
+    ("stored twice", {"streams": {}, "topics": {"/": ["x", "z", "z"]}}),
     ("confirmed job lost", {"job_runs": []}),
     ("completed job ran again", {"job_runs": [("j", 1), ("j", 4)]}),
     ("confirmed event lost", {"confirmed_events": ["w"]}),
-    ("resumed stream differs", {"streams": {"s": ["x", "z"]}}),
-    ("resumed stream differs", {"streams": {"s": ["x", "y"]}}),
-    ("resumed stream differs", {"streams": {"s": ["x", "y", "z", "z"]}}),
+    ("resumed stream differs", {"streams": {("/", "s"): ["x", "z"]}}),
+    ("resumed stream differs", {"streams": {("/", "s"): ["x", "y"]}}),
+    ("resumed stream differs", {"streams": {("/", "s"): ["x", "y", "z", "z"]}}),
     ("loss notice", {"loss_notices": [{"lost": True}]}),
+    ("stream closed by the fault of another gateway", {"closed_streams": ["s"]}),
+    ("revoked token still receives", {"revoked_streams": [RevokedStream("r", ["x", "y"], deadline=1.5)]}),
     ("cron slot ran twice", {"cron_jobs": [(1, 1000), (2, 1900)]}),
     ("cron executions miscounted", {"cron_executions": 1}),
     ("confirmed binding not in effect", {"routed": []}),

@@ -1,11 +1,10 @@
-"""Sessions of the published clients: pika, bunqueue-client and sseclient-py.
+"""Sessions of the published clients pika and bunqueue-client.
 
 A session is a generator that owns one connection. It yields True after a completed operation and False after an empty
 poll. Clients outwait any fault, so that they receive whatever a deposed owner confirms.
 """
 
 import contextlib
-import json
 import time
 import uuid
 from collections.abc import Callable, Generator, Iterator, Mapping
@@ -13,8 +12,8 @@ from typing import Any, TypeVar
 
 import bunqueue
 import pika
-import sseclient
 import urllib3
+import websockets.exceptions
 from gateway_node import ADMIN, ADMIN_PASSWORD, ADMIN_TOKEN, HTTP, Gateway
 from history import History, JobName
 from wait import TIMEOUT_S, until
@@ -22,11 +21,9 @@ from wait import TIMEOUT_S, until
 T = TypeVar("T")
 Session = Generator[bool, None, None]
 
-# One for each shard. The second is added at run time. Jobs use the first, and events the second.
+# One for each shard. The second is added at run time. Jobs use the first.
 VHOSTS = ["/", "shop"]
 EXCHANGE = "amq.fanout"
-TOPIC = "events"
-LAST_EVENT = "last"
 FLOOD_MESSAGE_BYTES = 200_000
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 # The errors after which a client reconnects.
@@ -36,6 +33,7 @@ ERRORS = (
     pika.adapters.utils.connection_workflow.AMQPConnectorException,
     bunqueue.BunqueueError,
     urllib3.exceptions.HTTPError,
+    websockets.exceptions.WebSocketException,
 )
 
 
@@ -117,7 +115,6 @@ def declare(gateway: Gateway) -> None:
             {"pattern": "* * * * * *", "prevent_overlap": False, "skip_missed_on_restart": False},
             {"opts": {"attempts": 1000, "backoff": 10}},
         )
-    post_event(gateway, "first")
 
 
 def publish_messages(gateway: Gateway, history: History, vhost: str) -> Session:
@@ -216,62 +213,6 @@ def has_unfinished_jobs(gateway: Gateway) -> bool:
     with job_connection(gateway) as connection:
         counts = bunqueue.Queue("jobs", connection=connection).get_job_counts()
         return any(counts[state] for state in ["waiting", "delayed", "active"])
-
-
-def post_event(gateway: Gateway, name: str) -> None:
-    """Idempotent, because the topic deduplicates events by id."""
-    headers = {"ce-specversion": "1.0", "ce-id": name, "ce-source": "/faults", "ce-type": "test"}
-    request(gateway, "POST", f"/v1/topics/{TOPIC}/events?vhost={VHOSTS[1]}", {}, headers)
-
-
-def publish_events(gateway: Gateway, history: History) -> Session:
-    while True:
-        name = unique_name(gateway)
-        post_event(gateway, name)
-        history.confirmed_events.append(name)
-        yield True
-
-
-def read_events(gateway: Gateway, history: History, cursor: str) -> Iterator[tuple[str, str]]:
-    """Yields the name and cursor of each event after `cursor`."""
-    url, headers = gateway.url(f"/v1/sse?topic={TOPIC}&vhost={VHOSTS[1]}"), bearer() | {"Last-Event-ID": cursor}
-    response = urllib3.request("GET", url, headers=headers, preload_content=False, retries=False, timeout=TIMEOUT_S)
-
-    def chunks() -> Iterator[bytes]:
-        yield from iter(response.read1, b"")
-        # At the end of its input, sseclient would dispatch an incomplete event.
-        raise ConnectionError(f"the event stream ended (status {response.status})")
-
-    with contextlib.closing(response):
-        for event in sseclient.SSEClient(chunks()).events():
-            data = json.loads(event.data)
-            if event.event != "framegate":
-                yield data["id"], event.id
-            elif data.get("lost"):
-                history.loss_notices.append(data)
-
-
-def read_topic(gateway: Gateway, history: History) -> list[str]:
-    names = []
-    for name, _ in read_events(gateway, history, "earliest"):
-        names.append(name)
-        if name == LAST_EVENT:
-            break
-    return names
-
-
-class Subscriber:
-    """Resumes at its last cursor on every new connection."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-        self._cursor = "earliest"
-
-    def subscribe(self, gateway: Gateway, history: History) -> Session:
-        for name, cursor in read_events(gateway, history, self._cursor):
-            history.streams[self._name].append(name)
-            self._cursor = cursor
-            yield True
 
 
 def hand_over(shard: int, successor: Gateway) -> None:

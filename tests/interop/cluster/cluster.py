@@ -21,10 +21,11 @@ class Cluster:
         on_shard_1: Sequence[str] = (),
         credentials: bool = False,
         tls: bool = False,
+        edge: bool = False,
     ) -> None:
         """There is a second shard if `on_shard_1` names vhosts. Without `credentials`, clients are anonymous.
 
-        `tls` applies to the links between the gateways, and to their connections to NATS.
+        `tls` applies to the links between the gateways, and to their connections to NATS. `edge` adds an edge gateway.
         """
         placement = dict.fromkeys(on_shard_1, 1)
         certificate = create_certificate(home) if tls else None
@@ -37,6 +38,11 @@ class Cluster:
             Gateway(home, f"g{index}", binary, self.jetstream, placement, credentials, certificate, environment)
             for index in range(3)
         ]
+        as_edge = {**(environment or {}), "FRAMEGATE_CLUSTER__EDGE": "true"}
+        self.edges = [
+            Gateway(home, name, binary, self.jetstream, placement, credentials, certificate, as_edge)
+            for name in (["e0"] if edge else [])
+        ]
         # The owners that `owners` has seen for each shard, oldest first.
         self._past_owners: list[list[Gateway]] = [[], []]
 
@@ -44,7 +50,7 @@ class Cluster:
         for node in self.jetstream.nodes:
             node.start()
         self.jetstream.wait_healthy()
-        for gateway in self.gateways:
+        for gateway in self.gateways + self.edges:
             gateway.start()
 
     def restart_gateways(self) -> None:
@@ -55,9 +61,9 @@ class Cluster:
             gateway.start()
 
     def close(self) -> None:
-        for process in [*self.gateways, *self.jetstream.nodes]:
+        for process in [*self.gateways, *self.edges, *self.jetstream.nodes]:
             process.kill()
-        for gateway in self.gateways:
+        for gateway in self.gateways + self.edges:
             gateway.nats_network.close()
             gateway.peer_network.close()
 
@@ -90,10 +96,18 @@ class Cluster:
         return [gateway for gateway in dict.fromkeys(reversed(self._past_owners[shard])) if gateway is not owner]
 
     @contextlib.contextmanager
-    def cut_from_peers(self, gateway: Gateway) -> Iterator[None]:
-        """Drops the traffic of the links to and from a gateway."""
+    def cut_from_nats(self, *gateways: Gateway) -> Iterator[None]:
         with contextlib.ExitStack() as partitions:
-            partitions.enter_context(gateway.peer_network.partitioned())
-            for peer in self.without(gateway):
-                partitions.enter_context(peer.peer_network.partitioned(client_pid=gateway.pid()))
+            for gateway in gateways:
+                partitions.enter_context(gateway.nats_network.partitioned())
+            yield
+
+    @contextlib.contextmanager
+    def cut_from_peers(self, *gateways: Gateway) -> Iterator[None]:
+        """Drops the traffic of the links to and from the gateways."""
+        with contextlib.ExitStack() as partitions:
+            for gateway in gateways:
+                partitions.enter_context(gateway.peer_network.partitioned())
+            for peer in self.without(*gateways):
+                partitions.enter_context(peer.peer_network.partitioned(pids=[gateway.pid() for gateway in gateways]))
             yield

@@ -9,9 +9,11 @@ from random import Random
 import clients
 import damage
 import pika
+import streams
 from cluster import Cluster
 from gateway_node import LEASE_S, Gateway
 from jetstream import Node
+from revocation import subscribed_token
 from wait import until
 from workload import Client, Workload
 
@@ -22,6 +24,10 @@ HUNG_FOLLOWER_ATTEMPTS = 4
 STARTS_ON_DAMAGE = 3
 # More than `limits.disk_free_min_bytes`.
 STREAM_FREE_BYTES = 4 << 20
+# Enough for heartbeats, so that the owner keeps the slow gateway's links.
+SLOW_BYTES_PER_S = 20_000
+# Far more bytes than the socket buffers hold, and than the slow gateway can receive before the suite's timeout.
+SLOW_FLOOD_EVENTS = 80
 
 
 def pick_owner(cluster: Cluster, rng: Random) -> Gateway:
@@ -63,12 +69,14 @@ def flood_consumed(cluster: Cluster, vhost: str) -> Iterator[None]:
 
 def kill_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
     owner = pick_owner(cluster, rng)
+    workload.protect_streams(owner)
     with owner.killed():
         wait_for_survivors(cluster, workload, owner)
 
 
 def freeze_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
     owner = pick_owner(cluster, rng)
+    workload.protect_streams(owner)
     with owner.frozen():
         wait_for_survivors(cluster, workload, owner)
 
@@ -76,6 +84,7 @@ def freeze_owner(cluster: Cluster, workload: Workload, rng: Random) -> None:
 def hand_back(cluster: Cluster, workload: Workload, rng: Random) -> None:
     """Moves shard 1 and then shard 0 to the gateway that last lost shard 0."""
     successor = (cluster.former_owners(0) or [pick_standby(cluster, rng)])[0]
+    workload.protect_streams()
     clients.hand_over(1, successor)
     workload.wait_for_progress()
     workload.wait_for_probes(cluster.gateways)
@@ -84,14 +93,44 @@ def hand_back(cluster: Cluster, workload: Workload, rng: Random) -> None:
 
 def kill_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
     standby = pick_standby(cluster, rng)
+    workload.protect_streams(standby)
     with standby.killed():
         wait_for_survivors(cluster, workload, standby)
 
 
 def freeze_standby(cluster: Cluster, workload: Workload, rng: Random) -> None:
     standby = pick_standby(cluster, rng)
+    workload.protect_streams(standby)
     with standby.frozen():
         wait_for_survivors(cluster, workload, standby)
+
+
+def slow_standby(cluster: Cluster, _workload: Workload, rng: Random) -> None:
+    """The other gateways must receive a flood of events that the slow one would need minutes for."""
+    slow, vhost = pick_standby(cluster, rng), rng.choice(clients.VHOSTS)
+    others = cluster.without(slow)
+    received: dict[Gateway, list[str]] = {gateway: [] for gateway in cluster.gateways}
+    with contextlib.ExitStack() as stack:
+        for gateway, names in received.items():
+            stack.enter_context(Client(streams.receive_flood, [gateway], vhost, names).running())
+        stack.enter_context(Client(streams.flood_subscribers, others, vhost, interval_s=0.02).running())
+        until("the flood to reach every gateway", lambda: all(received.values()))
+        for peer in others:
+            stack.enter_context(peer.peer_network.throttled(slow.pid(), SLOW_BYTES_PER_S))
+        goal = max(map(len, received.values())) + SLOW_FLOOD_EVENTS
+
+        def counts() -> dict[str, int]:
+            return {gateway.name: len(names) for gateway, names in received.items()}
+
+        until(lambda: f"{goal} events: {counts()}", lambda: all(len(received[other]) >= goal for other in others))
+        print(f"events received while {slow.name} was slow: {counts()}")
+
+
+def revoke_in_partitions(cluster: Cluster, workload: Workload, rng: Random) -> None:
+    """Without NATS, a standby gets events but not the revocation. Without its peers, it gets only the revocation."""
+    for cut in [cluster.cut_from_nats, cluster.cut_from_peers]:
+        with subscribed_token(cluster, workload.history) as revoke, cut(pick_standby(cluster, rng), *cluster.edges):
+            revoke()
 
 
 def cut_owner_from_nats(cluster: Cluster, workload: Workload, rng: Random) -> None:
@@ -236,6 +275,8 @@ FAULTS: dict[str, Callable[[Cluster, Workload, Random], None]] = {
         hand_back,
         kill_standby,
         freeze_standby,
+        slow_standby,
+        revoke_in_partitions,
         cut_owner_from_nats,
         cut_owner_from_peers,
         isolate_owner,

@@ -62,7 +62,7 @@ def cluster_under_load(
     on_shard_1 = [clients.VHOSTS[1], *TENANTS_ON_SHARD_1] if sharded else []
     # Large enough for the logs and their snapshots, and small enough to fill quickly.
     cluster = Cluster(home, 32 + fault_count // 2, on_shard_1=on_shard_1, credentials=True, **options)
-    workload = Workload(cluster.gateways, changes)
+    workload = Workload(cluster.gateways, cluster.edges, changes)
     try:
         with contextlib.closing(cluster), contextlib.closing(workload):
             cluster.start()

@@ -48,6 +48,17 @@ class Hold:
 
 
 @dataclass
+class RevokedStream:
+    """A subscription whose token is revoked."""
+
+    name: str
+    events: list[str] = field(default_factory=list)
+    # One lease after the revocation was confirmed.
+    deadline: float = math.inf
+    has_ended: bool = False
+
+
+@dataclass
 class History:
     """Every message, job and event has a unique name. An unconfirmed one may or may not have been stored."""
 
@@ -63,11 +74,16 @@ class History:
     job_completions: list[tuple[JobName, float]] = field(default_factory=list)
 
     confirmed_events: list[str] = field(default_factory=list)
-    # The events of each subscriber, across all of its connections.
-    streams: dict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
+    # When the publish of each event began.
+    event_starts: dict[str, float] = field(default_factory=dict)
+    # The events of each vhost and subscriber, across all of its connections.
+    streams: dict[tuple[str, str], list[str]] = field(default_factory=lambda: defaultdict(list))
     loss_notices: list[object] = field(default_factory=list)
-    # The whole topic, read at the end.
-    topic: list[str] = field(default_factory=list)
+    # The connections that ended during a fault that they must survive.
+    closed_streams: list[str] = field(default_factory=list)
+    revoked_streams: list[RevokedStream] = field(default_factory=list)
+    # The whole topic of each vhost, read at the end.
+    topics: dict[str, list[str]] = field(default_factory=dict)
 
     # The jobs of a schedule with one slot per second.
     cron_jobs: list[tuple[int, int]] = field(default_factory=list)

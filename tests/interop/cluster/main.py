@@ -18,10 +18,13 @@ from clients import VHOSTS, publish_messages, read_queue, retry
 from faults import DEFAULT_FAULTS, FAULTS
 from harness import Report, check_history, cluster_under_load, run_suite
 from history import History
+from wait import TIMEOUT_S
 
 
 def run_faults(report: Report, names: list[str], seed: int, tls: bool) -> None:
-    with cluster_under_load(len(names), tls=tls) as (cluster, workload):
+    # A gateway closes its subscribers after this long without an owner. A busy machine can exceed the default.
+    environment = {"FRAMEGATE_STORAGE__JETSTREAM__TIMEOUT_MS": str(TIMEOUT_S * 1000)}
+    with cluster_under_load(len(names), environment=environment, tls=tls, edge=True) as (cluster, workload):
         reported: set[str] = set()
         for number, name in enumerate(names, 1):
             with report.check(f"{number}/{len(names)} {name}"):
@@ -32,6 +35,7 @@ def run_faults(report: Report, names: list[str], seed: int, tls: bool) -> None:
                 FAULTS[name](cluster, workload, rng)
                 cluster.owners()
                 workload.wait_for_progress()
+                workload.unprotect_streams()
                 cluster.jetstream.wait_replicated()
             # The final check fails on these. Printing them now shows which fault caused them.
             if (found := early_violations(workload.history)).keys() - reported:

@@ -21,13 +21,20 @@ class Network:
     def close(self) -> None:
         self._proxy.communicate()
 
-    @contextlib.contextmanager
-    def partitioned(self, drops: bool = True, client_pid: int | None = None) -> Iterator[None]:
-        """Drops the traffic of all clients or of one process, and afterwards closes the connections that lost some.
+    def partitioned(self, drops: bool = True, pids: Sequence[int] = ()) -> contextlib.AbstractContextManager[None]:
+        """Drops the traffic of all clients or of `pids`, and afterwards closes the connections that lost some.
 
         Without `drops`, the traffic arrives after the partition instead, as it does when TCP retransmits it.
         """
-        self._set_partition({"drops": drops, "client_pid": client_pid})
+        return self._disturbed({"drops": drops, "client_pids": pids, "bytes_per_s": None})
+
+    def throttled(self, pid: int, bytes_per_s: int) -> contextlib.AbstractContextManager[None]:
+        """Limits the rate of each connection of one process."""
+        return self._disturbed({"drops": False, "client_pids": [pid], "bytes_per_s": bytes_per_s})
+
+    @contextlib.contextmanager
+    def _disturbed(self, partition: object) -> Iterator[None]:
+        self._set_partition(partition)
         try:
             yield
         finally:

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from wait import TIMEOUT_S
+from wait import TIMEOUT_S, until
 
 
 class Process:
@@ -69,6 +69,16 @@ class Process:
     def frozen(self) -> Iterator[None]:
         os.kill(self.pid(), signal.SIGSTOP)
         try:
+            # The signal is asynchronous, so a thread may still be answering requests.
+            until(f"{self.name} to stop", self._is_stopped)
             yield
         finally:
             os.kill(self.pid(), signal.SIGCONT)
+
+    def _is_stopped(self) -> bool:
+        try:
+            stats = [(thread / "stat").read_text() for thread in Path(f"/proc/{self.pid()}/task").iterdir()]
+        except OSError:
+            # A thread has just exited.
+            return False
+        return all(stat.rpartition(")")[2].split()[0] == "T" for stat in stats)

@@ -22,8 +22,10 @@ INODE_OFFSET = 84
 @dataclass
 class Partition:
     drops: bool
-    # The process whose connections are cut. None cuts all of them.
-    client_pid: int | None
+    # The processes whose connections are cut. Without any, all connections are.
+    client_pids: list[int]
+    # If set, each connection is only slowed down to this rate.
+    bytes_per_s: int | None
     healed: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -69,17 +71,19 @@ class Connection:
     async def _copy(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
         try:
             while data := await source.read(256 * 1024):
-                await self._cross()
+                await self._cross(len(data))
                 target.write(data)
                 await target.drain()
         finally:
             await self._cross()
         target.write_eof()
 
-    async def _cross(self) -> None:
+    async def _cross(self, size: int = 0) -> None:
         """Waits for the end of any partition. Fails if it drops traffic, because TCP cannot go on after lost bytes."""
         if (partition := self.partition) and not partition.healed.is_set():
-            await partition.healed.wait()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(partition.bytes_per_s and size / partition.bytes_per_s):
+                    await partition.healed.wait()
             if partition.drops:
                 raise ConnectionResetError
 
@@ -104,9 +108,9 @@ class Proxy:
 
     def _cut(self, connections: set[Connection]) -> None:
         if partition := self._partition:
-            files = open_files(partition.client_pid) if partition.client_pid else None
+            files = {file for pid in partition.client_pids for file in open_files(pid)}
             for connection in connections:
-                if files is None or connection.client_file in files:
+                if not partition.client_pids or connection.client_file in files:
                     connection.partition = partition
 
 

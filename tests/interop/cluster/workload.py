@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import clients
 import locks
+import streams
 from changes import Changes, Directory, Prober, change_bindings, is_accepted, record_use
 from checker import missing, unreleased
 from clients import VHOSTS, Session, retry
@@ -78,16 +79,20 @@ class Client(threading.Thread):
 
 
 class Workload:
-    def __init__(self, gateways: Sequence[Gateway], changes: bool = True) -> None:
-        """`changes` adds the clients that change bindings and the directory, and that hold exclusive queues."""
+    def __init__(self, gateways: Sequence[Gateway], edges: Sequence[Gateway], changes: bool = True) -> None:
+        """`edges` get only subscribers.
+
+        `changes` adds the clients that change bindings and the directory, and that hold exclusive queues.
+        """
         self.history = History()
-        self._gateways = gateways
+        self._gateways, self._edges = gateways, edges
         self._publishers: list[Client] = []
         self._consumers: list[Client] = []
         self._changers: list[Client] = []
         # A change of the directory during a failover may wait out the old owner, so nothing waits for these.
         self._background: list[Client] = []
         self._probers: list[tuple[Gateway, Prober]] = []
+        self._subscribers: list[tuple[Gateway, streams.Subscriber]] = []
         self._directory = Directory()
         self._add_traffic()
         if changes:
@@ -100,11 +105,15 @@ class Workload:
             for vhost in VHOSTS:
                 self._publishers.append(publisher(clients.publish_messages, [gateway], self.history, vhost))
                 self._consumers.append(Client(clients.consume_messages, [gateway], self.history, vhost))
-            for session in [clients.push_jobs, clients.publish_events]:
-                self._publishers.append(publisher(session, [gateway], self.history))
-            for session in [clients.run_jobs, clients.Subscriber(gateway.name).subscribe]:
-                self._consumers.append(Client(session, [gateway], self.history))
-        self._consumers.append(Client(clients.Subscriber("roaming").subscribe, self._gateways, self.history))
+                self._publishers.append(publisher(streams.publish_events, [gateway], self.history, vhost))
+            self._publishers.append(publisher(clients.push_jobs, [gateway], self.history))
+            self._consumers.append(Client(clients.run_jobs, [gateway], self.history))
+        for gateway, vhost, protocol in itertools.product([*self._gateways, *self._edges], VHOSTS, streams.READERS):
+            subscriber = streams.Subscriber(f"{protocol} on {gateway.name}", streams.READERS[protocol])
+            self._subscribers.append((gateway, subscriber))
+            self._consumers.append(Client(subscriber.subscribe, [gateway], self.history, vhost))
+        roaming = streams.Subscriber("roaming", streams.read_sse)
+        self._consumers.append(Client(roaming.subscribe, self._gateways, self.history, VHOSTS[1]))
 
     def _add_changes(self) -> None:
         history, bindings = self.history, {vhost: Changes() for vhost in VHOSTS}
@@ -125,6 +134,8 @@ class Workload:
 
     def start(self) -> None:
         retry(clients.declare, self._gateways[0])
+        for vhost in VHOSTS:
+            retry(streams.post_event, self._gateways[0], vhost, "first")
         for client in self._clients:
             client.start()
 
@@ -133,8 +144,8 @@ class Workload:
             client.stop()
 
     def wait_for_progress(self, gateways: Sequence[Gateway] | None = None) -> None:
-        """Waits until each client of `gateways` has begun and completed an operation, and the schedule has run."""
-        selected = set(gateways or self._gateways)
+        """Waits until the schedule has run, and each client of `gateways` and the edges has done a new operation."""
+        selected = {*(gateways or self._gateways), *self._edges}
         awaited = self._publishers + self._consumers + self._changers
         awaited = [client for client in awaited if selected.issuperset(client.gateways)]
         since, cron_jobs = time.monotonic(), len(self.history.cron_jobs)
@@ -148,6 +159,20 @@ class Workload:
             client.hurry()
         until(lambda: f"progress of {stalled()}", lambda: not stalled())
         until("a cron job", lambda: len(self.history.cron_jobs) > cron_jobs)
+
+    def protect_streams(self, failing: Gateway | None = None) -> None:
+        """Requires from now on that the topic streams of all gateways but `failing` stay open.
+
+        A stream that began on its shard's owner is exempt, because a busy machine can depose that owner at any time.
+        """
+        protected = [subscriber for gateway, subscriber in self._subscribers if gateway is not failing]
+        until("the streams to be open", lambda: all(s.began_on_owner is not None for s in protected))
+        for subscriber in protected:
+            subscriber.must_stay_open = True
+
+    def unprotect_streams(self) -> None:
+        for _, subscriber in self._subscribers:
+            subscriber.must_stay_open = False
 
     def wait_for_probes(self, gateways: Sequence[Gateway]) -> None:
         """Waits until the latest changes have been probed through `gateways`, which gives the others time too."""
@@ -176,14 +201,14 @@ class Workload:
         until(lambda: f"{running()} to stop", lambda: not running())
 
     def read_stored(self, gateway: Gateway) -> None:
-        """Adds the final state of the queues, the topic, the schedule and the directory to the history."""
+        """Adds the final state of the queues, the topics, the schedule and the directory to the history."""
         history = self.history
         history.cron_executions, history.cron_next_ms = retry(clients.read_schedule, gateway)
-        retry(clients.post_event, gateway, clients.LAST_EVENT)
         for vhost in VHOSTS:
+            retry(streams.post_event, gateway, vhost, streams.LAST_EVENT)
             history.backlog += retry(clients.read_queue, gateway, vhost, "backlog")
             history.routed += retry(clients.read_queue, gateway, vhost, "routed")
-        history.topic = retry(clients.read_topic, gateway, history)
+            history.topics[vhost] = retry(streams.read_topic, gateway, history, vhost)
         for resource in self._directory.changes.log[-FINAL_PROBES:]:
             retry(record_use, gateway, history, resource, lambda used, _: is_accepted(gateway, VHOSTS[1], used))
 
@@ -192,7 +217,7 @@ class Workload:
         history = self.history
 
         def caught_up() -> bool:
-            streams_ended = all(clients.LAST_EVENT in stream for stream in history.streams.values())
+            streams_ended = all(streams.LAST_EVENT in stream for stream in history.streams.values())
             return streams_ended and not missing(history.confirmed_messages, history.delivered_messages)
 
         # Jobs that are still queued must not be reported as lost.
