@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use crate::servers::{Binary, Server, free_ports, get, is_ok, poll_until};
 
 pub(crate) const NODES: usize = 3;
-/// The cluster is idle if it uses less than [`IDLE_CORES_MAX`] for this long.
+/// The cluster is idle if it uses less than [`IDLE_CORES_PER_SERVER_MAX`] for this long.
 const IDLE_PERIOD: Duration = Duration::from_millis(500);
-const IDLE_CORES_MAX: f64 = 0.2;
+const IDLE_CORES_PER_SERVER_MAX: f64 = 0.04;
 
 /// A running cluster with the default settings.
 pub(crate) struct Cluster {
@@ -66,6 +66,7 @@ impl Cluster {
             let cpu_seconds: f64 = self.servers().iter().map(|server| server.tree().cpu_seconds()).sum();
             (Instant::now(), cpu_seconds)
         };
+        let cores_max = IDLE_CORES_PER_SERVER_MAX * self.servers().len() as f64;
         let mut previous = sample();
         poll_until(|| {
             let elapsed = previous.0.elapsed();
@@ -73,7 +74,7 @@ impl Cluster {
                 return None;
             }
             let (_, cpu_before) = std::mem::replace(&mut previous, sample());
-            let is_idle = previous.1 - cpu_before < IDLE_CORES_MAX * elapsed.as_secs_f64();
+            let is_idle = previous.1 - cpu_before < cores_max * elapsed.as_secs_f64();
             (is_idle && self.gateways.iter().all(|gateway| is_ok(&gateway.http, "/readyz"))).then_some(())
         })
         .ok_or_else(|| io::Error::other("the cluster did not become ready and idle"))
