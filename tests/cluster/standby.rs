@@ -103,11 +103,13 @@ fn http2_streams_share_one_link() {
     let [owner, standby] = start(&nats, "");
     // The preface and empty settings, then a GET on each stream (RFC 9113, RFC 7541).
     let mut socket = send_raw(&standby, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
-    let fields = b"\x82\x86\x04\x1d/v1/sse?topic=t&from=earliest\x01\x09localhost";
     let mut waiting = vec![1, 3, 5];
     for stream in &waiting {
+        // The standby would serve a subscription without a group itself.
+        let path = format!("/v1/sse?topic=t&group=g{stream}&from=earliest");
+        let fields = [&[0x82, 0x86, 4, path.len() as u8], path.as_bytes(), b"\x01\x09localhost"].concat();
         socket
-            .write_all(&[&[0, 0, fields.len() as u8, 1, 5, 0, 0, 0, *stream][..], fields].concat())
+            .write_all(&[&[0, 0, fields.len() as u8, 1, 5, 0, 0, 0, *stream][..], &fields].concat())
             .expect("write failed");
     }
     let id = publish(&owner).to_string();
