@@ -11,6 +11,7 @@ mod load_balancers;
 mod lost_shards;
 mod management;
 mod migrate;
+mod mirror_backlog;
 mod mirror_clients;
 mod mirror_websockets;
 mod mirrors;

@@ -28,6 +28,8 @@ use crate::types::principal::Principal;
 
 /// A message ends with the order that takes it to this size.
 const MESSAGE_BYTES: usize = 64 * 1024;
+/// Subscriptions are refused while this many orders are unsent, besides the two that register each seat.
+const UNSENT_ORDERS_MAX: usize = 16_384;
 
 /// The subscriptions of a mirror.
 pub(crate) struct MirroredFeeds {
@@ -101,6 +103,10 @@ impl FeedSource for Arc<MirroredFeeds> {
         let mut table = self.table();
         if table.is_closed {
             return Box::pin(std::future::ready(Err(BrokerError::Stopping)));
+        }
+        if table.orders.as_ref().map_or(0, VecDeque::len) >= UNSENT_ORDERS_MAX + 2 * table.seats.len() {
+            let (what, max) = ("unsent requests to the shard's owner", UNSENT_ORDERS_MAX as u64);
+            return Box::pin(std::future::ready(Err(BrokerError::Limit { what, max })));
         }
         let (watch, renewed_to) = table.add_to_feed((vhost.clone(), patterns));
         table.last_seat += 1;

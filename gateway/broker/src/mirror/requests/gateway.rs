@@ -6,12 +6,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use bytes::Bytes;
 use foldhash::HashMap;
 use tokio::sync::{Notify, oneshot};
 
 use super::call::Call;
 use super::encoding::{decode, encode};
+use super::link::Link;
 use super::message::{ToGateway, ToOwner};
 use super::{MESSAGE_BYTES, effect_bytes};
 use crate::lock::LockExt as _;
@@ -42,18 +42,6 @@ struct State {
     is_stopping: bool,
 }
 
-/// The queue of messages for the owner. Without a channel, messages are discarded.
-#[derive(Default)]
-struct Link(Option<mailbox::Sender<Bytes>>);
-
-impl Link {
-    fn send(&self, id: ConnectionId, message: &ToOwner) {
-        if let Some(queue) = &self.0 {
-            queue.send(encode(id, message));
-        }
-    }
-}
-
 struct Client {
     peer: RemotePeer,
     principal: Arc<ArcSwap<Principal>>,
@@ -63,6 +51,8 @@ struct Client {
     safe_delivery_size: Option<(usize, usize)>,
     /// The connection's id on the owner, if it is open there.
     owner_id: Option<ConnectionId>,
+    /// Whether an owner may have opened a connection, which must then be closed.
+    is_announced: bool,
     // These two are boxed and created on first use, because most clients only subscribe.
     session: Option<Box<Session>>,
     users: Option<Box<Users>>,
@@ -170,6 +160,7 @@ impl Client {
 
     /// Returns the session, after telling the owner of the current principal if it does not have it.
     fn log_in(&mut self, id: ConnectionId, link: &Link) -> &mut Session {
+        self.is_announced = true;
         let current = self.principal.load_full();
         if !self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.principal, &current)) {
             let principal = serde_json::to_string(&*current).unwrap_or_default();
@@ -226,7 +217,7 @@ struct Connected<'a>(&'a Requests);
 impl Drop for Connected<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.locked();
-        state.link = Link(None);
+        state.link.close();
         state.clients.values_mut().for_each(|client| client.interrupt(&BrokerError::Interrupted));
         self.0.changed.notify_waiters();
     }
@@ -236,16 +227,15 @@ impl Requests {
     /// Serves the connections through `channel` until it ends. Only one call may run at a time.
     pub(in crate::mirror) async fn run(&self, channel: Channel) {
         let Channel { mut incoming, outgoing } = channel;
-        let (sender, mut queue) = mailbox::channel();
-        {
+        let mut queue = {
             let mut state = self.state.locked();
-            state.link = Link(Some(sender));
             state.channels += 1;
-        }
+            state.link.open()
+        };
         let _connected = Connected(self);
         self.changed.notify_waiters();
         let send = async {
-            while let Some(message) = queue.recv().await {
+            while let Some((message, _room)) = queue.recv().await {
                 if outgoing.send(message).await.is_err() {
                     break;
                 }
@@ -323,6 +313,8 @@ impl Requests {
         let message = encode(id, &ToOwner::Submit(calls));
         let mut used_channel = 0;
         loop {
+            let reserved = self.state.locked().link.reserve(message.clone());
+            let batch = reserved.await;
             let (changed, (defer, deferred)) = (self.changed.notified(), oneshot::channel());
             let is_sent = {
                 let State { link, channels, clients, is_stopping } = &mut *self.state.locked();
@@ -330,18 +322,19 @@ impl Requests {
                 let Some(client) = clients.get_mut(&id).filter(|client| client.outbox.is_some()) else {
                     return Ok(());
                 };
-                match link.0.as_ref().filter(|_| *channels > used_channel) {
-                    Some(queue) => {
-                        let session = client.log_in(id, link);
-                        tracked.iter().for_each(|call| session.track(*call));
-                        let requests = tracked.iter().map(|call| call.id).collect();
-                        session.submissions.push_back(Submission { requests, defer });
-                        queue.send(message.clone());
-                        used_channel = *channels;
-                        true
-                    }
-                    None if *is_stopping => return Err(BrokerError::Stopping),
-                    None => false,
+                if link.is_open() && *channels > used_channel {
+                    let session = client.log_in(id, link);
+                    tracked.iter().for_each(|call| session.track(*call));
+                    let requests = tracked.iter().map(|call| call.id).collect();
+                    session.submissions.push_back(Submission { requests, defer });
+                    link.push(batch);
+                    used_channel = *channels;
+                    true
+                } else if *is_stopping {
+                    return Err(BrokerError::Stopping);
+                } else {
+                    drop(batch);
+                    false
                 }
             };
             if !is_sent {
@@ -362,13 +355,14 @@ impl RemoteShard for Requests {
         outbox: mailbox::Sender<Vec<Effect>>,
     ) {
         let mut state = self.state.locked();
-        state.link.send(id, &ToOwner::Announce(peer.clone()));
+        let is_announced = state.link.report(id, &ToOwner::Announce(peer.clone()));
         let client = Client {
             peer,
             principal,
             outbox: Some(outbox),
             safe_delivery_size: None,
             owner_id: None,
+            is_announced,
             session: None,
             users: None,
         };
@@ -399,14 +393,16 @@ impl RemoteShard for Requests {
         self.with_client(id, |client, link| {
             if let ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes } = event {
                 client.safe_delivery_size = Some((data_bytes, attribute_bytes));
-                if client.session.is_none() {
-                    return;
+                if client.session.is_some() {
+                    link.send(id, &ToOwner::Report(event));
                 }
-            } else if client.session.is_none() && client.owner_id.is_none() {
-                // The owner, or its interest in broker events, may be newer than the connection.
-                link.send(id, &ToOwner::Announce(client.peer.clone()));
+                return;
             }
-            link.send(id, &ToOwner::Report(event));
+            if client.session.is_none() && client.owner_id.is_none() {
+                // The owner, or its interest in broker events, may be newer than the connection.
+                client.is_announced |= link.report(id, &ToOwner::Announce(client.peer.clone()));
+            }
+            link.report(id, &ToOwner::Report(event));
         });
     }
 
@@ -437,14 +433,15 @@ impl RemoteShard for Requests {
 
     fn close(&self, id: ConnectionId) {
         let mut state = self.state.locked();
-        state.clients.remove(&id);
-        state.link.send(id, &ToOwner::Close);
+        if state.clients.remove(&id).is_some_and(|client| client.is_announced) {
+            state.link.send(id, &ToOwner::Close);
+        }
     }
 
     fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, reason: &str) {
         let [label, user, reason] = [label, user, reason].map(str::to_owned);
         let message = ToOwner::LoginFailed { vhost: vhost.clone(), label, user, reason };
-        self.state.locked().link.send(ConnectionId(0), &message);
+        self.state.locked().link.report(ConnectionId(0), &message);
     }
 
     fn stop_waiting(&self) {

@@ -14,6 +14,7 @@
 mod call;
 mod encoding;
 mod gateway;
+mod link;
 mod message;
 mod owner;
 
