@@ -124,6 +124,9 @@ fn compression_is_negotiated_only_if_it_is_enabled_and_the_offer_fits() {
         ("permessage-deflate; server_max_window_bits=10", None),
         ("permessage-deflate; client_max_window_bits=7", None),
         ("permessage-deflate; unknown", None),
+        ("permessage-deflate; client_max_window_bits=010", None),
+        ("permessage-deflate; server_no_context_takeover=", None),
+        ("permessage-deflate; client_max_window_bits; client_max_window_bits=10", None),
     ] {
         assert_eq!(Client::connect(&gateway, offer).extensions.as_deref(), response, "{offer}");
     }
@@ -157,6 +160,39 @@ fn compressed_and_plain_messages_arrive_whole_in_both_directions() {
     }
 }
 
+/// Encodes data as a final block without compression.
+fn final_block(data: &[u8]) -> Vec<u8> {
+    let len = u16::try_from(data.len()).expect("a short block");
+    [&[1][..], &len.to_le_bytes(), &(!len).to_le_bytes(), data].concat()
+}
+
+#[test]
+fn message_continues_after_a_final_block() {
+    let gateway = Gateway::start_with(Options::default().config(ENABLED));
+    let mut plain = Ws::connect(&gateway.address("http"));
+    plain.subscribe("s", "room");
+    let mut client = Client::connect(&gateway, BROWSER_OFFER);
+    // The longer text exceeds the window.
+    for count in [100, 20_000] {
+        let text = numbers(count).repeat(2);
+        let message = publish(count, &text);
+        // The second part refers to the first.
+        let (first, second) = message.split_at(message.len() - 150);
+        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(first).and_then(|()| encoder.flush()).expect("compressed");
+        encoder.get_mut().clear();
+        encoder.write_all(second).expect("compressed");
+        let second = encoder.finish().expect("compressed");
+        let first: Vec<u8> = first.chunks(50_000).flat_map(final_block).collect();
+        client.send(FINAL | COMPRESSED | TEXT, &[first, second, vec![0]].concat());
+        assert_eq!(plain.message()["event"]["data"], text);
+    }
+}
+
+fn numbers(count: usize) -> String {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
 #[test]
 fn invalid_or_oversized_compressed_messages_close_the_connection() {
     let gateway = Gateway::start_with(Options::default().config(ENABLED));
@@ -165,6 +201,7 @@ fn invalid_or_oversized_compressed_messages_close_the_connection() {
     for (offer, payload, code) in [
         (BROWSER_OFFER, vec![0xff; 20], 1007),
         (BROWSER_OFFER, compress(b"\xff"), 1007),
+        (BROWSER_OFFER, final_block(b" ").repeat(65), 1007),
         (BROWSER_OFFER, compress(&too_large), 1009),
         ("other", compress(b"{}"), 1002),
     ] {

@@ -20,6 +20,10 @@ const ACCEPTED_WITH_WINDOW: &str =
 const TRAILER: [u8; 4] = [0, 0, 0xff, 0xff];
 /// Smaller messages gain too little.
 const COMPRESSED_BYTES_MIN: usize = 256;
+/// How far back a block can refer.
+const WINDOW_BYTES: usize = 32 * 1024;
+/// The limit on the final blocks of a message, each of which costs a new decompressor.
+const FINAL_BLOCKS_MAX: usize = 64;
 
 /// Returns the response header for the first offer that the server can accept.
 pub(super) fn negotiate(headers: &HeaderMap) -> Option<HeaderValue> {
@@ -31,15 +35,26 @@ pub(super) fn negotiate(headers: &HeaderMap) -> Option<HeaderValue> {
 fn accept(offer: &str) -> Option<&'static str> {
     let mut parts = offer.split(';').map(str::trim);
     parts.next().filter(|name| name.eq_ignore_ascii_case("permessage-deflate"))?;
+    let mut seen = Vec::new();
     parts.try_fold(ACCEPTED, |response, parameter| {
-        let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-        match (name.trim(), value.trim().trim_matches('"')) {
-            ("server_no_context_takeover" | "client_no_context_takeover" | "client_max_window_bits", "") => {
+        let (name, value) = match parameter.split_once('=') {
+            Some((name, value)) => (name.trim(), Some(value.trim().trim_matches('"'))),
+            None => (parameter, None),
+        };
+        if seen.contains(&name) {
+            return None;
+        }
+        seen.push(name);
+        match (name, value) {
+            (
+                "server_no_context_takeover" | "client_no_context_takeover" | "client_max_window_bits",
+                None,
+            )
+            | ("client_max_window_bits", Some("8" | "9" | "10" | "11" | "12" | "13" | "14" | "15")) => {
                 Some(response)
             }
-            ("client_max_window_bits", bits) => matches!(bits.parse(), Ok(8..=15_u8)).then_some(response),
             // The compressor has only this window size.
-            ("server_max_window_bits", "15") => Some(ACCEPTED_WITH_WINDOW),
+            ("server_max_window_bits", Some("15")) => Some(ACCEPTED_WITH_WINDOW),
             _ => None,
         }
     })
@@ -75,29 +90,63 @@ impl Compressors {
 #[error("compressed data is invalid")]
 pub(super) struct InvalidDeflate;
 
+fn invalid() -> Error {
+    Error::Io(io::Error::new(io::ErrorKind::InvalidData, InvalidDeflate))
+}
+
 /// Decompresses a message into at most `bytes_max` bytes.
-pub(super) fn decompress(message: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let invalid = || Error::Io(io::Error::new(io::ErrorKind::InvalidData, InvalidDeflate));
-    let (mut decompressor, mut output) = (Decompress::new(false), Vec::new());
-    for mut input in [message, &TRAILER] {
+pub(super) fn decompress(mut message: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
+    let mut output = Vec::new();
+    // Further blocks may follow a final one (section 7.2.1). A single zero starts the trailer's empty block.
+    for _ in 0..FINAL_BLOCKS_MAX {
+        message = inflate(message, &mut output, bytes_max)?;
+        if matches!(message, [] | [0]) {
+            return Ok(output);
+        }
+    }
+    Err(invalid())
+}
+
+/// Appends the blocks up to the next final one to `output`, and returns the rest of the message.
+fn inflate<'a>(message: &'a [u8], output: &mut Vec<u8>, bytes_max: usize) -> Result<&'a [u8], Error> {
+    let mut decompressor = decompressor_after(output).ok_or_else(invalid)?;
+    for (mut input, is_trailer) in [(message, false), (&TRAILER[..], true)] {
         loop {
             if output.len() == output.capacity() {
                 output.reserve_exact(output.len().max(1024).min(bytes_max + 1 - output.len()));
             }
             let before = (decompressor.total_in(), output.len());
-            let status = decompressor.decompress_vec(input, &mut output, FlushDecompress::None);
+            let status = decompressor.decompress_vec(input, output, FlushDecompress::None);
             input = &input[(decompressor.total_in() - before.0) as usize..];
             if output.len() > bytes_max {
                 let (size, max_size) = (output.len(), bytes_max);
                 return Err(Error::Capacity(CapacityError::MessageTooLong { size, max_size }));
             }
             match status.map_err(|_| invalid())? {
-                Status::StreamEnd => return Ok(output),
+                Status::StreamEnd if !is_trailer => return Ok(input),
+                Status::StreamEnd => break,
                 _ if input.is_empty() && output.len() < output.capacity() => break,
                 _ if before == (decompressor.total_in(), output.len()) => return Err(invalid()),
                 _ => {}
             }
         }
     }
-    Ok(output)
+    Ok(&[])
+}
+
+/// Returns a decompressor whose blocks may refer to `earlier` output. The backend cannot set a dictionary, so
+/// it reads that output as a stored block.
+fn decompressor_after(earlier: &[u8]) -> Option<Decompress> {
+    let mut decompressor = Decompress::new(false);
+    if !earlier.is_empty() {
+        let window = &earlier[earlier.len().saturating_sub(WINDOW_BYTES)..];
+        let len = window.len() as u16;
+        let block = [&[0][..], &len.to_le_bytes(), &(!len).to_le_bytes(), window].concat();
+        let mut discarded = Vec::with_capacity(window.len() + 1);
+        decompressor.decompress_vec(&block, &mut discarded, FlushDecompress::None).ok()?;
+        if discarded.len() < window.len() {
+            return None;
+        }
+    }
+    Some(decompressor)
 }
