@@ -5,7 +5,7 @@ use harness::peers::mqtt::*;
 use harness::{Gateway, Options};
 use serde_json::json;
 
-use super::{NONE, call, start, subscriber};
+use super::{NONE, call, numbers, start, subscriber};
 use crate::access::fixture::{Fixture, jwt};
 
 /// No user but `root` has a permission on a queue. Each name is also the password.
@@ -141,6 +141,33 @@ fn resumed_session_has_the_current_permissions() {
     ["a", "b"].iter().for_each(|topic| root().open(&gateway).publish(&message(topic, "x")));
     put_user(&gateway, "b");
     assert_eq!(connect.resume(&gateway).take().topic, "b");
+}
+
+#[test]
+fn qos_2_message_that_cannot_be_repeated_releases_its_packet_id() {
+    for (pattern, packet_bytes_max) in [("b", 10_000), ("a|b", 500)] {
+        let gateway = start(&format!("protocols.mqtt.queued_messages_max = 2\n{USERS}"));
+        let (connect, mut publisher) = (v5("c").stored().with_login("eve", "eve"), root().open(&gateway));
+        put_user(&gateway, "a|b");
+        let mut client = subscriber(&gateway, &connect, "+", 2);
+        publisher.publish(&message("b", "first").with_qos(2));
+        publisher.publish(&message("a", [b'x'; 1000]).with_qos(2));
+        let ids = [(); 2].map(|()| client.expect(PUBLISH).id);
+        client.disconnect();
+
+        // The queue overflows under the new login, while the second message waits behind the first.
+        put_user(&gateway, pattern);
+        let connect = connect.with_number(RECEIVE_MAX, 1).with_number(PACKET_SIZE_MAX, packet_bytes_max);
+        let mut client = connect.resume(&gateway);
+        assert_eq!(client.expect(PUBLISH).id, ids[0]);
+        numbers(0..4).iter().for_each(|body| publisher.publish(&message("b", body)));
+        client.ack(PUBREC, ids[0]);
+        client.expect_reply(PUBREL, ids[0]);
+        client.ack(PUBCOMP, ids[0]);
+        assert_eq!(client.expect(PUBREL).id, ids[1], "{pattern}");
+        client.ack(PUBCOMP, ids[1]);
+        assert_eq!(client.take().body(), "3");
+    }
 }
 
 #[test]

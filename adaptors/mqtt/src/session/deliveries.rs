@@ -50,7 +50,8 @@ struct Plan<'a> {
 enum Omission {
     /// The subscriptions exclude it, or it had its one chance.
     Excluded,
-    Skipped(Skipped),
+    /// With the QoS that it would have had.
+    Skipped(Skipped, u8),
     IdInUse,
 }
 
@@ -61,8 +62,16 @@ impl MqttSession {
             Ok(1..) => return,
             Ok(0) | Err(Omission::Excluded) => Outcome::Ack,
             Err(Omission::IdInUse) => Outcome::Requeue { delay_ms: ID_RETRY_MS },
-            Err(Omission::Skipped(reason)) => {
+            Err(Omission::Skipped(reason, qos)) => {
                 self.services.counters.count(reason);
+                // The client may hold the id from an earlier connection, and would take the next message
+                // with that id for a duplicate.
+                if qos == 2
+                    && delivery.redelivered
+                    && let Some(id) = self.inflight.start(qos, consumer, seq)
+                {
+                    return self.release_delivery(id, consumer, seq, out);
+                }
                 // Another member of a shared subscription may be able to take it.
                 let is_shared = consumer != AUTO_ACK && consumer != MANUAL_ACK;
                 if is_shared && !matches!(reason, Skipped::Unnamed) {
@@ -98,15 +107,15 @@ impl MqttSession {
                 || (*redelivered && !selection.is_matched && envelope.keys.len() == 1);
             let Some(qos) = selection.qos.or(is_orphan.then_some(published_qos)) else {
                 if key.is_empty() {
-                    omission = Omission::Skipped(Skipped::Unnamed);
+                    omission = Omission::Skipped(Skipped::Unnamed, 0);
                 }
                 continue;
             };
             let qos = if *consumer == AUTO_ACK { 0 } else { sent_qos.unwrap_or(qos).min(published_qos) };
             if !topic::has_name(key) {
-                omission = Omission::Skipped(Skipped::Unnamed);
+                omission = Omission::Skipped(Skipped::Unnamed, 0);
             } else if self.restricted.as_ref().is_some_and(|user| !user.may_receive(key, &self.vhost)) {
-                omission = Omission::Skipped(Skipped::Forbidden);
+                omission = Omission::Skipped(Skipped::Forbidden, qos);
             } else if published_qos > 0 || !redelivered {
                 let retain = retained_for.is_some() || (retain && selection.keeps_retain);
                 return Ok(Plan { key, qos, retain, subscription_ids: selection.subscription_ids });
@@ -127,7 +136,7 @@ impl MqttSession {
         let (mut version, mut properties) = (self.writer.version, BytesMut::new());
         let body = self.adaptor.encode(message, &mut version, &mut properties).map_err(|error| {
             out.log_error(error);
-            Omission::Skipped(Skipped::TooLarge)
+            Omission::Skipped(Skipped::TooLarge, plan.qos)
         })?;
         if self.writer.is_v5() {
             self.put_delivery_properties(delivery, plan, &mut properties);
@@ -147,7 +156,7 @@ impl MqttSession {
         let alias = self.aliases.find(plan.key).filter(|alias| fits(length(Some(*alias)).2));
         let (topic_len, properties_len, remaining) = length(alias);
         if !fits(remaining) {
-            return Err(Omission::Skipped(Skipped::TooLarge));
+            return Err(Omission::Skipped(Skipped::TooLarge, plan.qos));
         }
         let id = match plan.qos {
             0 => None,

@@ -111,21 +111,26 @@ pub(super) fn settle_delivery(consumer: ConsumerId, seq: Seq, outcome: Outcome, 
 }
 
 impl MqttSession {
+    /// Removes a QoS 2 message and sends `PUBREL`. Its id stays in use until `PUBCOMP`.
+    pub(super) fn release_delivery(&mut self, id: u16, consumer: ConsumerId, seq: Seq, out: &mut Outbound) {
+        self.inflight.restore(id);
+        self.inflight.update_credit(out);
+        if self.is_stored {
+            let mut batch = StoreBatch::default();
+            batch.put(&self.stored_key(Stored::Released, id), b"");
+            self.push_ack(consumer, seq, &mut batch);
+            out.commit(self.acks.push(Some((Ack::Released, id))), batch);
+        } else {
+            settle_delivery(consumer, seq, Outcome::Ack, out);
+            self.writer.ack(out, Ack::Released, id, None);
+        }
+    }
+
     /// Handles `PUBACK`, `PUBREC` and `PUBCOMP`.
     pub(super) fn settle(&mut self, kind: Ack, id: u16, code: u8, out: &mut Outbound) -> Result<(), Fault> {
         match (kind, self.inflight.steps.get(&id).copied()) {
             (Ack::Received, Some(Step::Sent(Ack::Received, consumer, seq))) if code < reason::UNSPECIFIED => {
-                self.inflight.restore(id);
-                self.inflight.update_credit(out);
-                if self.is_stored {
-                    let mut batch = StoreBatch::default();
-                    batch.put(&self.stored_key(Stored::Released, id), b"");
-                    self.push_ack(consumer, seq, &mut batch);
-                    out.commit(self.acks.push(Some((Ack::Released, id))), batch);
-                } else {
-                    settle_delivery(consumer, seq, Outcome::Ack, out);
-                    self.writer.ack(out, Ack::Released, id, None);
-                }
+                self.release_delivery(id, consumer, seq, out);
             }
             // A message that the client refuses is not sent again either.
             (_, Some(Step::Sent(expected, consumer, seq))) if expected == kind => {

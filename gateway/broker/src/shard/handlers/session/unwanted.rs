@@ -66,10 +66,11 @@ pub(crate) fn make_room(shard: &mut Shard, id: QueueId) -> bool {
 pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
     let mut scan = shard.sessions.scans.remove(&id).unwrap_or_else(|| new_scan(shard, id));
     let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return true };
+    let is_own = shard.sessions.get(id).is_some();
     let unsubscribed = shard.sessions.get(id).is_some_and(|session| session.may_have_leftovers);
     if scan.filters.is_empty() && !unsubscribed && !queue.may_expire() {
         // Finding the filters of a shared subscription is too slow to repeat.
-        if shard.sessions.get(id).is_none() {
+        if !is_own {
             shard.sessions.scans.insert(id, scan);
         }
         return true;
@@ -92,12 +93,13 @@ pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
         budget -= 1;
         if (unsubscribed || !scan.filters.is_empty())
             && number >= scan.allowed_before
+            // The protocol must end the exchange of a message that it has sent to the session's client.
+            && !(is_own && queue.is_sent_by_session(state, number))
             && let Some(envelope) = state.envelope(seq)
         {
             let keys = &envelope.keys[..];
-            let is_leftover = unsubscribed
-                && !queue.is_sent_by_session(state, number)
-                && shard.sessions.get(id).is_some_and(|session| !session.is_subscribed(keys, 0));
+            let is_leftover =
+                unsubscribed && shard.sessions.get(id).is_some_and(|session| !session.is_subscribed(keys, 0));
             let is_allowed = scan.filters.is_empty()
                 || scan.filters.iter().any(|filter| shard.sessions.filter_cache.allows(filter, keys));
             if is_leftover || !is_allowed {
