@@ -190,3 +190,20 @@ fn keys_that_a_replay_skips_count_as_definitions() {
     client.disconnect();
     harness::wait_until("its release", || (!is_charged()).then_some(()));
 }
+
+#[test]
+fn live_messages_do_not_displace_the_retained_set() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 10");
+    let topics = retain_many(&gateway);
+    let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+    let mut publisher = v5("").open(&gateway);
+    numbers(0..30).iter().for_each(|body| publisher.publish(&message("t/live", body)));
+    let (mut retained, mut last_live) = (Vec::new(), String::new());
+    while retained.last() != topics.last() {
+        match client.take() {
+            live if live.topic == "t/live" => last_live = live.body(),
+            old => retained.push(old.topic),
+        }
+    }
+    assert_eq!((retained, last_live.as_str()), (topics, "29"));
+}

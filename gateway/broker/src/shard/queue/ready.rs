@@ -186,13 +186,18 @@ impl Ready {
         }
     }
 
-    /// Takes the oldest message of a FIFO queue that is neither requeued nor `is_sent`.
-    pub(super) fn take_unsent(&mut self, queue: &QueueState, is_sent: impl Fn(u64) -> bool) -> Option<u64> {
+    /// Takes the oldest message of a FIFO queue that is neither requeued nor one that `keeps` selects. That
+    /// function also gets the number of ready messages before the candidate.
+    pub(super) fn take_unsent(
+        &mut self,
+        queue: &QueueState,
+        keeps: impl Fn(u64, u64) -> bool,
+    ) -> Option<u64> {
         loop {
             let (seq, _) = queue.slots.at_or_after(self.cursor)?;
             self.cursor = seq + 1;
             if !self.delayed.contains(seq) {
-                if !is_sent(seq) {
+                if !keeps(seq, self.requeued.len() as u64) {
                     return Some(seq);
                 }
                 self.requeued.insert(seq);

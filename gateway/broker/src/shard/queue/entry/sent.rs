@@ -24,13 +24,17 @@ impl Queue {
         (last > state.delivered).then_some(Seq(last))
     }
 
-    /// Like `take_excess`, for the queue of a session.
+    /// Like `take_excess`, for the queue of a session. Retained messages may keep half of it, which is what a
+    /// replay queues at once, because nothing would send them again.
     pub(crate) fn take_unsent_excess(&mut self, state: &QueueState) -> Vec<Seq> {
         let ready = state.count.saturating_sub(self.unavailable());
         let excess = state.properties().length_max.map_or(0, |max| ready.saturating_sub(max));
         let delivered = self.delivered_before_restart;
-        let unsent =
-            std::iter::from_fn(|| self.ready.take_unsent(state, |seq| is_sent(state, delivered, seq)));
+        let retained_max = state.properties().length_max.unwrap_or(0).div_ceil(2);
+        let is_retained =
+            |seq| state.envelope(Seq(seq)).is_some_and(|envelope| envelope.retained_for().is_some());
+        let keeps = |seq, kept| is_sent(state, delivered, seq) || (kept < retained_max && is_retained(seq));
+        let unsent = std::iter::from_fn(|| self.ready.take_unsent(state, keeps));
         unsent.take(WORK_BATCH_MAX.min(excess as usize)).map(Seq).collect()
     }
 }
