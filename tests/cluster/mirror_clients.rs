@@ -282,3 +282,18 @@ fn websocket_is_listed_once_limited_and_closed() {
     admin(&second, &format!("DELETE /admin/v1/connections/{id}?reason=bye"), &Value::Null);
     assert_eq!(client.message()["detail"], "bye");
 }
+
+#[test]
+fn subscribers_of_a_deleted_vhost_learn_the_reason() {
+    let nats = Nats::single();
+    let [owner, standby] = cluster(&nats);
+    admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
+    let mut stream = wait_until("the vhost on the standby", || {
+        let path = format!("/v1/sse?topic=news&vhost=shop&access_token={ADMIN}");
+        let response = http::open(&standby.address("http"), "GET", &path, &[], b"").expect("a response");
+        (response.status == 200).then(|| Sse::of(response))
+    });
+    admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
+    let last = std::iter::from_fn(|| stream.try_next().expect("a complete stream")).last().expect("a notice");
+    assert_eq!(last.json(), json!({"closing": true, "code": "revoked", "detail": "the vhost was deleted"}));
+}

@@ -156,6 +156,15 @@ impl ServedVhosts {
         Ok(())
     }
 
+    /// Whether `directory` lacks a vhost that has been served since the last update.
+    #[doc(hidden)]
+    pub fn has_lost_vhost(&self, directory: &Directory) -> bool {
+        self.applied.as_ref().is_some_and(|applied| {
+            let mut changes = directory.records.vhosts.changes_since(applied);
+            changes.any(|(name, ..)| directory.vhost(name).is_none())
+        })
+    }
+
     fn is_deleted(&self, name: &Name, recorded: Creation, directory: &Directory) -> bool {
         let Some(deletions) = &directory.records.settings.deleted_vhosts else {
             // Release 0.1.1 records no deletions. While it owns shard 0, a vhost counts as deleted if this

@@ -166,6 +166,9 @@ impl ShardIdentity {
         let directory = self.identity.directory();
         // Close connections first, so that the clients of a deleted vhost learn the reason.
         self.connections.revalidate();
+        if vhosts.has_lost_vhost(&directory) {
+            self.connections.revalidate_mirrors().await;
+        }
         vhosts
             .update_changed(&directory, |name| self.placement.get(name).copied().unwrap_or(0) == self.index)
             .await
