@@ -138,7 +138,7 @@ struct Server {
 }
 
 impl Drop for Server {
-    /// A cancelled task could leave a subscription on the shard that nobody ends.
+    /// Lets the tasks finish, because cancelling one could leak its subscription on the shard.
     fn drop(&mut self) {
         self.tasks.detach_all();
     }
