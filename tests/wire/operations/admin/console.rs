@@ -122,6 +122,30 @@ fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
 }
 
 #[test]
+fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
+    let gateway = Gateway::start();
+    let (admin, address) = (Admin::new(&gateway), gateway.address("http"));
+    admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
+    let totals = || column(&admin.get("/job-queues")["queues"], "completed_total");
+    wait_until("the empty queue to be listed", || (totals() == json!([0])).then_some(()));
+    let complete_one = || {
+        let id = wait_until("a job", || {
+            let response = http::request(&address, "GET", "/v1/queues/mail/events?max=1&wait=1", &[], b"");
+            serde_json::from_slice::<Value>(&response.body).ok()?.get(0)?.get("framegateackid").cloned()
+        });
+        send(&gateway, "http", "POST /v1/acks", json!({"acks": [id]}));
+    };
+    send(&gateway, "http", "POST /v1/topics/orders/events", json!(1));
+    complete_one();
+    assert_eq!(totals(), json!([1]));
+    admin.ok("POST /job-queues/mail/jobs", json!({"data": 2}));
+    send(&gateway, "http", "POST /v1/queues/mail/events", json!(3));
+    complete_one();
+    complete_one();
+    assert_eq!(totals(), json!([3]));
+}
+
+#[test]
 fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
     let ((gateway, admin, monitor), receiver) = (start_secured(), Receiver::start());
     let url = format!("{}&key=classified", receiver.url());

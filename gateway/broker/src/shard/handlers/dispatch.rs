@@ -222,7 +222,9 @@ fn lease(
         job::on_delivered(shard, id, seq, key.0, delivery, mode.lease_ms);
     }
     if mode.auto_ack {
-        settle::acknowledge(shard, id, kind, SeqSet::one(seq));
+        let seqs = SeqSet::one(seq);
+        job::count_acked_messages(shard, id, &seqs);
+        settle::acknowledge(shard, id, kind, seqs);
     }
     Some(())
 }

@@ -99,7 +99,9 @@ fn find_or_create(
         (_, None) if name.starts_with(define::RESERVED_PREFIX) => {
             Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() })
         }
-        (Endpoint::Jobs(_), _) => job::ensure_queue(shard, connection, vhost, name),
+        (Endpoint::Jobs(_), _) => {
+            job::ensure_queue(shard, connection, vhost, name).inspect(|id| shard.jobs.stats.mark_used(*id))
+        }
         (Endpoint::Queue(_), None) => {
             let spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
             define::create_queue(shard, connection, vhost, spec)

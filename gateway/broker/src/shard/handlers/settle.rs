@@ -52,6 +52,7 @@ fn apply_outcome(shard: &mut Shard, key: ConsumerKey, queue: QueueId, seqs: SeqS
     match outcome {
         Outcome::Ack => {
             Metrics::add(&shard.ctx.shared.metrics.acked, seqs.len());
+            job::count_acked_messages(shard, queue, &seqs);
             acknowledge(shard, queue, kind, seqs);
         }
         Outcome::Reject => {

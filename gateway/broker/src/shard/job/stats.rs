@@ -120,6 +120,15 @@ impl Stats {
         *self.pushed.entry(queue).or_default() += 1;
     }
 
+    /// Makes a queue appear in the lists of job queues before its first job.
+    pub(crate) fn mark_used(&mut self, queue: QueueId) {
+        self.pushed.entry(queue).or_default();
+    }
+
+    pub(crate) fn is_used(&self, state: &State, queue: QueueId) -> bool {
+        self.pushed.contains_key(&queue) || self.history(state, queue, Finish::Completed).total > 0
+    }
+
     pub(crate) fn pushed(&self, queue: QueueId) -> u64 {
         self.pushed.get(&queue).copied().unwrap_or(0)
     }

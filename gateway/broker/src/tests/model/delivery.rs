@@ -201,6 +201,8 @@ impl Model {
         self.start_attempt(uid, &lease, options.lease_ms);
         if let Some(job) = job.filter(|_| options.auto_ack) {
             self.complete_job(&job, None, None);
+        } else if options.auto_ack {
+            self.count_acked_message(name);
         }
         if redelivered {
             self.record_coverage("redelivered");

@@ -82,6 +82,9 @@ impl Model {
             self.expect_event(kind, &name, &fields);
         }
         uids.retain(|uid| !self.settle_job(*uid, settle.outcome));
+        if matches!(settle.outcome, Outcome::Ack) {
+            uids.iter().for_each(|_| self.count_acked_message(&name));
+        }
         self.apply_outcome(&name, &uids, settle.outcome);
         Ok(count)
     }

@@ -161,7 +161,7 @@ pub(crate) fn handle_request(
         JobRequest::KeyHolder(queue, key) => {
             immediate(JobReply::Holder(key_holder(shard, vhost, &queue, &key).map(|entry| entry.job.id)))
         }
-        JobRequest::Queues => immediate(JobReply::Queues(list_queues(state, vhost, principal))),
+        JobRequest::Queues => immediate(JobReply::Queues(list_queues(shard, vhost, principal))),
         JobRequest::Workers => immediate(JobReply::Workers(list_workers(shard, vhost, principal))),
         JobRequest::Figures => immediate(JobReply::Figures(Box::new(vhost_stats(shard, vhost, principal)))),
         JobRequest::Counts(queue) => immediate(JobReply::Counts(inspect(shard, vhost, &queue, count_jobs))),

@@ -4,13 +4,15 @@ use std::collections::HashSet;
 
 use super::schedules::list_schedules;
 use super::throttle::job_groups;
+use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
 use crate::shard::job::Finish;
 use crate::shard::queue::RoundRobin;
 use crate::sort::SharedSort as _;
-use crate::state::{QueueState, State};
+use crate::state::{QueueState, VOLATILE_BIT};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::QueueId;
+use crate::types::internal::is_internal;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -47,20 +49,23 @@ pub(super) fn count_grouped(shard: &Shard, queue: QueueId) -> u64 {
 
 /// Returns the queues that have been used for jobs and that the principal may read.
 fn readable_queues<'a>(
-    state: &'a State,
+    shard: &'a Shard,
     vhost: &Name,
     principal: &Principal,
 ) -> impl Iterator<Item = &'a QueueState> {
-    let has_jobs = |queue: &&QueueState| {
-        state.jobs.has_queue(queue.id) || (queue.spec.properties.is_job_queue() && queue.count > 0)
+    let state = shard.log.logged();
+    let has_jobs = move |queue: &&QueueState| {
+        state.jobs.has_queue(queue.id)
+            || (queue.spec.properties.is_job_queue()
+                && (queue.count > 0 || shard.jobs.stats.is_used(state, queue.id)))
     };
     state.queues().filter(has_jobs).filter(|queue| {
         queue.vhost == *vhost && principal.check(Access::Read, Kind::Queue, &queue.spec.name, vhost).is_ok()
     })
 }
 
-pub(super) fn list_queues(state: &State, vhost: &Name, principal: &Principal) -> Vec<Name> {
-    readable_queues(state, vhost, principal).map(|queue| queue.spec.name.clone()).collect()
+pub(super) fn list_queues(shard: &Shard, vhost: &Name, principal: &Principal) -> Vec<Name> {
+    readable_queues(shard, vhost, principal).map(|queue| queue.spec.name.clone()).collect()
 }
 
 pub(super) fn list_workers(shard: &mut Shard, vhost: &Name, principal: &Principal) -> Vec<JobWorker> {
@@ -72,7 +77,7 @@ pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal
     let [totals, per_second] = shard.jobs.stats.totals_and_rates(vhost, shard.ctx.now);
     let workers = list_workers(shard, vhost, principal);
     let state = shard.log.logged();
-    let mut queues: Vec<_> = readable_queues(state, vhost, principal).collect();
+    let mut queues: Vec<_> = readable_queues(shard, vhost, principal).collect();
     queues.shared_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
     JobStats {
@@ -94,6 +99,22 @@ fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueStats {
         counts: count_jobs(shard, queue.id),
         pushed: shard.jobs.stats.pushed(queue.id),
         ended: [Finish::Completed, Finish::Failed].map(total),
+    }
+}
+
+/// Counts the plain messages that a consumer is about to acknowledge in a job queue as completed jobs. Those
+/// that have a job entry are counted when they complete.
+pub(crate) fn count_acked_messages(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
+    let is_counted = |queue: &QueueState| {
+        queue.spec.properties.is_job_queue() && id.0 & VOLATILE_BIT == 0 && !is_internal(&queue.spec.name)
+    };
+    if !shard.log.queue(id).is_some_and(is_counted) {
+        return;
+    }
+    for seq in seqs.iter() {
+        if !shard.log.logged().jobs.is_job(id, seq.0) {
+            shard.jobs.stats.count_finished(id, Finish::Completed, &mut shard.log, &mut shard.ctx);
+        }
     }
 }
 

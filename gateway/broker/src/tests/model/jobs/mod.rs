@@ -279,7 +279,10 @@ impl Model {
     pub(super) fn on_job_queue_deleted(&mut self, queue: &Name) {
         self.recent.results.retain(|_, removed| removed.queue != *queue);
         let jobs = &self.state.jobs;
-        if jobs.queues.contains_key(queue) || jobs.all.values().any(|entry| entry.job.queue == *queue) {
+        if jobs.queues.contains_key(queue)
+            || jobs.stats.contains_key(queue)
+            || jobs.all.values().any(|entry| entry.job.queue == *queue)
+        {
             let jobs = self.jobs_mut();
             jobs.queues.remove(queue);
             jobs.stats.remove(queue);
