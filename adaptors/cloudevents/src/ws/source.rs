@@ -63,7 +63,7 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
 enum From {
     Text(String),
     Time { time: String },
-    Last { last: u32 },
+    Last { last: f64 },
 }
 
 /// Parses a start position: `"latest"`, `"earliest"`, `"last_per_topic"`, a cursor, `"offset:N"`, a time,
@@ -75,7 +75,12 @@ fn start(json: &RawValue) -> Result<Start, Problem> {
         Ok(From::Time { time }) => {
             resume::parse_time(&time).ok_or_else(|| bad_request("from.time is not an RFC 3339 timestamp"))
         }
-        Ok(From::Last { last }) if last <= REWIND_MAX => Ok(Start::Last(last)),
+        Ok(From::Last { last }) if last.fract() == 0.0 && (0.0..=f64::from(REWIND_MAX)).contains(&last) => {
+            Ok(Start::Last(last as u32))
+        }
+        Ok(From::Last { last }) => {
+            Err(bad_request(format!("invalid from.last {last}: expected an integer from 0 to {REWIND_MAX}")))
+        }
         _ => Err(bad_request(
             "invalid from: expected a cursor, 'latest', 'earliest', 'last_per_topic', {\"time\"} or {\"last\"}",
         )),

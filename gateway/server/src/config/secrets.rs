@@ -27,7 +27,11 @@ pub(crate) fn read_secret(
         None => text.to_owned(),
         Some(path) => {
             let invalid = |detail: &str| origins.error(file_key, format!("{path:?}"), detail);
-            let content = read_text(path).map_err(|e| invalid(&format!("cannot be read: {e}")))?;
+            let content = read_text(path).map_err(|e| {
+                let hint =
+                    if path.is_relative() { "; the path is relative to the working directory" } else { "" };
+                invalid(&format!("cannot be read: {e}{hint}"))
+            })?;
             let line = content.lines().next().filter(|line| !line.is_empty());
             line.ok_or_else(|| invalid("has an empty first line"))?.to_owned()
         }

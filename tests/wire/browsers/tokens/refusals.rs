@@ -85,7 +85,11 @@ fn refusal_names_its_cause() {
             "claim aud",
         ),
         (token(&json!({"exp": null})), "missing_claim", "claim exp"),
-        (token(&json!({"sub": 7})), "missing_claim", "claim sub"),
+        (
+            token(&json!({"sub": 7})),
+            "missing_claim",
+            "claim sub must be a string that is a valid user name, but is 7",
+        ),
         (forged(&json!({})), "bad_signature", "signature is invalid"),
         (forged(&json!({"exp": now - 1, "aud": "other"})), "bad_signature", "signature is invalid"),
         (with_header(&json!({"alg": "RS256", "kid": "k"})), "unknown_key", "RS256 and the id \"k\""),

@@ -65,6 +65,16 @@ fn a_secret_file_with_stray_text_gets_a_warning() {
 }
 
 #[test]
+fn a_missing_secret_file_is_reported_as_relative_to_the_working_directory() {
+    let gateway = Gateway::start();
+    let file = gateway.home().join("sign.toml");
+    let config = r#"auth.jwt = { issuer = "i", audience = "a", keys = [{ algorithm = "HS256", secret_file = "no/secret" }] }"#;
+    std::fs::write(&file, config).expect("the configuration");
+    let line = format!("jwt sign --subject ann --config {}", file.display());
+    Cli::new(&gateway).fails(&line, 2, "relative to the working directory");
+}
+
+#[test]
 fn a_stored_user_has_the_permissions_that_were_set() {
     let gateway = Gateway::start_with(Options::default().config(ADMIN));
     let admin = Cli::new(&gateway).login("admin", "s3cret");

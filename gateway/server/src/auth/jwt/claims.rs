@@ -21,11 +21,16 @@ pub(super) fn shown(value: &Value) -> String {
     value.to_string().chars().take(SHOWN_CHARS_MAX).map(printable).collect()
 }
 
-fn missing(names: &str) -> LoginError {
-    LoginError::Token(TokenFault::MissingClaim, format!("the claim {names} is missing or invalid"))
-}
-
 impl Claims {
+    /// Returns the error for required claims `names` of which none has an `expected` value.
+    fn missing(&self, names: &[String], expected: &str) -> LoginError {
+        let detail = match names.iter().find_map(|name| Some((name, *self.find(name).first()?))) {
+            Some((name, value)) => format!("the claim {name} must be {expected}, but is {}", shown(value)),
+            None => format!("the claim {} is missing", names.join(" or ")),
+        };
+        LoginError::Token(TokenFault::MissingClaim, detail)
+    }
+
     /// Checks the issuer, the audience and the times. Returns the expiry in ms since the Unix epoch.
     pub(super) fn check(&self, section: &JwtSection, now_ms: u64) -> Result<u64, LoginError> {
         let tenant = self.0.get("tid").and_then(Value::as_str).unwrap_or(TENANT);
@@ -36,7 +41,11 @@ impl Claims {
             section.audience.iter().any(|accepted| accepted == audience)
         })?;
         // The expiry has no leeway, because the connection would be closed at once.
-        let expires_at_s = self.0.get("exp").and_then(Value::as_f64).ok_or_else(|| missing("exp"))?;
+        let expires_at_s = self
+            .0
+            .get("exp")
+            .and_then(Value::as_f64)
+            .ok_or_else(|| self.missing(&["exp".to_owned()], "a number"))?;
         let expires_at_ms = (expires_at_s * 1000.0) as u64;
         if expires_at_ms <= now_ms {
             return Err(LoginError::Token(TokenFault::Expired, "the token has expired".to_owned()));
@@ -61,7 +70,7 @@ impl Claims {
         is_accepted: &dyn Fn(&str) -> bool,
     ) -> Result<(), LoginError> {
         let values: Vec<&Value> = names.iter().flat_map(|name| self.find(name)).collect();
-        let Some(first) = values.first() else { return Err(missing(&names.join(" or "))) };
+        let Some(first) = values.first() else { return Err(self.missing(names, "a string")) };
         if values.iter().flat_map(|value| items(value)).filter_map(Value::as_str).any(is_accepted) {
             return Ok(());
         }
@@ -71,7 +80,7 @@ impl Claims {
     /// Returns the user's name, from the first of the claims `names` that the token has.
     pub(super) fn user(&self, names: &[String]) -> Result<Name, LoginError> {
         let user = self.first_text(names).map(|user| Name::declared(&format!("{JWT_USER_PREFIX}{user}")));
-        user.and_then(Result::ok).ok_or_else(|| missing(&names.join(" or ")))
+        user.and_then(Result::ok).ok_or_else(|| self.missing(names, "a string that is a valid user name"))
     }
 
     pub(super) fn first_text(&self, names: &[String]) -> Option<&str> {
