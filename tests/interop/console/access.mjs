@@ -106,6 +106,8 @@ export async function checkAccess(browser, clients, pages) {
     await ui.submitLogin({ user: "ann", password: "secret" });
     await ui.navigate("Users");
     await ui.link("ann").click();
+    await ui.expectRow("Permissions", { Vhost: "/" });
+    for (const name of ["Edit", "Delete"]) assert.equal(await ui.button(name).count(), 1, name);
     await ui.act("Edit", { "New password": "another" });
     await ui.page.reload();
     await ui.expectRow("Permissions", { Vhost: "/" });

@@ -15,7 +15,7 @@ async function checkQueues(ui, clients) {
     await ui.expectRow("Bindings", { Exchange: "amq.topic", Key: "bound.#" });
     await clients.publish("bound.x", "1", 1);
     await ui.expectValue("Ready", "1");
-    await ui.act("Unbind");
+    await ui.act(ui.button("Unbind", ui.rows("Bindings").filter({ hasText: "bound.#" })));
     assert.equal((await clients.admin("GET", "bindings?exchange=amq.topic&queue=a%2Fb%20c")).total, 0);
   });
 

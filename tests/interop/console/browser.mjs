@@ -153,11 +153,13 @@ export class Console {
   }
 
   /**
-   * Clicks a button, fills in its dialog, submits it and waits for it to succeed.
+   * Clicks a button, fills in its dialog, submits it and waits for it to succeed. A name never selects the button of
+   * a table row, which may appear at any time; pass a locator for that.
    * @type {(button: string | Locator, fields?: Record<string, string>) => Promise<void>}
    */
   async act(button, fields = {}) {
-    await (typeof button === "string" ? this.button(button) : button).click();
+    const outsideRows = this.page.locator("button:not(td *)");
+    await (typeof button === "string" ? this.button(button).and(outsideRows) : button).click();
     await this.fill(fields, this.dialog);
     await this.dialog.getByRole("button").last().click();
     const errors = await eventually(async () => {

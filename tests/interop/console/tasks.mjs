@@ -48,7 +48,8 @@ export async function checkStuckConsumer(ui, clients, queueCount) {
 
   await check("closing a stuck consumer returns its messages and tells it why", async () => {
     await ui.expectRow("Consumers", { Connection: "stuck worker", Protocol: "amqp", Unacked: "10" });
-    await ui.act("Close", { Reason: "stuck since noon" });
+    const consumer = ui.rows("Consumers").filter({ hasText: "stuck worker" });
+    await ui.act(ui.button("Close", consumer), { Reason: "stuck since noon" });
     assert.match(String(await stuck.closed), /stuck since noon/);
     await ui.expectValue("Ready", "250");
     await ui.expectText("No consumers");

@@ -117,7 +117,7 @@ function editing({ name, tags, connections_max }: User): Action {
 /** Edits `existing`, or grants access to another vhost. */
 function granting(user: string, existing?: Permission): Action {
   return {
-    label: existing ? "Edit" : "Grant access",
+    label: existing ? "Change" : "Grant access",
     title: existing ? `Permissions in “${existing.vhost}”` : "Grant access to a vhost",
     description: PATTERN_HELP,
     submit: "Save",
@@ -147,14 +147,16 @@ function Permissions({ user }: { user: User }): JSX.Element {
   const { name } = user;
   const isStored = user.source === "stored";
   const params = { user: name, vhost: null };
-  const revoking = ({ vhost }: Permission) =>
-    deletion({
+  const revoking = ({ vhost }: Permission): Action => ({
+    ...deletion({
       noun: "the permissions in",
       name: vhost,
       path: () => path`users/${name}/permissions`,
       params: { vhost },
       consequence: "The user's connections to this vhost are closed.",
-    });
+    }),
+    label: "Revoke",
+  });
   return (
     <>
       <Card title="Permissions" actions={isStored && <ActionButton action={granting(name)} small />}>
