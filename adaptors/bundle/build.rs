@@ -1,4 +1,4 @@
-//! Generates a `use` line for each enabled `framegate-` dependency, without which the linker would drop
+//! Generates a `use` line for each enabled optional dependency, without which the linker would drop
 //! the plugin. The manifest is therefore the only list of protocols.
 
 use std::fmt::Write as _;
@@ -14,7 +14,7 @@ fn main() -> io::Result<()> {
         let Some(name) = name.strip_prefix("framegate-") else { continue };
         let name = name.replace('-', "_");
         let optional = dependency.get("optional").and_then(toml::Value::as_bool) == Some(true);
-        if !optional || env::var_os(format!("CARGO_FEATURE_{}", name.to_uppercase())).is_some() {
+        if optional && env::var_os(format!("CARGO_FEATURE_{}", name.to_uppercase())).is_some() {
             let _ = writeln!(code, "use framegate_{name} as _;");
         }
     }

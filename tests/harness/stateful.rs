@@ -9,14 +9,16 @@
 //! | `SEND queue count`, which publishes the numbers below `count` | `OK` |
 //! | `READY queue` | `READY count` |
 //! | `WILL key`, which stores the key when the connection ends | none |
+//! | `JOIN topic`, which declares and joins a group with a filter that panics | `OK`, twice |
 //! | `FLOOD` | more bytes than a socket buffers |
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{
-    BrokerError, Consume, ConsumerId, Effect, Lease, Name, Outcome, Position, Query, Reply, Request,
-    RequestId, Seq, Settle,
+    BrokerError, Consume, ConsumerId, Define, Distribution, Effect, Envelope, Filter, GroupSpec, Lease,
+    Member, Name, Outcome, Position, Query, Reply, Request, RequestId, Seq, Settle,
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd};
 use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
@@ -45,6 +47,18 @@ fn open(_: &SessionContext) -> Box<dyn Session> {
 struct Stateful {
     commands: u64,
     will: Option<String>,
+}
+
+struct FaultyFilter;
+
+impl Filter for FaultyFilter {
+    fn matches(&self, _: &Envelope, frame: &Frame) -> bool {
+        // Unlike `panic!`, this keeps the log free of the text that fails a test.
+        if frame.data() == b"panic" {
+            std::panic::resume_unwind(Box::new("injected"));
+        }
+        frame.data() == b"match"
+    }
 }
 
 fn write_line(out: &mut Outbound, line: impl Display) {
@@ -109,6 +123,16 @@ impl Stateful {
             }
             ["CONSUME", queue] => {
                 out.request(id, Request::Consume(Consume::new(CONSUMER, Name::new(queue).ok()?)));
+            }
+            ["JOIN", topic] => {
+                let (topic, group) = (Name::new(topic).ok()?, Name::from_static("faulty"));
+                let member = Member { filter: Some(Arc::new(FaultyFilter)), ..Member::of(group.clone()) };
+                let spec = GroupSpec {
+                    distribution: Distribution::Filtered,
+                    ..GroupSpec::new(topic.clone(), group)
+                };
+                out.request(id, Request::Define(Define::Group(spec)));
+                out.request(id, Request::ConsumeGroup(Consume::new(CONSUMER, topic), member));
             }
             ["READY", queue] => out.request(id, Request::Query(Query::Queue(Name::new(queue).ok()?))),
             ["WILL", key] => {

@@ -209,6 +209,19 @@ fn every_protocol_folder_is_linked_in_and_registered() {
 }
 
 #[test]
+fn reserved_queue_names_do_not_depend_on_the_linked_protocols() {
+    let read = |path| std::fs::read_to_string(root().join(path)).expect(path);
+    assert!(read("gateway/server/Cargo.toml").contains("\nframegate-adaptors.workspace = true\n"));
+    let (manual, bundle) = (read("docs/operations/permissions.md"), read("adaptors/bundle/src/lib.rs"));
+    let (_, section) = manual.split_once("## Reserved queue names").expect("the section");
+    let names: Vec<_> = section.split('`').filter(|word| word.starts_with("framegate")).collect();
+    assert!(!names.is_empty());
+    for name in names {
+        assert!(bundle.contains(&format!("({name:?})")), "adaptors/bundle does not reserve {name}");
+    }
+}
+
+#[test]
 fn every_dependency_in_the_root_manifest_has_a_reason() {
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("manifest");
     let table =

@@ -11,6 +11,8 @@ use axum::Router;
 use axum::http::{Method, Uri};
 use tokio::sync::watch;
 
+#[doc(hidden)]
+pub use crate::driver::handshake::select_vhost_at;
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
 use crate::http::DirectRoute;
 use crate::http::client::HttpContext;

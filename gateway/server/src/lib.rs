@@ -43,7 +43,6 @@ mod startup;
 mod storage;
 mod terminal;
 
-#[cfg(feature = "bundle")]
 use framegate_adaptors as _;
 #[cfg(feature = "kafka")]
 use framegate_storage_kafka as _;

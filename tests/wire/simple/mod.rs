@@ -2,6 +2,7 @@
 
 mod examples;
 mod lines;
+mod mistakes;
 mod redis;
 mod scripted;
 mod sequence;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::broker::BrokerError;
+use framegate_adaptor_api::broker::{BrokerError, ConnectionId, Credit, Kind};
 use framegate_adaptor_api::prelude::*;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
 use framegate_adaptor_api::{Serve, simple};
@@ -159,7 +159,7 @@ impl SimpleProtocol for Quiet {
 
 #[test]
 fn a_greeting_knows_the_limits_and_a_skipped_event_closes_nothing() {
-    for (anonymous, expected) in [(true, "false 1000."), (false, "true 1000.")] {
+    for (anonymous, expected) in [(true, "false 986."), (false, "true 986.")] {
         let context = SessionContext { message_bytes_max: 1000, ..context(anonymous) };
         let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context, None));
         script.open();
@@ -174,4 +174,49 @@ fn a_login_without_credentials_uses_those_of_the_connection() {
     let mut out = Outbound::default();
     session.read(b"l", &mut out).expect("a valid packet");
     assert_eq!(out.login.map(|login| login.credentials), Some(Credentials::token("secret")));
+}
+
+#[test]
+fn the_announced_body_limit_is_that_of_a_message_without_attributes() {
+    let context = SessionContext { message_bytes_max: 1000, ..context(true) };
+    let mut script = SessionScript::new(simple::open::<Quiet>("lines", &context, None));
+    script.open();
+    let body = vec![0; output(&mut script)["false ".len()..].parse().expect("a number")];
+    let inbound = context.adaptors.resolve("lines").decode(WireRef::new(b"", &body)).expect("a message");
+    assert_eq!(inbound.frame.as_bytes().len(), 1000);
+}
+
+#[test]
+fn consuming_a_queue_again_changes_its_prefetch_limit() {
+    let mut script = lines(true).answering(|id, _| vec![Effect::Reply(id, Ok(Reply::Done))]);
+    script.feed(b"CONSUME q\nCONSUME q\nPING\n");
+    assert_eq!(output(&mut script), "OK\nOK\nPONG\n");
+    let requests = script.take_requests();
+    let [_, (_, Request::Consume(consume)), (_, Request::Credit(credit))] = &requests[..] else {
+        panic!("{requests:?}")
+    };
+    assert!(matches!(credit, Credit::Consumer(consumer, Some(1000)) if *consumer == consume.consumer));
+}
+
+#[test]
+fn a_second_login_explains_that_its_vhost_may_be_on_another_shard() {
+    let (vhost, mut logins) = (Name::from_static("other"), 0);
+    let mut script = lines(false).admitting(move |_| {
+        logins += 1;
+        if logins > 1 {
+            let error =
+                BrokerError::NotFound { kind: Kind::Vhost, name: vhost.clone(), vhost: vhost.clone() };
+            return Err(error.into());
+        }
+        Ok(Welcome {
+            connection: ConnectionId(1),
+            user: Name::from_static("ann"),
+            vhost: Name::from_static("/"),
+        })
+    });
+    script.feed(b"AUTH one\nAUTH two\n");
+    assert_eq!(
+        output(&mut script),
+        "OK\nERR not_found vhost 'other' does not exist on this shard; try a new connection\n"
+    );
 }

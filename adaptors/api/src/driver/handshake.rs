@@ -78,6 +78,23 @@ pub async fn select_vhost<S: AsyncRead + AsyncWrite + Unpin + Send>(
     stop: watch::Receiver<bool>,
     metrics: &Arc<DriverMetrics>,
 ) -> Result<(Name, Handshake), Option<FailedLogin>> {
+    select_vhost_at(endpoint_of(context), stream, session, context, authenticator, vhosts, stop, metrics)
+        .await
+}
+
+/// Like [`select_vhost`], for a listener whose name does not identify its protocol.
+#[doc(hidden)]
+#[expect(clippy::too_many_arguments, reason = "the signature of `select_vhost` is stable")]
+pub async fn select_vhost_at<S: AsyncRead + AsyncWrite + Unpin + Send>(
+    endpoint: Endpoint,
+    stream: &mut S,
+    session: Box<dyn Session>,
+    context: &SessionContext,
+    authenticator: Arc<dyn Authenticator>,
+    vhosts: Arc<[Name]>,
+    stop: watch::Receiver<bool>,
+    metrics: &Arc<DriverMetrics>,
+) -> Result<(Name, Handshake), Option<FailedLogin>> {
     let selection = Selection::default();
     let mut input = Vec::new();
     let recorder = Recorder {
@@ -92,7 +109,7 @@ pub async fn select_vhost<S: AsyncRead + AsyncWrite + Unpin + Send>(
     let port =
         LoginPort { authenticator, anonymous: context.anonymous, vhosts, failure: Arc::clone(&failure) };
     let transport = StreamTransport::new(recorder);
-    let registration = Registration::unlisted(context.state(), endpoint_of(context));
+    let registration = Registration::unlisted(context.state(), endpoint);
     let connection =
         Box::new(Connection::new(session, transport, port, context, stop, Arc::clone(metrics), registration));
     drive(connection, metrics).await;

@@ -29,7 +29,7 @@ pub struct Inbound {
     pub priority: Option<i32>,
     /// The time to live in ms, if the message has one.
     pub ttl_ms: Option<u64>,
-    /// The delay in ms before the first delivery.
+    /// The delay in ms before the first delivery from a queue. Topics ignore it.
     pub delay_ms: u64,
     /// Routing keys in addition to the one in the publish command (CC, BCC).
     pub keys: Keys,

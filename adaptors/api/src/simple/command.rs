@@ -27,7 +27,8 @@ pub enum Command<'a> {
         /// See [`Credentials::password`] and [`Credentials::token`]. For a greeting without credentials, pass
         /// [`Credentials::Anonymous`]: it uses those of the connection, if there are any.
         credentials: Credentials,
-        /// `None` selects the listener's vhost.
+        /// `None` selects the listener's vhost. Only the first login of a TCP connection can select a vhost on
+        /// another shard.
         vhost: Option<&'a str>,
     },
     /// Publishes to a topic, which is created if necessary. It is done once the message is durable.
@@ -55,7 +56,8 @@ pub enum Command<'a> {
     Subscribe {
         /// A topic, in which `*` stands for one word and `#` for any number of words.
         pattern: &'a str,
-        /// The text of the cursor to resume after. `None` starts with the next message.
+        /// The text of the cursor to resume after. `None` starts with the next message. An unknown or
+        /// malformed cursor causes [`Event::Lost`](super::Event::Lost).
         after: Option<&'a str>,
     },
     /// Ends a subscription, if it exists, after a `Flush`. Messages of other publishers that have not been
@@ -65,7 +67,8 @@ pub enum Command<'a> {
         pattern: &'a str,
     },
     /// Starts receiving [`Event::Delivery`](super::Event::Delivery) from a durable queue, which is created as for
-    /// `Enqueue`. Each delivery needs an `Ack`, a `Requeue` or a `Reject`.
+    /// `Enqueue`. Each delivery needs an `Ack`, a `Requeue` or a `Reject`. Repeating the command changes the
+    /// prefetch limit.
     Consume {
         /// The queue's name.
         queue: &'a str,

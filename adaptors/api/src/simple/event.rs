@@ -25,7 +25,7 @@ pub enum Event<'a, C> {
         /// Whether the client must send credentials, because neither its connection has any nor its listener
         /// allows anonymous access.
         login_required: bool,
-        /// The size limit of a message's body.
+        /// The size limit of a message's body. Attributes, including the publisher's identity, count against it.
         body_bytes_max: usize,
     },
     /// A command succeeded. Writing nothing is fine.
@@ -42,7 +42,7 @@ pub enum Event<'a, C> {
         /// The value that was pushed with the command.
         context: C,
         /// One of `invalid`, `login_required`, `login_refused`, `forbidden`, `not_found`, `too_large`, `limit`,
-        /// `blocked`, `unavailable` and `failed`. A bad name, cursor, attribute or tag is `invalid`.
+        /// `blocked`, `unavailable` and `failed`. A bad name, attribute or tag is `invalid`.
         code: &'static str,
         /// The cause in words.
         reason: &'a str,

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use framegate_broker::feed::From as Start;
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Cursor, Delivery, Effect, FeedItem, HeaderTable, Lease, Name, Outcome,
-    Position, Principal, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
+    BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, Effect, FeedItem, HeaderTable, Kind, Lease,
+    Name, Outcome, Position, Principal, QueueSpec, Reply, Request, RequestId, Settle, Subscribe,
 };
 use framegate_frame::Limits;
 
@@ -28,6 +28,8 @@ use crate::{
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_BEFORE_LOGIN_MAX: usize = 2 * CREDENTIAL_BYTES_MAX;
+/// The part of a message's size that is neither its body nor an attribute.
+const FRAME_HEADER_BYTES: usize = 14;
 /// An idle connection keeps room for at most this many commands.
 const IDLE_CAPACITY_MAX: usize = 16;
 /// The id of requests that belong to no command.
@@ -255,7 +257,16 @@ impl SimpleSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         let is_command = matches!(self.step.take(), Some(Step::Login { is_command: true }));
-        let Err(failure) = result.map_err(Failure::from) else {
+        let explain = |error| match error {
+            // The first login has tied the connection to a shard.
+            LoginError::Broker(error @ BrokerError::NotFound { kind: Kind::Vhost, .. })
+                if self.vhost.is_some() =>
+            {
+                Failure::new("not_found", format_args!("{error} on this shard; try a new connection"))
+            }
+            error => Failure::from(error),
+        };
+        let Err(failure) = result.map_err(explain) else {
             if is_command && let Some(answer) = self.replies.back_mut() {
                 *answer = Some(Ok(None));
             }
@@ -299,8 +310,9 @@ impl SimpleSession {
         prefetch: u16,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
-        if find(&self.queues, &queue).is_some() {
-            return Err(Failure::new("invalid", format_args!("already consuming '{queue}'")));
+        if let Some(consumer) = find(&self.queues, &queue) {
+            out.request(id, Request::Credit(Credit::Consumer(consumer, Some(prefetch.into()))));
+            return Ok(());
         }
         let consumer = self.next_consumer()?;
         let consume = Consume { prefetch: Some(prefetch.into()), ..Consume::new(consumer, queue.clone()) };
@@ -372,7 +384,8 @@ impl Session for SimpleSession {
     }
 
     fn open(&mut self, out: &mut Outbound) {
-        let body_bytes_max = self.message_bytes_max.min(Limits::GATEWAY.data_bytes_max);
+        let body_bytes_max =
+            self.message_bytes_max.saturating_sub(FRAME_HEADER_BYTES).min(Limits::GATEWAY.data_bytes_max);
         self.codec.write(Event::Opened { login_required: self.implicit.is_none(), body_bytes_max }, out);
     }
 

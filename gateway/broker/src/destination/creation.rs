@@ -6,8 +6,10 @@ use crate::AMQ_TOPIC;
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS};
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::internal::RESERVED_PREFIX;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::reply_address::has_reply_prefix;
 
 /// The user on whose behalf a publish creates its queue, if it asks for that.
 #[derive(Debug, Clone)]
@@ -16,7 +18,9 @@ pub(crate) struct Creator(pub(super) Option<Principal>);
 impl Creator {
     /// Returns the definition of the missing queue, if the publisher could also have declared it.
     pub(crate) fn new_queue(&self, name: &Name, vhost: &Name) -> Result<QueueSpec, BrokerError> {
-        let Some(principal) = &self.0 else {
+        // Nobody would read a new queue at the reply address of a caller that has left.
+        let may_create = |principal: &&Principal| principal.is_internal() || !has_reply_prefix(name);
+        let Some(principal) = self.0.as_ref().filter(may_create) else {
             return Err(BrokerError::NotFound {
                 kind: Kind::Queue,
                 name: name.clone(),
@@ -24,6 +28,9 @@ impl Creator {
             });
         };
         principal.check(Access::Configure, Kind::Queue, name, vhost)?;
+        if name.starts_with(RESERVED_PREFIX) {
+            return Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() });
+        }
         let mut spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
         restrict_queue(principal, vhost, &mut spec);
         Ok(spec)

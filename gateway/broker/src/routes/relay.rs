@@ -110,7 +110,13 @@ impl RelayPlugin {
     /// # Errors
     /// Fails if this build has none.
     pub fn find() -> Result<&'static Self, RouteError> {
-        let reason = "this build cannot route to exchanges, other vhosts or other brokers";
-        inventory::iter::<Self>.into_iter().next().ok_or_else(|| RouteError::invalid("route", "", reason))
+        Self::find_for("route", "")
+    }
+
+    /// Like `find`, with an error that names what needs the plugin.
+    pub(super) fn find_for(field: &'static str, value: &str) -> Result<&'static Self, RouteError> {
+        let reason = "this build cannot route to exchanges, other vhosts or other brokers; \
+                      build it with the feature `bundle`";
+        inventory::iter::<Self>.into_iter().next().ok_or_else(|| RouteError::invalid(field, value, reason))
     }
 }

@@ -31,7 +31,8 @@ pub(super) fn spawn(
     store: RouteStore,
     dialer: &DialerSlot,
 ) -> Result<ForwarderHandle, RouteError> {
-    let (plugin, source, target) = (RelayPlugin::find()?, source_of(&route)?, target_of(&route)?);
+    let plugin = RelayPlugin::find_for("route", &route.spec.name())?;
+    let (source, target) = (source_of(&route)?, target_of(&route)?);
     let vhost = Name::new(route.spec.vhost())?;
     let (forwarded, is_finished) = (route.finished.unwrap_or(0), route.finished.is_some());
     let (progress, reported) = watch::channel(Progress { forwarded, is_finished, ..Progress::default() });

@@ -105,7 +105,7 @@ impl End<'_> {
             if url.expose().len() > URL_BYTES_MAX {
                 return Err(invalid(format!("expected at most {URL_BYTES_MAX} bytes")));
             }
-            (RelayPlugin::find()?.check)(url).map_err(invalid)?;
+            (RelayPlugin::find_for(url_field, &url.to_string())?.check)(url).map_err(invalid)?;
         }
         match (self.endpoint, self.key) {
             (Endpoint::Exchange(_), Some(key)) => Ok(Name::new(key).map(drop)?),
@@ -297,7 +297,7 @@ impl RouteSpec {
             _ if self.until_empty && self.copies() => {
                 invalid("until_empty", &true, "the source must be a queue")
             }
-            _ => RelayPlugin::find().map(drop),
+            _ => RelayPlugin::find_for("route", &self.name()).map(drop),
         }
     }
 

@@ -195,7 +195,7 @@ impl Retry {
 /// Selects the events that a group member accepts.
 ///
 /// The shard calls the filter inline, once per event and member, so it must be fast, non-blocking and
-/// deterministic.
+/// deterministic. If it panics, the member accepts the event.
 pub trait Filter: Send + Sync {
     /// Returns whether the member accepts the event.
     fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool;

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use framegate_frame::Frame;
 
+use crate::types::callback::contain;
 use crate::types::definition::{HashProperty, HeaderValue};
 use crate::types::message::Death;
 
@@ -37,6 +38,12 @@ impl HeaderTable {
                 visit(name, value);
             }
         });
+    }
+
+    /// Like [`Self::read_for_routing`], but a reader that panics only ends the list of headers. Checks of a
+    /// client's message must not use this, because they need every header.
+    pub(crate) fn read_on_shard(&self, frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+        contain("header reader", || self.read_for_routing(frame, visit));
     }
 
     /// Like [`Self::read`], but includes the names with [`JSON_HEADER_PREFIX`].
@@ -124,4 +131,25 @@ pub(crate) fn property(frame: &Frame, property: HashProperty) -> Option<String> 
         HashProperty::Timestamp => framegate_frame::names::TIME,
     };
     frame.attr(attribute).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use framegate_frame::{FrameKind, Limits};
+
+    use super::*;
+
+    fn read_one_and_panic(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+        visit("first", HeaderValue::Null);
+        panic!("injected");
+    }
+
+    #[test]
+    fn a_reader_that_panics_on_the_shard_ends_the_list_of_headers() {
+        let table = HeaderTable::new([("faulty", read_one_and_panic as HeadersFn)]);
+        let frame = Frame::build(FrameKind::Event, [("~faulty", "x")], b"", &Limits::GATEWAY).unwrap();
+        let mut names = Vec::new();
+        table.read_on_shard(&frame, &mut |name, _| names.push(name.to_owned()));
+        assert_eq!(names, ["first"]);
+    }
 }

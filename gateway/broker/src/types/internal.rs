@@ -39,6 +39,9 @@ impl InternalQueue {
     }
 }
 
+/// Clients cannot create queues or exchanges whose names have this prefix.
+pub(crate) const RESERVED_PREFIX: &str = "amq.";
+
 /// The hidden queue in each vhost that holds messages for delayed exchanges until they are due.
 pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod arguments;
 pub(crate) mod blocking;
+pub(crate) mod callback;
 pub(crate) mod churn;
 pub(crate) mod cursor;
 pub(crate) mod definition;

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::sharding::{Handshake, select_vhost};
+use framegate_adaptor_api::connections::Endpoint;
+use framegate_adaptor_api::sharding::{Handshake, select_vhost_at};
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, SessionContext};
 use framegate_broker::{BrokerError, Name, Principal};
 use futures_util::future::BoxFuture;
@@ -22,6 +23,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct StreamDispatcher {
     node: Arc<Node>,
     listener: Arc<Listener>,
+    protocol: &'static str,
     open: OpenSession,
     /// A template; the peer is replaced for each connection.
     context: SessionContext,
@@ -30,7 +32,12 @@ pub(crate) struct StreamDispatcher {
 }
 
 impl StreamDispatcher {
-    pub(crate) fn new(node: &Arc<Node>, listener: &Arc<Listener>, protocol: &str, open: OpenSession) -> Self {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        listener: &Arc<Listener>,
+        protocol: &'static str,
+        open: OpenSession,
+    ) -> Self {
         let config = &node.config;
         let context = SessionContext {
             peer: listener.plan.addr,
@@ -44,7 +51,14 @@ impl StreamDispatcher {
             message_bytes_max: config.limits.message_bytes_max,
         };
         let selects_vhost = config.shards > 1 && open(&context).may_select_vhost();
-        Self { node: Arc::clone(node), listener: Arc::clone(listener), open, context, selects_vhost }
+        Self {
+            node: Arc::clone(node),
+            listener: Arc::clone(listener),
+            protocol,
+            open,
+            context,
+            selects_vhost,
+        }
     }
 
     /// Serves a connection until it closes or its shard moves.
@@ -98,7 +112,10 @@ impl StreamDispatcher {
         }
         let (users, stopping) = (Arc::new(CurrentLogins(Arc::clone(&self.node))), self.node.stopping.clone());
         let metrics = self.listener.stats.driver();
-        let selected = select_vhost(stream, session, &context, users, Arc::new([]), stopping, metrics).await;
+        let endpoint = Endpoint::new(self.protocol, context.listener, peer);
+        let selected =
+            select_vhost_at(endpoint, stream, session, &context, users, Arc::new([]), stopping, metrics)
+                .await;
         if let Err(Some(login)) = &selected {
             let (index, purpose) =
                 (self.node.config.shard_of(&login.vhost), Purpose::FailedLogin(login.clone()));

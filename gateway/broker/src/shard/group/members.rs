@@ -15,6 +15,7 @@ use crate::shard::consumer::Consumers;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::outbox::Outboxes;
 use crate::sort::SharedSort as _;
+use crate::types::callback::contain;
 use crate::types::group::{Distribution, Filter, Member, MemberInfo, MemberState};
 use crate::types::headers::HeaderTable;
 use crate::types::message::Envelope;
@@ -95,9 +96,11 @@ impl Members {
             let weighted = candidates.map(|(key, member)| (sticky::weight(hash, identity(key, member)), key));
             return weighted.max().map(|(_, key)| key);
         }
+        // An event that no filter accepts is skipped for good, so a filter that panics accepts it.
+        let matches =
+            |filter: &dyn Filter| contain("group filter", || filter.matches(envelope, frame)).unwrap_or(true);
         let accepts = |member: &Membership| {
-            *distribution != Distribution::Filtered
-                || member.filter.as_ref().is_none_or(|filter| filter.matches(envelope, frame))
+            *distribution != Distribution::Filtered || member.filter.as_deref().is_none_or(matches)
         };
         candidates
             .filter(|(_, member)| accepts(member))

@@ -22,7 +22,7 @@ pub(super) fn key_hash(
         KeySource::Attribute(name) => frame.attr(name).map(|value| hash_bytes(value.as_bytes())),
         KeySource::Header(name) => {
             let mut key = None;
-            headers.read(frame, &mut |header, value| {
+            headers.read_on_shard(frame, &mut |header, value| {
                 if header == &**name {
                     key = match value {
                         HeaderValue::Null => None,

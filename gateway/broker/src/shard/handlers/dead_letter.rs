@@ -160,7 +160,7 @@ fn route(shard: &Shard, dead_letter: &DeadLetter) -> Result<Option<Targets>, Nee
     };
     let visit_headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
         let Some(frame) = frame() else { return };
-        shard.ctx.shared.headers.read_for_routing(frame, &mut |name, value| {
+        shard.ctx.shared.headers.read_on_shard(frame, &mut |name, value| {
             if !is_death_header(name) {
                 visit(name, value);
             }

@@ -16,13 +16,11 @@ use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::internal::RESERVED_PREFIX;
 use crate::types::name::Name;
 use crate::types::properties::compare_specs;
 use crate::types::removal::RemovalReason;
 use crate::types::request::{Define, Reply};
-
-/// Clients cannot declare queues or exchanges whose names have this prefix.
-pub(super) const RESERVED_PREFIX: &str = "amq.";
 
 pub(super) const IDS_EXHAUSTED: BrokerError =
     BrokerError::Limit { what: "durable queues, topics or groups of the shard", max: GROUP_BIT as u64 };

@@ -17,7 +17,7 @@ pub(super) fn declare(shard: &mut Shard, vhost: &Name, spec: &ExchangeSpec) -> R
     if let Some(current) = shard.topology.current().exchange(vhost, &spec.name) {
         check_equivalent(current, spec)?;
     } else {
-        if spec.name.is_empty() || spec.name.starts_with(define::RESERVED_PREFIX) {
+        if spec.name.is_empty() || spec.name.starts_with(internal::RESERVED_PREFIX) {
             return Err(BrokerError::Reserved { kind: Kind::Exchange, name: spec.name.clone() });
         }
         Name::declared(&spec.name)?;

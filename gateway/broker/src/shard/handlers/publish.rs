@@ -263,7 +263,7 @@ pub(super) fn create_targets(
 pub(super) fn route(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Frame) -> Option<Targets> {
     let input = RoutingInput {
         keys: &envelope.keys,
-        headers: &|visit| shard.ctx.shared.headers.read_for_routing(frame, visit),
+        headers: &|visit| shard.ctx.shared.headers.read_on_shard(frame, visit),
         property: &|property| headers::property(frame, property),
         delayed: false,
         from_engine: false,

@@ -23,6 +23,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::ROUTE_EXCHANGE;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::internal::RESERVED_PREFIX;
 use crate::types::internal::is_route_backlog;
 use crate::types::message::{Delivery, Envelope, Origin};
 use crate::types::name::Name;
@@ -96,7 +97,7 @@ fn find_or_create(
         (Endpoint::Topic(_), _) => return topic::find_or_create(shard, vhost, name).map(|_| None),
         // A relay never asks the shard to create or fill an exchange.
         (Endpoint::Exchange(_), _) => Err(BrokerError::Reserved { kind: Kind::Exchange, name: name.clone() }),
-        (_, None) if name.starts_with(define::RESERVED_PREFIX) => {
+        (_, None) if name.starts_with(RESERVED_PREFIX) => {
             Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() })
         }
         (Endpoint::Jobs(_), _) => {

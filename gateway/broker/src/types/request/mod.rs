@@ -150,7 +150,7 @@ pub struct Publish {
     pub priority: Option<i32>,
     /// The time to live.
     pub ttl_ms: Option<u64>,
-    /// The delivery delay.
+    /// The delivery delay in queues. Topics and their consumer groups receive the message at once.
     pub delay_ms: u64,
     /// Whether `delay_ms` applies only in delayed-message exchanges, and is ignored by other exchange types.
     pub delay_by_exchange: bool,

@@ -32,7 +32,7 @@ pub(crate) fn frame_for_worker(shard: &Shard, queue: QueueId, seq: Seq, frame: F
 /// Applies the group and priority headers of a message that enters a job queue.
 pub(crate) fn apply_headers(shard: &mut Shard, envelope: &mut Envelope, frame: &Frame) {
     let mut invalid = None;
-    shard.ctx.shared.headers.read(frame, &mut |name, value| {
+    shard.ctx.shared.headers.read_on_shard(frame, &mut |name, value| {
         if name != JOB_GROUP_HEADER && name != JOB_PRIORITY_HEADER {
             return;
         }
