@@ -202,6 +202,8 @@ fn invalid_or_oversized_compressed_messages_close_the_connection() {
         (BROWSER_OFFER, vec![0xff; 20], 1007),
         (BROWSER_OFFER, compress(b"\xff"), 1007),
         (BROWSER_OFFER, final_block(b" ").repeat(65), 1007),
+        // Every five bytes are four empty blocks with fixed codes.
+        (BROWSER_OFFER, [[2, 8, 0x20, 0x80, 0].repeat(2000), compress(b"{}")].concat(), 1007),
         (BROWSER_OFFER, compress(&too_large), 1009),
         ("other", compress(b"{}"), 1002),
     ] {

@@ -24,6 +24,11 @@ const COMPRESSED_BYTES_MIN: usize = 256;
 const WINDOW_BYTES: usize = 32 * 1024;
 /// The limit on the final blocks of a message, each of which costs a new decompressor.
 const FINAL_BLOCKS_MAX: usize = 64;
+/// The input of one step, after which the overhead is checked.
+const STEP_BYTES_MAX: usize = 4096;
+/// The input may be at most twice its output plus this. An empty block takes ten bits and rebuilds the
+/// decompressor's tables, so the size limit alone would allow millions of them.
+const OVERHEAD_BYTES_MAX: usize = 4096;
 
 /// Returns the response header for the first offer that the server can accept.
 pub(super) fn negotiate(headers: &HeaderMap) -> Option<HeaderValue> {
@@ -96,10 +101,10 @@ fn invalid() -> Error {
 
 /// Decompresses a message into at most `bytes_max` bytes.
 pub(super) fn decompress(mut message: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = Vec::new();
+    let (mut output, wire_bytes) = (Vec::new(), message.len());
     // Further blocks may follow a final one (section 7.2.1). A single zero starts the trailer's empty block.
     for _ in 0..FINAL_BLOCKS_MAX {
-        message = inflate(message, &mut output, bytes_max)?;
+        message = inflate(message, wire_bytes, &mut output, bytes_max)?;
         if matches!(message, [] | [0]) {
             return Ok(output);
         }
@@ -108,7 +113,13 @@ pub(super) fn decompress(mut message: &[u8], bytes_max: usize) -> Result<Vec<u8>
 }
 
 /// Appends the blocks up to the next final one to `output`, and returns the rest of the message.
-fn inflate<'a>(message: &'a [u8], output: &mut Vec<u8>, bytes_max: usize) -> Result<&'a [u8], Error> {
+/// `wire_bytes` is the size of the whole message.
+fn inflate<'a>(
+    message: &'a [u8],
+    wire_bytes: usize,
+    output: &mut Vec<u8>,
+    bytes_max: usize,
+) -> Result<&'a [u8], Error> {
     let mut decompressor = decompressor_after(output).ok_or_else(invalid)?;
     for (mut input, is_trailer) in [(message, false), (&TRAILER[..], true)] {
         loop {
@@ -116,11 +127,17 @@ fn inflate<'a>(message: &'a [u8], output: &mut Vec<u8>, bytes_max: usize) -> Res
                 output.reserve_exact(output.len().max(1024).min(bytes_max + 1 - output.len()));
             }
             let before = (decompressor.total_in(), output.len());
-            let status = decompressor.decompress_vec(input, output, FlushDecompress::None);
+            let step = &input[..input.len().min(STEP_BYTES_MAX)];
+            let status = decompressor.decompress_vec(step, output, FlushDecompress::None);
             input = &input[(decompressor.total_in() - before.0) as usize..];
             if output.len() > bytes_max {
                 let (size, max_size) = (output.len(), bytes_max);
                 return Err(Error::Capacity(CapacityError::MessageTooLong { size, max_size }));
+            }
+            // While the buffer is full, the decompressor may hold more output.
+            let consumed = wire_bytes - if is_trailer { 0 } else { input.len() };
+            if output.len() < output.capacity() && consumed > 2 * output.len() + OVERHEAD_BYTES_MAX {
+                return Err(invalid());
             }
             match status.map_err(|_| invalid())? {
                 Status::StreamEnd if !is_trailer => return Ok(input),
