@@ -58,7 +58,11 @@ impl Origins {
         let variables =
             self.ignored_variables.iter().filter_map(|name| warnings::ignored_variable(name, config));
         let settings = warnings::unknown_tags(config).chain(engines::unused_groups(config));
-        variables.chain(settings).chain(warnings::secret_files(config)).collect()
+        variables
+            .chain(settings)
+            .chain(warnings::secret_files(config))
+            .chain(warnings::short_jwt_secrets(config))
+            .collect()
     }
 
     /// Returns the origin of a key. The most specific override wins.

@@ -6,6 +6,7 @@ use toml::{Table, Value};
 
 use super::secrets::{is_secret, secret_file_warning};
 use super::sections::Config;
+use super::text::read_text;
 
 /// The variables that commands read and that are not configuration keys.
 const COMMAND_VARIABLES: [&str; 7] = ["CONFIG", "DEFAULTS", "URL", "TOKEN", "USER", "PASSWORD", "VHOST"];
@@ -78,6 +79,29 @@ pub(super) fn unknown_tags(config: &Config) -> impl Iterator<Item = String> {
     users.chain(tokens).flat_map(|(name, tags)| {
         tags.iter().filter(|tag| !TAGS.contains(&tag.as_str())).map(move |tag| {
             format!("tag {tag:?} of {name:?} grants nothing; the known tags are {}", TAGS.join(", "))
+        })
+    })
+}
+
+/// Returns a warning for each JWT secret that is shorter than its hash (RFC 7518, section 3.2).
+pub(super) fn short_jwt_secrets(config: &Config) -> impl Iterator<Item = String> {
+    let keys = config.auth.jwt.iter().flat_map(|jwt| jwt.keys.iter().enumerate());
+    keys.filter_map(|(index, key)| {
+        let algorithm = key.algorithm.to_ascii_uppercase();
+        let hash_bytes = match algorithm.as_str() {
+            "HS384" => 48,
+            "HS512" => 64,
+            _ => return None,
+        };
+        let bytes = match &key.secret_file {
+            // A pipe can be read only once.
+            Some(file) => file.is_file().then(|| read_text(file))?.ok()?.lines().next()?.len(),
+            None => key.secret.0.len(),
+        };
+        (bytes < hash_bytes).then(|| {
+            format!(
+                "auth.jwt.keys[{index}]: a secret for {algorithm} should have at least {hash_bytes} bytes"
+            )
         })
     })
 }

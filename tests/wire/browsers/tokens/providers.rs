@@ -197,3 +197,16 @@ fn invalid_claim_settings_and_aliases_are_named() {
         assert!(code == Some(2) && errors.contains(expected), "{settings}: {errors}");
     }
 }
+
+#[test]
+fn a_key_whose_operations_exclude_signatures_verifies_nothing() {
+    let operations = [json!(["verify"]), json!([]), json!(["encrypt", "wrapKey"])];
+    let keys = [0, 1, 2].map(|index| jwk(&json!({"kid": format!("k{index}"), "key_ops": operations[index]})));
+    let (settings, claims) = ("issuer = 'i'\naudience = 'a'", json!({"iss": "i", "aud": "a", "sub": "ann"}));
+    let mut provider = Provider::start(settings, &keys, &json!({}), &claims);
+    let statuses = ["k0", "k1", "k2"].map(|id| {
+        provider.header["kid"] = id.into();
+        whoami(&provider.gateway, &provider.token(&json!({}))).status
+    });
+    assert_eq!(statuses, [200, 200, 401]);
+}

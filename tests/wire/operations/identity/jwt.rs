@@ -299,3 +299,15 @@ fn invalid_settings_are_named_and_secrets_are_masked() {
     let (passed, output) = check(&hmac_config());
     assert!(passed && !output.contains(SECRET), "{output}");
 }
+
+#[test]
+fn a_secret_that_is_shorter_than_its_hash_causes_one_warning() {
+    for (algorithm, bytes, warnings) in
+        [("HS256", 32, 0), ("HS384", 47, 1), ("HS384", 48, 0), ("hs512", 63, 1)]
+    {
+        let secret = "x".repeat(bytes);
+        let (passed, output) =
+            check(&format!("{ISSUER}keys = [{{ algorithm = '{algorithm}', secret = '{secret}' }}]"));
+        assert!(passed && output.matches("should have at least").count() == warnings, "{output}");
+    }
+}

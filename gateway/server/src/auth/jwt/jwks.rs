@@ -17,7 +17,7 @@ use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 
 use super::claims::shown;
-use super::keys::{KEYS_MAX, Key};
+use super::keys::{KEYS_MAX, Key, has_other_operations};
 use crate::config::{ConfigError, JwtSection, Origins, read_text};
 use crate::shutdown::blocking;
 
@@ -165,7 +165,8 @@ impl Jwks {
         for jwk in set {
             match Key::from_jwk(jwk) {
                 Some(key) => keys.push(Arc::new(key)),
-                None if jwk["use"] == "enc" || unsupported.len() == KEYS_MAX => {}
+                None if jwk["use"] == "enc" || has_other_operations(jwk) || unsupported.len() == KEYS_MAX => {
+                }
                 None => unsupported.push(shown(&jwk["kid"])),
             }
         }

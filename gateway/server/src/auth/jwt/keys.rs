@@ -13,7 +13,7 @@ use crate::config::{ConfigError, JwtKeySection, JwtSection, Origins, read_secret
 
 /// The maximum number of configured keys, and of keys in a fetched set.
 pub(super) const KEYS_MAX: usize = 64;
-/// RFC 7518 requires a secret as long as the hash.
+/// RFC 7518 requires a secret as long as the hash. For the longer hashes, a shorter one only causes a warning.
 const SECRET_BYTES_MIN: usize = 32;
 /// The sizes of a modulus that can be verified: 2,048 to 8,192 bits.
 const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
@@ -56,7 +56,7 @@ impl Key {
             let uncompressed = [vec![4], pad(integer("x")?)?, pad(integer("y")?)?].concat();
             Some((DecodingKey::from_ec_der(&uncompressed), uncompressed))
         };
-        if text("use").is_some_and(|usage| usage != "sig") {
+        if text("use").is_some_and(|usage| usage != "sig") || has_other_operations(jwk) {
             return None;
         }
         let (mut algorithms, (decoding, material)) = match (text("kty")?, text("crv")) {
@@ -81,6 +81,13 @@ impl Key {
         let id = jwk.get("kid").filter(|id| !id.is_null()).map(key_id);
         Some(Self { id, algorithms, decoding, digest: digest(material) })
     }
+}
+
+/// Returns whether a key's `key_ops` exclude signatures. Some issuers send an empty list, or that of the
+/// private key.
+pub(super) fn has_other_operations(jwk: &Value) -> bool {
+    let is_other = |operation: &Value| operation != "verify" && operation != "sign";
+    jwk["key_ops"].as_array().is_some_and(|all| !all.is_empty() && all.iter().all(is_other))
 }
 
 pub(super) fn parse_algorithm(name: &str) -> Result<Algorithm, String> {
