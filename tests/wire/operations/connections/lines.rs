@@ -31,6 +31,7 @@ pub(super) enum Bug {
     None,
     PanicsOnDelivery,
     DropsAcks,
+    RejectsOnAck,
     AcksOnDelivery,
     IgnoresLoss,
     ConfirmsRefusals,
@@ -101,7 +102,8 @@ impl Lines {
     fn acknowledge(&mut self, tag: u64, out: &mut Outbound) -> Option<()> {
         let (consumer, seqs) = self.unacked.take_consumer_upto(tag).ok()?;
         if self.bug != Bug::DropsAcks {
-            let settle = Settle::new(Lease::Positions(consumer, seqs), Outcome::Ack).with_reply();
+            let outcome = if self.bug == Bug::RejectsOnAck { Outcome::Reject } else { Outcome::Ack };
+            let settle = Settle::new(Lease::Positions(consumer, seqs), outcome).with_reply();
             out.request(RequestId(0), Request::Settle(settle));
         }
         Some(())

@@ -44,6 +44,12 @@ fn compliance_suite_fails_a_session_that_drops_an_ack() {
 }
 
 #[test]
+fn compliance_suite_fails_a_session_that_rejects_on_an_ack() {
+    let report = check(|context| lines::open(context, Bug::RejectsOnAck));
+    assert_eq!(report.violations, ["lines: ack: the acknowledgement rejected the message"]);
+}
+
+#[test]
 fn compliance_suite_fails_a_session_that_acks_for_its_client() {
     let report = check(|context| lines::open(context, Bug::AcksOnDelivery));
     assert_eq!(

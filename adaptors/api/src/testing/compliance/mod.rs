@@ -16,7 +16,8 @@
 //! [`Scenario`]. It checks that:
 //!
 //! - A publish is stored and confirmed, and one that the broker refuses is reported and not confirmed.
-//! - A message is delivered, stays in the broker until the client acknowledges it, and is then removed.
+//! - A message is delivered, stays in the broker until the client acknowledges it, and is then removed as
+//!   acknowledged, not as rejected.
 //! - A topic event is delivered, and after a loss the session notifies its client or closes.
 //! - The session can be listed and closed, and panics in none of these checks.
 

@@ -118,6 +118,17 @@ impl<'a> Rig<'a> {
         self.queued().await
     }
 
+    /// Returns whether a message has left the queue or a consumer group because a session rejected it.
+    pub(super) async fn has_rejected(&self) -> Result<bool, String> {
+        let Reply::Groups(groups) = self.call(Request::Query(Query::Groups(None))).await? else {
+            return Err("the broker did not list its groups".to_owned());
+        };
+        let is_rejection =
+            |(reason, count): (&str, u64)| count > 0 && matches!(reason, "rejected" | "dead_lettered");
+        Ok(groups.iter().any(|group| group.counts.dropped + group.counts.dead_lettered > 0)
+            || self.broker.message_counters().removed().any(is_rejection))
+    }
+
     pub(super) async fn queued(&self) -> Result<u64, String> {
         match self.call(Request::Query(Query::Queue(Name::from_static(Scenario::QUEUE)))).await? {
             Reply::Queue(queue) => Ok(queue.ready + queue.unacked),

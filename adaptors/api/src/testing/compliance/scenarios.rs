@@ -135,7 +135,8 @@ async fn acknowledged_delivery(
     };
     client.send(&packet).await?;
     client.finish().await?;
-    require(rig.unsettled().await? == 0, "the acknowledged message is still in the broker")
+    require(rig.unsettled().await? == 0, "the acknowledged message is still in the broker")?;
+    require(!rig.has_rejected().await?, "the acknowledgement rejected the message")
 }
 
 async fn topic_event(rig: &Rig<'_>, subscribe: &Exchange, notice: &[u8]) -> Result<(), String> {
