@@ -11,9 +11,11 @@
 //! | `WILL key`, which stores the key when the connection ends | none |
 //! | `JOIN topic`, which declares and joins a group with a filter that panics | `OK`, twice |
 //! | `FLOOD` | more bytes than a socket buffers |
+//!
+//! On a listener named `faulty`, creating a session panics, and so does every later reading of the counters.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use framegate_adaptor_api::broker::{
@@ -25,7 +27,7 @@ use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
 use framegate_adaptor_api::store::StoreBatch;
 use framegate_adaptor_api::{
     Credentials, DefaultListener, Inbound, Login, LoginError, Mount, Outbound, Progress, ProtocolPlugin,
-    Session, SessionContext, SessionError, Welcome, inventory,
+    ServerCounterPlugin, ServerState, Session, SessionContext, SessionError, Welcome, inventory,
 };
 
 const CONSUMER: ConsumerId = ConsumerId(1);
@@ -38,8 +40,28 @@ static OTHER_MOUNTS: [Mount; 1] = [Mount::stream("bystander", DefaultListener::O
 
 inventory::submit! { ProtocolPlugin::new("stateful", &MOUNTS) }
 inventory::submit! { ProtocolPlugin::new("bystander", &OTHER_MOUNTS) }
+inventory::submit! { ServerCounterPlugin::new("stateful", counters) }
 
-fn open(_: &SessionContext) -> Box<dyn Session> {
+#[derive(Default)]
+struct Broken(OnceLock<()>);
+
+/// Unlike `panic!`, this keeps the log free of the text that fails a test.
+fn inject_panic() {
+    std::panic::resume_unwind(Box::new("injected"));
+}
+
+fn counters(state: &ServerState) -> Vec<(&'static str, u64)> {
+    if state.get::<Broken>().0.get().is_some() {
+        inject_panic();
+    }
+    Vec::new()
+}
+
+fn open(context: &SessionContext) -> Box<dyn Session> {
+    if context.listener == "faulty" {
+        context.state().get::<Broken>().0.get_or_init(|| ());
+        inject_panic();
+    }
     Box::<Stateful>::default()
 }
 
@@ -53,11 +75,16 @@ struct FaultyFilter;
 
 impl Filter for FaultyFilter {
     fn matches(&self, _: &Envelope, frame: &Frame) -> bool {
-        // Unlike `panic!`, this keeps the log free of the text that fails a test.
         if frame.data() == b"panic" {
-            std::panic::resume_unwind(Box::new("injected"));
+            inject_panic();
         }
         frame.data() == b"match"
+    }
+}
+
+impl Drop for FaultyFilter {
+    fn drop(&mut self) {
+        inject_panic();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Checks the crate graph: layering, restricted dependencies, versions, licences and plugins.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
 
 use crate::workspace::{Package, built, packages, root};
 
@@ -210,15 +211,20 @@ fn every_protocol_folder_is_linked_in_and_registered() {
 
 #[test]
 fn reserved_queue_names_do_not_depend_on_the_linked_protocols() {
-    let read = |path| std::fs::read_to_string(root().join(path)).expect(path);
-    assert!(read("gateway/server/Cargo.toml").contains("\nframegate-adaptors.workspace = true\n"));
-    let (manual, bundle) = (read("docs/operations/permissions.md"), read("adaptors/bundle/src/lib.rs"));
-    let (_, section) = manual.split_once("## Reserved queue names").expect("the section");
-    let names: Vec<_> = section.split('`').filter(|word| word.starts_with("framegate")).collect();
-    assert!(!names.is_empty());
-    for name in names {
-        assert!(bundle.contains(&format!("({name:?})")), "adaptors/bundle does not reserve {name}");
+    let mut registrations = BTreeMap::<String, usize>::new();
+    for queue in inventory::iter::<framegate_broker::InternalQueue> {
+        *registrations.entry(format!("{queue:?}")).or_default() += 1;
     }
+    let is_in_bundle = !registrations.is_empty() && registrations.values().all(|count| *count == 2);
+    assert!(is_in_bundle, "a protocol and adaptors/bundle must each reserve a queue: {registrations:#?}");
+
+    let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
+        .args("tree --locked -p framegate --no-default-features --edges normal --prefix none".split(' '))
+        .current_dir(root())
+        .output()
+        .expect("cargo tree runs");
+    let crates = String::from_utf8_lossy(&output.stdout);
+    assert!(crates.contains("framegate-adaptors ") && !crates.contains("framegate-a2a "), "{output:?}");
 }
 
 #[test]

@@ -74,6 +74,8 @@ pub use types::arguments::{
     ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,
 };
 pub use types::blocking::BlockedReason;
+#[doc(hidden)]
+pub use types::callback::{contain, report_panic};
 pub use types::churn::Churn;
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,

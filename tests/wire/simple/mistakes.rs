@@ -1,27 +1,11 @@
 //! The mistakes of plugins and of their clients.
 
 use harness::lines::Lines;
-use harness::{Gateway, Options, wait_until};
+use harness::wait_until;
 
-use super::{USERS, assert_starts, connect, post, start};
+use super::{USERS, assert_starts, connect, start};
 
 const SHARDS: &str = "shards = 2\nvhosts = ['/', 'other']\nplacement.other = 1\n";
-
-#[test]
-fn a_group_filter_that_panics_accepts_the_event_and_stops_nothing() {
-    let gateway = Gateway::start_with(Options::default().config(
-        "[listeners.stateful]\naddr = '127.0.0.1:0'\n[auth]\nallow_anonymous = true\n\
-         [[auth.tokens]]\nname = 'ann'\ntoken = 'ann'\npermissions = [{ configure = '.*', read = '.*' }]\n",
-    ));
-    let mut member = Lines::open(&gateway.address("stateful"));
-    assert_eq!(member.call("LOGIN ann /"), "1 OK");
-    assert_eq!([member.call("JOIN t"), member.line()], ["2 OK", "2 OK"]);
-    for body in ["other", "panic", "match"] {
-        post(&gateway, "t", body.as_bytes());
-    }
-    let deliveries = [member.line(), member.line()];
-    assert!(deliveries[0].ends_with("panic") && deliveries[1].ends_with("match"), "{deliveries:?}");
-}
 
 #[test]
 fn a_publish_creates_no_reserved_queue_and_no_reply_address() {

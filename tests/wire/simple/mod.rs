@@ -3,6 +3,7 @@
 mod examples;
 mod lines;
 mod mistakes;
+mod panics;
 mod redis;
 mod scripted;
 mod sequence;

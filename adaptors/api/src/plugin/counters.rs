@@ -1,5 +1,6 @@
 //! Protocol counters, exported as `framegate_<protocol>_<counter>_total`.
 
+use framegate_broker::contain;
 use framegate_broker::sort::SharedSort as _;
 
 use super::bundled::registered;
@@ -58,14 +59,18 @@ pub fn server_counters(state: &ServerState) -> Vec<Sample> {
 }
 
 pub(crate) fn process_counters() -> impl Iterator<Item = Sample> {
-    inventory::iter::<CounterPlugin>
-        .into_iter()
-        .flat_map(|plugin| (plugin.read)().into_iter().map(|(name, value)| (plugin.name, name, value)))
+    inventory::iter::<CounterPlugin>.into_iter().flat_map(|plugin| {
+        contain("counter", plugin.read)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|(name, value)| (plugin.name, name, value))
+    })
 }
 
 /// Returns the counters of one server alone, in no order.
 pub fn state_counters(state: &ServerState) -> impl Iterator<Item = Sample> {
     registered::<ServerCounterPlugin>().flat_map(|plugin| {
-        (plugin.read)(state).into_iter().map(|(name, value)| (plugin.protocol, name, value))
+        let counters = contain("counter", || (plugin.read)(state)).unwrap_or_default();
+        counters.into_iter().map(|(name, value)| (plugin.protocol, name, value))
     })
 }

@@ -1,10 +1,12 @@
 //! The rows that protocols contribute to lists of the admin API, such as their webhooks.
 
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 
-use framegate_broker::Name;
 use framegate_broker::lock::LockExt as _;
+use framegate_broker::{Name, report_panic};
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
@@ -46,7 +48,10 @@ impl StatusLists {
         };
         let mut rows = Vec::new();
         for provider in providers {
-            rows.extend(provider().await);
+            match AssertUnwindSafe(async { provider().await }).catch_unwind().await {
+                Ok(provided) => rows.extend(provided),
+                Err(_) => report_panic("status provider"),
+            }
         }
         rows
     }

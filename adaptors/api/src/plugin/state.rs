@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use framegate_broker::contain;
 use framegate_broker::lock::LockExt as _;
 
 use crate::time::SteadyClock;
@@ -37,6 +38,15 @@ struct Inner {
     values: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     warnings: Mutex<BTreeMap<&'static str, BTreeSet<String>>>,
     clock: SteadyClock,
+}
+
+impl Drop for Inner {
+    /// A shard that moves drops its state, and the server continues.
+    fn drop(&mut self) {
+        for value in std::mem::take(&mut *self.values.locked()).into_values() {
+            contain("destructor", || drop(value));
+        }
+    }
 }
 
 /// A reference that does not keep a server's state alive.

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use framegate_broker::lock::LockExt as _;
+use framegate_broker::report_panic;
+use futures_util::FutureExt as _;
 use serde_json::{Map, Value};
 
 type ViewFuture = Pin<Box<dyn Future<Output = Value> + Send>>;
@@ -25,12 +28,15 @@ impl Views {
         self.0.locked().insert(protocol, provider);
     }
 
-    /// Calls every provider, and returns an object keyed by protocol.
+    /// Calls every provider, and returns an object keyed by protocol. A provider that panics is left out.
     pub async fn read(&self) -> Value {
         let providers = self.0.locked().clone();
         let mut views = Map::new();
         for (protocol, provider) in providers {
-            views.insert(protocol.to_owned(), provider().await);
+            match AssertUnwindSafe(async { provider().await }).catch_unwind().await {
+                Ok(view) => drop(views.insert(protocol.to_owned(), view)),
+                Err(_) => report_panic("status provider"),
+            }
         }
         Value::Object(views)
     }

@@ -44,6 +44,10 @@ impl RecordFormat {
         position: &RecordPosition,
         record: &Record,
     ) -> Result<ExternalMessage, FormatError> {
+        FormatError::catch_panic(|| self.to_message(position, record))
+    }
+
+    fn to_message(&self, position: &RecordPosition, record: &Record) -> Result<ExternalMessage, FormatError> {
         let topic = self.topic(position, record)?;
         let envelope = record.header(headers::ENVELOPE).map(|text| Envelope::parse(text)).unwrap_or_default();
         let (value, kind) =

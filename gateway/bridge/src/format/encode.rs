@@ -31,6 +31,10 @@ type Pairs<'a> = Vec<(&'a str, &'a str)>;
 impl RecordFormat {
     /// Returns the record to send to the parent of the message's topic.
     pub(crate) fn encode(&self, message: &ExternalMessage) -> Result<Record, FormatError> {
+        FormatError::catch_panic(|| self.to_record(message))
+    }
+
+    fn to_record(&self, message: &ExternalMessage) -> Result<Record, FormatError> {
         let frame = &message.frame;
         let parent = parent_topic(&message.topic);
         let lite = message.topic.get(parent.len() + 1..);

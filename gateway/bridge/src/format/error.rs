@@ -17,6 +17,12 @@ impl FormatError {
         Self { message, is_too_large }
     }
 
+    /// Runs a conversion that calls plugins. A panic fails that message, and not the engine's reader or forwarder.
+    pub(super) fn catch_panic<T>(convert: impl FnOnce() -> Result<T, Self>) -> Result<T, Self> {
+        let result = framegate_broker::contain("wire codec or header reader", convert);
+        result.unwrap_or_else(|| Err(Self::new("a plugin failed to convert it".to_owned(), false)))
+    }
+
     /// Returns whether the message or record exceeds a limit, as opposed to being malformed.
     #[must_use]
     pub fn is_too_large(&self) -> bool {

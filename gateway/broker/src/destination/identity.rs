@@ -7,9 +7,10 @@ use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private};
 use framegate_frame::{is_reserved_from_clients, unescape_bytes};
 
+use crate::types::callback::contain;
 use crate::types::definition::HeaderValue;
 use crate::types::error::BrokerError;
-use crate::types::headers::{HeaderTable, UserHeaderPlugin};
+use crate::types::headers::{HeaderTable, UserHeaderPlugin, unreadable};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{JobChange, JobRequest};
@@ -46,7 +47,8 @@ pub(super) fn identify(
     if frame.attr_count() == 0 && user.is_none() {
         return Ok(());
     }
-    replace_identity(headers, frame, user).map_err(|error| BrokerError::Invalid {
+    let replaced = contain("header reader", || replace_identity(headers, frame, user));
+    replaced.ok_or_else(|| unreadable(frame))?.map_err(|error| BrokerError::Invalid {
         what: "message",
         value: error.to_string(),
         reason: "leaves no room for the attribute framegateuser",

@@ -1,5 +1,6 @@
 //! Authorizes a publish and finds its targets, using the last published topology.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
 use framegate_frame::names::FRAMEGATEUSER;
@@ -13,6 +14,7 @@ use crate::metrics::Metrics;
 use crate::routing::{RoutingInput, Targets, Topology};
 use crate::shared::Shared;
 use crate::state::VOLATILE_BIT;
+use crate::types::callback::contain;
 use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
@@ -181,8 +183,11 @@ fn find_targets(
     if entry_exchange.is_internal() {
         return Err(BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() });
     }
+    let is_unreadable = Cell::new(false);
     let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
-        shared.headers.read_for_routing(&publish.frame, visit);
+        if contain("header reader", || shared.headers.read_for_routing(&publish.frame, visit)).is_none() {
+            is_unreadable.set(true);
+        }
     };
     let property = |property| crate::types::headers::property(&publish.frame, property);
     let delayed = publish.delay_ms > 0;
@@ -199,6 +204,9 @@ fn find_targets(
     };
     let parts = RoutingInput { keys, headers: &headers, property: &property, delayed, from_engine };
     entry_exchange.route(&parts, targets);
+    if is_unreadable.get() {
+        return Err(crate::types::headers::unreadable(&publish.frame));
+    }
     check_reached_topics(&topology, principal, vhost, publish, targets)?;
     if publish.exchange.is_empty() {
         // Routing skips private queues, so a direct publish by the gateway is the only way in.

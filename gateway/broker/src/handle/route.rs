@@ -19,7 +19,10 @@ use crate::types::principal::Principal;
 use crate::types::request::{Answer, Define, JobRequest, NewJob, Request};
 
 /// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
-pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, request: Request) -> Task {
+pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut request: Request) -> Task {
+    if let Request::ConsumeGroup(_, member) | Request::FetchGroup(_, member) = &mut request {
+        member.guard_filter();
+    }
     match request {
         Request::Publish(publish) => {
             let watermark = publish.answer == Answer::Watermark;

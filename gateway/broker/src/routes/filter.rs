@@ -4,10 +4,12 @@ use std::any::Any;
 use std::sync::Arc;
 
 use super::error::RouteError;
+use crate::types::callback::contain;
 use crate::types::headers::HeaderTable;
 use crate::types::message::Delivery;
 
-/// A compiled filter, which returns whether a message should be forwarded.
+/// A compiled filter, which returns whether a message should be forwarded. If it panics, the message stays in
+/// the source.
 pub type Predicate = Arc<dyn Fn(&Delivery, &HeaderTable) -> bool + Send + Sync>;
 
 /// Compiles route filters. Register at most one with `inventory::submit!`.
@@ -35,5 +37,8 @@ pub(super) fn compile(text: &str, context: &dyn Any) -> Result<Predicate, RouteE
     let plugin = inventory::iter::<FilterPlugin>.into_iter().next();
     let plugin =
         plugin.ok_or_else(|| RouteError::invalid("filter", text, "this build has no filter plugin"))?;
-    (plugin.compile)(text, context).map_err(|reason| RouteError::invalid("filter", text, reason))
+    let compiled = contain("route filter", || (plugin.compile)(text, context));
+    compiled
+        .unwrap_or_else(|| Err("the filter plugin failed".to_owned()))
+        .map_err(|reason| RouteError::invalid("filter", text, reason))
 }

@@ -18,6 +18,7 @@ use super::session::Session;
 use super::spec::RouteSpec;
 use super::status::Progress;
 use super::store::{RouteStore, StoredRoute};
+use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::message::Delivery;
 use crate::types::request::JobError;
@@ -140,7 +141,8 @@ impl Forwarder {
         let mut batch = Vec::with_capacity(messages.len());
         let mut result = Ok(());
         for message in messages {
-            match self.choose_action(&message) {
+            let action = contain("route filter or header reader", || self.choose_action(&message));
+            match action.unwrap_or(Ok(RouteAction::Skip)) {
                 Ok(action) => batch.push((action, message)),
                 Err(cycle) => {
                     result = Err(cycle);

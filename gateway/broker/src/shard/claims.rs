@@ -8,6 +8,7 @@ use framegate_storage::Lsn;
 use super::command::{ClaimRequest, ReplyTo, Takeover};
 use super::ids::IdMap;
 use crate::limits::CLAIMS_MAX;
+use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::ids::ConnectionId;
 use crate::types::kv::ScopedKey;
@@ -50,7 +51,7 @@ impl Claims {
             repeated.reply = Some(reply);
         } else {
             if let Some(close) = claimants.back_mut().and_then(|previous| previous.on_takeover.take()) {
-                close(Eviction::TakenOver);
+                contain("takeover callback", || close(Eviction::TakenOver));
             }
             let (user, on_takeover, reply) = (user.clone(), Some(on_takeover), Some(reply));
             claimants.push_back(Claimant { connection, user, on_takeover, reply });
@@ -82,7 +83,7 @@ impl Claims {
     pub(crate) fn evict(&mut self, name: &ScopedKey) {
         let last = self.claimants.get_mut(name).and_then(VecDeque::back_mut);
         if let Some(close) = last.and_then(|claimant| claimant.on_takeover.take()) {
-            close(Eviction::Deleted);
+            contain("takeover callback", || close(Eviction::Deleted));
         }
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
+use crate::types::callback::DropGuard;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, ConsumerId, Offset};
 use crate::types::message::{Envelope, SharedEvent};
@@ -207,6 +208,16 @@ pub trait Filter: Send + Sync {
     }
 }
 
+impl Filter for DropGuard<dyn Filter> {
+    fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool {
+        self.get().is_none_or(|filter| filter.matches(envelope, frame))
+    }
+
+    fn export(&self) -> Option<String> {
+        self.get()?.export()
+    }
+}
+
 /// A consumer's membership in a group.
 #[derive(Clone, Default)]
 pub struct Member {
@@ -224,6 +235,11 @@ impl Member {
     #[must_use]
     pub fn of(group: Name) -> Self {
         Self { group, name: None, filter: None }
+    }
+
+    /// Makes the filter safe to drop on the shard.
+    pub(crate) fn guard_filter(&mut self) {
+        self.filter = self.filter.take().map(|filter| Arc::new(DropGuard::new(filter)) as Arc<dyn Filter>);
     }
 }
 

@@ -6,6 +6,7 @@ use framegate_frame::Frame;
 
 use crate::types::callback::contain;
 use crate::types::definition::{HashProperty, HeaderValue};
+use crate::types::error::BrokerError;
 use crate::types::message::Death;
 
 /// An adaptor's function that calls a visitor for each header of a frame.
@@ -120,6 +121,17 @@ impl DeathHeaderPlugin {
 
     pub(crate) fn read(frame: &Frame) -> Option<Vec<Death>> {
         inventory::iter::<Self>.into_iter().find_map(|plugin| (plugin.read)(frame))
+    }
+}
+
+/// Returns the refusal of a message on whose headers its adaptor has panicked.
+#[cold]
+pub(crate) fn unreadable(frame: &Frame) -> BrokerError {
+    let adaptor = frame.private().map_or("", |(adaptor, _)| adaptor);
+    BrokerError::Invalid {
+        what: "message of the adaptor",
+        value: adaptor.to_owned(),
+        reason: "its headers cannot be read",
     }
 }
 

@@ -5,6 +5,8 @@ use std::num::NonZeroU32;
 use bytes::Bytes;
 use framegate_frame::Frame;
 
+use crate::types::callback::contain;
+
 /// The `type` of a reply that carries a job's result.
 pub const JOB_COMPLETED_TYPE: &str = "framegate.job.completed";
 /// The `type` of a reply that carries the error of a job's last attempt.
@@ -54,12 +56,13 @@ type Payload = (&'static str, Bytes);
 /// Converts between job results, which are opaque to the broker, and the payloads of replies.
 ///
 /// The protocol that defines the format of results registers one with `inventory::submit!`. Without it, the
-/// bytes pass unchanged. The functions run on the shard and must not block.
+/// bytes pass unchanged. The functions run on the shard and must not block. If one panics, the bytes pass
+/// unchanged too.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct JobResultCodec {
-    pub(crate) to_reply: fn(JobOutcome<'_>) -> Payload,
-    pub(crate) from_reply: fn(&Frame) -> Bytes,
+    to_reply: fn(JobOutcome<'_>) -> Payload,
+    from_reply: fn(&Frame) -> Bytes,
 }
 
 inventory::collect!(JobResultCodec);
@@ -76,6 +79,14 @@ impl JobResultCodec {
     pub(crate) fn registered() -> Self {
         inventory::iter::<Self>.into_iter().next().copied().unwrap_or(Self::new(opaque, Frame::data_bytes))
     }
+
+    pub(crate) fn encode(self, outcome: JobOutcome<'_>) -> Payload {
+        contain("job result codec", || (self.to_reply)(outcome)).unwrap_or_else(|| opaque(outcome))
+    }
+
+    pub(crate) fn decode(self, reply: &Frame) -> Bytes {
+        contain("job result codec", || (self.from_reply)(reply)).unwrap_or_else(|| reply.data_bytes())
+    }
 }
 
 /// Builds a reply payload without interpreting the result.
@@ -83,5 +94,20 @@ fn opaque(outcome: JobOutcome<'_>) -> Payload {
     match outcome {
         JobOutcome::Completed(result) => ("application/octet-stream", result.clone()),
         JobOutcome::Failed(error) => ("text/plain", error.to_owned().into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use framegate_frame::{FrameKind, Limits};
+
+    use super::*;
+
+    #[test]
+    fn a_codec_that_panics_passes_the_bytes_unchanged() {
+        let codec = JobResultCodec::new(|_| panic!("injected"), |_| panic!("injected"));
+        let reply = Frame::build(FrameKind::Event, [("id", "1")], b"result", &Limits::GATEWAY).unwrap();
+        assert_eq!(codec.decode(&reply), Bytes::from_static(b"result"));
+        assert_eq!(codec.encode(JobOutcome::Failed("error")), ("text/plain", Bytes::from_static(b"error")));
     }
 }

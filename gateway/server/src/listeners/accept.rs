@@ -109,7 +109,13 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
                     continue;
                 }
                 let connection: Connection = if acceptor.proxy.is_none() && acceptor.tls.is_none() {
-                    serve(AcceptedStream::new(Socket::Plain(stream.into()), guard), peer)
+                    // This may create a plugin's session, whose panic must not end the loop.
+                    let stream = AcceptedStream::new(Socket::Plain(stream.into()), guard);
+                    let Some(connection) = framegate_broker::contain("session", || serve(stream, peer))
+                    else {
+                        continue;
+                    };
+                    connection
                 } else {
                     let (acceptor, serve) = (Arc::clone(&acceptor), Arc::clone(&serve));
                     Box::pin(async move {

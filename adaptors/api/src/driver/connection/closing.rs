@@ -197,7 +197,8 @@ impl<P: Port, W> Drop for Connection<P, W> {
             let end = ConnectionEnd::new("aborted by the server", true);
             self.uplink.registration.end(&end.reason, false);
             if self.opened {
-                self.session.closed(&end, &mut self.out);
+                // While unwinding, a second panic in the session's destructor would abort the process.
+                framegate_broker::contain("session", || self.session.closed(&end, &mut self.out));
             }
         }
     }

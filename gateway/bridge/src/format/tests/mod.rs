@@ -50,6 +50,7 @@ fn listed_headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
 
 /// Rejects a list with an invalid entry, and removes the header `user`.
 fn listed_filter(bytes: &[u8]) -> Option<Cow<'_, [u8]>> {
+    assert_ne!(bytes, b"panic", "injected");
     let pairs: Vec<_> =
         str::from_utf8(bytes).ok()?.split(',').filter(|pair| !pair.starts_with("user=")).collect();
     pairs.iter().all(|pair| pair.contains('=')).then(|| pairs.join(",").into_bytes().into())
@@ -97,4 +98,15 @@ fn attributes(frame: &Frame) -> String {
     assert_eq!((frame.attr("emmqpartition"), frame.attr("emmqoffset")), (Some("2"), Some("17")));
     let pairs = frame.attrs().filter(|(name, _)| !name.starts_with("emmq") && *name != super::NO_KEY);
     pairs.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_plugin_that_panics_fails_only_its_message() {
+    let format = format("frame");
+    let round_trip = |private: &str| {
+        let record = format.encode(&message(event(&[("~listed", private)], b"")))?;
+        format.decode(&position(), &record).map(drop)
+    };
+    assert_eq!(round_trip("panic").unwrap_err().to_string(), "a plugin failed to convert it");
+    assert_eq!(round_trip("a=b"), Ok(()));
 }

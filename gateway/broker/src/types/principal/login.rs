@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Principal;
 use crate::AMQ_TOPIC;
+use crate::types::callback::{DropGuard, contain};
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
 
 const DISPLAY_NAME_BYTES_MAX: usize = 128;
+const VALIDATOR: &str = "login validator";
 
 /// Why a login is no longer valid. It displays as the reason for closing a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +43,7 @@ pub enum Revocation {
 /// Compares an earlier login with the current users and permissions.
 pub trait LoginValidator: fmt::Debug + Send + Sync {
     /// Returns why `principal` may no longer use `vhost`, or `None` if it may. This must not block.
+    /// A panic revokes the login.
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation>;
 
     /// Returns whether a current user or token has the name of `principal` and this
@@ -73,7 +76,7 @@ pub(super) struct LoginTerms {
     account: u64,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
-    validator: Option<Arc<AssertUnwindSafe<Arc<dyn LoginValidator>>>>,
+    validator: Option<Arc<AssertUnwindSafe<DropGuard<dyn LoginValidator>>>>,
 }
 
 impl Principal {
@@ -194,19 +197,26 @@ impl Principal {
     /// Returns whether this login owns what `user` created with `account`. A user and a token of one name
     /// share what they create, for as long as its creator exists.
     pub(crate) fn owns(&self, user: &Name, account: u64) -> bool {
-        let validator = self.inner.terms.validator.as_ref();
-        self.name() == user
-            && (self.account() == account || validator.is_some_and(|known| known.has_account(self, account)))
+        let has_account = |known: &dyn LoginValidator| {
+            contain(VALIDATOR, || known.has_account(self, account)).unwrap_or(false)
+        };
+        self.name() == user && (self.account() == account || self.validator().is_some_and(has_account))
     }
 
     pub(crate) fn login_reference(&self) -> Option<String> {
-        self.inner.terms.validator.as_ref()?.reference(self)
+        let validator = self.validator()?;
+        contain(VALIDATOR, || validator.reference(self))?
+    }
+
+    fn validator(&self) -> Option<&(dyn LoginValidator + 'static)> {
+        self.inner.terms.validator.as_ref()?.get()
     }
 
     /// Sets what [`revocation`](Self::revocation) asks.
     #[must_use]
     pub fn with_validator(mut self, validator: Arc<dyn LoginValidator>) -> Self {
-        Arc::make_mut(&mut self.inner).terms.validator = Some(Arc::new(AssertUnwindSafe(validator)));
+        Arc::make_mut(&mut self.inner).terms.validator =
+            Some(Arc::new(AssertUnwindSafe(DropGuard::new(validator))));
         self
     }
 
@@ -241,7 +251,9 @@ impl Principal {
     /// Returns why this login's connections to `vhost` must be closed, apart from its expiry.
     #[must_use]
     pub fn revocation(&self, vhost: &str) -> Option<Revocation> {
-        self.inner.terms.validator.as_ref()?.revocation(self, vhost)
+        let validator = self.validator()?;
+        contain(VALIDATOR, || validator.revocation(self, vhost))
+            .unwrap_or(Some(Revocation::PermissionsReduced))
     }
 
     /// Returns whether this principal has every tag of `earlier`, and certainly all its permissions in

@@ -75,7 +75,7 @@ fn try_send_reply(
 }
 
 fn reply_frame(to: &ReplyTo, outcome: JobOutcome<'_>, bytes_max: usize) -> Result<Frame, String> {
-    let (media_type, data) = (JobResultCodec::registered().to_reply)(outcome);
+    let (media_type, data) = JobResultCodec::registered().encode(outcome);
     let kind = if matches!(outcome, JobOutcome::Failed(_)) { JOB_FAILED_TYPE } else { JOB_COMPLETED_TYPE };
     let correlation = to.correlation_id.as_deref().map(|id| (names::EMCORRELATIONID, id));
     let attributes =
@@ -115,8 +115,8 @@ pub(crate) fn accept_reply(shard: &mut Shard, vhost: &Name, address: &str, frame
     if !awaits_result || shard.jobs.reply_addresses.of(&entry) != address {
         return None;
     }
-    let result = (frame.data().len() <= JOB_RESULT_BYTES_MAX)
-        .then(|| (JobResultCodec::registered().from_reply)(frame));
+    let result =
+        (frame.data().len() <= JOB_RESULT_BYTES_MAX).then(|| JobResultCodec::registered().decode(frame));
     let Some(result) = result.filter(|result| result.len() <= JOB_RESULT_BYTES_MAX) else {
         if shard.ctx.should_warn("job_result") {
             tracing::warn!(job = ?entry.job.id, max = JOB_RESULT_BYTES_MAX, "reply is too large for a job result");

@@ -6,6 +6,7 @@ use super::stored;
 use crate::AMQ_TOPIC;
 use crate::metrics::add_in_pass;
 use crate::shard::sessions::{PendingWill, StoredLogin};
+use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
 use crate::types::kv::{KvWrite, ScopedKey};
@@ -90,7 +91,7 @@ fn is_still_allowed(shard: &Shard, key: &ScopedKey, will: &PendingWill) -> bool 
     };
     let session_id = key.key.split('\0').next().unwrap_or_default();
     let client_id = if login.client_id.is_empty() { session_id } else { login.client_id.as_str() };
-    restore(&login.reference).is_some_and(|principal| {
+    contain("login restorer", || restore(&login.reference)).flatten().is_some_and(|principal| {
         principal.revocation(&key.vhost).is_none()
             && principal.with_client_id(client_id, &key.vhost).may_send_to_sessions(&will.key, &key.vhost)
     })
