@@ -77,7 +77,7 @@ export class Client {
     { concurrency = 1, retryDelay = 1000, onError }: ConsumeOptions = {},
   ): Subscription {
     const { from, filter, ...names } = source as Source & SubscribeOptions;
-    if (!names.queue && !names.group) throw invalid("source", names.topic, "a queue or a group");
+    if (!names.queue && !names.group) throw invalid("source", source, "{queue} or {topic, group}");
     checkRange("concurrency", concurrency, 1, 1000);
     checkRange("retryDelay", retryDelay, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
@@ -221,7 +221,7 @@ const unlessMissing =
 function checkName(name: unknown): string {
   // A URL would treat a name of one or two dots as a relative path.
   if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
-  throw invalid("name", name, "a topic or queue");
+  throw invalid("name", name, "a topic or queue name");
 }
 
 function route(target: Target, action: string): [Need, string] {

@@ -53,4 +53,4 @@ export const isDenial = ({ status }: FramegateError): boolean => status === 401 
 
 /** @internal Describes a mistake in an argument. */
 export const invalid = (name: string, value: unknown, expected: string): TypeError =>
-  new TypeError(`invalid ${name} "${value}": expected ${expected}`);
+  new TypeError(`invalid ${name} "${value?.constructor === Object ? JSON.stringify(value) : value}": expected ${expected}`);
