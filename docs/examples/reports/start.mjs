@@ -4,6 +4,7 @@ import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import fs from "node:fs";
+import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { createBackend } from "./backend.mjs";
@@ -47,8 +48,12 @@ const [line] = await once(createInterface(server.stdout), "line");
 const broker = new Broker(line.replace(" ", "://"), fs.readFileSync("reports-data/secret", "utf8"));
 
 const operator = broker.sign("operator", "tag:administrator configure:vhost:* write:vhost:* read:vhost:*", DAY_S);
-const shell = `export FRAMEGATE_URL=${broker.url} FRAMEGATE_TOKEN=${operator} FRAMEGATE_CONFIG=${quoted(config)}
-framegate() { command ${quoted(binary)} "$@"; }
+// `framegate jwt sign` reads this copy, whose absolute paths work in any directory.
+const shellConfig = resolve("reports-data/framegate.toml");
+const absolute = (/** @type {string} */ path) => JSON.stringify(resolve(JSON.parse(path)));
+fs.writeFileSync(shellConfig, fs.readFileSync(config, "utf8").replace(/"reports-data\/\w+"/g, absolute));
+const shell = `export FRAMEGATE_URL=${broker.url} FRAMEGATE_TOKEN=${operator} FRAMEGATE_CONFIG=${quoted(shellConfig)}
+framegate() { command ${quoted(binary.includes("/") ? resolve(binary) : binary)} "$@"; }
 `;
 fs.writeFileSync("reports-data/env", shell);
 

@@ -25,6 +25,8 @@ export async function runWorker(broker, stopping) {
 
 /** @type {(broker: Broker, report: {id: string, user: string, title: string}) => Promise<void>} */
 async function build(broker, report) {
+  // Anyone who may publish can create a job, and a retry would not repair this one.
+  if (!report?.id || !report.user) return console.error("worker: skipped a request without an id and a user");
   for (let percent = 20; percent <= 100; percent += 20) {
     await sleep(STEP_MS); // The real work goes here.
     await broker.publish(`users.${report.user}.reports`, "report.progress", { ...report, percent });

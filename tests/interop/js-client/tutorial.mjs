@@ -113,6 +113,11 @@ async function followTutorial(guide, reader, root, url) {
   assertPrints(await reader.run(guide.next("sh"), 1), guide.next("text"));
   assert.deepEqual(guide.blocks, []);
 
+  await reader.run("mkdir elsewhere; cd elsewhere; framegate jwt sign --subject bob");
+  await reader.run(`framegate pub users.cy.reports '{"title":"x"}' --type report.requested`);
+  await eventually(async () => assert.match(await reader.run("framegate jobs queues --json"), /"completed_total": ?3\b/));
+  assert.doesNotMatch(await reader.run("framegate topics list"), /undefined/);
+
   const title = `<b>${"x".repeat(90)}</b>`;
   await bob.setViewportSize(PHONE);
   await submit(bob, "Title", title);
