@@ -300,3 +300,17 @@ fn repeated_message_keeps_the_qos_that_it_was_sent_with() {
         assert!(connect(index).resume(&gateway).take_all().is_empty());
     }
 }
+
+#[test]
+fn bridge_gets_the_retain_flag_but_not_its_own_messages() {
+    let gateway = start("");
+    let mut connect = v3("bridge").encode();
+    connect[8] = 0x84;
+    let mut bridge = Mqtt::new(tcp(&gateway.address("mqtt")), false);
+    bridge.write(&connect);
+    assert_eq!(bridge.expect(CONNACK).code, 0);
+    bridge.subscribe("t", 1);
+    bridge.publish(&message("t", "own"));
+    v5("").open(&gateway).publish(&message("t", "other").retained());
+    assert_eq!(bridge.take().with_id(1), message("t", "other").retained());
+}

@@ -135,3 +135,24 @@ fn messages_of_an_ended_subscription_are_dropped_first() {
     numbers(3..6).iter().for_each(|body| publisher.publish(&message("keep", body)));
     assert_eq!(v5("c").stored().resume(&gateway).bodies(), numbers(0..6));
 }
+
+#[test]
+fn qos_0_traffic_never_displaces_a_confirmed_message() {
+    // QoS 0 results from the publish or from the subscription.
+    for (commands, noise, granted, published) in
+        [("t/c", "t/n", 0, 0), ("t/c", "t/n", 0, 1), ("t/c", "t/n", 1, 0), ("$share/g/t/+", "unused", 1, 0)]
+    {
+        let gateway = start("protocols.mqtt.queued_messages_max = 5");
+        let mut client = subscriber(&gateway, &v5("c").stored().with_number(RECEIVE_MAX, 1), commands, 1);
+        client.subscribe(noise, granted);
+        let mut publisher = v5("").open(&gateway);
+        publisher.publish(&message("t/c", "held"));
+        let held = client.expect(PUBLISH);
+        for body in numbers(0..5) {
+            (0..20).for_each(|_| publisher.publish(&message("t/n", "noise").with_qos(published)));
+            publisher.publish(&message("t/c", body));
+        }
+        client.ack(PUBACK, held.id);
+        assert_eq!(numbers(0..5), [(); 5].map(|()| client.take().body()), "{commands} {granted} {published}");
+    }
+}

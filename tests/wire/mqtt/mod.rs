@@ -9,6 +9,7 @@ mod limits;
 mod listeners;
 mod logins;
 mod malformed;
+mod owners;
 mod permissions;
 mod pressure;
 mod restarts;

@@ -93,6 +93,27 @@ fn username_with_a_dot_is_one_level() {
 }
 
 #[test]
+fn username_with_a_slash_is_written_as_it_is() {
+    let (gateway, connect) = (start(&USERS.replace("'ann'", "'t/1'")), v5("c").with_login("t/1", "t/1"));
+    assert_confined(&gateway, &connect, "users/t/1/a", "users/t.1/a");
+}
+
+#[test]
+fn wildcard_that_can_match_no_scope_is_refused() {
+    let gateway = Fixture::empty().gateway;
+    let mut client = v5("").with_login("", &jwt("ann", "read:topic:a.#", 3600.0)).open(&gateway);
+    assert_eq!(client.try_subscribe(&[("b/#", 1), ("+/t", 1)], &[]).payload, [0x87, 1]);
+}
+
+#[test]
+fn refusal_names_the_topic() {
+    let gateway = start(USERS);
+    let mut client = v5("").with_login("names", "names").open(&gateway);
+    let refusal = client.try_publish(&message("other", "x")).expect_err("refused");
+    assert!(refusal.reason().contains("topic 'other'"), "{refusal:?}");
+}
+
+#[test]
 fn client_id_variable_matches_only_the_id() {
     let gateway = start(USERS);
     for (id, forbidden) in [("d1", "d2"), ("v1.2", "v1/2"), (".*", "d1"), ("a|b", "a"), ("d1/x", "d1")] {
@@ -124,6 +145,7 @@ fn restricted_member_does_not_consume_what_it_may_not_read() {
     member.ping();
     root.subscribe("$share/g/users/#", 1);
     assert_eq!(root.take().topic, "users/bob/a");
+    assert!(!gateway.log().contains("cannot carry"));
 }
 
 fn put_user(gateway: &Gateway, pattern: &str) {

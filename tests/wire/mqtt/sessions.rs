@@ -156,7 +156,7 @@ fn full_queue_drops_its_oldest_messages_and_delays_nobody() {
         assert_eq!(client.bodies(), NONE);
     }
     assert_eq!(slow.take().body(), "0");
-    assert_eq!([(); 5].map(|()| slow.take().body()), ["transient"; 5]);
+    assert_eq!([(); 5].map(|()| slow.take().body())[..], numbers(15..20));
     assert!(gateway.log().contains("queue is full; dropping"));
 }
 

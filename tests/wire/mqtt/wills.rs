@@ -78,3 +78,16 @@ fn invalid_will_refuses_the_connection_and_spares_the_holder() {
     }
     holder.ping();
 }
+
+#[test]
+fn will_without_a_subscriber_is_no_routing_failure_after_a_crash() {
+    let gateway = start("");
+    let _client = v5("c").with_will(message("unheard", "gone")).open(&gateway);
+    let gateway = gateway.kill_and_restart();
+    let removed =
+        |reason: &str| gateway.metric(&format!("framegate_messages_removed_total{{reason=\"{reason}\"}}"));
+    harness::wait_until("the will", || {
+        (removed("moved") + removed("no_route") > removed("purged")).then_some(())
+    });
+    assert!(removed("moved") > removed("no_route"));
+}

@@ -6,6 +6,9 @@ use super::{Ack, Fault, Properties, Reader, Version, reason};
 /// The largest packet without a message, and the most properties of one with a message.
 const CONTROL_BYTES_MAX: usize = 256 * 1024;
 
+/// The protocol level with which a Mosquitto bridge speaks 3.1.1.
+const BRIDGE_LEVEL: u8 = 0x84;
+
 const OF_CONNECT: u64 = set(&[
     property::SESSION_EXPIRY,
     property::RECEIVE_MAX,
@@ -122,6 +125,11 @@ impl Header {
 }
 
 impl Version {
+    /// Returns whether the body of a `CONNECT` is that of a Mosquitto bridge.
+    pub(crate) fn is_bridge(body: &Reader<'_>) -> bool {
+        body.0.get(b"\0\x04MQTT".len()) == Some(&BRIDGE_LEVEL)
+    }
+
     /// Reads the start of a `CONNECT`. A later version is answered in the format of 5.0.
     pub(crate) fn parse(body: &mut Reader<'_>) -> Result<Self, (Self, Fault)> {
         let (name, level) =
@@ -131,7 +139,7 @@ impl Version {
             Fault::invalid(code, "protocol", name, &problem)
         };
         match (name, level) {
-            ("MQTT", 4) => Ok(Self::V3_1_1),
+            ("MQTT", 4 | BRIDGE_LEVEL) => Ok(Self::V3_1_1),
             ("MQTT", 5) => Ok(Self::V5),
             ("MQTT", 6..0x80) | (_, 5) => Err((Self::V5, unsupported(reason::UNSUPPORTED_VERSION))),
             ("MQTT" | "MQIsdp", _) => Err((Self::V3_1_1, unsupported(reason::UNSUPPORTED_VERSION))),

@@ -49,6 +49,7 @@ pub(super) fn expiry_ms(seconds: u32) -> u64 {
 impl MqttSession {
     pub(super) fn connect(&mut self, mut body: Reader<'_>, out: &mut Outbound) -> Result<(), Fault> {
         self.state = State::Connecting(Box::default());
+        self.is_bridge = Version::is_bridge(&body);
         let version = Version::parse(&mut body);
         self.writer = Writer::new(*version.as_ref().unwrap_or_else(|(version, _)| version));
         let connect = Connect::parse(body, version.map_err(|(_, fault)| fault)?)?;

@@ -96,6 +96,8 @@ pub(crate) struct MqttSession {
     expiry_seconds: u32,
     /// Whether the state of QoS 2 is stored.
     is_stored: bool,
+    /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
+    is_bridge: bool,
     /// Whether the input ends within a packet.
     has_partial_packet: bool,
     keep_alive: KeepAlive,
@@ -133,6 +135,7 @@ impl MqttSession {
             restricted: None,
             expiry_seconds: 0,
             is_stored: false,
+            is_bridge: false,
             has_partial_packet: false,
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),

@@ -17,6 +17,8 @@ use crate::topic::{self, Filter};
 const WILDCARDS_MAX: usize = 1024;
 /// Another member receives what one has not acknowledged, so a shared subscription cannot promise QoS 2.
 const SHARED_QOS_MAX: u8 = 1;
+/// No Local and Retain As Published.
+const BRIDGE_OPTIONS: u8 = 0x0c;
 
 /// A `SUBSCRIBE` or an `UNSUBSCRIBE` that waits for the broker.
 #[derive(Default)]
@@ -64,7 +66,8 @@ impl MqttSession {
             };
             let (is_shared, earlier) = (!filter.group.is_empty(), change.filters.get(&filter).copied());
             let qos = if is_shared { SHARED_QOS_MAX.min(byte & 3) } else { byte & 3 };
-            let options = Options::new((byte & !3) | qos, subscription_id);
+            let implied = if self.is_bridge && !is_shared { BRIDGE_OPTIONS } else { 0 };
+            let options = Options::new((byte & !3) | implied | qos, subscription_id);
             if is_shared && options.no_local() {
                 return Err(Fault::invalid(
                     reason::PROTOCOL_ERROR,

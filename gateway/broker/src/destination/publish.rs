@@ -318,7 +318,12 @@ fn names_covered_topics(topology: &Topology, principal: &Principal, vhost: &Name
 fn check_exchange(principal: &Principal, vhost: &Name, publish: &Publish) -> Result<(), BrokerError> {
     let is_covered = |key: &Name| principal.covers_key(Access::Write, &publish.exchange, key, vhost);
     if publish.keys.is_empty() || !publish.keys.iter().all(is_covered) {
-        principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?;
+        principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost).map_err(|error| {
+            // The client of a session knows only topics.
+            let topic =
+                publish.keys.first().filter(|_| principal.has_client_id() && publish.exchange == AMQ_TOPIC);
+            topic.map_or(error, |topic| principal.forbidden(Access::Write, Kind::Topic, topic, vhost))
+        })?;
     }
     publish
         .keys

@@ -94,7 +94,13 @@ impl Connection {
             let peer = RemotePeer { vhost: vhost.clone(), user, label };
             remote.open(id, peer, Arc::clone(&outbox_principal), sender);
         } else {
-            let peer = Peer { vhost: vhost.clone(), user, label, is_relay: is_relay(principal) };
+            let peer = Peer {
+                vhost: vhost.clone(),
+                user,
+                account: principal.account(),
+                label,
+                is_relay: is_relay(principal),
+            };
             let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
             executor.send(Command::Connect(Box::new(new)));
         }

@@ -5,7 +5,7 @@ use std::mem;
 
 use framegate_storage::Lsn;
 
-use super::command::{ClaimRequest, ReplyTo, Takeover};
+use super::command::{ClaimRequest, Peer, ReplyTo, Takeover};
 use super::ids::IdMap;
 use crate::limits::CLAIMS_MAX;
 use crate::types::callback::contain;
@@ -17,7 +17,8 @@ use crate::types::session_store::Eviction;
 
 struct Claimant {
     connection: ConnectionId,
-    user: Name,
+    /// The name and the account.
+    user: (Name, u64),
     /// `None` once the connection has been told to close.
     on_takeover: Option<Takeover>,
     /// `None` once the claim has been granted.
@@ -39,9 +40,10 @@ pub(crate) struct Claims {
 
 impl Claims {
     /// Queues a claim, and tells the previous claimant to close.
-    pub(crate) fn add(&mut self, connection: ConnectionId, user: &Name, request: ClaimRequest) {
+    pub(crate) fn add(&mut self, connection: ConnectionId, peer: &Peer, request: ClaimRequest) {
+        let user = (peer.user.clone(), peer.account);
         let ClaimRequest { name, on_takeover, reply } = request;
-        if let Err(error) = self.check(connection, user, &name) {
+        if let Err(error) = self.check(connection, &user, &name) {
             let _ = reply.send(Err(error));
             return;
         }
@@ -53,7 +55,7 @@ impl Claims {
             if let Some(close) = claimants.back_mut().and_then(|previous| previous.on_takeover.take()) {
                 contain("takeover callback", || close(Eviction::TakenOver));
             }
-            let (user, on_takeover, reply) = (user.clone(), Some(on_takeover), Some(reply));
+            let (on_takeover, reply) = (Some(on_takeover), Some(reply));
             claimants.push_back(Claimant { connection, user, on_takeover, reply });
             self.by_connection.entry(connection).or_insert_with(|| Vec::with_capacity(1)).push(name.clone());
         }
@@ -64,7 +66,12 @@ impl Claims {
         self.over_limit.insert(connection, error);
     }
 
-    fn check(&self, connection: ConnectionId, user: &Name, name: &ScopedKey) -> Result<(), BrokerError> {
+    fn check(
+        &self,
+        connection: ConnectionId,
+        user: &(Name, u64),
+        name: &ScopedKey,
+    ) -> Result<(), BrokerError> {
         if self.claimants.get(name).and_then(VecDeque::front).is_some_and(|holder| holder.user != *user) {
             return Err(BrokerError::ClaimedByOtherUser { name: name.key.escape_debug().take(80).collect() });
         }

@@ -225,6 +225,8 @@ pub(crate) enum Task {
 pub(crate) struct Peer {
     pub(crate) vhost: Name,
     pub(crate) user: Name,
+    /// Tells users of one name apart.
+    pub(crate) account: u64,
     /// The protocol and remote address, for operators.
     pub(crate) label: String,
     pub(crate) is_relay: bool,

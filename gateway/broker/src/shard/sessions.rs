@@ -28,7 +28,7 @@ pub(crate) struct Session {
     /// The vhost, the protocol's namespace and the id.
     pub(crate) key: ScopedKey,
     pub(crate) user: Name,
-    /// The account of the last login.
+    /// The account that created the session.
     pub(crate) account: u64,
     pub(crate) expiry_ms: u64,
     pub(crate) connection: Option<ConnectionId>,
@@ -125,7 +125,13 @@ impl Session {
     }
 
     pub(crate) fn belongs_to(&self, principal: &Principal) -> bool {
-        principal.owns(&self.user, self.account)
+        *principal.name() == self.user && principal.account() == self.account
+    }
+
+    /// Returns whether a login may use the session's id: it is the owner, or has the name of a deleted owner.
+    pub(crate) fn admits(&self, principal: &Principal) -> bool {
+        self.belongs_to(principal)
+            || (*principal.name() == self.user && !principal.owns(&self.user, self.account))
     }
 
     pub(crate) fn subscriptions(&self) -> &[Subscription] {
@@ -178,6 +184,8 @@ pub(crate) struct Sessions {
     filters: IdMap<QueueId, ReadFilter>,
     pub(crate) filter_cache: FilterCache,
     pub(crate) scans: IdMap<QueueId, Scan>,
+    /// For each queue that has been full, where the search for best-effort messages continues.
+    pub(crate) best_effort_from: IdMap<QueueId, u64>,
     /// The name that all hidden queues have, and that of their argument.
     pub(crate) names: Option<(Name, Name)>,
     deadlines: BTreeSet<(u64, QueueId)>,

@@ -14,7 +14,8 @@ pub(crate) const RETAINED_EXCHANGE: &str = "amq.framegate.retained";
 pub enum SessionRequest {
     /// Takes a session from the connection that holds it, or resumes or creates it. The reply is
     /// [`Reply::Session`](crate::Reply::Session), or `ClaimedByOtherUser` if another user created it.
-    /// A session of an earlier [account](crate::Principal::with_account) of the same name is replaced.
+    /// Another [account](crate::Principal::with_account) of the same name is another user, but the session of a
+    /// deleted one is replaced. A JWT gets `Forbidden` if it may not read messages that wait for the last login.
     Open(Box<SessionSpec>),
     /// Adds subscriptions, or replaces their options, all or none. The reply is `Reply::Done`, once they are
     /// durable and route messages.
@@ -43,7 +44,7 @@ pub struct SessionSpec {
     pub is_fresh: bool,
     /// How long the session outlives its connection, or [`NEVER`](Self::NEVER). With zero, it is not stored.
     pub expiry_ms: u64,
-    /// The number of waiting messages above which the oldest is dropped.
+    /// The number of waiting messages above which the oldest is dropped, transient ones first.
     pub messages_max: u64,
     /// The number of sessions in the vhost at which a new one is refused.
     pub sessions_max: u64,
@@ -70,7 +71,7 @@ impl SessionSpec {
 
 /// A message that the broker publishes when a session's connection ends, also after a crash.
 ///
-/// It is authorized when the session is opened, and dropped if the login is revoked. After a restart, that
+/// It is authorized when the session is opened, and dropped if the login loses that right. After a restart, that
 /// check needs a [reference](crate::LoginValidator::reference) to the login.
 #[derive(Debug, Clone)]
 #[non_exhaustive]

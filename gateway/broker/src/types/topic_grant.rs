@@ -77,11 +77,16 @@ impl TopicGrant {
         let patterns = [Access::Write, Access::Read].map(|access| self.keys.pattern(access));
         let uses =
             |variable: &str| patterns.iter().flatten().any(|pattern| pattern.as_str().contains(variable));
-        if !(uses(CLIENT_ID) || (user.contains('.') && uses(USERNAME))) {
+        if !(uses(CLIENT_ID) || (user.contains(['.', '/']) && uses(USERNAME))) {
             return None;
         }
-        // As two words, `ann.lee` would reach into the keys of `ann`.
-        let user = &user.replace('.', "/");
+        // As two words, `ann.lee` would reach into the keys of `ann`. Swapping keeps it apart from `ann/lee`.
+        let swap = |c| match c {
+            '.' => '/',
+            '/' => '.',
+            other => other,
+        };
+        let user = &user.chars().map(swap).collect::<String>();
         let [write, read] = patterns.map(|pattern| {
             let text = pattern?.as_str().replace(CLIENT_ID, &escape(client_id));
             NamePattern::new(&substitute(&text, user, vhost)).ok()

@@ -70,9 +70,11 @@ fn route_message(shard: &mut Shard, queue: QueueId, seq: Seq, frame: &Frame) {
     let Some(state) = shard.log.queue(queue).invariant("the delay queue exists") else { return };
     let Some(envelope) = state.envelope(seq) else { return };
     let (vhost, body) = (state.vhost.clone(), shard.log.body_reference(queue, seq));
+    // Only `route_stored` adds a message without a delay, and a will needs no subscriber.
+    let is_will = envelope.deliver_at_ms <= envelope.time_ms && envelope.exchange == crate::AMQ_TOPIC;
     // The deduplication key was recorded when the message was stored.
     let envelope = Envelope { deliver_at_ms: 0, time_ms: shard.ctx.now.wall_ms, dedup: None, ..envelope };
-    let mut reason = RemovalReason::NoRoute;
+    let mut reason = if is_will { RemovalReason::Moved } else { RemovalReason::NoRoute };
     if let Some(targets) = publish::route(shard, &vhost, &envelope, frame) {
         let outcome = publish::distribute(shard, &vhost, envelope, frame, body, &targets);
         if outcome.is_stored() || !targets.watches.is_empty() {

@@ -12,7 +12,7 @@ pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: Store
     let Some(peer) = shard.outboxes.peer(connection) else { return };
     match step {
         StoreStep::Read(request) => kv::read(shard, request),
-        StoreStep::Claim(request) => shard.claims.add(connection, &peer.user, request),
+        StoreStep::Claim(request) => shard.claims.add(connection, peer, request),
         StoreStep::RequireTakeover(error) => shard.claims.require_takeover(connection, error),
         // After a storage failure, sessions end because their outboxes are closed.
         StoreStep::Session(..) if !shard.log.is_writable() => {}

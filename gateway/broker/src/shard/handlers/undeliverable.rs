@@ -12,13 +12,17 @@ use crate::shard::ids::ConsumerKey;
 use crate::shard::queue::Recipient;
 use crate::state::is_group;
 use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
 
 /// Handles messages that a consumer settled as undeliverable.
 pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &SeqSet) {
     let Some(name) = shard.log.source_name(id).map(|(_, name)| name.clone()) else { return };
-    report(shard, key.0, &name, seqs.len());
+    // The protocol of a session counts what it skips, and knows the reason.
+    if name != SESSION_QUEUE {
+        report(shard, key.0, &name, seqs.len());
+    }
     if is_group(id)
         && shard.log.logged().group(id).is_some_and(|group| group.spec.dead_letter_topic.is_none())
     {

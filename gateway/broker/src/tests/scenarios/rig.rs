@@ -304,6 +304,7 @@ impl Rig {
             peer: command::Peer {
                 vhost: name("/"),
                 user: name("test"),
+                account: 0,
                 label: "test".to_owned(),
                 is_relay: false,
             },

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use super::{Principal, ReadScope};
 use crate::AMQ_TOPIC;
 use crate::types::error::{Access, Kind};
+use crate::types::name::Name;
 use crate::types::read_filter::ReadFilter;
 
 impl Principal {
     /// Marks the login of a client that has a stored session in `vhost`, and uses no other vhost.
     ///
     /// `{client_id}` in its topic permission on `amq.topic` then matches exactly `client_id`, and `{username}`
-    /// is one word, with a slash for each dot. Its permission to write a topic also covers that key of
+    /// has its dots and slashes swapped. Its permission to write a topic also covers that key of
     /// `amq.topic`.
     #[must_use]
     pub fn with_client_id(mut self, client_id: &str, vhost: &str) -> Self {
@@ -66,12 +67,16 @@ impl Principal {
         Some(ReadFilter::from_json(&serde_json::json!(lists)))
     }
 
-    /// Returns whether a session of the user may subscribe to a pattern. A wildcard needs only some read
-    /// permission, because each delivery is checked.
+    /// Returns whether a session of the user may subscribe to a pattern. A wildcard needs only to be able to
+    /// match a readable topic, because each delivery is checked.
     #[must_use]
     pub fn may_subscribe(&self, pattern: &str, vhost: &str) -> bool {
         match pattern.split('.').any(|word| matches!(word, "*" | "#")) {
-            true => self.read_scope(vhost) != ReadScope::Nothing || self.may_bind_topics(vhost),
+            true => {
+                let overlaps =
+                    |pattern| self.check_patterns(&[pattern], &Name::new(vhost).unwrap_or_default()).is_ok();
+                self.may_bind_topics(vhost) || Name::new(pattern).is_ok_and(overlaps)
+            }
             false => self.may_receive(pattern, vhost),
         }
     }

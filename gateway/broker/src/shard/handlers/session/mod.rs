@@ -112,7 +112,7 @@ fn open(
         run_due(shard, queue);
     }
     let existing = shard.sessions.find(&key);
-    if existing.and_then(|queue| shard.sessions.get(queue)).is_some_and(|s| s.user != *principal.name()) {
+    if existing.and_then(|queue| shard.sessions.get(queue)).is_some_and(|s| !s.admits(principal)) {
         return Err(BrokerError::ClaimedByOtherUser { name: key.key.escape_debug().take(80).collect() });
     }
     if existing.is_none() && shard.sessions.count(&key.vhost) >= spec.sessions_max {
@@ -133,6 +133,7 @@ fn open(
     let resumed = existing.filter(|_| !spec.is_fresh).filter(is_own);
     let queue = match resumed {
         Some(queue) => {
+            unwanted::check_backlog(shard, queue, principal, filter.as_ref())?;
             unwanted::set_filter(shard, queue, filter);
             queue
         }
@@ -147,7 +148,7 @@ fn open(
     };
     shard.sessions.attach(queue, connection);
     if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
-        (session.expiry_ms, session.account) = (spec.expiry_ms, principal.account());
+        session.expiry_ms = spec.expiry_ms;
         save(shard, queue, Some(spec.messages_max));
         will::cancel(shard, queue);
     }
@@ -190,6 +191,7 @@ fn create_queue(shard: &mut Shard, vhost: &Name, mut spec: QueueSpec) -> Result<
 fn delete_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     define::unregister(shard, queue);
     shard.sessions.scans.remove(&queue);
+    shard.sessions.best_effort_from.remove(&queue);
     shard.log.delete_queue(queue, reason);
 }
 
@@ -309,10 +311,15 @@ pub(super) fn distribute(
                 Some(_) => false,
                 None => shard.consumers.active_count(queue) > 0,
             };
+            let mut has_room = false;
             if is_crowded(shard, queue) {
                 unwanted::discard(shard, queue, 1);
             }
-            if is_crowded(shard, queue) {
+            if envelope.persistent && is_crowded(shard, queue) {
+                // The queue may be longer than the limit, so a replacement counts as room.
+                has_room = unwanted::drop_best_effort(shard, queue, 1) > 0;
+            }
+            if !has_room && is_crowded(shard, queue) {
                 count_dropped(shard, queue, u64::from(is_present || envelope.persistent));
             } else if is_present || (envelope.persistent && shard.queues.contains(queue)) {
                 if shard.sessions.has_replays(queue) {

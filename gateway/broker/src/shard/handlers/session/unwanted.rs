@@ -2,23 +2,61 @@
 //!
 //! Such a message has expired, is forbidden to the session's last login, belongs to a subscription that has ended,
 //! or is the session's own under No Local.
+//! Best-effort messages go next: transient ones, and those that only live-only subscriptions match.
 //! Permissions are checked only once a queue is full, so they usually cost the shard nothing.
 
 use super::super::{Shard, dead_letter, expiry};
 use super::stored::{self, QueueOwner};
 use crate::record::SeqSet;
-use crate::routing::Targets;
+use crate::routing::{Targets, pattern_matches};
 use crate::shard::sessions::Scan;
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::read_filter::ReadFilter;
+use crate::types::session::SessionSubscription;
 
 /// The number of messages that are examined for each one that exceeds the limit.
 const EXAMINED_PER_EXCESS: u64 = 256;
 /// A shared subscription whose members have more filters counts as unrestricted, which bounds the work.
 const GROUP_FILTERS_MAX: usize = 64;
+
+/// Refuses a login that carries its own rights, as a JWT does, if it would discard confirmed messages that the
+/// session's last login may read. That login may still be valid, whereas an account has only its current rights.
+pub(super) fn check_backlog(
+    shard: &mut Shard,
+    id: QueueId,
+    principal: &Principal,
+    filter: Option<&ReadFilter>,
+) -> Result<(), BrokerError> {
+    let earlier = shard.sessions.filter(id).cloned();
+    let has_own_rights = principal.account() == 0 && principal.expires_at_ms().is_some();
+    let Some(state) = shard.log.queue(id) else { return Ok(()) };
+    if !has_own_rights || filter.is_none() || filter == earlier.as_ref() {
+        return Ok(());
+    }
+    for (number, _) in state.slots.iter() {
+        let Some(envelope) = state.envelope(Seq(number)).filter(|envelope| envelope.persistent) else {
+            continue;
+        };
+        let keys = &envelope.keys[..if envelope.retained_for().is_some() { 1 } else { envelope.keys.len() }];
+        if !(1..=shard.ctx.now.wall_ms).contains(&envelope.expires_at_ms)
+            && !keys.iter().any(|key| principal.may_receive(key, &state.vhost))
+            && earlier.as_ref().is_none_or(|earlier| shard.sessions.filter_cache.allows(earlier, keys))
+            && let Some(session) = shard.sessions.get(id)
+            && let Some(subscription) = session
+                .subscriptions()
+                .iter()
+                .find(|own| own.group.is_empty() && keys.iter().any(|key| pattern_matches(&own.pattern, key)))
+        {
+            return Err(principal.forbidden(Access::Read, Kind::Topic, &subscription.pattern, &state.vhost));
+        }
+    }
+    Ok(())
+}
 
 /// Records what the new login of a session may receive.
 pub(super) fn set_filter(shard: &mut Shard, queue: QueueId, filter: Option<ReadFilter>) {
@@ -59,7 +97,47 @@ pub(crate) fn make_room(shard: &mut Shard, id: QueueId) -> bool {
     let Some(max) = state.and_then(|state| state.properties().length_max) else { return true };
     let excess = shard.queues.ready_count(id, &shard.log).saturating_sub(max);
     // The second condition limits the excess, even if the search is restarted again and again.
-    discard(shard, id, excess) || excess > max / (EXAMINED_PER_EXCESS / 2)
+    let may_drop = discard(shard, id, excess) || excess > max / (EXAMINED_PER_EXCESS / 2);
+    if may_drop {
+        let excess = shard.queues.ready_count(id, &shard.log).saturating_sub(max);
+        drop_best_effort(shard, id, excess as usize);
+    }
+    may_drop
+}
+
+/// Drops the oldest best-effort messages, at most `max`, and returns their number. Each message is examined once.
+pub(super) fn drop_best_effort(shard: &mut Shard, id: QueueId, max: usize) -> usize {
+    let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return 0 };
+    let session = shard.sessions.get(id);
+    let mut next = shard.sessions.best_effort_from.get(&id).copied().unwrap_or(0);
+    let mut found = Vec::new();
+    for (number, _) in state.slots.iter_from(next) {
+        if found.len() == max {
+            break;
+        }
+        next = number + 1;
+        let seq = Seq(number);
+        if queue.ready().is_ready(number, state.delivery_attrs(seq))
+            && let Some(envelope) = state.envelope(seq)
+            // Nothing would send a retained message again.
+            && envelope.retained_for().is_none()
+            && (!envelope.persistent
+                || (!queue.is_sent_by_session(state, number)
+                    && session.is_some_and(|own| !own.is_subscribed(&envelope.keys, SessionSubscription::LIVE_ONLY))))
+        {
+            found.push(seq);
+        }
+    }
+    shard.sessions.best_effort_from.insert(id, next);
+    let count = found.len();
+    if count > 0 {
+        for seq in &found {
+            shard.queues.withdraw(id, *seq, &shard.log);
+        }
+        super::count_dropped(shard, id, count as u64);
+        dead_letter::handle(shard, id, &SeqSet::from_unsorted(found), DeathReason::MaxLen);
+    }
+    count
 }
 
 /// Discards the unwanted ones among a queue's next messages. Returns whether all messages have been examined.

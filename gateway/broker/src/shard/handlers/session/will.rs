@@ -12,7 +12,7 @@ use crate::types::ids::QueueId;
 use crate::types::kv::{KvWrite, ScopedKey};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{Principal, Revocation};
 use crate::types::session::{Retain, Will};
 
 /// Checks that a will fits the budget of sessions.
@@ -68,7 +68,7 @@ pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
     let Some((will, key)) = take(shard, queue) else { return };
     let (vhost, index) = (&key.vhost, &shard.log.logged().kv);
     let content = match (&will.source, index.id(&key).and_then(|id| index.get(id))) {
-        (Some((_, principal)), _) if principal.revocation(vhost).is_some() => None,
+        (Some((_, principal)), _) if is_revoked(shard, &key, &will, principal) => None,
         (Some((frame, _)), _) => Some(Content::Frame(frame, None)),
         (None, _) if !is_still_allowed(shard, &key, &will) => None,
         (None, value) => value.map(|value| Content::Stored(value.body)),
@@ -79,12 +79,22 @@ pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
     stored::delete(shard, key);
 }
 
+/// Returns whether a login has lost the right to its will. Any change of permissions revokes a login, so the
+/// current ones decide in that case.
+fn is_revoked(shard: &Shard, key: &ScopedKey, will: &PendingWill, principal: &Principal) -> bool {
+    let can_restore = will.login.is_some() && shard.ctx.shared.login_restorer.get().is_some();
+    match principal.revocation(&key.vhost) {
+        Some(Revocation::PermissionsReduced) if can_restore => !is_still_allowed(shard, key, will),
+        revocation => revocation.is_some(),
+    }
+}
+
 /// Returns whether restored wills can be authorized. Behind a closed fence, the users may be outdated.
 pub(super) fn can_check_logins(shard: &Shard) -> bool {
     shard.ctx.shared.login_restorer.get().is_some() && shard.ctx.shared.fence.is_open()
 }
 
-/// Authorizes the will that a restart has found under `key`.
+/// Authorizes the will under `key` with the current permissions of its login.
 fn is_still_allowed(shard: &Shard, key: &ScopedKey, will: &PendingWill) -> bool {
     let Some((login, restore)) = will.login.as_ref().zip(shard.ctx.shared.login_restorer.get()) else {
         return true;
