@@ -128,18 +128,23 @@ fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
     admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
     let totals = || column(&admin.get("/job-queues")["queues"], "completed_total");
     wait_until("the empty queue to be listed", || (totals() == json!([0])).then_some(()));
+    let post = |path: &str, body: Value| {
+        let headers = [("Content-Type", "application/json")];
+        let response = http::request(&address, "POST", path, &headers, body.to_string().as_bytes());
+        assert!(response.status < 300, "{path}: {}", response.text());
+    };
     let complete_one = || {
         let id = wait_until("a job", || {
             let response = http::request(&address, "GET", "/v1/queues/mail/events?max=1&wait=1", &[], b"");
             serde_json::from_slice::<Value>(&response.body).ok()?.get(0)?.get("framegateackid").cloned()
         });
-        send(&gateway, "http", "POST /v1/acks", json!({"acks": [id]}));
+        post("/v1/acks", json!({"acks": [id]}));
     };
-    send(&gateway, "http", "POST /v1/topics/orders/events", json!(1));
+    post("/v1/topics/orders/events", json!(1));
     complete_one();
     assert_eq!(totals(), json!([1]));
     admin.ok("POST /job-queues/mail/jobs", json!({"data": 2}));
-    send(&gateway, "http", "POST /v1/queues/mail/events", json!(3));
+    post("/v1/queues/mail/events", json!(3));
     complete_one();
     complete_one();
     assert_eq!(totals(), json!([3]));
