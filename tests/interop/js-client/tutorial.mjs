@@ -186,11 +186,11 @@ export async function checkTutorial({ home, root, browser }) {
 
   await check("the tutorial's steps", () => followTutorial(tutorial, reader, root, url));
   await followRecipes(new Guide(root, "recipes"), reader, consoleUrl);
-  await check("the example application stops its server, and reported no error", async () => {
+  await check("the example application stops its server, and reported only the bad request", async () => {
     await reader.profile.close();
     app.kill("SIGINT");
     assert.deepEqual(await once(app, "exit"), [0, null]);
-    assert.doesNotMatch(output, /^(worker|backend):/m);
+    assert.deepEqual(output.match(/^(worker|backend):.*/gm), ["worker: skipped a request without an id and a user"]);
     assert.deepEqual(reader.errors, []);
   });
 }
