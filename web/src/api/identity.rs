@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::routing::{delete, get, put};
 use framegate_adaptor_api::now_ms;
 use framegate_management::identity::{
-    Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
+    self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };
 use framegate_management::{Error, Role, TokenEntry};
 use serde::{Deserialize, Serialize};
@@ -45,16 +45,17 @@ pub(super) struct Identity<'a> {
     anonymous: bool,
     /// The vhost of the listener.
     default_vhost: &'a str,
-    /// The vhosts that the user may enter. Empty for a user without tags.
+    /// The vhosts that the user may enter.
     vhosts: Vec<String>,
 }
 
 pub(super) async fn whoami(admin: Admin) -> ApiResult {
     let principal = admin.caller.principal();
     let tags: Vec<&str> = principal.tags().iter().map(|tag| tag.as_str()).collect();
-    // A user without tags may not list vhosts.
-    let vhosts = admin.caller.vhosts().unwrap_or_default().into_iter().map(|vhost| vhost.name);
-    let vhosts: Vec<_> = vhosts.filter(|vhost| principal.may_enter(vhost)).collect();
+    // `Caller::vhosts` needs a tag, but every user may learn the names of its own vhosts.
+    let directory = identity::Identity::of(admin.context.state()).map(|identity| identity.directory());
+    let vhosts = directory.iter().flat_map(|directory| directory.vhosts()).map(|vhost| &vhost.name);
+    let vhosts: Vec<_> = vhosts.filter(|vhost| principal.may_enter(vhost)).cloned().collect();
     Ok(Json::ok(Identity {
         name: principal.name().as_str(),
         tags,

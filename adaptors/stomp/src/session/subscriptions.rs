@@ -178,6 +178,7 @@ impl Subscriptions {
                 return Err(invalid("destination", text, "it is only valid in SEND"));
             }
         };
+        access.check_key(&exchange, &key)?;
         let queue = Box::new(BoundQueue::new(exchange, key.clone(), id, headers, declarations)?);
         if queue.declarations.last().and_then(Define::declared_topic).is_none() {
             refuse_stream_headers()?;

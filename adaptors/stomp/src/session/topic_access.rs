@@ -26,13 +26,16 @@ impl TopicAccess {
         }
     }
 
+    /// Checks a subscription's key against the topic permissions. RabbitMQ refuses a forbidden pattern, whereas a
+    /// feed would only skip events, and a binding could fail earlier with an error about its queue.
+    pub(super) fn check_key(&self, exchange: &str, key: &Name) -> Result<(), String> {
+        let Some(principal) = &self.principal else { return Ok(()) };
+        principal.check_key(Access::Read, exchange, Some(key), &self.vhost).map_err(|error| error.to_string())
+    }
+
     /// Returns whether a subscription binds a queue instead of reading the topics directly.
     pub(super) fn needs_binding(&self, pattern: &Name) -> bool {
         let Some(principal) = &self.principal else { return false };
-        // RabbitMQ refuses such a pattern, as a binding does, whereas a feed would only skip events.
-        if principal.check_key(Access::Read, AMQ_TOPIC, Some(pattern), &self.vhost).is_err() {
-            return true;
-        }
         let covers_topics = self.allows(Access::Read, Kind::Topic, pattern)
             && (!pattern.contains(['*', '#']) || principal.read_pattern(&self.vhost) == Some(""));
         !covers_topics

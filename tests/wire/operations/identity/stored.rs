@@ -132,3 +132,12 @@ fn changed_password_and_reduced_permission_close_connections() {
     assert_closed(client, "the permissions were changed");
     log_in(&gateway, "ann", "second", "/").fails("QUEUE_DECLARE", json!({"name": "bob"}));
 }
+
+#[test]
+fn user_without_tags_learns_its_own_vhosts() {
+    let gateway = start("");
+    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("shop")}));
+    let identity = send(&gateway, "http", &basic("ann", "secret"), "GET /admin/v1/whoami", &Value::Null);
+    assert_eq!(identity.json()["vhosts"], json!(["shop"]));
+}

@@ -355,7 +355,7 @@ export type Identity = {
   anonymous: boolean;
   /** The vhost of the listener. */
   default_vhost: string;
-  /** The vhosts that the user may enter. Empty for a user without tags. */
+  /** The vhosts that the user may enter. */
   vhosts: string[];
 };
 
