@@ -56,7 +56,11 @@ impl ShardCall for CloseConnection {
             }
             return Err(unknown_connection(id, &vhost));
         };
-        if client.principal.as_ref().is_none_or(|user| user.name() != caller.principal().name()) {
+        if !client
+            .principal
+            .as_ref()
+            .is_some_and(|user| caller.principal().is_owner(user.name(), Some(user.account())))
+        {
             caller.require(Role::Administrator)?;
         }
         if !registry.close(client.id, Disconnect::new(DisconnectCause::Operator, &self.reason)) {
@@ -136,13 +140,14 @@ impl Caller {
     ) -> Result<Vec<Connection>, Error> {
         self.require(Role::Viewer)?;
         let (shard, sees_all) = (self.management(), self.has_role(Role::Monitor));
-        let is_listed =
-            |user: &Name, vhost: &Name| (sees_all || user == self.principal().name()) && select(vhost);
+        let is_listed = |user: &Name, account, vhost: &Name| {
+            (sees_all || self.principal().is_owner(user, account)) && select(vhost)
+        };
         let mut infos = broker_connections(shard).await?;
         let is_selected = |client: &ConnectionStatus| {
             let login = client.principal.as_ref().zip(client.vhost.as_ref());
             id.is_none_or(|id| Connection::has_id(client, id))
-                && login.is_some_and(|(user, vhost)| is_listed(user.name(), vhost))
+                && login.is_some_and(|(user, vhost)| is_listed(user.name(), Some(user.account()), vhost))
         };
         let mut connections = Vec::new();
         for client in shard.state().get::<Connections>().list(is_selected).await {
@@ -151,7 +156,7 @@ impl Caller {
         }
         let internal = infos
             .into_values()
-            .filter(|info| id.is_none_or(|id| id == info.id.0) && is_listed(&info.user, &info.vhost));
+            .filter(|info| id.is_none_or(|id| id == info.id.0) && is_listed(&info.user, None, &info.vhost));
         connections.extend(internal.map(Connection::of_broker));
         for connection in connections.iter_mut().filter(|connection| connection.node.is_empty()) {
             shard.shards().node_name().clone_into(&mut connection.node);

@@ -18,6 +18,9 @@ pub(crate) struct Agent {
     pub(crate) version: u64,
     /// The user that registered it.
     pub(crate) owner: String,
+    /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<u64>,
     /// The last registration, in ms since the Unix epoch.
     pub(crate) changed_ms: u64,
     /// The card exactly as it was registered.
@@ -82,6 +85,7 @@ impl Agent {
             name,
             version: 1,
             owner,
+            account: None,
             changed_ms: 0,
             card,
             extended: None,

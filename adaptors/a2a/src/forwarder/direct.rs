@@ -89,7 +89,10 @@ async fn publish(
         frame = frame.with_attributes(&[(names::TYPE, Some(JOB_FAILED_TYPE))], &Limits::GATEWAY)?;
     }
     let principals = match http.authenticator.principals(owner, http.anonymous) {
-        Some(principals) => principals,
+        Some(mut principals) => {
+            principals.retain(|principal| principal.is_owner(owner, request.forwarder.agent.account));
+            principals
+        }
         // As for webhooks, an authenticator that cannot look up users does not restrict owners.
         None => vec![Principal::unrestricted(Name::new(owner)?)],
     };

@@ -207,6 +207,7 @@ pub(super) async fn register(
             name,
             version,
             owner,
+            account: Some(caller.owner().account),
             changed_ms: now_ms(),
             card,
             extended,
@@ -231,7 +232,7 @@ pub(super) async fn register(
 /// Checks that the caller may modify an existing agent. An agent belongs to the user who first registered it.
 fn check_owner(existing: Option<&Agent>, caller: &Caller) -> Result<(), Fault> {
     match existing {
-        Some(existing) if !caller.client.principal.may_manage(&existing.owner) => {
+        Some(existing) if !caller.client.principal.may_manage_owned(&existing.owner, existing.account) => {
             Err(Fault::new(FaultKind::Forbidden, "The agent belongs to another user"))
         }
         _ => Ok(()),

@@ -22,7 +22,7 @@ use crate::metrics::Counters;
 use crate::queues;
 use crate::settings::Settings;
 use crate::store::{Store, Tables, Writer};
-use crate::tasks::{PendingQueries, TaskTable};
+use crate::tasks::{Owner, PendingQueries, TaskTable};
 
 /// An authenticated client.
 pub(crate) struct Caller {
@@ -34,6 +34,10 @@ pub(crate) struct Caller {
 impl Caller {
     pub(crate) fn name(&self) -> &str {
         self.client.principal.name()
+    }
+
+    pub(crate) fn owner(&self) -> Owner<'_> {
+        Owner { name: self.name(), account: self.client.principal.account() }
     }
 
     /// Whether the registry shows the agent to the caller. A registered card contains the agent's own URL.
@@ -122,10 +126,19 @@ impl Gateway {
     }
 
     /// Follows whether the user who supplied a URL still has `access` to the agent.
-    pub(super) fn owner_access(&self, owner: &str, access: Access, agent: &str) -> OwnerAccess {
-        let (queue, vhost) = (request_queue(agent), self.http.vhost.clone());
+    pub(super) fn owner_access(
+        &self,
+        owner: &str,
+        account: Option<u64>,
+        access: Access,
+        agent: &str,
+    ) -> OwnerAccess {
+        let (queue, vhost, name) = (request_queue(agent), self.http.vhost.clone(), owner.to_owned());
         OwnerAccess::new(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
-            queue.as_ref().is_ok_and(|queue| principal.check(access, Kind::Queue, queue, &vhost).is_ok())
+            principal.is_owner(&name, account)
+                && queue
+                    .as_ref()
+                    .is_ok_and(|queue| principal.check(access, Kind::Queue, queue, &vhost).is_ok())
         })
     }
 
@@ -138,7 +151,7 @@ impl Gateway {
             });
             Some(Forwarder {
                 sink: sink.ok()?,
-                access: self.owner_access(&agent.owner, Access::Configure, name),
+                access: self.owner_access(&agent.owner, agent.account, Access::Configure, name),
                 agent,
                 agents: Arc::clone(&self.agents),
                 http: self.http.clone(),

@@ -63,7 +63,7 @@ pub(super) fn list(
     operation: &Operation,
 ) -> Result<Output, Fault> {
     let filter = filter(&agent.name, &operation.params)?;
-    let mut page = gateway.tasks.page(caller.name(), &filter);
+    let mut page = gateway.tasks.page(caller.owner(), &filter);
     for task in &mut page.items {
         if filter.view.artifacts && task.get("artifacts").is_none() {
             task["artifacts"] = json!([]);

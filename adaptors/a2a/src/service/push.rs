@@ -65,7 +65,7 @@ pub(super) async fn execute(
     let task = task.ok_or_else(|| Fault::field("taskId", "is missing"))?;
     let id_member = if version == Version::V1 { "id" } else { "pushNotificationConfigId" };
     let id = stored_id(text(params, &[id_member]), task);
-    let snapshot = gateway.tasks.find(caller.name(), Some(&agent.name), task, View::SUMMARY)?;
+    let snapshot = gateway.tasks.find(caller.owner(), Some(&agent.name), task, View::SUMMARY)?;
     let existing = snapshot.record.push.iter().find(|push| push.id() == id);
     let result = match operation.method {
         Method::PushSet => {

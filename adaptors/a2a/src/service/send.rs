@@ -103,7 +103,7 @@ pub(crate) async fn submit(
     }
     let message = NewMessage {
         agent: &agent.name,
-        owner: caller.name(),
+        owner: caller.owner(),
         message: validate(outgoing.params)?,
         stream: outgoing.method == Method::Stream,
         exposed: outgoing.exposed,

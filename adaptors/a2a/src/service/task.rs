@@ -46,7 +46,7 @@ pub(super) async fn get(
 ) -> Result<Output, Fault> {
     let (id, history) = (task_id(&operation.params)?, history_length(&operation.params)?);
     let mut snapshot =
-        gateway.tasks.find(caller.name(), Some(&agent.name), id, View::with_history(history))?;
+        gateway.tasks.find(caller.owner(), Some(&agent.name), id, View::with_history(history))?;
     if agent.url.is_some() && !snapshot.record.has_ended() {
         let params = history.map_or_else(|| json!({}), |length| json!({"historyLength": length}));
         let reply = query_agent(gateway, agent, &snapshot.record, Method::Get, params).await?;
@@ -77,7 +77,7 @@ pub(super) async fn cancel(
     operation: &Operation,
 ) -> Result<Output, Fault> {
     let snapshot =
-        gateway.tasks.find(caller.name(), Some(&agent.name), task_id(&operation.params)?, View::SUMMARY)?;
+        gateway.tasks.find(caller.owner(), Some(&agent.name), task_id(&operation.params)?, View::SUMMARY)?;
     if snapshot.record.has_ended() {
         let state = snapshot.record.state().v03_name();
         return Err(Fault::new(
@@ -116,7 +116,7 @@ pub(super) fn subscribe(
     operation: &Operation,
 ) -> Result<Output, Fault> {
     let mut snapshot =
-        gateway.tasks.find(caller.name(), Some(&agent.name), task_id(&operation.params)?, View::FULL)?;
+        gateway.tasks.find(caller.owner(), Some(&agent.name), task_id(&operation.params)?, View::FULL)?;
     let key = snapshot.key;
     let end = snapshot.events.position();
     if let Some(next) = operation.last_event.and_then(|last| last.checked_add(1)).filter(|next| *next < end) {

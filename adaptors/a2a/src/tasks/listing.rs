@@ -1,10 +1,11 @@
 //! Sorted indexes that serve a page of tasks, and its total count, without scanning the table.
 
 use std::collections::{HashMap, VecDeque};
-use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
+use std::{fmt, iter};
 
-use super::record::TaskRecord;
+use super::record::{Owner, TaskRecord};
 use crate::model::{State, View};
 
 /// The parameters of `ListTasks`.
@@ -62,20 +63,23 @@ impl Page<PageToken> {
     }
 }
 
+/// The name and account id in a record.
+type OwnerKey = (Arc<str>, Option<u64>);
+
 /// A combination of filters. Each has its own index.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Scope {
     /// For `ListTasks`, ordered by status change.
-    Changed { owner: Arc<str>, agent: Arc<str>, context: Option<Arc<str>>, state: Option<State> },
+    Changed { owner: OwnerKey, agent: Arc<str>, context: Option<Arc<str>>, state: Option<State> },
     /// For EventMesh's task list, ordered by creation.
-    Created { owner: Arc<str>, state: Option<&'static str> },
+    Created { owner: OwnerKey, state: Option<&'static str> },
 }
 
 /// The values under which a task is currently indexed.
 #[derive(Debug)]
 pub(super) struct Listing {
     key: Arc<str>,
-    owner: Arc<str>,
+    owner: OwnerKey,
     agent: Arc<str>,
     context: Arc<str>,
     state: State,
@@ -87,7 +91,7 @@ impl Listing {
     fn new(record: &TaskRecord) -> Self {
         Self {
             key: record.key.as_str().into(),
-            owner: record.owner.as_str().into(),
+            owner: (record.owner.as_str().into(), record.account),
             agent: record.agent.as_str().into(),
             context: record.context().into(),
             state: record.state(),
@@ -105,11 +109,10 @@ impl Listing {
     fn entries(&self) -> [(Scope, PageToken); 6] {
         let token = |time_ms| PageToken { time_ms, key: Arc::clone(&self.key) };
         let changed = |context: Option<&Arc<str>>, state| {
-            let (owner, agent) = (Arc::clone(&self.owner), Arc::clone(&self.agent));
+            let (owner, agent) = (self.owner.clone(), Arc::clone(&self.agent));
             (Scope::Changed { owner, agent, context: context.cloned(), state }, token(self.changed_ms))
         };
-        let created =
-            |state| (Scope::Created { owner: Arc::clone(&self.owner), state }, token(self.created_ms));
+        let created = |state| (Scope::Created { owner: self.owner.clone(), state }, token(self.created_ms));
         [
             changed(None, None),
             changed(None, Some(self.state)),
@@ -159,42 +162,58 @@ impl ListIndex {
     }
 
     /// Returns a page of the owner's tasks that match `filter`, most recently changed first.
-    pub(super) fn by_change(&self, owner: &str, filter: &Filter) -> Page<PageToken> {
-        let scope = Scope::Changed {
-            owner: owner.into(),
+    pub(super) fn by_change(&self, owner: Owner<'_>, filter: &Filter) -> Page<PageToken> {
+        let scope = |owner| Scope::Changed {
+            owner,
             agent: filter.agent.as_str().into(),
             context: filter.context.as_deref().map(Arc::from),
             state: filter.state,
         };
-        let empty = VecDeque::new();
-        let index = self.0.get(&scope).unwrap_or(&empty);
-        let start = index.partition_point(|token| token.time_ms < filter.since_ms.unwrap_or(0));
-        let end = index.partition_point(|token| filter.after.as_ref().is_none_or(|after| token < after));
-        page(index, start, end.max(start), filter.size)
+        let range = |index: &VecDeque<PageToken>| {
+            let start = index.partition_point(|token| token.time_ms < filter.since_ms.unwrap_or(0));
+            let end = index.partition_point(|token| filter.after.as_ref().is_none_or(|after| token < after));
+            start..end.max(start)
+        };
+        self.page(owner, scope, range, 0, filter.size)
     }
 
     /// Returns a page of the owner's tasks, most recently created first. `state` is an EventMesh state name,
     /// in any case.
     pub(super) fn by_creation(
         &self,
-        owner: &str,
+        owner: Owner<'_>,
         state: Option<&str>,
         offset: usize,
         limit: usize,
     ) -> Page<PageToken> {
         // An unknown state name maps to a scope without an index, so the page is empty.
         let state = state.map(|name| State::parse_eventmesh(name).map_or("", State::eventmesh_name));
-        let empty = VecDeque::new();
-        let index = self.0.get(&Scope::Created { owner: owner.into(), state }).unwrap_or(&empty);
-        page(index, 0, index.len().saturating_sub(offset), limit)
+        self.page(owner, |owner| Scope::Created { owner, state }, |index| 0..index.len(), offset, limit)
     }
-}
 
-/// Returns the last `size` entries of `start..end` in reverse order.
-fn page(index: &VecDeque<PageToken>, start: usize, end: usize, size: usize) -> Page<PageToken> {
-    let items: Vec<_> = index.range(start..end).rev().take(size).cloned().collect();
-    let next = items.last().filter(|_| end - start > size).cloned();
-    Page { items, next, total: index.len() - start }
+    /// Merges a range of each of the owner's indexes in reverse order, and returns `size` entries after `offset`.
+    fn page(
+        &self,
+        owner: Owner<'_>,
+        scope: impl Fn(OwnerKey) -> Scope,
+        range: impl Fn(&VecDeque<PageToken>) -> Range<usize>,
+        offset: usize,
+        size: usize,
+    ) -> Page<PageToken> {
+        let (empty, mut total) = (VecDeque::new(), 0);
+        let [mut first, mut second] = owner.accounts().map(|account| {
+            let index = self.0.get(&scope((owner.name.into(), account))).unwrap_or(&empty);
+            let range = range(index);
+            total += index.len() - range.start;
+            index.range(range).rev().peekable()
+        });
+        let has_more = (first.len() + second.len()).saturating_sub(offset) > size;
+        let merged =
+            iter::from_fn(|| if first.peek() > second.peek() { first.next() } else { second.next() });
+        let items: Vec<_> = merged.skip(offset).take(size).cloned().collect();
+        let next = items.last().filter(|_| has_more).cloned();
+        Page { items, next, total }
+    }
 }
 
 #[cfg(test)]
@@ -202,15 +221,19 @@ mod tests {
     use super::*;
     use crate::clock::Now;
 
+    const USER: Owner<'_> = Owner { name: "u", account: 1 };
+
+    /// Every third record has no account id, so that pages merge both indexes.
     fn record(number: u64) -> TaskRecord {
-        TaskRecord::new(
+        let record = TaskRecord::new(
             number.to_string(),
             "a",
             "u",
             "t",
             &format!("c{}", number % 2),
             Now::at(1000 + number / 2),
-        )
+        );
+        TaskRecord { account: (!number.is_multiple_of(3)).then_some(USER.account), ..record }
     }
 
     fn keys(page: &Page<PageToken>) -> String {
@@ -229,19 +252,20 @@ mod tests {
         }
         let mut after = None;
         for expected in ["654", "321", "0"] {
-            let page = index.by_change("u", &Filter { after, ..filter() });
+            let page = index.by_change(USER, &Filter { after, ..filter() });
             assert_eq!((keys(&page).as_str(), page.total), (expected, 7));
             after = page.next.and_then(|token| PageToken::parse(&token.to_string()));
         }
         assert_eq!(after, None);
-        assert_eq!(index.by_change("u", &Filter { since_ms: Some(1003), ..filter() }).total, 1);
+        assert_eq!(index.by_change(USER, &Filter { since_ms: Some(1003), ..filter() }).total, 1);
         assert_eq!(
-            keys(&index.by_change("u", &Filter { context: Some("c1".to_owned()), ..filter() })),
+            keys(&index.by_change(USER, &Filter { context: Some("c1".to_owned()), ..filter() })),
             "531"
         );
-        assert_eq!(keys(&index.by_creation("u", Some("submitted"), 2, 2)), "43");
-        assert_eq!(index.by_creation("u", Some("unknown"), 0, 9).total, 0);
-        assert_eq!(index.by_change("other", &filter()).total, 0);
+        assert_eq!(keys(&index.by_creation(USER, Some("submitted"), 2, 2)), "43");
+        assert_eq!(index.by_creation(USER, Some("unknown"), 0, 9).total, 0);
+        assert_eq!(index.by_change(Owner { name: "other", ..USER }, &filter()).total, 0);
+        assert_eq!(keys(&index.by_change(Owner { account: 2, ..USER }, &filter())), "630");
         assert_eq!(PageToken::parse("x"), None);
     }
 
@@ -251,7 +275,7 @@ mod tests {
         index.update(&mut listing, &record);
         record.task["status"]["state"] = State::Completed.v1_name().into();
         index.update(&mut listing, &record);
-        let total = |state| index.by_change("u", &Filter { state, ..filter() }).total;
+        let total = |state| index.by_change(USER, &Filter { state, ..filter() }).total;
         assert_eq!([None, Some(State::Submitted), Some(State::Completed)].map(total), [1, 0, 1]);
         index.remove(&mut listing);
         assert!(index.0.is_empty());

@@ -15,7 +15,7 @@ pub(crate) use event::{Event, EventBody, Resolution};
 pub(crate) use event_log::{EventReader, LogItem};
 pub(crate) use listing::{Filter, PageToken};
 pub(crate) use queries::PendingQueries;
-pub(crate) use record::{PushConfig, TaskRecord, parse_secret};
+pub(crate) use record::{Owner, PushConfig, TaskRecord, parse_secret};
 pub(crate) use reply::{AgentReply, DONE, ReplyContent};
 pub(crate) use table::{CallState, NewMessage, Submission, TaskTable};
 pub(crate) use task::{ReplyOutcome, TaskDelta, TaskSnapshot};

@@ -9,6 +9,20 @@ use crate::document;
 use crate::limits::CALLS_MAX;
 use crate::model::{State, Version, strip_unknown_members};
 
+/// The user or token on whose behalf tasks are created and looked up.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Owner<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) account: u64,
+}
+
+impl Owner<'_> {
+    /// The values that [`TaskRecord::account`] has in this owner's tasks.
+    pub(super) fn accounts(self) -> [Option<u64>; 2] {
+        [Some(self.account), None]
+    }
+}
+
 /// A request sent to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Call {
@@ -82,6 +96,9 @@ pub(crate) struct TaskRecord {
     pub(crate) agent: String,
     /// The only user who may access the task.
     pub(crate) owner: String,
+    /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<u64>,
     pub(crate) created_ms: u64,
     /// The system time of the last status change.
     pub(crate) changed_ms: u64,
@@ -125,6 +142,7 @@ impl TaskRecord {
             key,
             agent: agent.to_owned(),
             owner: owner.to_owned(),
+            account: None,
             created_ms: now.system_ms,
             changed_ms: now.system_ms,
             changed_steady_ms: Some(now.steady_ms),

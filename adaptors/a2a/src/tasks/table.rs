@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_broker::lock::LockExt as _;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::event_log::EventReader;
 use super::listing::{Filter, ListIndex, Listing, Page};
 use super::queries::PendingQueries;
-use super::record::{Call, PushConfig, SentMessage, TaskRecord};
+use super::record::{Call, Owner, PushConfig, SentMessage, TaskRecord};
 use super::reply::AgentReply;
 use super::task::{ReplyOutcome, Task, TaskDelta, TaskSnapshot};
 use super::usage::{Budget, BudgetExceeded, Charge, Usage};
@@ -31,7 +31,7 @@ use crate::settings::Settings;
 /// A message from a client.
 pub(crate) struct NewMessage<'a> {
     pub(crate) agent: &'a str,
-    pub(crate) owner: &'a str,
+    pub(crate) owner: Owner<'a>,
     /// The `Message` object in 1.0 form.
     pub(crate) message: &'a Value,
     /// Whether the client asked for an event stream.
@@ -96,14 +96,14 @@ pub(crate) struct TaskTable {
     settings: Settings,
 }
 
-fn hash(parts: &[&str]) -> u64 {
+fn hash(parts: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     parts.hash(&mut hasher);
     hasher.finish()
 }
 
 fn message_hash(record: &TaskRecord, sent: &SentMessage) -> u64 {
-    hash(&[&record.owner, &record.agent, &sent.message_id])
+    hash((&*record.owner, record.account, &*record.agent, &*sent.message_id))
 }
 
 impl TaskTable {
@@ -130,32 +130,41 @@ impl TaskTable {
         let NewMessage { agent, owner, message, stream, exposed, now } = *new;
         let member = |name: &str| message[name].as_str().filter(|text| !text.is_empty());
         let message_id = member("messageId").unwrap_or_default();
-        let identity = hash(&[owner, agent, message_id]);
-        let content = hash(&[&document::to_string(message)]);
+        let identity = |account: Option<u64>| hash((owner.name, account, agent, message_id));
+        // This hash is stored, so its input must stay a list of one text.
+        let content = hash([document::to_string(message)]);
         let sent = SentMessage { message_id: message_id.to_owned(), content, at_ms: now.steady_ms, from: 0 };
         let bytes = document::heap_bytes(message);
 
         let mut inner = self.lock();
-        if let Some(snapshot) = inner.find_duplicate(identity, &sent, millis(self.settings.dedup)) {
-            return Ok(Submission::Duplicate(snapshot));
+        for account in owner.accounts() {
+            if let Some(snapshot) =
+                inner.find_duplicate(identity(account), &sent, millis(self.settings.dedup))
+            {
+                return Ok(Submission::Duplicate(snapshot));
+            }
         }
         let key = if let Some(id) = member("taskId") {
             let task = inner.find(owner, Some(agent), id)?;
             task.check_continuation(member("contextId"), bytes)?;
             let key = task.record().key.clone();
-            inner.reserve(owner, bytes, now)?;
+            inner.reserve(owner.name, bytes, now)?;
             key
         } else {
-            inner.usage.check_open_tasks(&self.settings, owner, agent)?;
+            inner.usage.check_open_tasks(&self.settings, owner.name, agent)?;
             let max = self.settings.tasks_max;
             if inner.entries.len() >= max {
                 return Err(Fault::new(FaultKind::Limit, format!("The limit of {max} tasks is reached")));
             }
-            inner.reserve(owner, bytes, now)?;
+            inner.reserve(owner.name, bytes, now)?;
             let (key, id) = (Uuid::now_v7().to_string(), Uuid::new_v4().to_string());
             let context = member("contextId").map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
-            let record = TaskRecord::new(key.clone(), agent, owner, &id, &context, now);
-            inner.insert(Task::new(TaskRecord { exposed, ..record }, MergeState::default(), now));
+            let record = TaskRecord::new(key.clone(), agent, owner.name, &id, &context, now);
+            inner.insert(Task::new(
+                TaskRecord { exposed, account: Some(owner.account), ..record },
+                MergeState::default(),
+                now,
+            ));
             key
         };
         let call_id = Uuid::new_v4().to_string();
@@ -169,7 +178,7 @@ impl TaskTable {
             inner.unindex_request(&snapshot.record, &call, &sent);
         }
         inner.by_call.insert(call_id.clone(), key.clone());
-        inner.by_message.insert(identity, key);
+        inner.by_message.insert(identity(snapshot.record.account), key);
         Ok(Submission::New(snapshot, call_id))
     }
 
@@ -188,7 +197,7 @@ impl TaskTable {
     /// Looks up a task of `owner` by its public ID.
     pub(crate) fn find(
         &self,
-        owner: &str,
+        owner: Owner<'_>,
         agent: Option<&str>,
         id: &str,
         view: View,
@@ -215,7 +224,7 @@ impl TaskTable {
     }
 
     /// Lists the owner's tasks, most recently changed first.
-    pub(crate) fn page(&self, owner: &str, filter: &Filter) -> Page<Value> {
+    pub(crate) fn page(&self, owner: Owner<'_>, filter: &Filter) -> Page<Value> {
         let Inner { lists, entries, .. } = &mut *self.lock();
         lists.by_change(owner, filter).resolve(|key| Some(entries.get_mut(key)?.task.render(filter.view)))
     }
@@ -223,7 +232,7 @@ impl TaskTable {
     /// Lists the owner's tasks, most recently created first. `state` is an EventMesh state name.
     pub(crate) fn newest<T>(
         &self,
-        owner: &str,
+        owner: Owner<'_>,
         state: Option<&str>,
         offset: usize,
         limit: usize,
@@ -421,9 +430,10 @@ impl Inner {
         Some(result)
     }
 
-    fn find(&mut self, owner: &str, agent: Option<&str>, id: &str) -> Result<&mut Task, Fault> {
+    fn find(&mut self, owner: Owner<'_>, agent: Option<&str>, id: &str) -> Result<&mut Task, Fault> {
         let is_visible = |record: &TaskRecord| {
-            record.owner == owner
+            record.owner == owner.name
+                && owner.accounts().contains(&record.account)
                 && agent.is_none_or(|agent| agent == record.agent)
                 && record.answer.is_none()
         };

@@ -30,8 +30,12 @@ fn global_budget(tasks_bytes_max: usize) -> Settings {
     Settings { tasks_bytes_max, tasks_bytes_per_user_max: Some(1 << 30), ..Settings::default() }
 }
 
+fn user(name: &str) -> Owner<'_> {
+    Owner { name, account: 1 }
+}
+
 fn send_at(table: &TaskTable, owner: &str, message: &Value, now: Now) -> Result<Submission, Fault> {
-    table.submit(&NewMessage { agent: "a", owner, message, stream: false, exposed: false, now })
+    table.submit(&NewMessage { agent: "a", owner: user(owner), message, stream: false, exposed: false, now })
 }
 
 fn send(table: &TaskTable, owner: &str, message: &Value) -> Result<Submission, Fault> {
@@ -110,7 +114,7 @@ fn only_the_owner_can_continue_a_task_until_it_ends() {
     let table = new_table(Settings::default());
     let (_, call) = accepted(send(&table, "u", &message(1, 1)));
     assert_eq!(reply(&table, &call, 1, INPUT_REQUIRED), ReplyOutcome::Checkpoint);
-    let find = |owner, agent| table.find(owner, agent, "theirs", View::SUMMARY);
+    let find = |owner, agent| table.find(user(owner), agent, "theirs", View::SUMMARY);
     assert!(find("u", Some("a")).is_ok());
     assert_eq!(find("other", None).unwrap_err(), Fault::task_not_found());
     assert_eq!(find("u", Some("b")).unwrap_err(), Fault::task_not_found());
@@ -158,7 +162,10 @@ fn restored_task_deduplicates_messages_and_accepts_replies() {
     let table = restart(&table, &task.key, Settings::default());
     assert!(matches!(send(&table, "u", &message(1, 1)), Ok(Submission::Duplicate(_))));
     assert_eq!(reply(&table, &call, 1, COMPLETED), ReplyOutcome::Checkpoint);
-    assert_eq!(table.find("u", None, "theirs", View::SUMMARY).unwrap().record.state(), State::Completed);
+    assert_eq!(
+        table.find(user("u"), None, "theirs", View::SUMMARY).unwrap().record.state(),
+        State::Completed
+    );
 }
 
 #[test]

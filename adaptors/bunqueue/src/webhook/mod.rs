@@ -44,6 +44,9 @@ pub(crate) struct Webhook {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
     pub(crate) user: String,
+    /// The user's account id. Release 0.1.1 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<u64>,
     /// The user's read permission at that time, which limits the queues whose events are sent.
     pub(crate) read_pattern: String,
 }
@@ -52,7 +55,7 @@ impl Webhook {
     /// Whether the user may list, change and remove this webhook.
     pub(crate) fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
         match (&self.owner, &self.queue) {
-            (Some(owner), _) => principal.may_manage(&owner.user),
+            (Some(owner), _) => principal.may_manage_owned(&owner.user, owner.account),
             // A webhook without a recorded owner belongs to the users who can read all the events that it
             // sends.
             _ if principal.has_tag("administrator") || principal.read_pattern(vhost) == Some("") => true,

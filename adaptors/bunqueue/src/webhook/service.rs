@@ -357,7 +357,11 @@ impl Service {
             principal.check(Access::Read, Kind::Queue, &Name::job_queue(queue)?, vhost)?;
         }
         let read_pattern = principal.read_pattern(vhost).ok_or("A webhook requires read permission")?;
-        Ok(Owner { user: principal.name().to_string(), read_pattern: read_pattern.to_owned() })
+        Ok(Owner {
+            user: principal.name().to_string(),
+            account: Some(principal.account()),
+            read_pattern: read_pattern.to_owned(),
+        })
     }
 
     /// Registers a stored webhook, suspending it if its owner has been removed or has lost access.
@@ -377,7 +381,8 @@ impl Service {
         let current_owner = OnceLock::new();
         let is_authorized = webhook.owner.as_ref().is_none_or(|owner| {
             owner_is_authorized(&self.context, &owner.user, |principal| {
-                let has_access = self.authorize_owner(principal, &webhook).is_ok();
+                let has_access = principal.is_owner(&owner.user, owner.account)
+                    && self.authorize_owner(principal, &webhook).is_ok();
                 if has_access {
                     current_owner.get_or_init(|| principal.clone());
                 }

@@ -127,9 +127,8 @@ impl Dispatcher {
         };
         let (label, owned, vhost) =
             (format!("webhook {}", record.id), Arc::clone(&record), http.vhost.clone());
-        let access = OwnerAccess::new(http, &record.owner, &label, move |owner| {
-            owned.spec.check_permissions(owner, &vhost).is_ok()
-        });
+        let access =
+            OwnerAccess::new(http, &record.owner, &label, move |owner| owned.is_authorized_by(owner, &vhost));
         let mut worker = Worker::new(
             record.group(GroupStart::Earliest)?,
             self.endpoint(spec)?,

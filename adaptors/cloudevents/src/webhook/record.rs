@@ -1,7 +1,7 @@
 //! The stored form of a webhook subscription. Field names are part of the storage format.
 
 use framegate_adaptor_api::webhook::Secret;
-use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Retry};
+use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Principal, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -57,6 +57,9 @@ pub(crate) struct Record {
     pub(crate) version: u64,
     /// The user who created the subscription.
     pub(crate) owner: String,
+    /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<u64>,
     pub(crate) created_ms: u64,
     pub(crate) status: Status,
     /// Requests per minute that the receiver granted.
@@ -68,6 +71,11 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Returns whether `principal` is the owner, and still has the permissions that the subscription needs.
+    pub(crate) fn is_authorized_by(&self, principal: &Principal, vhost: &Name) -> bool {
+        principal.is_owner(&self.owner, self.account) && self.spec.check_permissions(principal, vhost).is_ok()
+    }
+
     /// Returns the next version with a new status.
     pub(crate) fn with_status(&self, status: Status) -> Self {
         Self { status, version: self.version + 1, ..self.clone() }
@@ -161,6 +169,7 @@ mod tests {
             id: "7".to_owned(),
             version: 1,
             owner: "ann".to_owned(),
+            account: Some(7),
             created_ms: 0,
             status: Status::Active,
             allowed_rate: Some(30),

@@ -108,7 +108,11 @@ impl Routes {
     /// Looks up a subscription. Another user's is reported as missing, so that its existence is not revealed.
     fn find(&self, client: &Client, id: &str) -> Result<Arc<Record>, Problem> {
         let record = self.webhooks.get(id)?;
-        if client.principal.may_manage(&record.owner) { Ok(record) } else { Err(not_found()) }
+        if client.principal.may_manage_owned(&record.owner, record.account) {
+            Ok(record)
+        } else {
+            Err(not_found())
+        }
     }
 
     fn view(&self, record: &Record, revealed: Option<&Secret>) -> Value {
@@ -127,7 +131,7 @@ impl Routes {
             .webhooks
             .list()
             .iter()
-            .filter(|record| client.principal.may_manage(&record.owner))
+            .filter(|record| client.principal.may_manage_owned(&record.owner, record.account))
             .filter(|record| topic.as_deref().is_none_or(|topic| record.spec.config.topic == topic))
             .map(|record| self.view(record, None))
             .collect();
@@ -160,6 +164,7 @@ impl Routes {
             id,
             version: 1,
             owner,
+            account: Some(client.principal.account()),
             created_ms: now_ms(),
             status,
             allowed_rate,

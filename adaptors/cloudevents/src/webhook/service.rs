@@ -128,9 +128,7 @@ impl Webhooks {
     /// Returns whether the owner is still permitted to have this subscription.
     pub(super) fn is_authorized(&self, record: &Record) -> bool {
         let http = &self.context.http;
-        owner_is_authorized(http, &record.owner, |owner| {
-            record.spec.check_permissions(owner, &http.vhost).is_ok()
-        })
+        owner_is_authorized(http, &record.owner, |owner| record.is_authorized_by(owner, &http.vhost))
     }
 
     /// Applies a change and waits until it is durable.

@@ -73,12 +73,15 @@ pub(crate) async fn agent(state: &HttpState, action: &str, request: Request) -> 
     let id = info.agent_id.clone();
     check_agent_topic(&client, Access::Read, &id)?;
     let mut agents = lock(&state.sessions.agents);
-    if agents.owner(&id).is_some_and(|owner| !client.principal.may_manage(owner)) {
+    if agents
+        .owner(&id)
+        .is_some_and(|(owner, account)| !client.principal.may_manage_owned(owner, Some(account)))
+    {
         return Err(HttpError::new(StatusCode::FORBIDDEN, format!("agent '{id}' belongs to another user")));
     }
     let is_known = match action {
         "register" => {
-            return match agents.register(info, client.principal.name()) {
+            return match agents.register(info, client.principal.name(), client.principal.account()) {
                 true => Ok(ok(&json!({"parent": AGENTS, "clientParent": CLIENTS}))),
                 false => Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, "too many agents")),
             };

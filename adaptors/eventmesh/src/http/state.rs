@@ -116,6 +116,7 @@ impl HttpState {
         }
         let group = subscription.group(start)?;
         client.principal.check(Access::Read, Kind::Topic, &group.topic, &client.vhost)?;
+        self.claim(client, &subscription.client_key.client).await?;
         match client.call(Request::Define(Define::Group(group))).await {
             // `Forbidden` is not an error: the user may be allowed to join a group that only another user can
             // define.
@@ -125,12 +126,24 @@ impl HttpState {
             }
             Err(error) => return Err(error.into()),
         }
-        Ok(self.mailboxes.put(subscription).await?)
+        Ok(self.mailboxes.put(subscription, client.principal.account()).await?)
+    }
+
+    /// Returns the key of a client ID. Fails with 403 if another user or token of the same name uses the ID.
+    pub(crate) async fn claim(&self, client: &Client, id: &str) -> Result<ClientKey, HttpError> {
+        let key = client_key(client, id);
+        if self.mailboxes.claim(&self.context, &key, &client.principal).await {
+            return Ok(key);
+        }
+        Err(HttpError::new(
+            StatusCode::FORBIDDEN,
+            format!("clientId '{id}' belongs to another user or token"),
+        ))
     }
 
     /// Settles a delivery. Fails with 404 if the ID is unknown or belongs to another user.
     pub(crate) async fn settle(&self, client: &Client, id: &str, outcome: Outcome) -> Result<(), HttpError> {
-        let token = self.mailboxes.token(id, client.principal.name());
+        let token = self.mailboxes.token(id, &client.principal);
         let settled = match token {
             Some(token) => settle(client, token, outcome).await,
             None => Err(BrokerError::UnknownDelivery),
@@ -150,7 +163,8 @@ impl HttpState {
         id: &str,
         accept: Accept,
     ) -> Result<Stream, HttpError> {
-        let mailbox: Arc<Mailbox> = self.mailboxes.open(&client_key(client, id)).await;
+        let mailbox: Arc<Mailbox> =
+            self.mailboxes.open(&self.claim(client, id).await?, client.principal.account()).await;
         Ok(Stream::open(client, mailbox, self.encoder.with_accept(accept), self.settings.window)?)
     }
 }

@@ -27,6 +27,7 @@ struct Agent {
     info: AgentInfo,
     /// The user who registered it.
     owner: String,
+    account: u64,
     is_ready: bool,
     last_seen: Instant,
 }
@@ -56,12 +57,13 @@ impl AgentPool {
     }
 
     /// Registers an agent, which gets no sessions until it is ready. Returns `false` at the agent limit.
-    pub(crate) fn register(&mut self, info: AgentInfo, owner: &str) -> bool {
+    pub(crate) fn register(&mut self, info: AgentInfo, owner: &str, account: u64) -> bool {
         self.expire();
         if self.agents.len() >= AGENTS_MAX && !self.agents.contains_key(&info.agent_id) {
             return false;
         }
-        let agent = Agent { is_ready: false, last_seen: Instant::now(), info, owner: owner.to_owned() };
+        let agent =
+            Agent { is_ready: false, last_seen: Instant::now(), info, owner: owner.to_owned(), account };
         self.agents.insert(agent.info.agent_id.clone(), agent);
         true
     }
@@ -89,9 +91,9 @@ impl AgentPool {
         self.expire();
     }
 
-    /// The user who registered the agent, if it is alive.
-    pub(crate) fn owner(&self, id: &str) -> Option<&str> {
-        self.agents.get(id).filter(|_| self.is_alive(id)).map(|agent| agent.owner.as_str())
+    /// The user and account id that registered the agent, if it is alive.
+    pub(crate) fn owner(&self, id: &str) -> Option<(&str, u64)> {
+        self.agents.get(id).filter(|_| self.is_alive(id)).map(|agent| (agent.owner.as_str(), agent.account))
     }
 
     pub(crate) fn is_alive(&self, id: &str) -> bool {
@@ -175,7 +177,7 @@ mod tests {
         for info in registrations {
             let info: AgentInfo = serde_json::from_str(info).unwrap();
             let id = info.agent_id.clone();
-            assert!(agents.register(info, "u") && agents.ready(&id));
+            assert!(agents.register(info, "u", 0) && agents.ready(&id));
         }
         agents
     }

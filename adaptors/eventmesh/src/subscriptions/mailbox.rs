@@ -2,9 +2,10 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use framegate_adaptor_api::webhook::owner_is_authorized;
 use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
@@ -18,6 +19,8 @@ use crate::store::RecordStore;
 /// The state of one client.
 pub(crate) struct Mailbox {
     pub(crate) client_key: ClientKey,
+    /// The account id of the user. Unset if the subscriptions were stored without one.
+    account: OnceLock<u64>,
     /// Identifies the mailbox in delivery IDs.
     number: u64,
     signer: Signer,
@@ -38,6 +41,7 @@ impl Mailbox {
     fn new(client_key: ClientKey, number: u64, signer: Signer) -> Self {
         Self {
             client_key,
+            account: OnceLock::new(),
             number,
             signer,
             subscriptions: watch::Sender::new(Vec::new()),
@@ -46,6 +50,10 @@ impl Mailbox {
             arrived: Notify::new(),
             last_seen: Mutex::new(Instant::now()),
         }
+    }
+
+    pub(crate) fn belongs_to(&self, principal: &Principal) -> bool {
+        principal.is_owner(&self.client_key.user, self.account.get().copied())
     }
 
     pub(crate) fn watch(&self) -> watch::Receiver<Vec<Arc<Subscription>>> {
@@ -143,6 +151,9 @@ impl Mailboxes {
         let shared = Arc::clone(&table);
         let activate = move |subscription: Subscription| {
             let mailbox = lock(&shared).open(&subscription.client_key);
+            if let Some(account) = subscription.account {
+                mailbox.account.get_or_init(|| account);
+            }
             mailbox.subscriptions.send_modify(|list| {
                 list.retain(|existing| existing.topic != subscription.topic);
                 list.push(Arc::new(subscription));
@@ -161,6 +172,24 @@ impl Mailboxes {
         let mailboxes = Arc::new(Self { table, store, broker, vhost });
         task::spawn(Arc::clone(&mailboxes).sweep(idle, context.stopping.clone()));
         mailboxes
+    }
+
+    /// Returns whether `principal` may use a client ID. If the ID belongs to a deleted user or token of the
+    /// same name, this removes its mailbox.
+    pub(crate) async fn claim(&self, context: &HttpContext, key: &ClientKey, principal: &Principal) -> bool {
+        self.store.loaded().await;
+        let mailbox = lock(&self.table).by_client.get(key).cloned();
+        let Some(mailbox) = mailbox.filter(|mailbox| !mailbox.belongs_to(principal)) else { return true };
+        if owner_is_authorized(context, &key.user, |owner| mailbox.belongs_to(owner)) {
+            return false;
+        }
+        self.remove(key, None).await;
+        let mut table = lock(&self.table);
+        // A concurrent claim may have replaced the mailbox already.
+        if table.by_number.remove(&mailbox.number).is_some() {
+            table.by_client.remove(key);
+        }
+        true
     }
 
     pub(crate) async fn get(&self, client_key: &ClientKey) -> Option<Arc<Mailbox>> {
@@ -187,9 +216,13 @@ impl Mailboxes {
     }
 
     /// Returns a client's mailbox, creating it if needed.
-    pub(crate) async fn open(&self, client_key: &ClientKey) -> Arc<Mailbox> {
+    pub(crate) async fn open(&self, client_key: &ClientKey, account: u64) -> Arc<Mailbox> {
         self.store.loaded().await;
-        lock(&self.table).open(client_key)
+        let mailbox = lock(&self.table).open(client_key);
+        if mailbox.subscriptions.borrow().is_empty() {
+            mailbox.account.get_or_init(|| account);
+        }
+        mailbox
     }
 
     pub(crate) async fn all(&self) -> Vec<Arc<Subscription>> {
@@ -199,23 +232,28 @@ impl Mailboxes {
     }
 
     /// Resolves a delivery ID, if the delivery belongs to `user`.
-    pub(crate) fn token(&self, id: &str, user: &str) -> Option<Token> {
+    pub(crate) fn token(&self, id: &str, user: &Principal) -> Option<Token> {
         let table = lock(&self.table);
         let (token, number) = table.signer.verify(id)?;
         let mailbox = table.by_number.get(&number)?;
         mailbox.touch();
-        (mailbox.client_key.user == user).then_some(token)
+        mailbox.belongs_to(user).then_some(token)
     }
 
     /// Stores a subscription, replacing the client's previous one to the same topic. Returns the ID, which is
     /// unchanged if the subscription is.
-    pub(crate) async fn put(&self, subscription: Subscription) -> Result<String, BrokerError> {
+    pub(crate) async fn put(
+        &self,
+        mut subscription: Subscription,
+        account: u64,
+    ) -> Result<String, BrokerError> {
         self.store.loaded().await;
         let (existing, clients) = {
             let table = lock(&self.table);
             // Subscribing counts as activity, so the idle sweep cannot remove the new subscription.
             let mailbox = table.by_client.get(&subscription.client_key).inspect(|mailbox| mailbox.touch());
             let list = mailbox.map(|mailbox| mailbox.subscriptions.borrow().clone()).unwrap_or_default();
+            subscription.account = list.first().map_or(Some(account), |first| first.account);
             (list.into_iter().find(|existing| existing.topic == subscription.topic), table.by_client.len())
         };
         if let Some(existing) = &existing

@@ -76,6 +76,9 @@ pub(crate) struct Subscription {
     pub(crate) id: String,
     #[serde(flatten)]
     pub(crate) client_key: ClientKey,
+    /// The user's account id. Releases 0.1.0 and 0.1.1 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<u64>,
     pub(crate) topic: String,
     pub(crate) mode: Mode,
     /// The consumer group, if not the mode's default.
@@ -142,7 +145,7 @@ impl SubscribeRequest {
         }
         let client_key = ClientKey { user: user.to_owned(), client: self.client };
         let (topic, group, filter) = (self.topic, self.group, self.filter);
-        let subscription = Subscription { id, client_key, topic, mode, group, filter };
+        let subscription = Subscription { id, client_key, account: None, topic, mode, group, filter };
         // Check that the topic and group names are valid.
         subscription.group(start).map_err(|error| error.to_string())?;
         Ok((subscription, start))

@@ -37,10 +37,11 @@ pub(super) fn spawn(
     replies: &Arc<ReplyRoutes>,
 ) -> Result<(AbortHandle, OwnerAccess), Box<dyn Error>> {
     let group = hook.group()?;
-    let (topic, vhost) = (group.topic.clone(), context.vhost.clone());
+    let (topic, vhost, owned) = (group.topic.clone(), context.vhost.clone(), Arc::clone(hook));
     let access =
         OwnerAccess::new(context, &hook.user, &format!("EventMesh webhook {}", hook.id), move |owner| {
-            owner.check(Access::Read, Kind::Topic, &topic, &vhost).is_ok()
+            owner.is_owner(&owned.user, owned.account)
+                && owner.check(Access::Read, Kind::Topic, &topic, &vhost).is_ok()
         });
     let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);
     let converter = Converter::new(&context.adaptors).with_accept(parse_accept(hook.accept.as_deref())?);

@@ -57,6 +57,9 @@ pub(crate) struct Webhook {
     pub(crate) id: String,
     /// The user who subscribed.
     pub(crate) user: String,
+    /// The user's account id. Releases 0.1.0 and 0.1.1 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) account: Option<u64>,
     pub(crate) target: Target,
     pub(crate) topic: String,
     is_broadcast: bool,
@@ -94,9 +97,10 @@ impl Webhook {
         groups::group(&Name::topic(&self.topic)?, Name::declared(&name)?)
     }
 
-    /// Returns whether both subscribe the same user and target to the same topic.
-    fn is_same(&self, other: &Self) -> bool {
-        (&self.user, &self.target, &self.topic) == (&other.user, &other.target, &other.topic)
+    /// Returns whether `new` subscribes the same owner and target to the same topic.
+    fn is_repeated_by(&self, new: &Self) -> bool {
+        (&self.user, &self.target, &self.topic) == (&new.user, &new.target, &new.topic)
+            && (self.account.is_none() || self.account == new.account)
     }
 }
 
@@ -201,6 +205,7 @@ impl Webhooks {
         let mut hook = Webhook {
             id: Uuid::new_v4().to_string(),
             user: client.principal.name().to_string(),
+            account: Some(client.principal.account()),
             target: target.clone(),
             topic: item.topic.to_string(),
             is_broadcast: item.mode == Mode::Broadcasting,
@@ -219,6 +224,7 @@ impl Webhooks {
         let previous = self.renew(&hook)?;
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
+            hook.account = previous.account;
             hook.has_heartbeats = previous.has_heartbeats && !previous.is_expired;
             if !matches!(
                 (&previous.format, format),
@@ -251,7 +257,7 @@ impl Webhooks {
     /// Renews and returns the subscription that `hook` repeats. If there is none, checks the limit.
     fn renew(&self, hook: &Webhook) -> Result<Option<Arc<Webhook>>, BrokerError> {
         let mut running = lock(&self.running);
-        if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_same(hook)) {
+        if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_repeated_by(hook)) {
             existing.last_seen = Instant::now();
             return Ok(Some(Arc::clone(&existing.hook)));
         }
@@ -267,12 +273,11 @@ impl Webhooks {
     pub(crate) async fn remove(&self, client: &Client, target: &Target, topics: Option<&[String]>) -> usize {
         self.store.loaded().await;
         let _changing = self.changes.read().await;
-        let user = client.principal.name();
         self.remove_where(|running| {
             let hook = &running.hook;
             let is_suspended = || running.worker.as_ref().is_none_or(|(_, access)| !access.is_granted());
-            let may_clean_up = is_suspended() && client.principal.may_manage(&hook.user);
-            (hook.user == user.as_str() || may_clean_up)
+            let may_clean_up = is_suspended() && client.principal.may_manage_owned(&hook.user, hook.account);
+            (client.principal.is_owner(&hook.user, hook.account) || may_clean_up)
                 && hook.target == *target
                 && topics.is_none_or(|topics| topics.contains(&hook.topic))
         })
@@ -299,10 +304,12 @@ impl Webhooks {
     /// Records a heartbeat for the user's subscriptions with this URL, and resumes those that have expired.
     pub(crate) async fn touch(&self, client: &Client, url: &str) -> Result<(), BrokerError> {
         self.store.loaded().await;
-        let user = client.principal.name();
         let renew = |running: &mut Running| {
             let hook = &running.hook;
-            if hook.target.url != url || hook.user != user.as_str() || hook.format != BodyFormat::Form {
+            if hook.target.url != url
+                || !client.principal.is_owner(&hook.user, hook.account)
+                || hook.format != BodyFormat::Form
+            {
                 return None;
             }
             running.last_seen = Instant::now();

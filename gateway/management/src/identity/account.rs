@@ -10,6 +10,9 @@ use super::GUEST;
 use super::model::{Permission, Token, TopicPermission, User};
 use super::password::digest;
 
+/// The account id that the configured tokens of one name share. That of a configured user is zero.
+const CONFIGURED_TOKEN: u64 = 1;
+
 pub(super) struct UserAccount {
     pub(super) user: Arc<User>,
     /// Changes exactly when the password does.
@@ -64,7 +67,8 @@ pub(super) struct TokenAccount {
 
 impl TokenAccount {
     pub(super) fn new(token: Token, digest: &str, principal: Option<Principal>) -> Self {
-        let principal = principal.map(OnceLock::from).unwrap_or_default();
+        let principal =
+            principal.map(|known| known.with_account(CONFIGURED_TOKEN).into()).unwrap_or_default();
         Self { token, digest: digest.into(), principal, login: OnceLock::new() }
     }
 
@@ -79,9 +83,9 @@ impl TokenAccount {
         })
     }
 
-    /// Distinguishes the token from earlier ones of its name.
+    /// Distinguishes the token from a user, and from earlier tokens, of its name.
     pub(super) fn id(&self) -> u64 {
-        self.token.created_at_ms.unwrap_or(0)
+        self.token.created_at_ms.unwrap_or(CONFIGURED_TOKEN)
     }
 
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {

@@ -14,7 +14,7 @@ fn wait_for_log(gateway: &Gateway, text: &str) {
 }
 
 #[test]
-fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
+fn webhooks_of_every_protocol_pause_while_their_owner_has_no_access() {
     let gateway = start(LOOPBACK_RECEIVERS);
     let user = json!({"password": "secret", "permissions": full_access("/")});
     admin(&gateway, "PUT /users/ann", user.clone());
@@ -36,7 +36,7 @@ fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
         ok(&gateway, "bunqueue-http", ROOT, &format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
     };
 
-    admin(&gateway, "DELETE /users/ann", Value::Null);
+    admin(&gateway, "DELETE /users/ann/permissions", Value::Null);
     for kind in ["webhook", "EventMesh webhook", "A2A delivery", "job webhook"] {
         wait_for_log(&gateway, &format!("suspending {kind}"));
     }
@@ -69,4 +69,63 @@ fn webhook_of_a_jwt_user_runs_until_the_key_is_withdrawn() {
     assert!(String::from_utf8_lossy(&receiver.post().body).contains("delivered"));
     reload(&gateway, &with_root(LOOPBACK_RECEIVERS));
     wait_for_log(&gateway, "suspending webhook");
+}
+
+#[test]
+fn a_token_or_a_later_user_of_the_same_name_is_another_owner() {
+    let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
+    let user = json!({"password": "secret", "permissions": full_access("/")});
+    admin(&gateway, "PUT /users/ann", user.clone());
+    let (ann, url) = (basic("ann", "secret"), receiver.url());
+    for (listener, route, body) in [
+        ("http", "POST /v1/subscriptions", json!({"config": {"topic": "private"}, "sink": url})),
+        (
+            "bunqueue-http",
+            "POST /webhooks",
+            json!({"url": url, "events": ["job.pushed"], "queue": "private"}),
+        ),
+        ("http", "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"})),
+        ("http", "POST /a2a/tasks", json!({"targetAgent": "private", "message": "text"})),
+        (
+            "eventmesh-http",
+            "POST /eventmesh/subscribe",
+            json!({"url": url, "consumerGroup": "g", "topics": ["t"]}),
+        ),
+        (
+            "eventmesh-http",
+            "POST /events/subscribe",
+            json!({"clientId": "c", "topic": "t", "mode": "BROADCAST"}),
+        ),
+    ] {
+        ok(&gateway, listener, &ann, route, body);
+    }
+    let gateway = gateway.restart();
+    let sees = |login: &str| {
+        [("http", "GET /v1/subscriptions"), ("bunqueue-http", "GET /webhooks"), ("http", "GET /a2a/tasks")]
+            .map(|(listener, route)| {
+                send(&gateway, listener, login, route, &Value::Null).text().contains("private")
+            })
+    };
+    let delete_agent =
+        |login: &str| send(&gateway, "http", login, "DELETE /a2a/agents/private/card", &Value::Null).status;
+    let unsubscribe = |login: &str| {
+        send(&gateway, "eventmesh-http", login, "POST /events/unsubscribe", &json!({"clientId": "c"}))
+    };
+    assert_eq!(sees(&ann), [true; 3]);
+
+    let token = json!({"name": "ann", "permissions": full_access("/")});
+    let token = send(&gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+    let token = format!("Bearer {}", token["token"].as_str().expect("a secret"));
+    assert_eq!(sees(&token), [false; 3]);
+    assert_eq!([delete_agent(&token), unsubscribe(&token).status], [403; 2]);
+
+    // The token does not keep the deleted user's webhooks running.
+    admin(&gateway, "DELETE /users/ann", Value::Null);
+    for kind in ["webhook", "EventMesh webhook", "job webhook"] {
+        wait_for_log(&gateway, &format!("suspending {kind}"));
+    }
+    admin(&gateway, "PUT /users/ann", user);
+    assert_eq!(sees(&ann), [false; 3]);
+    assert_eq!(delete_agent(&ann), 403);
+    assert_eq!(unsubscribe(&ann).json()["removed"], false);
 }

@@ -72,7 +72,7 @@ fn detail(record: &TaskRecord) -> Value {
 }
 
 fn find(gateway: &Gateway, caller: &Caller, id: &str) -> Result<TaskSnapshot, Fault> {
-    gateway.tasks.find(caller.name(), None, id, View::FULL)
+    gateway.tasks.find(caller.owner(), None, id, View::FULL)
 }
 
 /// Finds an agent by its registry name or by the name on its card.
@@ -179,7 +179,7 @@ pub(super) fn list(
     offset: usize,
     limit: usize,
 ) -> Response<Body> {
-    let page = gateway.tasks.newest(caller.name(), state, offset, limit, view);
+    let page = gateway.tasks.newest(caller.owner(), state, offset, limit, view);
     let (tasks, total) = (page.items, page.total);
     let count = tasks.len();
     let body = json!({

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::http::request::RequestContext;
 use crate::http::response::{HttpError, HttpResult, array_response, json_response, ok};
-use crate::http::state::{HttpState, client_key};
+use crate::http::state::HttpState;
 use crate::http::{call, event, lite, not_found, require_method, shutdown};
 use crate::limits::{
     CALL_TIMEOUT, CALL_TIMEOUT_MAX, CLIENT_ID_BYTES_MAX, COMMAND_BYTES_MAX, POLL_EVENTS_DEFAULT,
@@ -116,7 +116,7 @@ async fn unsubscribe(state: &HttpState, request: RequestContext) -> HttpResult {
     if body.client_id.is_empty() {
         return Err(HttpError::bad_request("missing clientId"));
     }
-    let client_key = client_key(&client, &body.client_id);
+    let client_key = state.claim(&client, &body.client_id).await?;
     Ok(ok(&json!({"removed": state.mailboxes.remove(&client_key, body.topic.as_deref()).await})))
 }
 
@@ -138,7 +138,7 @@ fn client_id(request: &RequestContext) -> Result<&str, HttpError> {
 }
 
 async fn poll(state: &HttpState, request: RequestContext) -> HttpResult {
-    let client_key = client_key(&request.client, client_id(&request)?);
+    let client_key = state.claim(&request.client, client_id(&request)?).await?;
     let max = request.query.number("max", POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX)?;
     let deadline = Instant::now() + request.query.timeout(POLL_WAIT_DEFAULT, POLL_WAIT_MAX)?;
     let encoder = state.encoder.with_accept(request.query.accept()?);
@@ -149,7 +149,7 @@ async fn poll(state: &HttpState, request: RequestContext) -> HttpResult {
         mailbox = state.mailboxes.wait_for(&client_key, deadline) => mailbox,
         () = shutdown(&mut stopping) => None,
     };
-    if let Some(mailbox) = mailbox {
+    if let Some(mailbox) = mailbox.filter(|mailbox| mailbox.belongs_to(&request.client.principal)) {
         let deliveries = tokio::select! {
             deliveries = poll::poll(&request.client, &mailbox, &state.converter.payloads, max, deadline) => deliveries?,
             () = shutdown(&mut stopping) => Vec::new(),

@@ -17,6 +17,7 @@ struct Registration {
     connection: ConnectionId,
     /// The user who registered the worker.
     owner: Name,
+    account: u64,
     /// Approximate memory use.
     bytes: usize,
     worker: JobWorker,
@@ -31,7 +32,7 @@ impl Registration {
         let is_operator =
             principal.has_tag("administrator") || (access == Access::Read && principal.has_tag("monitoring"));
         let queues = &self.worker.queues;
-        self.owner == *principal.name()
+        principal.is_owner(&self.owner, Some(self.account))
             || if queues.is_empty() { is_operator } else { queues.iter().all(has_access) }
     }
 }
@@ -89,8 +90,8 @@ impl WorkerRegistry {
             let max = JOB_WORKERS_BYTES_MAX as u64;
             return Err(BrokerError::Limit { what: "bytes of worker registrations", max });
         }
-        let owner = principal.name().clone();
-        self.entries.insert(key, Registration { connection, owner, bytes, worker: worker.clone() });
+        let (owner, account) = (principal.name().clone(), principal.account());
+        self.entries.insert(key, Registration { connection, owner, account, bytes, worker: worker.clone() });
         Ok(worker)
     }
 

@@ -171,6 +171,19 @@ impl Principal {
         self.inner.name == owner || self.has_tag("administrator")
     }
 
+    /// Whether this login created an object that records the name `owner` and an [account id](Self::account).
+    /// An object without that id belongs to every login of the name.
+    #[must_use]
+    pub fn is_owner(&self, owner: &str, account: Option<u64>) -> bool {
+        self.inner.name == owner && account.is_none_or(|account| account == self.account())
+    }
+
+    /// Like [`may_manage`](Self::may_manage), but tells [owners](Self::is_owner) of one name apart.
+    #[must_use]
+    pub fn may_manage_owned(&self, owner: &str, account: Option<u64>) -> bool {
+        self.is_owner(owner, account) || self.has_tag("administrator")
+    }
+
     /// Whether lists show the object to this user, which requires any permission on it or a monitoring tag.
     #[must_use]
     pub fn may_see(&self, kind: Kind, name: &str, vhost: &str) -> bool {
@@ -220,6 +233,11 @@ impl Principal {
             return Ok(());
         }
         Err(self.forbidden(access, Kind::Topic, key.unwrap_or(&Name::from_static("#")), vhost))
+    }
+
+    /// Returns whether [`check_key`](Self::check_key) can refuse a key in the vhost.
+    pub(crate) fn has_key_rules(&self, vhost: &str) -> bool {
+        !self.inner.topic_grants.is_empty() || self.grant(vhost).is_some_and(|g| !g.key_rules.is_empty())
     }
 
     /// Checks that the user may send a reply to a queue, either by its name or through the default exchange.
