@@ -8,6 +8,7 @@
 //! to its queue (`shard::job::authorize`).
 
 mod creation;
+mod forwarding;
 mod identity;
 mod publish;
 mod repeat;
@@ -19,6 +20,7 @@ mod subscription;
 use std::ops::Deref;
 
 pub(crate) use creation::{Creator, Usage, check_reader_creation};
+pub(crate) use forwarding::Forwarding;
 pub(crate) use identity::identify_jobs;
 pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
 pub(crate) use repeat::RepeatedRoute;

@@ -7,6 +7,7 @@ use framegate_frame::names::FRAMEGATEUSER;
 use framegate_storage::StoredBody;
 
 use super::creation::Creator;
+use super::forwarding::Forwarding;
 use super::identity::identify;
 use crate::AMQ_TOPIC;
 use crate::limits::DEATHS_MAX;
@@ -208,6 +209,7 @@ fn find_targets(
         return Err(crate::types::headers::unreadable(&publish.frame));
     }
     check_reached_topics(&topology, principal, vhost, publish, targets)?;
+    Forwarding { topology: &topology, principal, vhost }.check_publish(&publish.keys, &targets.queues)?;
     if publish.exchange.is_empty() {
         // Routing skips private queues, so a direct publish by the gateway is the only way in.
         for key in publish.keys.iter().filter(|key| internal::is_private(key)) {

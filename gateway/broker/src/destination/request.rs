@@ -2,6 +2,7 @@
 
 use super::Authorized;
 use super::creation::restrict_queue;
+use super::forwarding::Forwarding;
 use crate::AMQ_TOPIC;
 use crate::routing::{Topology, is_predeclared};
 use crate::shared::Shared;
@@ -54,7 +55,9 @@ pub(crate) fn authorize(
         missing_queue(&shared.topology.load(), principal, vhost, &request).unwrap_or(error)
     })?;
     if let Request::Define(define) = &request {
-        check_stream_target(&shared.topology.load(), principal, vhost, define)?;
+        let topology = &shared.topology.load();
+        check_stream_target(topology, principal, vhost, define)?;
+        Forwarding { topology, principal, vhost }.check_define(define)?;
     }
     if let Request::Define(Define::Queue(spec)) = &mut request {
         restrict_queue(principal, vhost, spec);

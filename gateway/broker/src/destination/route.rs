@@ -1,7 +1,9 @@
 //! Authorizes the definitions of routes, and the operations of routes and moves.
 
 use super::Authorized;
+use super::forwarding::Forwarding;
 use crate::AMQ_TOPIC;
+use crate::shared::Shared;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -27,6 +29,7 @@ pub(crate) fn check_route_endpoint(
 
 /// Checks one step of a route, which runs as the gateway, or of a move, which runs as its operator.
 pub(crate) fn authorize_route_task(
+    shared: &Shared,
     principal: &Principal,
     vhost: &Name,
     task: RouteTask,
@@ -39,6 +42,10 @@ pub(crate) fn authorize_route_task(
         RouteTask::ReadParked { queue, .. } => principal.check(Access::Read, Kind::Queue, queue, vhost)?,
         RouteTask::Settle { target, .. } | RouteTask::MoveParked { target, .. } => {
             require(Access::Write, target)?;
+            if target.kind() == Kind::Queue {
+                Forwarding { topology: &shared.topology.load(), principal, vhost }
+                    .check_entry(target.name(), None)?;
+            }
         }
         RouteTask::Release => {}
     }

@@ -210,7 +210,7 @@ impl Connection {
 
     /// Submits a route's task. It bypasses flow control, because it may be what drains a backlog.
     pub(crate) async fn submit_route_task(&self, id: RequestId, task: RouteTask) -> Result<(), BrokerError> {
-        let task = destination::authorize_route_task(self.principal(), self.vhost(), task)?;
+        let task = destination::authorize_route_task(self.shared(), self.principal(), self.vhost(), task)?;
         self.submitter.send_batch(vec![(id, Task::Route(task))], 0, None).await
     }
 

@@ -1,16 +1,18 @@
 //! The handle through which policies are read and changed.
 
 use super::Broker;
+use crate::destination::Forwarding;
 use crate::shard::command::Command;
 use crate::shared::{ObjectKind, PolicyTable};
 use crate::types::definition::TopicSpec;
 use crate::types::name::Name;
 use crate::types::policy::{Applied, Policy, PolicyChange, PolicyError, PolicyKind, invalid};
+use crate::types::principal::Principal;
 use crate::types::request::Reply;
 
 /// The policies and limits of one vhost. Cheap to clone.
 ///
-/// No method checks permissions. Reads never block. A change reaches the existing objects one after another,
+/// Only [`authorize`](Self::authorize) checks permissions. Reads never block. A change reaches the existing objects one after another,
 /// and returns once it is durable and in force for all of them. The messages above a lowered limit may be
 /// removed shortly afterwards.
 ///
@@ -83,6 +85,15 @@ impl Policies {
     #[must_use]
     pub fn declared_retention(&self, topic: &Name) -> Option<TopicSpec> {
         self.table().declared_topic(&self.vhost, topic)
+    }
+
+    /// Checks that a user's topic permissions allow the keys with which a policy would forward messages.
+    ///
+    /// # Errors
+    /// `Forbidden` otherwise.
+    pub fn authorize(&self, principal: &Principal, policy: &Policy) -> Result<(), PolicyError> {
+        let topology = self.broker.shared().topology.load();
+        Ok(Forwarding { topology: &topology, principal, vhost: &self.vhost }.check_policy(policy)?)
     }
 
     /// Creates or replaces a policy, and returns whether it is new.

@@ -26,6 +26,7 @@ use crate::types::footprint;
 use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::internal;
 use crate::types::name::Name;
+use crate::types::properties::QueueProperties;
 
 /// Applies topology changes and produces snapshots.
 #[derive(Debug)]
@@ -117,6 +118,25 @@ impl TopologyEditor {
     pub(crate) fn set_policy_alternate(&mut self, vhost: &str, name: &str, alternate: Option<Name>) {
         if let Some(exchange) = self.edit(vhost).and_then(|tables| tables.exchanges.get_mut(name)) {
             Arc::make_mut(exchange).policy_alternate = alternate;
+        }
+    }
+
+    /// Records where a queue sends its dead letters. `properties` are those in force, or `None` after a deletion.
+    pub(crate) fn set_dead_lettering(
+        &mut self,
+        vhost: &str,
+        id: QueueId,
+        properties: Option<&QueueProperties>,
+    ) {
+        let exchange =
+            properties.filter(|p| p.dead_letter_key.is_none()).and_then(|p| p.dead_letter_exchange.as_ref());
+        if self.current.forwarding_exchange(vhost, id) != exchange
+            && let Some(tables) = self.edit(vhost)
+        {
+            tables.forwarding_exchanges.remove(&id);
+            if let Some(exchange) = exchange {
+                tables.forwarding_exchanges.insert(id, exchange.clone());
+            }
         }
     }
 

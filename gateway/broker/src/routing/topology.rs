@@ -54,6 +54,8 @@ pub(crate) struct Topology {
 pub(super) struct Vhost {
     pub(super) exchanges: SharedMap<Name, Arc<Exchange>>,
     pub(super) queues: SharedMap<Name, QueueId>,
+    /// The dead-letter exchanges of the queues that have no dead-letter key.
+    pub(super) forwarding_exchanges: SharedMap<QueueId, Name>,
     pub(super) topics: SharedMap<Name, TopicId>,
     /// The names of the topics that are, or have been, the target of a binding.
     pub(super) bound_topics: SharedMap<TopicId, Name>,
@@ -105,6 +107,11 @@ impl Topology {
 
     pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<QueueId> {
         self.vhosts.get(vhost)?.queues.get(name).copied()
+    }
+
+    /// Returns the exchange to which a queue dead-letters messages with their own keys.
+    pub(crate) fn forwarding_exchange(&self, vhost: &str, queue: QueueId) -> Option<&Name> {
+        self.vhosts.get(vhost)?.forwarding_exchanges.get(&queue)
     }
 
     pub(crate) fn topic(&self, vhost: &str, name: &str) -> Option<TopicId> {

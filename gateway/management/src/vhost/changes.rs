@@ -50,6 +50,7 @@ impl VhostAdmin {
         };
         self.caller.require(role)?;
         let (store, name) = (self.policy_store(), policy.name().clone());
+        store.authorize(self.caller.principal(), &policy)?;
         self.logged(action, &name, async move { store.put(policy).await }).await
     }
 

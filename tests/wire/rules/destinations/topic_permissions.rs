@@ -270,3 +270,50 @@ fn a_job_result_does_not_reach_a_forbidden_topic() {
         assert_eq!(server.admin(&format!("GET /topics/{topic}"), Value::Null)["events"], events, "{topic}");
     }
 }
+
+#[test]
+fn dead_letters_under_a_policy_do_not_reach_a_forbidden_topic() {
+    let server = start(r"news\..*");
+    let policy = |definition: Value| json!({"pattern": "^work$", "definition": definition});
+    for (definition, is_allowed) in [
+        (json!({"dead-letter-exchange": "amq.topic"}), false),
+        (json!({"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "pay.x"}), false),
+        (json!({"dead-letter-exchange": "", "dead-letter-routing-key": "pay.x"}), false),
+        (json!({"alternate-exchange": "amq.topic"}), false),
+        (json!({"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "news.x"}), true),
+    ] {
+        let status = server.status("ann", "PUT /admin/v1/policies/p", policy(definition));
+        assert_eq!(status, if is_allowed { 201 } else { 403 });
+    }
+
+    server.admin("PUT /policies/p", policy(json!({"dead-letter-exchange": "amq.topic"})));
+    server.amqp("ann", |client| client.send_declare(1, "work", DURABLE, &[]));
+    let bind = |user: &str, exchange: &str| {
+        let bind = args().short(0).text("work").text(exchange).text("news.x").octet(0).table(&[]);
+        is_refused(&server.amqp(user, |client| client.send_method(1, QUEUE_BIND, bind)))
+    };
+    let refused = [bind("ann", "amq.fanout"), bind("ann", "amq.topic"), bind("root", "amq.fanout")];
+    assert_eq!(refused, [true, false, false]);
+
+    let server = Server(server.0.restart());
+    let publish = |key: &str| {
+        is_refused(&server.amqp("ann", |client| client.publish(1, "amq.fanout", key, 0, NO_PROPERTIES, b"")))
+    };
+    assert_eq!(["pay.x", "news.x"].map(publish), [true, false]);
+    let arguments = [
+        ("x-dead-letter-exchange", Field::Text("amq.fanout")),
+        ("x-dead-letter-routing-key", Field::Text("pay.x")),
+    ];
+    assert!(is_refused(&server.amqp("ann", |client| client.send_declare(1, "first", DURABLE, &arguments))));
+    server.admin("DELETE /policies/p", Value::Null);
+    assert!(!publish("pay.x"));
+}
+
+#[test]
+fn a_refused_stomp_subscription_names_its_topic() {
+    let ann = "permissions = [{ read = '.*' }]\ntopic_permissions = [{ write = '', read = 'news' }]";
+    let server = Server::start("", &[("ann", ann)]);
+    let error =
+        server.stomp_error("ann", "SUBSCRIBE", &[("destination", "/topic/pay.x")]).expect("a refusal");
+    assert!(error.contains("'pay.x'"), "{error}");
+}

@@ -230,6 +230,7 @@ pub(super) fn install_queue(
     arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
     restrictions::store(shard, vhost, &name, &marks);
     shard.topology.add_queue(vhost, name, id);
+    shard.topology.set_dead_lettering(vhost, id, shard.log.properties(id));
     let queue = Queue::new(id, definition_lsn, &shard.log).with_declaration(
         owner,
         shard.topology.version(),
@@ -279,6 +280,7 @@ pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRea
     arguments::remove(shard, &vhost, ObjectKind::Queue, &name);
     restrictions::store(shard, &vhost, &name, &[]);
     policy::remove_object(shard, &vhost, ObjectKind::Queue, &name);
+    shard.topology.set_dead_lettering(&vhost, queue, None);
     let removed = shard.topology.remove_queue(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);
     shard.ctx.shared.churn.count(|churn| &mut churn.queues_deleted);
