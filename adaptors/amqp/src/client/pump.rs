@@ -24,6 +24,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The longest delay before a refused message is retried. Each attempt can leave a copy in the other queues
+/// of an exchange, or in a dead-letter queue.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the length of the source is read, unless the route waits for it to be empty.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
@@ -158,7 +161,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         poll_fn(|cx| {
             let mut has_progressed = pump.poll_target(cx) | pump.poll_source(cx);
             if ticks.poll_tick(cx).is_ready() {
-                pump.tick();
+                pump.tick(ticks.period());
                 has_progressed = true;
             }
             if !is_stopping && stopped.as_mut().poll(cx).is_ready() {
@@ -343,8 +346,8 @@ impl Pump {
     }
 
     fn publish(&mut self) {
+        let is_local_queue = self.has_local_queue();
         let (Some(connection), target) = (&mut self.target.connection, &self.relay.target) else { return };
-        let is_local_queue = connection.user.is_none() && target.exchange.is_empty() && target.key.is_some();
         while connection.unsent_bytes() < OUTPUT_BYTES_MAX
             && let Some(message) = self.window.send()
         {
@@ -418,8 +421,18 @@ impl Pump {
         Ok(())
     }
 
-    fn tick(&mut self) {
-        self.window.resume();
+    /// Returns whether the target is a queue of this server.
+    fn has_local_queue(&self) -> bool {
+        let target = &self.relay.target;
+        self.target.connection.as_ref().is_some_and(|connection| connection.user.is_none())
+            && target.exchange.is_empty()
+            && target.key.is_some()
+    }
+
+    fn tick(&mut self, elapsed: Duration) {
+        // A queue of this server keeps no copy of a message that it refuses.
+        let delay_max = if self.has_local_queue() { Duration::ZERO } else { REFUSAL_DELAY_MAX };
+        self.window.resume(elapsed, delay_max);
         // If messages are waiting, the error stays until one is confirmed.
         if self.target.connection.is_some() && self.window.is_empty() {
             self.target.error = None;

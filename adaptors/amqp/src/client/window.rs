@@ -4,6 +4,7 @@
 //! instead would count against its delivery limit.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use super::probe;
 
@@ -50,6 +51,10 @@ pub(super) struct Window {
     allowance: usize,
     /// Whether the target has refused a message, which has yet to be retried.
     is_paused: bool,
+    /// How long publishing has been paused since the last confirm.
+    paused_for: Duration,
+    /// The value of `paused_for` at which the next retry is due.
+    retry_at: Duration,
     /// A probe that the target has confirmed. Its original is usually the next delivery.
     confirmed_probe: Option<Message>,
 }
@@ -121,13 +126,22 @@ impl Window {
             (self.cursor, self.allowance, self.is_paused) = (0, 0, true);
         } else if !self.is_paused {
             self.allowance = (self.allowance + end - start).min(u16::MAX.into());
+            (self.paused_for, self.retry_at) = (Duration::ZERO, Duration::ZERO);
         }
         (end - start) as u64
     }
 
-    /// Allows refused messages to be sent again, once every publish has been answered.
-    pub(super) fn resume(&mut self) {
-        self.is_paused &= self.awaits_confirms();
+    /// Allows refused messages to be sent again, once every publish has been answered and the retry is due.
+    /// Each delay is half of the pause so far, up to `delay_max`. `elapsed` is the time since the last call.
+    pub(super) fn resume(&mut self, elapsed: Duration, delay_max: Duration) {
+        if !self.is_paused || self.awaits_confirms() {
+            return;
+        }
+        self.paused_for += elapsed;
+        if self.paused_for >= self.retry_at {
+            self.is_paused = false;
+            self.retry_at = self.paused_for + (self.paused_for / 2).min(delay_max);
+        }
     }
 
     /// Removes the confirmed messages at the front, and returns the last one's delivery tag.
@@ -173,6 +187,8 @@ impl Window {
 mod tests {
     use super::*;
 
+    const TICK: Duration = Duration::from_millis(250);
+
     fn window(tags: std::ops::RangeInclusive<u64>) -> Window {
         let mut window = Window { allowance: 100, ..Window::default() };
         tags.for_each(|tag| window.push(Message { tag, ..Message::default() }));
@@ -193,10 +209,31 @@ mod tests {
         window.answer(4, true, true);
         assert_eq!(window.take_confirmed(), Some(1));
         assert!(send_all(&mut window).is_empty());
-        window.resume();
+        window.resume(TICK, Duration::ZERO);
         assert_eq!(send_all(&mut window), [2]);
         window.answer(5, false, true);
         assert_eq!(window.take_confirmed(), Some(4));
+    }
+
+    #[test]
+    fn retries_of_a_refused_message_slow_down_until_the_target_confirms_one() {
+        let count_attempts = |window: &mut Window, ticks: usize| {
+            let mut attempts = 0;
+            for _ in 0..ticks {
+                attempts += send_all(window).len();
+                window.answer(0, true, false);
+                window.resume(TICK, Duration::from_secs(30));
+            }
+            attempts
+        };
+        let mut window = window(1..=2);
+        window.allowance = 0;
+        assert_eq!(count_attempts(&mut window, 240), 14);
+        assert_eq!(count_attempts(&mut window, 2400), 20);
+        window.resume(Duration::from_secs(30), Duration::from_secs(30));
+        assert_eq!(send_all(&mut window), [1]);
+        window.answer(0, true, true);
+        assert_eq!(count_attempts(&mut window, 3), 3);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! A relay that waits for its target or source uses up no delivery limit or timeout, and does not finish early.
 
+use std::time::{Duration, Instant};
+
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
@@ -119,4 +121,23 @@ fn a_source_with_a_delayed_message_is_not_empty() {
         json!({"from": "jobs:later", "to": "queue:to", "to_url": url(&remote), "until_empty": true}),
     );
     assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], 1);
+}
+
+#[test]
+fn retries_slow_down_because_each_leaves_a_copy_in_the_other_queues_of_an_exchange() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    declare_full(&remote);
+    admin(&remote, "POST /queues", json!({"name": "other"}));
+    for queue in ["to", "other"] {
+        admin(&remote, "POST /bindings", json!({"exchange": "amq.fanout", "queue": queue, "key": ""}));
+    }
+    super::fill(connect(&gateway, "/"), "from", &numbered(1));
+    let start = Instant::now();
+    add(&gateway, json!({"from": "queue:from", "to": "exchange:amq.fanout", "to_url": url(&remote)}));
+    wait_until("seven attempts", || (get(&remote, "/queues/other")["ready"].as_u64()? >= 7).then_some(()));
+    // Load can only lengthen this. Without a growing delay, it is 1.5 seconds.
+    assert!(start.elapsed() >= Duration::from_millis(2500), "{:?}", start.elapsed());
+    admin(&remote, "DELETE /policies/full", Value::Null);
+    wait_for(&gateway, "forwarded", 1);
+    assert_eq!(bodies(&remote), ["0"]);
 }
