@@ -213,3 +213,19 @@ fn user_id_is_only_ever_the_authenticated_publisher() {
     let (_, content) = amqp.get("other").expect("a message");
     assert_eq!(content.text(property::USER_ID).as_deref(), Some("ann"));
 }
+
+#[test]
+fn the_timestamp_of_an_amqp_message_is_a_header_unless_the_publisher_set_one() {
+    let (gateway, mut client, _) = start();
+    subscribe(&mut client, "/queue/q", &[]);
+    let mut publisher = Amqp::login(&gateway.address("amqp"), "/");
+    publisher.expect_method(CONNECTION_OPEN_OK);
+    publisher.open(1);
+    let with_header = args().short(0x2040).table(&[("timestamp", Field::Tiny(7))]);
+    for (properties, expected) in [(args().short(0x0040), "1700000000"), (with_header, "7")] {
+        publisher.publish(1, "", "q", 0, &properties.longlong(1_700_000_000).0, b"m");
+        let headers = message(&mut client, "m").headers;
+        let values = headers.iter().filter(|(name, _)| name == "timestamp").map(|(_, value)| value.as_str());
+        assert_eq!(Vec::from_iter(values), [expected]);
+    }
+}

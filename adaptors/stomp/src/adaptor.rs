@@ -31,6 +31,9 @@ const ATTRIBUTES: [(&str, &str); 6] = [
 /// The header that names the verified publisher, like AMQP's property.
 pub(crate) const USER_ID: &str = "user-id";
 
+/// The header with the time of another protocol's message, in seconds like AMQP's property.
+const TIMESTAMP: &str = "timestamp";
+
 /// The headers that describe a packet or a delivery. They are not stored, and a publisher cannot forge them.
 const RESERVED: [&str; 13] = [
     "destination",
@@ -152,7 +155,10 @@ fn visit_message_headers(message: Egress<'_>, visit: &mut dyn FnMut(&str, &str))
         visit("x-last-death-queue", &last.queue);
         visit("x-last-death-exchange", &last.exchange);
     }
+    let mut time = frame.attr(names::TIME);
     let mut visit_custom = |name: &str, value: HeaderValue<'_>| {
+        // The publisher's own header of this name takes precedence.
+        time.take_if(|_| name == TIMESTAMP);
         let is_taken = RESERVED.contains(&name)
             || ATTRIBUTES
                 .iter()
@@ -170,6 +176,9 @@ fn visit_message_headers(message: Egress<'_>, visit: &mut dyn FnMut(&str, &str))
         visit_custom(name, HeaderValue::Text(value.into()));
     }
     visit_unmapped_headers(frame, message.headers, &mut visit_custom);
+    if let Some(time) = time.and_then(|time| time.parse::<jiff::Timestamp>().ok()) {
+        visit(TIMESTAMP, &time.as_second().to_string());
+    }
 }
 
 /// Presents the headers of a STOMP message to other protocols and to headers exchanges.
