@@ -325,7 +325,7 @@ impl BodyCache {
         let mut in_open_block = false;
         for seq in upcoming.filter(|seq| bodies.frames.get(*seq).is_none()) {
             let Some(location) = log.body_location(queue, seq) else {
-                in_open_block |= log.body_reference(queue, Seq(seq)).is_some();
+                in_open_block |= log.is_in_open_block(queue, seq);
                 continue;
             };
             if !batch.push(Seq(seq), location) {

@@ -216,6 +216,17 @@ impl ShardLog {
         (group.is_unsettled(seq) && entry.block != OPEN_BLOCK).then(|| entry.body())
     }
 
+    /// Returns whether a message or event has its body in the open block, from which it cannot be read yet.
+    pub(crate) fn is_in_open_block(&self, queue: QueueId, seq: u64) -> bool {
+        let block = match is_group(queue) {
+            true => {
+                self.group_and_topic(queue).and_then(|(_, topic)| topic.entries.get(seq).map(|e| e.block))
+            }
+            false => self.queue(queue).and_then(|state| state.slots.get(seq).map(|slot| slot.block)),
+        };
+        block == Some(OPEN_BLOCK)
+    }
+
     /// Returns the LSN that must become durable before a message is sent to a consumer, or zero.
     ///
     /// The owner of a shared store may have been replaced without knowing it. It must not deliver a message

@@ -7,6 +7,7 @@ use framegate_storage::ShardId;
 use framegate_storage_memory::MemoryStore;
 use std::sync::atomic::Ordering;
 
+use super::groups;
 use super::rig::{Peer, Rig, consumer, frame, message, name, pull, queue, seq, settlement, text};
 use crate::clock::Now;
 use crate::feed::{FeedItem, From, Subscribe};
@@ -16,7 +17,7 @@ use crate::state::BodyOwner;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, QueueProperties, TopicSpec,
 };
-use crate::types::group::{GroupStart, HistoryQuery};
+use crate::types::group::{Distribution, GroupSpec, GroupStart, HistoryQuery, KeySource, Member};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::request::{Define, Outcome, Publish, Query, Reply, Request};
 
@@ -76,6 +77,19 @@ fn replay_includes_an_event_that_is_being_relocated() {
             })
             .collect();
         assert_eq!(bodies, ["a", "b", "c"], "relocated event {relocated}");
+    }
+}
+
+#[test]
+fn group_receives_a_relocating_event_without_waiting_for_a_timer() {
+    for distribution in [Distribution::LoadBalance, Distribution::Sticky(KeySource::RoutingKey)] {
+        let (mut rig, mut peer) = start_uncached();
+        groups::declare(&mut rig, &mut peer, GroupSpec { distribution, ..groups::group("g") });
+        groups::publish(&mut rig, &mut peer, &["a"]);
+        rig.send(&mut peer, vec![Request::ConsumeGroup(groups::member(1, None), Member::of(name("g")))]);
+        relocate_event(&mut rig, 0);
+        rig.run_until_idle();
+        assert_eq!(groups::texts(&peer.deliveries()), ["a"]);
     }
 }
 
