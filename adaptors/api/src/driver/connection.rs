@@ -239,6 +239,10 @@ where
 
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let mut busy = false;
+        if matches!(self.phase, Phase::Closing { until: Some(_), .. }) {
+            // A client may reconnect as soon as it reads the last message, so the broker must hear first.
+            self.flush_requests(cx);
+        }
         if self.transport.unwritten() > 0 && !matches!(self.phase, Phase::Aborting { .. }) {
             let written = self.transport.poll_write(cx);
             DriverMetrics::add(&self.metrics.bytes_out_total, written.bytes);

@@ -1,12 +1,16 @@
 //! Tests connection shutdown and timeouts.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Wake, Waker};
 
 use framegate_broker::{Effect, Reply, RequestId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 
-use super::fake_broker::delivery;
+use super::fake_broker::{FakeBroker, delivery};
 use super::{FakeSession, Fixture};
 
 #[tokio::test(start_paused = true)]
@@ -64,6 +68,27 @@ async fn final_requests_are_submitted_before_closing() {
     let broker = fixture.broker.clone();
     fixture.expect_end("").await;
     assert_eq!(broker.batch().await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn broker_is_disconnected_before_the_last_message_is_written() {
+    /// Records the broker's connections at the moment when the pipe becomes readable.
+    struct Observer(FakeBroker, watch::Sender<Option<usize>>);
+    impl Wake for Observer {
+        fn wake(self: Arc<Self>) {
+            self.1.send_replace(Some(self.0.open_connections()));
+        }
+    }
+    let mut fixture = Fixture::start();
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    let (sender, mut observed) = watch::channel(None);
+    let waker = Waker::from(Arc::new(Observer(fixture.broker.clone(), sender)));
+    assert!(pin!(fixture.client.read_u8()).poll(&mut Context::from_waker(&waker)).is_pending());
+    fixture.send("ask\nquit\n").await;
+    assert_eq!(*observed.wait_for(Option::is_some).await.unwrap(), Some(0));
+    assert!(fixture.broker.has_batch());
+    fixture.expect_end("bye\n").await;
 }
 
 #[tokio::test(start_paused = true)]
