@@ -52,7 +52,11 @@ pub(crate) fn put_properties(message: Egress<'_>, changes: Changes<'_>, out: &mu
                 Err(_) => put_foreign(message, changes, out),
             }
         }
-        None if is_plain && message.frame.attr_count() == 0 && message.envelope.priority.is_none() => {
+        None if is_plain
+            && message.frame.attr_count() == 0
+            && message.envelope.priority.is_none()
+            && message.envelope.ttl_ms.is_none() =>
+        {
             put_plain(message.envelope.persistent, out);
         }
         _ => put_foreign(message, changes, out),
@@ -125,7 +129,10 @@ fn put_foreign(message: Egress<'_>, changes: Changes<'_>, out: &mut BytesMut) {
     properties.message_id = properties.message_id.or_else(|| extension(names::JOBID));
     properties.content_encoding = extension(names::CONTENTENCODING);
     let ttl = frame.attr(names::EMTTL).filter(|ttl| ttl.parse::<u64>().is_ok_and(|ms| ms <= TTL_MS_MAX));
-    properties.expiration = ttl.filter(|_| envelope.deaths.is_empty()).map(Short::text);
+    // Not every protocol has its TTL in an attribute, and a relay forwards only what it is delivered.
+    let own_ttl = envelope.ttl_ms.filter(|ms| *ms <= TTL_MS_MAX).map(|ms| ms.to_string());
+    properties.expiration =
+        ttl.filter(|_| envelope.deaths.is_empty()).or(own_ttl.as_deref()).map(Short::text);
     properties.timestamp = frame.attr(names::TIME).and_then(parse_time);
     properties.delivery_mode = envelope.persistent.then_some(2);
     properties.priority = envelope.priority.map(|p| u8::try_from(p.max(0)).unwrap_or(u8::MAX));

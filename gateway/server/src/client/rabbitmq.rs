@@ -65,6 +65,8 @@ struct Queue {
     /// Whether RabbitMQ's counts of this queue may be some seconds old.
     is_count_late: bool,
     has_single_active_consumer: bool,
+    /// Whether dead letters are routed by the keys that they were published with.
+    dead_letters_by_own_keys: bool,
     is_skipped: bool,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
@@ -107,6 +109,8 @@ pub(crate) fn import(
         };
         moves = Some((url, list()?));
     }
+
+    warn_about_routing(&file, vhost.as_deref(), moves.as_ref().map_or(&[][..], |(_, queues)| queues));
 
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
@@ -151,6 +155,28 @@ pub(crate) fn import(
             counted(count as u64, "queue"),
             counted(queues.iter().filter_map(|queue| queue.left).sum(), "message")
         ))),
+    }
+}
+
+/// Names the exchanges and queues whose messages may be routed differently than in RabbitMQ.
+fn warn_about_routing(file: &Value, vhost: Option<&str>, queues: &[Queue]) {
+    for exchange in items(&file["exchanges"]).iter().filter(|entry| entry["type"] == "x-consistent-hash") {
+        terminal::warn(format_args!(
+            "exchange {} in vhost {:?}: keys map to other queues than in RabbitMQ; to keep their order, consume \
+             the old messages before publishing new ones",
+            exchange["name"],
+            exchange["vhost"].as_str().or(vhost).unwrap_or_default()
+        ));
+    }
+    let is_affected = |queue: &&Queue| {
+        queue.dead_letters_by_own_keys && !queue.is_skipped && (queue.left != Some(0) || queue.is_count_late)
+    };
+    for queue in queues.iter().filter(is_affected) {
+        terminal::warn(format_args!(
+            "queue {:?} in vhost {:?}: RabbitMQ hides BCC keys, so moved messages are not dead-lettered by them; \
+             if publishers use BCC, let the queue drain in RabbitMQ",
+            queue.name, queue.vhost
+        ));
     }
 }
 
@@ -295,6 +321,10 @@ impl Queue {
         // A queue that is down reports no messages.
         let is_down = matches!(listed["state"].as_str(), Some("down" | "crashed" | "stopped" | "minority"));
         let left = listed["messages"].as_u64().filter(|_| !is_down);
+        let has = |key: &str| {
+            listed["arguments"][format!("x-{key}")].is_string()
+                || listed["effective_policy_definition"][key].is_string()
+        };
         Self {
             vhost,
             name,
@@ -302,6 +332,7 @@ impl Queue {
             left,
             is_count_late: listed["type"] == "quorum" || left.is_none(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
+            dead_letters_by_own_keys: has("dead-letter-exchange") && !has("dead-letter-routing-key"),
             is_skipped: skipped.is_some(),
             moved: 0,
             counted: 0,

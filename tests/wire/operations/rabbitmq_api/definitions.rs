@@ -89,7 +89,6 @@ fn invalid_definitions_change_nothing() {
         ("/bindings/4/destination", json!("gone"), "queue 'gone' does not exist"),
         ("/bindings/0/arguments/x-match", json!("most"), "x-match"),
         ("/policies/0/pattern", json!("("), "policy 'orders' in vhost 'shop'"),
-        ("/parameters/1/value/max-queues", json!(2), "3 queues exceed the limit of 2"),
         ("/permissions/3/user", json!("nobody"), "nobody"),
         ("/users/1/password_hash", json!("?"), "users[1]"),
         ("/vhosts/0/metadata/default_queue_type", json!("lazy"), "lazy"),

@@ -158,6 +158,7 @@ impl<'a> Document<'a> {
 
     fn read_section(&mut self, name: &str, entries: &[Value], read: ReadEntry<'a>) {
         for (index, entry) in entries.iter().enumerate() {
+            let entry = &*super::dialect::normalize(entry);
             let result =
                 if entry.is_object() { read(self, Fields(entry)) } else { Err("expected an object".into()) };
             result.unwrap_or_else(|error| match origin(entry) {

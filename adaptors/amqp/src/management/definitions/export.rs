@@ -8,7 +8,7 @@ use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardServ
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Objects, RESERVED_PREFIX, retries};
+use super::{Objects, RESERVED_PREFIX, dialect, retries};
 use crate::arguments::QUEUE_TYPE;
 use crate::management::bindings::destination;
 use crate::management::policies::VhostPolicies;
@@ -152,13 +152,14 @@ impl VhostExport {
         let bindings = objects.bindings.iter().filter_map(|binding| {
             let (kind, name) = destination(&binding.target);
             (kind == "exchange" || names.contains(name)).then(|| {
-                json!({
+                let mut entry = json!({
                     "source": binding.exchange.as_str(),
                     "destination": name,
                     "destination_type": kind,
                     "routing_key": binding.key.as_str(),
-                    "arguments": arguments_to_json(&binding.arguments),
-                })
+                });
+                dialect::export_arguments(&binding.arguments, &mut entry);
+                entry
             })
         });
         Ok(Self {

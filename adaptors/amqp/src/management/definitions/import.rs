@@ -116,9 +116,11 @@ impl ShardCall for ImportShard {
     async fn run(self, shard: Management) -> Result<Findings, Error> {
         let mut findings = Findings::default();
         for (name, entries) in &self.vhosts {
-            let plan = Plan::new(&shard, Name::new(name)?, entries, &mut findings).await?;
+            let mut plan = Plan::new(&shard, Name::new(name)?, entries, &mut findings).await?;
+            let streams = std::mem::take(&mut plan.streams);
             if !self.apply {
-                shovels::import(&shard, &Name::new(name)?, &entries.shovels, false, &mut findings).await?;
+                shovels::import(&shard, &Name::new(name)?, &entries.shovels, &streams, false, &mut findings)
+                    .await?;
                 continue;
             }
             // The vhost has changed since the check.
@@ -126,7 +128,8 @@ impl ShardCall for ImportShard {
                 return Err(Error::conflict(findings.errors.into_lines(ERRORS_MAX).join("\n")));
             }
             plan.apply(&shard).await?;
-            shovels::import(&shard, &Name::new(name)?, &entries.shovels, true, &mut findings).await?;
+            shovels::import(&shard, &Name::new(name)?, &entries.shovels, &streams, true, &mut findings)
+                .await?;
         }
         Ok(findings)
     }

@@ -4,6 +4,7 @@
 //! through `topology`, against each vhost, and only then applies it.
 
 mod admin;
+mod dialect;
 mod document;
 mod export;
 mod files;

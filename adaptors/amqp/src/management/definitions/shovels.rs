@@ -1,5 +1,7 @@
 //! Imports dynamic shovels as routes. Their URIs contain passwords, so no message quotes one.
 
+use std::collections::HashSet;
+
 use framegate_broker::routes::{Endpoint, RemoteUrl, RouteError, RouteSpec, Routes, validate};
 use framegate_broker::{Name, Principal};
 use framegate_management::{Error, Management};
@@ -59,6 +61,7 @@ pub(super) async fn import(
     shard: &Management,
     vhost: &Name,
     shovels: &[Value],
+    streams: &HashSet<Name>,
     apply: bool,
     findings: &mut Findings,
 ) -> Result<(), Error> {
@@ -77,6 +80,7 @@ pub(super) async fn import(
         let route = convert(name, vhost, Fields(&shovel["value"]), &mut notes).and_then(|spec| {
             validate(std::slice::from_ref(&spec), &[vhost.to_string()])
                 .map_err(|(_, error)| error.to_string())?;
+            check_streams(&spec, streams)?;
             match existing.iter().find(|route| route.spec.name == spec.name && route.spec != spec) {
                 Some(_) => Err("a route of that name exists with other settings".to_owned()),
                 None => Ok(spec),
@@ -95,6 +99,19 @@ pub(super) async fn import(
         }
         for note in notes {
             findings.warnings.push(format_args!("shovel '{name:.255}' in vhost '{vhost}': {note}"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a stream of the route's own vhost. A route would treat it as a topic, which has other effects.
+fn check_streams(spec: &RouteSpec, streams: &HashSet<Name>) -> Result<(), String> {
+    for (endpoint, is_own) in [&spec.from, &spec.to].into_iter().zip(spec.own_endpoints()) {
+        if let Endpoint::Queue(name) = endpoint
+            && is_own
+            && streams.contains(name)
+        {
+            return Err(format!("'{name}' is a stream; add a route with topic:{name} instead"));
         }
     }
     Ok(())

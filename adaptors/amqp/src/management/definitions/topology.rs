@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use framegate_broker::policy::{Policy, PolicyKind};
 use framegate_broker::{
-    AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, Kind, Name,
-    QueueSpec, QueueType, Request, TopicSpec,
+    AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
+    Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
 };
 use framegate_management::{Error, Management};
 use futures_util::future::try_join_all;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::document::{Findings, VhostEntries};
 use super::files::origin;
-use super::{Objects, RESERVED_PREFIX, retries, unrestricted};
+use super::{Objects, RESERVED_PREFIX, dialect, retries, unrestricted};
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
@@ -43,6 +43,10 @@ const BUILT_IN: [(&str, ExchangeKind); 7] = [
 pub(super) struct Plan {
     vhost: Name,
     max_queues: Option<Option<u64>>,
+    /// The limit while the queues are created, if they exceed `max_queues`.
+    interim_max_queues: Option<u64>,
+    /// The streams that exist or are planned.
+    pub(super) streams: HashSet<Name>,
     policies: Vec<Policy>,
     objects: Vec<Define>,
     bindings: Vec<Define>,
@@ -59,8 +63,15 @@ impl Plan {
         let exists = shard.broker().has_vhost(&vhost);
         let current = if exists { Objects::read(shard, &vhost).await? } else { Objects::default() };
         let max_queues = entries.max_queues.map(|max| u64::try_from(max).ok());
-        let plan =
-            Self { vhost, max_queues, policies: Vec::new(), objects: Vec::new(), bindings: Vec::new() };
+        let plan = Self {
+            vhost,
+            max_queues,
+            interim_max_queues: None,
+            streams: HashSet::new(),
+            policies: Vec::new(),
+            objects: Vec::new(),
+            bindings: Vec::new(),
+        };
         let mut planner = Planner::new(plan, shard, &current, findings);
         planner.default_type =
             entries.default_queue_type.as_deref().and_then(QueueType::parse).unwrap_or_default();
@@ -72,6 +83,11 @@ impl Plan {
         planner.check("queue", &entries.queues, Planner::add_queue);
         planner.check("binding", &entries.bindings, Planner::add_binding);
         planner.check_limits(shard, &current);
+        for (name, declared) in planner.queues {
+            if matches!(declared, Declared::Stream(_)) && !planner.implicit_topics.contains(&name) {
+                planner.plan.streams.insert(name);
+            }
+        }
         Ok(planner.plan)
     }
 
@@ -84,7 +100,7 @@ impl Plan {
         }
         let store = broker.policies(vhost);
         if let Some(max) = self.max_queues {
-            store.set_max_queues(max).await?;
+            store.set_max_queues(self.interim_max_queues.or(max)).await?;
         }
         for policy in self.policies {
             store.put(policy).await?;
@@ -94,6 +110,9 @@ impl Plan {
             let requests = batch.iter().cloned().map(Request::Define);
             let calls: Vec<_> = requests.map(|request| broker.call(&principal, vhost, request)).collect();
             try_join_all(calls).await?;
+        }
+        if let (Some(max), Some(_)) = (self.max_queues, self.interim_max_queues) {
+            store.set_max_queues(max).await?;
         }
         Ok(())
     }
@@ -326,7 +345,7 @@ impl<'a> Planner<'a> {
                 return Err(format!("invalid destination_type '{other:.40}': expected queue or exchange"));
             }
         };
-        let binding = parse_binding(source.clone(), target, entry)?;
+        let mut binding = parse_binding(source.clone(), target, entry)?;
         let kind = destination(&binding.target).0;
         if source.is_empty() && kind == "queue" && binding.key == name {
             return Ok(());
@@ -336,6 +355,14 @@ impl<'a> Planner<'a> {
         }
         let (kind, missing) = match self.exchanges.get(&source) {
             Some(exchange) if has_target => {
+                let has_header_routing = exchange.kind == ExchangeKind::Headers
+                    || exchange.kind.arguments().iter().any(|(name, value)| {
+                        name == "x-delayed-type"
+                            && matches!(value, HeaderValue::Text(kind) if kind == "headers")
+                    });
+                if has_header_routing {
+                    dialect::import_arguments(entry, &mut binding.arguments, &mut self.notes);
+                }
                 exchange.kind.check_binding(&binding).map_err(|error| error.to_string())?;
                 if self.bindings.insert(binding_key(&binding)) {
                     self.plan.bindings.push(Define::Bind(binding));
@@ -358,13 +385,22 @@ impl<'a> Planner<'a> {
     }
 
     fn check_limits(&mut self, shard: &Management, current: &Objects) {
-        let (limits, plan) = (shard.broker().limits(), &self.plan);
+        let (limits, plan) = (shard.broker().limits(), &mut self.plan);
         let own_max = plan.max_queues.unwrap_or_else(|| shard.broker().policies(&plan.vhost).max_queues());
-        let queues_max = own_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
+        let mut queues_max = own_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
         let streams = plan.objects.iter().filter_map(Define::declared_topic).count();
         let is_queue =
             |define: &&Define| matches!(define, Define::Queue(_)) && define.declared_topic().is_none();
         let queues = plan.objects.iter().filter(is_queue).count();
+        // A limit that was lowered after the queues were created is exported together with them.
+        let total = current.queues.len() + queues;
+        if plan.max_queues.is_some() && queues > 0 && total > queues_max {
+            self.findings.warnings.push(format_args!(
+                "vhost '{}': {total} queues exceed the limit of {queues_max}, so no other can be declared",
+                plan.vhost
+            ));
+            (plan.interim_max_queues, queues_max) = (Some(total as u64), total);
+        }
         for (what, existing, added, max) in [
             ("queues", current.queues.len(), queues, queues_max.min(limits.queues_max)),
             ("streams", current.topics.len(), streams, limits.topics_max),

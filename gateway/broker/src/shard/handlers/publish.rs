@@ -18,7 +18,7 @@ use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
 use crate::shard::ids::{AnswerTo, IdMap, is_volatile};
 use crate::shard::log::frame_len;
-use crate::shard::queue::death_history::{hide_moves, is_cycle};
+use crate::shard::queue::death_history::{hide_moves, is_cycle, record_move};
 use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
@@ -129,7 +129,7 @@ pub(super) fn apply(
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
     resolve_reply_candidate(shard, &mut routed.targets);
-    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, .. } = routed;
+    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, is_relayed, .. } = routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
         let mut outcome = PublishOutcome::default();
@@ -159,6 +159,10 @@ pub(super) fn apply(
     let body = blob_reference(shard, blob.as_ref());
     let mut envelope = build_envelope(publish, now_ms);
     envelope.deaths = std::mem::take(deaths);
+    if *is_relayed {
+        // The history may be a publisher's copy of old headers, so it must not count as a cycle.
+        record_move(&mut envelope, now_ms);
+    }
     if *source == MessageSource::DeadLetter {
         let in_cycle =
             |id| shard.log.queue(id).is_some_and(|queue| is_cycle(&queue.spec.name, &envelope.deaths));

@@ -52,6 +52,7 @@ fn a_moved_message_is_dead_lettered_by_its_original_key() {
     publish(connect(&old, "/"), "amq.topic", "order.created", &numbered(20));
     let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains(r#"queue "wait" in vhost "/": RabbitMQ hides BCC keys"#), "{output}");
 
     let mut client = connect(&gateway, "/");
     for _ in 0..20 {
@@ -190,6 +191,43 @@ fn the_death_counts_of_a_moved_message_go_on() {
     assert_eq!(moved, before);
     let count = args().text("count").octet(b'l').longlong(3).0;
     assert!(after.windows(count.len()).any(|bytes| bytes == count), "{after:?}");
+}
+
+#[test]
+fn a_moved_message_may_return_to_a_queue_in_which_it_expired() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    let to = |queue| json!({"arguments": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}});
+    declare(&old, "retry", to("work"));
+    declare(&old, "work", to("retry"));
+    admin(&old, "PUT /policies/p", json!({"pattern": "^work$", "definition": {"message-ttl": 0}}));
+    publish(connect(&old, "/"), "", "work", &numbered(1));
+    wait_for_ready(&old, "retry", 1);
+    admin(&old, "DELETE /policies/p", Value::Null);
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(0), "{output}");
+
+    admin(&gateway, "PUT /policies/p", json!({"pattern": "^retry$", "definition": {"max-length": 1}}));
+    publish(connect(&gateway, "/"), "", "retry", &numbered(1));
+    wait_for_ready(&gateway, "work", 1);
+}
+
+#[test]
+fn an_import_names_the_exchanges_that_hash_differently() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    let exchange = json!({"vhost": "/", "name": "x", "type": "x-consistent-hash"});
+    admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
+    let (_, output) = importer(&gateway, &old)(&["--dry-run"]);
+    assert!(output.contains(r#"exchange "x" in vhost "/": keys map to other queues"#), "{output}");
+}
+
+#[test]
+fn a_relay_keeps_a_ttl_that_is_not_an_attribute() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    connect(&gateway, "/").declare("q");
+    admin(&gateway, "POST /queues/q/publish", json!({"data": "x", "ttl_ms": 600_000}));
+    add(&gateway, json!({"from": "queue:q", "to": "queue:q", "to_url": url(&remote)}));
+    wait_for(&gateway, "forwarded", 1);
+    assert_eq!(contents(connect(&remote, "/"), "q")[0].text(0x0100).as_deref(), Some("600000"));
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! Definitions with the values that RabbitMQ accepts, spelled as its export spells them.
+
+use harness::Gateway;
+use harness::peers::amqp::{Content, args};
+use serde_json::{Value, json};
+
+use super::{admin, call, connect, get, publish};
+
+#[test]
+fn headers_bindings_match_as_before_their_export_and_survive_another() {
+    let gateway = Gateway::start();
+    let binding = json!({
+        "vhost": "/", "source": "amq.headers", "destination": "q", "destination_type": "queue", "routing_key": "",
+        "arguments": {
+            "x-match": "any", "v": "undefined", "b": "Not UTF-8, base64 is: /w\n==", "d": 1.15, "l": [1, {"a": 2}],
+        },
+    });
+    let definitions = json!({"queues": [{"vhost": "/", "name": "q"}], "bindings": [binding]});
+    let warnings = admin(&gateway, "POST /definitions", definitions)["warnings"].to_string();
+    for text in ["argument v matches any value", "argument d is imported as a float"] {
+        assert!(warnings.contains(text), "{warnings}");
+    }
+    let exported = get(&gateway, "/definitions");
+    assert_eq!(exported["bindings"][0]["arguments"]["l"], json!([1, {"a": 2}]));
+    let copy = Gateway::start();
+    assert_eq!(admin(&copy, "POST /definitions", exported)["warnings"], json!([]));
+
+    let messages =
+        [("v", b'S', b"x"), ("b", b'x', b"\xff"), ("b", b'x', b"\xfe")].map(|(name, tag, value)| {
+            let table = args().text(name).octet(tag).long_text(value).0;
+            Content { properties: args().short(0x2000).long_text(&table).0, body: Vec::new() }
+        });
+    for server in [&gateway, &copy] {
+        publish(connect(server, "/"), "amq.headers", "", &messages);
+        assert_eq!(get(server, "/queues/q")["ready"], 2);
+    }
+}
+
+#[test]
+fn values_that_rabbitmq_accepts_do_not_fail_an_import() {
+    let gateway = Gateway::start();
+    let queue = |name, arguments: Value| json!({"vhost": "/", "name": name, "arguments": arguments});
+    let shovel = |from, to| {
+        let value = json!({"src-uri": "amqp://", "src-queue": from, "dest-uri": "amqp://", "dest-queue": to});
+        json!({"component": "shovel", "vhost": "/", "name": from, "value": value})
+    };
+    let definitions = json!({
+        "queues": [
+            queue("a.b", json!({"x-queue-type": "quorum", "x-delivery-limit": -5})),
+            queue("axb", json!({})),
+            queue("log", json!({"x-queue-type": "stream"})),
+        ],
+        "policies": [{"vhost": "/", "name": "p", "pattern": r"^\Qa.b\E$", "definition": {"delivery-limit": -2}}],
+        "parameters": [
+            {"component": "vhost-limits", "vhost": "/", "name": "limits", "value": {"max-queues": 1}},
+            shovel("log", "axb"),
+            shovel("axb", "log"),
+        ],
+    });
+    let warnings = json!([
+        "vhost '/': 2 queues exceed the limit of 1, so no other can be declared",
+        "shovel 'log' in vhost '/': skipped: 'log' is a stream; add a route with topic:log instead",
+        "shovel 'axb' in vhost '/': skipped: 'log' is a stream; add a route with topic:log instead",
+    ]);
+    for path in ["POST /definitions?dry_run=true", "POST /definitions"] {
+        assert_eq!(admin(&gateway, path, definitions.clone())["warnings"], warnings);
+    }
+    let exported = get(&gateway, "/definitions");
+    assert_eq!(exported["policies"][0]["pattern"], r"^a\.b$");
+    assert_eq!(exported["parameters"][0]["value"], json!({"max-queues": 1}));
+    get(&gateway, "/queues/axb");
+    assert!(call(&gateway, "http", "POST /admin/v1/queues", &json!({"name": "more"})).0 >= 400);
+}
