@@ -6,19 +6,30 @@ use harness::{Gateway, http, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::gateways::{start, wait_for_owner};
+use crate::fencing::partition::Partition;
+use crate::gateways::{options, start, wait_for_owner};
 use crate::nats::Nats;
 
 const ADMIN: &str = "administrator-token-0123456789";
 
-/// Starts the owner `g0` and its standbys.
-fn cluster<const N: usize>(nats: &Nats) -> [Gateway; N] {
-    let config = format!(
+fn config() -> String {
+    format!(
         "[listeners.amqp-http]\naddr = '127.0.0.1:0'\n\
          [[auth.tokens]]\nname = 'admin'\ntoken = '{ADMIN}'\ntags = ['administrator']\n\
          permissions = [{{ vhost = '*', configure = '.*', write = '.*', read = '.*' }}]\n"
-    );
-    start(nats, &config)
+    )
+}
+
+/// Starts the owner `g0` and its standbys.
+fn cluster<const N: usize>(nats: &Nats) -> [Gateway; N] {
+    start(nats, &config())
+}
+
+/// Starts an owner, and a standby that can be cut off from NATS.
+fn partitioned_cluster(nats: &Nats) -> (Gateway, Gateway, Partition) {
+    let ([owner], partition) = (cluster(nats), Partition::new(nats));
+    let standby = Gateway::start_with(partition.route(options(nats, "g1", &config())));
+    (owner, standby, partition)
 }
 
 fn send(node: &Gateway, listener: &str, authorization: &str, route: &str, body: &Value) -> http::Response {
@@ -296,4 +307,37 @@ fn subscribers_of_a_deleted_vhost_learn_the_reason() {
     admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
     let last = std::iter::from_fn(|| stream.try_next().expect("a complete stream")).last().expect("a notice");
     assert_eq!(last.json(), json!({"closing": true, "code": "revoked", "detail": "the vhost was deleted"}));
+}
+
+#[test]
+fn owner_refuses_a_deleted_user_whose_gateway_has_missed_the_deletion() {
+    let nats = Nats::single();
+    let (owner, standby, partition) = partitioned_cluster(&nats);
+    create_user(&owner, "ann", None);
+    let mut socket = socket(&standby, ANN);
+    assert_eq!(socket.call(json!({"op": "ping"}))["op"], "pong");
+    partition.cut_all();
+    admin(&owner, "DELETE /admin/v1/users/ann", &Value::Null);
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/t", "type": "t"});
+    socket.send(json!({"op": "publish", "topic": "news", "event": event}));
+    // On a slow machine, the standby's directory may become stale first, which also keeps the publish back.
+    let response = socket.message();
+    assert!(response["code"] == "forbidden" || response["code"] == "draining", "{response}");
+}
+
+#[test]
+fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() {
+    let nats = Nats::single();
+    let (owner, standby, partition) = partitioned_cluster(&nats);
+    admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
+    let mut stream = wait_until("the vhost on the standby", || {
+        let path = format!("/v1/sse?topic=news&vhost=shop&access_token={ADMIN}");
+        let response = http::open(&standby.address("http"), "GET", &path, &[], b"").expect("a response");
+        (response.status == 200).then(|| Sse::of(response))
+    });
+    partition.cut_all();
+    admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
+    admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
+    partition.heal();
+    assert_eq!(closing_detail(&mut stream), "the vhost was deleted");
 }

@@ -192,7 +192,11 @@ fn the_owner_applies_the_permissions_and_identity_of_the_current_token() {
     ok(&mut bob, publish_op("open", "d"));
     assert_eq!(ann.message()["event"]["framegateuser"], "jwt:bob");
     // A token with fewer rights replaces the broker connection.
-    ok(&mut bob, json!({"op": "refresh", "token": token("bob", reader)}));
+    let mut late = publish_op("open", "late");
+    late["id"] = "p".into();
+    bob.send_text(&json!([{"op": "refresh", "id": "r", "token": token("bob", reader)}, late]).to_string());
+    let [refreshed, refused] = [bob.message(), bob.message()];
+    assert_eq!([&refreshed["op"], &refused["code"]], ["ok", "forbidden"], "{refreshed} {refused}");
     assert_eq!(bob.call(publish_op("open", "e"))["code"], "forbidden");
 }
 

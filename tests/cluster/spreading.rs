@@ -123,3 +123,13 @@ fn no_shard_moves_while_the_settings_differ_or_its_owner_has_spreading_off() {
     let lower = Gateway::start_with(lower.env("FRAMEGATE_CLUSTER__ALLOW_LOWER_RETENTION", "true"));
     wait_for_refusal(&lower, "the nodes differ in limits.topic_age_ms_max");
 }
+
+#[test]
+fn a_handover_to_the_current_owner_keeps_the_shard_there() {
+    let nats = Nats::single();
+    let first = start(&nats, "g0", "shards = 2\n");
+    hand_over(&first, "1", "g0").expect("handed over");
+    let second = start(&nats, "g1", "shards = 2\n");
+    let refusal = "the shard does not move to this node: an operator handed it over";
+    wait_until(refusal, || second.log().contains(refusal).then_some(()));
+}

@@ -74,7 +74,7 @@ pub(crate) fn check_reply(reply: &Frame) -> Result<(), Problem> {
 }
 
 pub(crate) fn timeout_error(wait: Duration) -> Problem {
-    let detail = format!("no reply within {} s", wait.as_secs());
+    let detail = format!("no reply within {} ms", wait.as_millis());
     Problem { retry_after_s: Some(1), ..Problem::new(504, "timeout", detail) }
 }
 

@@ -347,7 +347,7 @@ impl Session for JsonSession {
             (State::Closing, _) => {}
             (State::Unauthenticated(_), Ok(commands)) => self.on_first_message(commands, out),
             (State::LoggingIn(queued), Ok(commands)) => queued.extend(commands),
-            (State::Authenticated(_), Ok(commands)) => self.execute_all(commands, out),
+            (State::Authenticated(_), Ok(commands)) => self.on_message(commands, input.len(), out),
             (_, Err(problem)) => {
                 send(&error(None, None, &problem), out);
                 self.malformed_messages += 1;

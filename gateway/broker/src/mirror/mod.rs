@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use self::feeds::MirroredFeeds;
 pub use self::feeds::serve_feeds;
 use self::requests::Requests;
-pub use self::requests::{MemberFilterPlugin, serve_requests};
+pub use self::requests::{FindLogin, MemberFilterPlugin, serve_requests};
 use crate::handle::{Broker, Follower, Startup};
 use crate::shard::log::recovery::StartError;
 pub use crate::shared::RemoteConnections;

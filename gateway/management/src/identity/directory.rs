@@ -176,6 +176,20 @@ impl Directory {
         self.vhosts.get(name).map(|vhost| &**vhost)
     }
 
+    /// Returns the vhosts of `earlier` that have since been deleted and created again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recreated_vhosts(&self, earlier: &Self) -> Vec<String> {
+        let created_in = |directory: &Self, name: &str| directory.records.vhosts.get(name)?.created_in;
+        let mut names = Vec::new();
+        for (name, ..) in self.records.vhosts.changes_since(&earlier.records.vhosts) {
+            if created_in(earlier, name).zip(created_in(self, name)).is_some_and(|(old, new)| old != new) {
+                names.push(name.to_string());
+            }
+        }
+        names
+    }
+
     /// Returns the name of the cluster, if one was set.
     #[must_use]
     pub fn cluster_name(&self) -> Option<&str> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, now_ms};
-use framegate_broker::Principal;
+use framegate_broker::{Principal, Revocation};
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::watch;
 
@@ -71,6 +71,15 @@ impl Logins {
     /// Finds the login of a stored will.
     pub(crate) fn restore_login(&self, reference: &str) -> Option<Principal> {
         self.identity.restore_login(reference).or_else(|| self.jwt.restore_login(reference))
+    }
+
+    /// Finds the login of another gateway's client. Returns `None` if the directory does not decide it: each
+    /// gateway fetches JWT keys by itself, so this node may not know a valid one yet.
+    pub(crate) fn find_login(&self, reference: &str) -> Result<Option<Principal>, Revocation> {
+        if self.supplied.is_some() || reference.starts_with(jwt::REFERENCE_PREFIX) {
+            return Ok(None);
+        }
+        self.identity.restore_login(reference).map(Some).ok_or(Revocation::Deleted)
     }
 
     /// Applies `identify_publishers` to a login with credentials.

@@ -83,8 +83,12 @@ impl Standbys {
         }
     }
 
-    /// Like [`Self::choose`], but first gives the standby time to link.
+    /// Like [`Self::choose`], but first gives the standby time to link. Naming this node pins the shard.
     pub(super) async fn nominate(&self, node: &Node, name: &str) -> Result<(), String> {
+        if name == node.name && !self.has_successor() {
+            self.pin();
+            return Ok(());
+        }
         let mut linked = self.linked.subscribe();
         drop(timeout(REGISTRATION_TIMEOUT, linked.wait_for(|linked| contains(linked, name))).await);
         self.choose(node, name)
@@ -148,9 +152,6 @@ pub(crate) enum HandoverError {
 /// Asks the shard's owner to hand it over. Returns the new epoch once `successor` serves the shard.
 pub(crate) async fn hand_over(node: &Node, index: u16, successor: &str) -> Result<Epoch, HandoverError> {
     let (current_owner, current_epoch) = ready_owner(node, index, Epoch(0)).await?;
-    if current_owner == successor {
-        return Ok(current_epoch);
-    }
     let purpose = Purpose::Handover { successor: successor.to_owned() };
     let answer = match connect(node, index, &purpose).await.map_err(HandoverError::Unavailable)? {
         Upstream::Local(shard) => shard.standbys().nominate(node, successor).await,
@@ -162,6 +163,10 @@ pub(crate) async fn hand_over(node: &Node, index: u16, successor: &str) -> Resul
                 .map_err(|error| HandoverError::Unavailable(format!("the owner did not answer: {error}")))?
         }
     };
+    // An owner of release 0.1.1 rejects its own name, but never gives a shard away by itself.
+    if current_owner == successor {
+        return Ok(current_epoch);
+    }
     answer.map_err(HandoverError::Rejected)?;
     match ready_owner(node, index, Epoch(current_epoch.0 + 1)).await? {
         (owner, epoch) if owner == successor => Ok(epoch),

@@ -62,7 +62,9 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
             Kind::Feeds => serve_feeds(shard.broker(), channel).await,
             Kind::Clients => clients::serve(node, shard, gateway, channel).await,
             Kind::Requests => {
-                serve_requests(shard.broker(), Arc::new(shard.context().adaptors.clone()), channel).await;
+                let (users, adaptors) = (Arc::clone(&node.users), Arc::new(shard.context().adaptors.clone()));
+                let find_login = Box::new(move |reference: &str| users.find_login(reference));
+                serve_requests(shard.broker(), adaptors, find_login, channel).await;
             }
         }
     };

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 
-use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::connections::{Connections, Disconnect, DisconnectCause};
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::{HttpContext, ServerState, Views, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::mirror::Mirror;
-use framegate_broker::{Broker, Name, Startup};
-use framegate_management::identity::Identity;
+use framegate_broker::{Broker, Name, Revocation, Startup};
+use framegate_management::identity::{Directory, Identity};
 use framegate_storage_memory::MemoryStore;
 use tokio::sync::{Mutex, watch};
 
@@ -26,6 +27,8 @@ pub(crate) struct MirrorShard {
     mirror: Mirror,
     state: ServerState,
     identity: Arc<Identity>,
+    /// The directory against which the clients were last checked.
+    checked: std::sync::Mutex<Arc<Directory>>,
     placement: BTreeMap<String, u16>,
     /// The revision of the directory whose vhosts the broker serves.
     vhosts_revision: Mutex<Option<u64>>,
@@ -83,8 +86,8 @@ impl MirrorShard {
             routes.insert(listener.plan.name, build_mirror_routes(node, listener, &context, fence)?);
         }
         let (identity, placement) = (Arc::clone(identity), config.placement.clone());
-        let vhosts_revision = Mutex::default();
-        Ok(Arc::new(Self { index, mirror, state, identity, placement, vhosts_revision, routes, draining }))
+        let (vhosts_revision, checked) = (Mutex::default(), identity.directory().into());
+        Ok(Arc::new(Self { index, mirror, state, identity, checked, placement, vhosts_revision, routes, draining }))
     }
 
     pub(crate) fn index(&self) -> u16 {
@@ -111,9 +114,22 @@ impl MirrorShard {
     pub(super) async fn follow_directory(&self) -> Infallible {
         let mut changes = self.identity.subscribe();
         while changes.changed().await.is_ok() {
-            self.state.get::<Connections>().revalidate();
+            self.revalidate();
         }
         std::future::pending().await
+    }
+
+    /// Closes the revoked connections, and those of a vhost whose deletion this node has missed because it was
+    /// created again.
+    pub(crate) fn revalidate(&self) {
+        let (connections, mut checked) = (self.state.get::<Connections>(), self.checked.locked());
+        let directory = self.identity.directory();
+        for name in directory.recreated_vhosts(&checked) {
+            let disconnect = Disconnect::new(DisconnectCause::Revoked, &Revocation::VhostDeleted.to_string());
+            connections.close_where(|client| client.vhost.as_deref() == Some(name.as_str()), &disconnect);
+        }
+        *checked = directory;
+        connections.revalidate();
     }
 
     /// Makes the broker serve the shard's vhosts in the current directory.

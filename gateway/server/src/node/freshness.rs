@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Location, Node};
 use crate::config::Backend;
+use crate::rolling::is_previous_release;
 use crate::shutdown::signalled;
 
 /// The age at which a directory is stale. It outlasts a usual NATS election.
@@ -73,7 +74,7 @@ impl Node {
         if latest.borrow().is_none_or(|latest| latest.revision != revision) {
             // The confirmation releases held output, so revoked connections must be closed first.
             self.shards.local().for_each(|shard| _ = shard.state().get::<Connections>().revalidate());
-            self.mirrors.iter().for_each(|shard| _ = shard.state().get::<Connections>().revalidate());
+            self.mirrors.iter().for_each(|mirror| mirror.revalidate());
         }
         latest.send_modify(|latest| {
             let as_of = latest.map_or(as_of, |latest| latest.as_of.max(as_of));
@@ -87,8 +88,14 @@ impl Node {
         if !self.is_clustered() || self.poll_identity.as_of().is_some_and(is_fresh) {
             return Ok(());
         }
+        let cause = match self.shards.get(0) {
+            Location::Remote(shard, _) if self.config.cluster.edge && is_previous_release(&shard.owner) => {
+                ", whose owner runs release 0.1.1; upgrade the other gateways before adding an edge"
+            }
+            _ => "",
+        };
         Err(format!(
-            "the users and vhosts of node {} are stale: it has not caught up with shard 0 for {} s",
+            "the users and vhosts of node {} are stale: it has not caught up with shard 0 for {} s{cause}",
             self.name,
             DIRECTORY_AGE_MAX.as_secs()
         ))

@@ -15,6 +15,9 @@ use crate::ws::op::{Command, Op};
 use crate::ws::pipeline::Ticket;
 use crate::ws::write::{error, send};
 
+/// The limit on the messages that wait for a refresh.
+const DEFERRED_BYTES_MAX: usize = 256 * 1024;
+
 /// A `refresh`, or a later `hello` with a token.
 pub(super) struct Refresh {
     ticket: Ticket,
@@ -24,12 +27,16 @@ pub(super) struct Refresh {
     /// Whether the client was an anonymous reader, who may become any user.
     was_anonymous: bool,
     stage: Stage,
+    /// The later operations, which must run with the new rights.
+    deferred: Vec<Command>,
+    /// The size of the later messages.
+    deferred_bytes: usize,
 }
 
 enum Stage {
-    /// Holds the rest of the message, whose operations need the new rights. No more is read meanwhile.
-    Renewing(Vec<Command>),
-    /// The replies that are outstanding would be lost with the broker connection.
+    Renewing,
+    /// The replies that are outstanding would be lost with the broker connection. Only in this stage does the
+    /// driver read further messages.
     AwaitingReplies,
     LoggingIn,
 }
@@ -37,13 +44,24 @@ enum Stage {
 impl Refresh {
     /// Takes the operations that must wait for the renewal.
     pub(super) fn defer(&mut self, commands: impl Iterator<Item = Command>) {
-        if let Stage::Renewing(deferred) = &mut self.stage {
-            deferred.extend(commands);
-        }
+        self.deferred.extend(commands);
     }
 }
 
 impl JsonSession {
+    /// Executes the operations of a message, or defers them during a refresh.
+    pub(super) fn on_message(&mut self, commands: Vec<Command>, bytes: usize, out: &mut Outbound) {
+        let Some(refresh) = &mut self.refresh else { return self.execute_all(commands, out) };
+        refresh.deferred_bytes += bytes;
+        if refresh.deferred_bytes <= DEFERRED_BYTES_MAX {
+            return refresh.defer(commands.into_iter());
+        }
+        for command in commands {
+            let problem = Problem::new(409, "busy", "a token refresh is in progress; retry after its response");
+            send(&error(command.id.as_deref(), None, &problem), out);
+        }
+    }
+
     pub(super) fn log_in(&self, credentials: Credentials, out: &mut Outbound) {
         out.login = Some(Login { credentials, vhost: self.vhost.as_ref().map(Name::to_string) });
     }
@@ -88,28 +106,28 @@ impl JsonSession {
         is_hello: bool,
         out: &mut Outbound,
     ) {
-        if self.refresh.is_some() {
-            return self.pipeline.fail(ticket, Problem::new(409, "busy", "a login is already in progress"));
-        }
         let was_anonymous = self.principal.as_ref().is_some_and(Principal::is_anonymous_reader);
         let stage = if was_anonymous {
             Stage::AwaitingReplies
         } else {
             out.renew_login(Credentials::Token(token.clone()));
-            Stage::Renewing(Vec::new())
+            Stage::Renewing
         };
-        self.refresh = Some(Box::new(Refresh { ticket, token, is_hello, was_anonymous, stage }));
+        let (deferred, deferred_bytes) = (Vec::new(), 0);
+        self.refresh = Some(Box::new(Refresh { ticket, token, is_hello, was_anonymous, stage, deferred, deferred_bytes }));
     }
 
     pub(super) fn on_renewed(&mut self, result: Result<(), LoginError>, out: &mut Outbound) {
         let Some(mut refresh) = self.refresh.take() else { return };
-        let Stage::Renewing(deferred) = mem::replace(&mut refresh.stage, Stage::AwaitingReplies) else {
-            return;
-        };
+        let deferred = mem::take(&mut refresh.deferred);
         match result {
             Ok(()) => self.confirm_refresh(*refresh),
             // The token may be valid, with fewer rights or of another user. A login tells which.
-            Err(LoginError::Refused) => self.refresh = Some(refresh),
+            Err(LoginError::Refused) => {
+                (refresh.stage, refresh.deferred) = (Stage::AwaitingReplies, deferred);
+                self.refresh = Some(refresh);
+                return self.flush(out);
+            }
             // The current token still holds, and the client can try again.
             Err(cause @ LoginError::Unavailable) => self.pipeline.fail(refresh.ticket, cause),
             Err(cause) => {
@@ -133,7 +151,7 @@ impl JsonSession {
     }
 
     pub(super) fn on_logged_in_again(&mut self, previous_user: &Name, out: &mut Outbound) {
-        let Some(refresh) = self.refresh.take() else { return };
+        let Some(mut refresh) = self.refresh.take() else { return };
         let is_same_user = matches!(&self.state, State::Authenticated(login) if login.user == *previous_user);
         let refusal = if !is_same_user && !refresh.was_anonymous {
             Some(("another_user", "the token belongs to another user"))
@@ -147,12 +165,13 @@ impl JsonSession {
             send(&error(refresh.ticket.id.as_deref(), None, &problem), out);
             return self.close(4403, problem.code, detail, out);
         }
+        let deferred = mem::take(&mut refresh.deferred);
         self.confirm_refresh(*refresh);
         // The reply queue and the consumers ended with the previous broker connection.
         self.calls
             .fail_all(&Problem::new(409, "busy", "a token refresh interrupted the request; retry it"), out);
         self.subscriptions.resubscribe(&mut self.pipeline, out);
-        self.flush(out);
+        self.execute_all(deferred, out);
     }
 
     fn confirm_refresh(&mut self, refresh: Refresh) {

@@ -168,8 +168,9 @@ structs! {
 
 enums! {
     ToOwner {
-        0 Announce(peer), 1 Login { peer, principal, protocol }, 2 Submit(calls), 3 Report(event),
-        4 Received(bytes), 5 Written(bytes), 6 Close, 7 LoginFailed { vhost, label, user, reason }
+        0 Announce(peer), 1 Login { peer, principal, protocol, reference }, 2 Submit(calls),
+        3 Report(event), 4 Received(bytes), 5 Written(bytes), 6 Close,
+        7 LoginFailed { vhost, label, user, reason }
     }
     ToGateway { 0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred }
     Call {

@@ -25,6 +25,10 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Answer, CancelReason, Effect, Request};
 
+/// Makes the owner lease every delivery until the session has encoded it. An automatic ack at the owner would lose
+/// the deliveries that a broken link, a closed fence or a revocation keeps from the client.
+const LEASE_ALL: ConnectionEvent = ConnectionEvent::SafeDeliverySize { data_bytes: 0, attribute_bytes: 0 };
+
 /// The connections of a mirror.
 #[derive(Default)]
 pub(in crate::mirror) struct Requests {
@@ -47,8 +51,8 @@ struct Client {
     principal: Arc<ArcSwap<Principal>>,
     /// `None` once the connection has ended.
     outbox: Option<mailbox::Sender<Vec<Effect>>>,
-    /// The report that every new owner needs.
-    safe_delivery_size: Option<(usize, usize)>,
+    /// Whether the session settles the deliveries that are leased despite automatic acks.
+    settles_leases: bool,
     /// The connection's id on the owner, if it is open there.
     owner_id: Option<ConnectionId>,
     /// Whether an owner may have opened a connection, which must then be closed.
@@ -164,15 +168,10 @@ impl Client {
         let current = self.principal.load_full();
         if !self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.principal, &current)) {
             let principal = serde_json::to_string(&*current).unwrap_or_default();
-            link.send(
-                id,
-                &ToOwner::Login { peer: self.peer.clone(), principal, protocol: current.protocol() },
-            );
-            if let Some((data_bytes, attribute_bytes)) = self.safe_delivery_size {
-                link.send(
-                    id,
-                    &ToOwner::Report(ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes }),
-                );
+            let (protocol, reference) = (current.protocol(), current.login_reference());
+            link.send(id, &ToOwner::Login { peer: self.peer.clone(), principal, protocol, reference });
+            if self.settles_leases {
+                link.send(id, &ToOwner::Report(LEASE_ALL));
             }
         }
         let session = self.session.get_or_insert_with(|| {
@@ -360,7 +359,7 @@ impl RemoteShard for Requests {
             peer,
             principal,
             outbox: Some(outbox),
-            safe_delivery_size: None,
+            settles_leases: false,
             owner_id: None,
             is_announced,
             session: None,
@@ -391,10 +390,10 @@ impl RemoteShard for Requests {
 
     fn report(&self, id: ConnectionId, event: ConnectionEvent) {
         self.with_client(id, |client, link| {
-            if let ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes } = event {
-                client.safe_delivery_size = Some((data_bytes, attribute_bytes));
+            if let ConnectionEvent::SafeDeliverySize { .. } = event {
+                client.settles_leases = true;
                 if client.session.is_some() {
-                    link.send(id, &ToOwner::Report(event));
+                    link.send(id, &ToOwner::Report(LEASE_ALL));
                 }
                 return;
             }

@@ -17,6 +17,8 @@ pub(super) enum ToOwner {
         peer: RemotePeer,
         principal: String,
         protocol: Option<&'static str>,
+        /// Lets the owner find the login in its own directory.
+        reference: Option<String>,
     },
     /// Answered by `Admitted` or `Deferred`.
     Submit(Vec<(RequestId, Call)>),

@@ -20,7 +20,7 @@ mod owner;
 
 pub use self::call::MemberFilterPlugin;
 pub(super) use self::gateway::Requests;
-pub use self::owner::serve_requests;
+pub use self::owner::{FindLogin, serve_requests};
 use crate::types::request::{Effect, Reply};
 
 /// The size at which a message takes no further requests or effects.

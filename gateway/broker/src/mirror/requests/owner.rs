@@ -22,15 +22,25 @@ use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
 use crate::routing::Targets;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
-use crate::types::error::BrokerError;
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, EventKind};
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::message::Keys;
 use crate::types::name::Name;
-use crate::types::principal::{AccessRules, Principal, VhostGrant};
+use crate::types::principal::{AccessRules, Principal, Revocation, VhostGrant};
 use crate::types::request::{Effect, Reply};
 
-type Context = Arc<dyn Any + Send + Sync>;
+/// Finds a login in the owner's directory by its [reference](crate::LoginValidator::reference). `Ok(None)` means
+/// that only the client's gateway can judge it.
+pub type FindLogin = Box<dyn Fn(&str) -> Result<Option<Principal>, Revocation> + Send + Sync>;
+
+/// What the owner's node provides for all clients.
+struct Host {
+    filter_context: Arc<dyn Any + Send + Sync>,
+    find_login: FindLogin,
+}
+
+type Context = Arc<Host>;
 type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 
 /// Serves the connections of one gateway until the channel ends. That, or dropping the future, closes them and
@@ -38,9 +48,10 @@ type Submission = Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>>;
 pub fn serve_requests(
     broker: &Broker,
     context: Arc<dyn Any + Send + Sync>,
+    find_login: FindLogin,
     channel: Channel,
 ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-    Box::pin(dispatch(broker, context, channel))
+    Box::pin(dispatch(broker, Arc::new(Host { filter_context: context, find_login }), channel))
 }
 
 async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, outgoing }: Channel) {
@@ -113,6 +124,10 @@ async fn serve_client(
 struct Client {
     connection: Connection,
     context: Context,
+    /// The client's login in this node's directory, which may be newer than that of its gateway.
+    login: Option<Principal>,
+    /// Whether a request may have taken effect.
+    has_submitted: bool,
     /// The batches that have not been submitted yet.
     batches: VecDeque<Vec<(RequestId, Call)>>,
     /// The messages other than effects that wait for space in the channel.
@@ -137,6 +152,8 @@ impl Client {
             notices: VecDeque::from([ToGateway::Opened(connection.id())]),
             connection,
             context,
+            login: None,
+            has_submitted: false,
             batches: VecDeque::new(),
             effects: VecDeque::new(),
             unread_bytes: 0,
@@ -160,6 +177,7 @@ impl Client {
             while submission.is_none()
                 && let Some(batch) = self.batches.pop_front()
             {
+                self.check_login()?;
                 submission = self.submit(batch);
             }
             let has_credit = self.unread_bytes < EFFECTS_UNREAD_BYTES_MAX;
@@ -180,6 +198,7 @@ impl Client {
                 }
                 permit = outgoing.reserve(), if can_send => {
                     let Ok(permit) = permit else { return Ok(()) };
+                    self.check_login()?;
                     let message = self.notices.pop_front().unwrap_or_else(|| self.take_effects());
                     permit.send(encode(id, &message));
                 }
@@ -187,11 +206,32 @@ impl Client {
         }
     }
 
+    /// Fails if the login has been revoked, which ends the connection and requeues its deliveries.
+    fn check_login(&self) -> Result<(), BrokerError> {
+        let revocation = self.login.as_ref().and_then(|login| login.revocation(self.connection.vhost()));
+        if revocation.is_some() { Err(self.refusal()) } else { Ok(()) }
+    }
+
+    /// Returns the error for the unanswered requests of a revoked login.
+    fn refusal(&self) -> BrokerError {
+        if self.has_submitted {
+            return BrokerError::Interrupted;
+        }
+        let vhost = self.connection.vhost();
+        self.connection.principal().forbidden(Access::Read, Kind::Vhost, vhost, vhost)
+    }
+
     fn on_message(&mut self, message: ToOwner) -> Result<(), BrokerError> {
         match message {
-            ToOwner::Login { principal, protocol, .. } => {
+            ToOwner::Login { principal, protocol, reference, .. } => {
                 let principal: Principal = serde_json::from_str(&principal)
                     .map_err(|_| BrokerError::NotSupported { what: "this login through another gateway" })?;
+                let found = reference.map_or(Ok(None), |reference| (self.context.find_login)(&reference));
+                let login = found.map_err(|_| self.refusal())?;
+                if login.as_ref().is_some_and(|login| !login.covers(&principal, self.connection.vhost())) {
+                    return Err(self.refusal());
+                }
+                self.login = login;
                 self.connection.set_principal(match protocol {
                     Some(protocol) => principal.with_protocol(protocol),
                     None => principal,
@@ -221,12 +261,13 @@ impl Client {
             self.notices.push_back(ToGateway::Deferred);
             return None;
         }
+        self.has_submitted = true;
         let mut requests = Vec::with_capacity(batch.len());
         for (id, mut call) in batch {
             if let Call::Presence(topic, query) = &mut call {
                 self.user_queries.extend(query.take().map(|query| (id, (topic.clone(), query))));
             }
-            match call.into_request(&*self.context) {
+            match call.into_request(&*self.context.filter_context) {
                 Ok(request) => requests.push((id, request)),
                 Err(error) => self.effects.push_back(Effect::Reply(id, Err(error))),
             }

@@ -25,10 +25,25 @@ struct Encoded {
     /// For each grant: whether a rule is for reading, its exchanges and its keys.
     #[serde(default)]
     key_rules: Vec<Vec<(bool, NamePattern, NamePattern)>>,
+    /// The globs of each pattern that is made of them. They decide which binding keys it covers.
+    #[serde(default)]
+    globs: Vec<Vec<Vec<String>>>,
 }
 
 fn encode(rules: &AccessRules) -> EncodedRules {
     rules.0.each_ref().map(|pattern| pattern.as_ref().map(NamePattern::to_string))
+}
+
+fn encode_globs(grants: &[VhostGrant]) -> Vec<Vec<Vec<String>>> {
+    let mut all = Vec::new();
+    for pattern in grants.iter().flat_map(|grant| &grant.rules).flat_map(|rules| rules.0.iter().flatten()) {
+        let Some(globs) = pattern.globs() else { continue };
+        let globs: Vec<Vec<String>> = globs.map(|parts| parts.map(str::to_owned).collect()).collect();
+        if !all.contains(&globs) {
+            all.push(globs);
+        }
+    }
+    all
 }
 
 impl Serialize for Principal {
@@ -43,6 +58,7 @@ impl Serialize for Principal {
                 .map(|g| (g.vhost.to_string(), g.exchange.to_string(), encode(&g.keys)))
                 .collect(),
             terms: terms.clone(),
+            globs: encode_globs(grants),
             key_rules: grants
                 .iter()
                 .map(|g| {
@@ -60,6 +76,9 @@ impl<'de> Deserialize<'de> for Principal {
         let name = |text: &String| Name::new(text).map_err(D::Error::custom);
         // Most patterns occur several times. One that does not compile allows nothing.
         let mut compiled = HashMap::new();
+        for pattern in encoded.globs.iter().filter_map(|globs| NamePattern::from_globs(globs).ok()) {
+            compiled.insert(pattern.to_string(), Some(pattern));
+        }
         let mut decode = |rules: EncodedRules| {
             AccessRules(rules.map(|text| {
                 compiled.entry(text?).or_insert_with_key(|text| NamePattern::restore(text).ok()).clone()

@@ -40,7 +40,7 @@ use self::verified::{Basis, Verified, VerifiedTokens};
 const SCOPE_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const SCOPE_WARNING_BURST: u64 = 10;
 /// Starts the stored reference of a login. The digests of the rules and the key follow.
-const REFERENCE_PREFIX: &str = "jwt ";
+pub(super) const REFERENCE_PREFIX: &str = "jwt ";
 
 /// Verifies tokens with the current settings.
 pub(super) struct JwtLogins {
