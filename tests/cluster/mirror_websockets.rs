@@ -216,6 +216,20 @@ fn deliveries_return_when_their_websocket_or_its_gateway_is_gone() {
 }
 
 #[test]
+fn an_automatic_ack_waits_until_the_gateway_has_the_message() {
+    let nats = Nats::single();
+    let [owner, mut standby] = start(&nats, "");
+    let mut client = log_in(&owner, "/");
+    client.declare("q");
+    let mut socket = connect(&standby);
+    ok(&mut socket, json!({"op": "subscribe", "sub": "s", "queue": "q"}));
+    standby.signal(Signal::SIGSTOP);
+    client.publish("q", &json!("in flight"));
+    standby.kill();
+    assert_eq!(wait_until("the requeued message", || client.get("q"))["body"], "in flight");
+}
+
+#[test]
 fn a_consumer_that_does_not_read_delays_no_other() {
     const MESSAGES: usize = 60;
     let nats = Nats::single();

@@ -87,7 +87,17 @@ impl MirrorShard {
         }
         let (identity, placement) = (Arc::clone(identity), config.placement.clone());
         let (vhosts_revision, checked) = (Mutex::default(), identity.directory().into());
-        Ok(Arc::new(Self { index, mirror, state, identity, checked, placement, vhosts_revision, routes, draining }))
+        Ok(Arc::new(Self {
+            index,
+            mirror,
+            state,
+            identity,
+            checked,
+            placement,
+            vhosts_revision,
+            routes,
+            draining,
+        }))
     }
 
     pub(crate) fn index(&self) -> u16 {

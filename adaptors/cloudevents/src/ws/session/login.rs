@@ -57,7 +57,8 @@ impl JsonSession {
             return refresh.defer(commands.into_iter());
         }
         for command in commands {
-            let problem = Problem::new(409, "busy", "a token refresh is in progress; retry after its response");
+            let problem =
+                Problem::new(409, "busy", "a token refresh is in progress; retry after its response");
             send(&error(command.id.as_deref(), None, &problem), out);
         }
     }
@@ -114,7 +115,15 @@ impl JsonSession {
             Stage::Renewing
         };
         let (deferred, deferred_bytes) = (Vec::new(), 0);
-        self.refresh = Some(Box::new(Refresh { ticket, token, is_hello, was_anonymous, stage, deferred, deferred_bytes }));
+        self.refresh = Some(Box::new(Refresh {
+            ticket,
+            token,
+            is_hello,
+            was_anonymous,
+            stage,
+            deferred,
+            deferred_bytes,
+        }));
     }
 
     pub(super) fn on_renewed(&mut self, result: Result<(), LoginError>, out: &mut Outbound) {
