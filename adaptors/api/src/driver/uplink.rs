@@ -290,6 +290,11 @@ impl<P: Port> Uplink<P> {
         }
     }
 
+    /// Returns whether the last login only checked the credentials.
+    pub(super) fn is_provisional(&self) -> bool {
+        self.stage == LoginStage::Provisional
+    }
+
     /// Returns the next batch of effects, or `None` if the broker has stopped. Pending before login.
     pub(super) fn poll_effects(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<Effect>>> {
         if let Some(effects) = self.backlog.pop_front() {

@@ -2,10 +2,14 @@
 
 use std::io::{Read as _, Write as _};
 
+use harness::amqp_spec::{CONNECTION_CLOSE, CONNECTION_OPEN_OK};
 use harness::eventmesh::{EventMesh, Generation};
 use harness::messagex::MessageX;
+use harness::peers::amqp::Amqp;
 use harness::{Gateway, Options, wait_until};
 use serde_json::json;
+
+use super::clients::admin;
 
 fn wait_for_line(gateway: &Gateway, parts: &[&str]) -> String {
     let find =
@@ -51,6 +55,19 @@ fn text_of_a_client_cannot_forge_a_line() {
     client.fails("AUTH", json!({"username": "a\" b\nINFO forged", "password": "hunter2"}));
     id(&wait_for_line(&gateway, &["WARN", "login failed", r#"user="a\" b\nINFO forged""#]));
     assert!(!gateway.log().contains("hunter2"));
+}
+
+#[test]
+fn amqp_login_is_logged_as_failed_only_for_the_vhost_that_it_names() {
+    let gateway = super::clients::start("");
+    let permissions = json!([{"vhost": "shop", "configure": ".*", "write": ".*", "read": ".*"}]);
+    admin(&gateway, "PUT", "vhosts/shop", json!({}));
+    admin(&gateway, "PUT", "vhosts/other", json!({}));
+    admin(&gateway, "PUT", "users/ann", json!({"password": "secret", "permissions": permissions}));
+    Amqp::login_as(&gateway.address("amqp"), "shop", b"\0ann\0secret").expect_method(CONNECTION_OPEN_OK);
+    Amqp::login_as(&gateway.address("amqp"), "other", b"\0ann\0secret").expect_method(CONNECTION_CLOSE);
+    wait_for_line(&gateway, &["login failed", "vhost 'other'"]);
+    assert_eq!(gateway.log().matches("login failed").count(), 1);
 }
 
 #[test]

@@ -39,6 +39,8 @@ where
         match failure {
             // The session retries with other credentials, or a handshake is being replayed.
             Some(_) if self.out.login.is_some() || self.replayed_logins > 0 => {}
+            // The credentials are valid, and the client has yet to name its vhost.
+            Some(LoginError::Broker(_)) if self.uplink.is_provisional() && self.out.close.is_none() => {}
             Some(error) => self.record_failed_login(user, &error),
             None if self.session.may_select_vhost() => {}
             None => self.uplink.registration.log_opened(Severity::Info),
