@@ -97,10 +97,9 @@ impl Webhook {
         groups::group(&Name::topic(&self.topic)?, Name::declared(&name)?)
     }
 
-    /// Returns whether `new` subscribes the same owner and target to the same topic.
-    fn is_repeated_by(&self, new: &Self) -> bool {
-        (&self.user, &self.target, &self.topic) == (&new.user, &new.target, &new.topic)
-            && (self.account.is_none() || self.account == new.account)
+    /// Returns whether this is the user's subscription with the target and topic of `new`.
+    fn is_repeated_by(&self, new: &Self, user: &Principal) -> bool {
+        user.is_owner(&self.user, self.account) && (&self.target, &self.topic) == (&new.target, &new.topic)
     }
 }
 
@@ -221,7 +220,7 @@ impl Webhooks {
         }
         self.store.loaded().await;
         let _changing = self.changes.read().await;
-        let previous = self.renew(&hook)?;
+        let previous = self.renew(&hook, &client.principal)?;
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
             hook.account = previous.account;
@@ -255,9 +254,10 @@ impl Webhooks {
     }
 
     /// Renews and returns the subscription that `hook` repeats. If there is none, checks the limit.
-    fn renew(&self, hook: &Webhook) -> Result<Option<Arc<Webhook>>, BrokerError> {
+    fn renew(&self, hook: &Webhook, user: &Principal) -> Result<Option<Arc<Webhook>>, BrokerError> {
         let mut running = lock(&self.running);
-        if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_repeated_by(hook)) {
+        if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_repeated_by(hook, user))
+        {
             existing.last_seen = Instant::now();
             return Ok(Some(Arc::clone(&existing.hook)));
         }

@@ -11,7 +11,7 @@ use super::model::{Permission, Token, TopicPermission, User};
 use super::password::digest;
 
 /// The account id that the configured tokens of one name share. That of a configured user is zero.
-const CONFIGURED_TOKEN: u64 = 1;
+const CONFIGURED_TOKEN: u64 = Principal::TOKEN_ACCOUNT;
 
 pub(super) struct UserAccount {
     pub(super) user: Arc<User>,
@@ -85,7 +85,7 @@ impl TokenAccount {
 
     /// Distinguishes the token from a user, and from earlier tokens, of its name.
     pub(super) fn id(&self) -> u64 {
-        self.token.created_at_ms.unwrap_or(CONFIGURED_TOKEN)
+        self.token.created_at_ms.unwrap_or(0) | Principal::TOKEN_ACCOUNT
     }
 
     pub(super) fn is_expired(&self, now_ms: u64) -> bool {

@@ -14,7 +14,7 @@ fn wait_for_log(gateway: &Gateway, text: &str) {
 }
 
 #[test]
-fn webhooks_of_every_protocol_pause_while_their_owner_has_no_access() {
+fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
     let gateway = start(LOOPBACK_RECEIVERS);
     let user = json!({"password": "secret", "permissions": full_access("/")});
     admin(&gateway, "PUT /users/ann", user.clone());
@@ -36,7 +36,7 @@ fn webhooks_of_every_protocol_pause_while_their_owner_has_no_access() {
         ok(&gateway, "bunqueue-http", ROOT, &format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
     };
 
-    admin(&gateway, "DELETE /users/ann/permissions", Value::Null);
+    admin(&gateway, "DELETE /users/ann", Value::Null);
     for kind in ["webhook", "EventMesh webhook", "A2A delivery", "job webhook"] {
         wait_for_log(&gateway, &format!("suspending {kind}"));
     }
@@ -72,7 +72,7 @@ fn webhook_of_a_jwt_user_runs_until_the_key_is_withdrawn() {
 }
 
 #[test]
-fn a_token_or_a_later_user_of_the_same_name_is_another_owner() {
+fn token_is_another_owner_than_its_namesake_and_a_later_user_inherits_no_tasks() {
     let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
     let user = json!({"password": "secret", "permissions": full_access("/")});
     admin(&gateway, "PUT /users/ann", user.clone());
@@ -125,7 +125,23 @@ fn a_token_or_a_later_user_of_the_same_name_is_another_owner() {
         wait_for_log(&gateway, &format!("suspending {kind}"));
     }
     admin(&gateway, "PUT /users/ann", user);
-    assert_eq!(sees(&ann), [false; 3]);
-    assert_eq!(delete_agent(&ann), 403);
-    assert_eq!(unsubscribe(&ann).json()["removed"], false);
+    assert_eq!(sees(&ann), [true, true, false]);
+    assert_eq!(unsubscribe(&ann).json()["removed"], true);
+}
+
+#[test]
+fn webhook_resumes_when_its_token_is_replaced() {
+    let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
+    let create_token = || {
+        let token = json!({"name": "app", "permissions": full_access("/")});
+        let token = send(&gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+        format!("Bearer {}", token["token"].as_str().expect("a secret"))
+    };
+    let subscription = json!({"config": {"topic": "private"}, "sink": receiver.url()});
+    ok(&gateway, "http", &create_token(), "POST /v1/subscriptions", subscription);
+    admin(&gateway, "DELETE /tokens/app", Value::Null);
+    wait_for_log(&gateway, "suspending webhook");
+    let token = create_token();
+    wait_for_log(&gateway, "resuming webhook");
+    assert!(send(&gateway, "http", &token, "GET /v1/subscriptions", &Value::Null).text().contains("private"));
 }

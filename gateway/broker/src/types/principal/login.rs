@@ -180,6 +180,9 @@ impl Principal {
         self.inner.terms.has_topic_keys && [Access::Write, Access::Read].into_iter().any(is_indirect)
     }
 
+    /// The bit that is set in the [account id](Self::with_account) of a token, and clear in that of a user.
+    pub const TOKEN_ACCOUNT: u64 = 1 << 52;
+
     /// Sets the id that distinguishes this user or token from earlier ones of the same name, whose stored
     /// sessions it must not inherit. The default is zero.
     #[must_use]

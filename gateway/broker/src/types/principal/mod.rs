@@ -171,11 +171,14 @@ impl Principal {
         self.inner.name == owner || self.has_tag("administrator")
     }
 
-    /// Whether this login created an object that records the name `owner` and an [account id](Self::account).
-    /// An object without that id belongs to every login of the name.
+    /// Whether this login owns an object that records the name `owner` and an [account id](Self::account).
+    ///
+    /// A user and a token of one name are different owners, but one that replaces another of its kind inherits,
+    /// which is how a token is rotated. An object without an id belongs to every login of the name.
     #[must_use]
     pub fn is_owner(&self, owner: &str, account: Option<u64>) -> bool {
-        self.inner.name == owner && account.is_none_or(|account| account == self.account())
+        let is_same_kind = |account: u64| (account ^ self.account()) & Self::TOKEN_ACCOUNT == 0;
+        self.inner.name == owner && account.is_none_or(is_same_kind)
     }
 
     /// Like [`may_manage`](Self::may_manage), but tells [owners](Self::is_owner) of one name apart.
