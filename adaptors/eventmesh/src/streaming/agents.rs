@@ -204,7 +204,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unready_and_stale_agents_get_no_sessions() {
         let mut agents = agents(&[]);
-        assert!(agents.register(AgentInfo { agent_id: "a".to_owned(), ..AgentInfo::default() }, "u"));
+        assert!(agents.register(AgentInfo { agent_id: "a".to_owned(), ..AgentInfo::default() }, "u", 0));
         assert_eq!(agents.open(client_key("1"), None, |_| true), None);
         assert!(agents.ready("a") && !agents.ready("b"));
         let id = agents.open(client_key("1"), None, |_| true).unwrap();
