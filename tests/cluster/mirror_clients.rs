@@ -328,7 +328,7 @@ fn owner_refuses_a_deleted_user_whose_gateway_has_missed_the_deletion() {
 #[test]
 fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() {
     let nats = Nats::single();
-    let (owner, standby, partition) = partitioned_cluster(&nats);
+    let (mut owner, standby, partition) = partitioned_cluster(&nats);
     admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
     let mut stream = wait_until("the vhost on the standby", || {
         let path = format!("/v1/sse?topic=news&vhost=shop&access_token={ADMIN}");
@@ -336,6 +336,10 @@ fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() 
         (response.status == 200).then(|| Sse::of(response))
     });
     partition.cut_all();
+    // The standby cannot learn the new owner's address, so no link tells it of the deletion.
+    owner.kill();
+    let owner = Gateway::start_with(options(&nats, "g2", &config()));
+    wait_until("the new owner", || owner.log().contains("serving the shard").then_some(()));
     admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
     admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
     partition.heal();
