@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::fencing::partition::Partition;
-use crate::gateways::{options, start, wait_for_owner};
+use crate::gateways::{options, start, wait_for_owner, with_short_lease};
 use crate::nats::Nats;
 
 const ADMIN: &str = "administrator-token-0123456789";
@@ -328,7 +328,9 @@ fn owner_refuses_a_deleted_user_whose_gateway_has_missed_the_deletion() {
 #[test]
 fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() {
     let nats = Nats::single();
-    let (mut owner, standby, partition) = partitioned_cluster(&nats);
+    let start_owner = |node| Gateway::start_with(with_short_lease(options(&nats, node, &config())));
+    let (mut owner, partition) = (start_owner("g0"), Partition::new(&nats));
+    let standby = Gateway::start_with(partition.route(options(&nats, "g1", &config())));
     admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
     let mut stream = wait_until("the vhost on the standby", || {
         let path = format!("/v1/sse?topic=news&vhost=shop&access_token={ADMIN}");
@@ -338,8 +340,8 @@ fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() 
     partition.cut_all();
     // The standby cannot learn the new owner's address, so no link tells it of the deletion.
     owner.kill();
-    let owner = Gateway::start_with(options(&nats, "g2", &config()));
-    wait_until("the new owner", || owner.log().contains("serving the shard").then_some(()));
+    let owner = start_owner("g2");
+    wait_for_owner(&owner, 0, "g2");
     admin(&owner, "DELETE /admin/v1/vhosts/shop", &Value::Null);
     admin(&owner, "PUT /admin/v1/vhosts/shop", &json!({}));
     partition.heal();
