@@ -50,13 +50,35 @@ pub(super) fn definitions(args: &DefinitionsArgs) -> Result<Exit, FatalError> {
 
 fn export(target: &VhostTarget, file: Option<&Path>) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
-    let definitions = format!("{:#}", admin.get("definitions")?);
+    let definitions = admin.get("definitions")?;
+    warn_about_bindings(&definitions);
+    let definitions = format!("{definitions:#}");
     let Some(file) = file else { return print_lines([definitions]) };
     let opened = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
     opened
         .and_then(|mut opened| writeln!(opened, "{definitions}"))
         .map_err(|error| FatalError::failed(format!("cannot write {}: {error}", file.display())))?;
     admin.report(&json!({ "file": file.to_string_lossy() }), format!("exported the definitions to {file:?}"))
+}
+
+/// Names the binding arguments that RabbitMQ's import refuses, or turns into values that match no header.
+fn warn_about_bindings(definitions: &Value) {
+    const UNMATCHED: &str = "will not match in RabbitMQ; declare the binding there over AMQP";
+    for binding in items(&definitions["bindings"]) {
+        for (name, value) in members(&binding["arguments"]) {
+            let effect = match value {
+                Value::Null => "is void, which fails RabbitMQ's import; declare the binding there over AMQP",
+                Value::Array(_) | Value::Object(_) => UNMATCHED,
+                Value::String(value) if value.starts_with("Not UTF-8, base64 is: ") => UNMATCHED,
+                _ => continue,
+            };
+            let vhost = binding.get("vhost").map(|vhost| format!(" in vhost {vhost}")).unwrap_or_default();
+            terminal::warn(format_args!(
+                "binding of {} to {}{vhost}: the argument {name:?} {effect}",
+                binding["destination"], binding["source"]
+            ));
+        }
+    }
 }
 
 /// Imports a definitions file into a running server, and prints what the server does not enforce.

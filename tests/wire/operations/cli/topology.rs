@@ -101,6 +101,24 @@ fn exported_definitions_import_into_another_server() {
 }
 
 #[test]
+fn an_export_names_the_bindings_that_rabbitmq_cannot_import() {
+    let gateway = Gateway::start();
+    let cli = Cli::new(&gateway);
+    let arguments = json!({"void": null, "list": [1], "table": {"a": 1}, "bytes": "Not UTF-8, base64 is: /w==", "text": "a"});
+    let binding = json!({"vhost": "/", "source": "amq.headers", "destination": "q", "destination_type": "queue", "routing_key": "", "arguments": arguments});
+    let file = json!({"queues": [{"vhost": "/", "name": "q"}], "bindings": [binding]});
+    cli.stdin(file.to_string()).ok("definitions import -");
+
+    let (code, _, warnings) = cli.run("definitions export");
+    assert_eq!(code, Some(0), "{warnings}");
+    assert!(warnings.contains(r#""q" to "amq.headers" in vhost "/": the argument "void" is"#), "{warnings}");
+    for name in ["list", "table", "bytes"] {
+        assert!(warnings.contains(&format!("{name:?} will not match")), "{warnings}");
+    }
+    assert!(!warnings.contains(r#""text""#), "{warnings}");
+}
+
+#[test]
 fn an_invalid_definition_is_not_reported_as_missing() {
     let gateway = Gateway::start();
     let binding = |source: &str, queue: &str| json!({"vhost": "/", "source": source, "destination": queue, "destination_type": "queue", "routing_key": "k"});
