@@ -1,9 +1,11 @@
 //! The expiry of a stream's token, and its renewal without reconnecting.
 
+use std::collections::BTreeSet;
+
 use framegate_adaptor_api::now_ms;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Options, http};
+use harness::{Options, http, wait_until};
 use serde_json::{Value, json};
 
 use super::streams::{EVERYTHING, Site, assert_socket_closes, assert_stream_closes, control, jwt, jwt_until};
@@ -133,4 +135,27 @@ fn renewal_keeps_unacknowledged_deliveries() {
         http::request(&site.address, "POST", &path, &[], acks.to_string().as_bytes()).json()["settled"],
         1
     );
+}
+
+#[test]
+fn slow_consumer_with_automatic_acks_loses_nothing_when_its_rights_shrink() {
+    const MESSAGES: u64 = 60;
+    let site = Site::start(Options::default());
+    let mut publisher = site.messagex();
+    publisher.declare("work");
+    for number in 0..MESSAGES {
+        publisher.publish("work", &json!({"number": number, "padding": "x".repeat(400_000)}));
+    }
+    let mut socket = site.socket(&jwt("ann", EVERYTHING));
+    assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
+    wait_until("the first delivery", || {
+        (publisher.ok("QUEUE_GET", json!({"name": "work"}))["messageCount"] != MESSAGES).then_some(())
+    });
+    socket.send(json!({"op": "refresh", "token": jwt("ann", "read:queue:work")}));
+    let mut missing: BTreeSet<_> = (0..MESSAGES).collect();
+    while !missing.is_empty() {
+        if let Some(number) = socket.message()["event"]["data"]["number"].as_u64() {
+            missing.remove(&number);
+        }
+    }
 }
