@@ -63,11 +63,13 @@ fn export(target: &VhostTarget, file: Option<&Path>) -> Result<Exit, FatalError>
 
 /// Names the binding arguments that RabbitMQ's import refuses, or turns into values that match no header.
 fn warn_about_bindings(definitions: &Value) {
-    const UNMATCHED: &str = "will not match in RabbitMQ; declare the binding there over AMQP";
+    const UNMATCHED: &str = "will not match in RabbitMQ; declare the binding there with a client";
     for binding in items(&definitions["bindings"]) {
         for (name, value) in members(&binding["arguments"]) {
             let effect = match value {
-                Value::Null => "is void, which fails RabbitMQ's import; declare the binding there over AMQP",
+                Value::Null => {
+                    "is void, which fails RabbitMQ's import; declare the binding there with a client"
+                }
                 Value::Array(_) | Value::Object(_) => UNMATCHED,
                 Value::String(value) if value.starts_with("Not UTF-8, base64 is: ") => UNMATCHED,
                 _ => continue,
