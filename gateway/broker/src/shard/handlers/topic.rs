@@ -149,6 +149,8 @@ pub(super) fn subscribe(
     request: AuthorizedSubscribe,
     reply: ReplyTo<SubscriptionParts>,
 ) {
+    // An event that was confirmed earlier in this pass precedes the subscription.
+    shard.topics.release(&shard.log, &shard.topology, &shard.ctx.shared);
     match create_named_topics(shard, &vhost, &request) {
         Ok(()) => {
             let pending = shard.topics.prepare(vhost, request, &shard.log, &shard.ctx);

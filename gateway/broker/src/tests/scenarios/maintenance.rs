@@ -128,6 +128,20 @@ fn history_has_an_event_that_became_durable_in_the_same_pass() {
 }
 
 #[test]
+fn live_subscription_starts_after_an_event_that_became_durable_in_the_same_pass() {
+    let (mut rig, mut peer) = start_uncached();
+    rig.send(&mut peer, vec![Request::Publish(Publish::to_topic(name("t"), frame("a")))]);
+    rig.pass();
+    assert!(rig.store.release(usize::MAX) > 0);
+    rig.handle_queued_commands();
+    let request = Subscribe { patterns: vec![name("t")], from: From::Latest };
+    let mut subscription = rig.subscribe(request).expect("subscribe failed");
+    rig.put(&mut peer, Publish::to_topic(name("t"), frame("b")));
+    let items = rig.read(&mut subscription);
+    assert!(matches!(&items[..], [FeedItem::Event(event)] if event.frame.data() == b"b"), "{items:?}");
+}
+
+#[test]
 fn idle_shard_writes_no_snapshots() {
     let mut rig = start(Limits { snapshot_every_ms: 1000, ..Limits::default() });
     let mut peer = rig.connect();
