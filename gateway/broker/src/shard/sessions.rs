@@ -131,7 +131,7 @@ impl Session {
     /// Returns whether a login may use the session's id: it is the owner, or has the name of a deleted owner.
     pub(crate) fn admits(&self, principal: &Principal) -> bool {
         self.belongs_to(principal)
-            || (*principal.name() == self.user && !principal.owns(&self.user, self.account))
+            || (*principal.name() == self.user && !principal.has_namesake(&self.user, self.account))
     }
 
     pub(crate) fn subscriptions(&self) -> &[Subscription] {

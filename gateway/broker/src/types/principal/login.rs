@@ -197,9 +197,9 @@ impl Principal {
         self.inner.terms.account
     }
 
-    /// Returns whether this login owns what `user` created with `account`. A user and a token of one name
-    /// share what they create, for as long as its creator exists.
-    pub(crate) fn owns(&self, user: &Name, account: u64) -> bool {
+    /// Returns whether this login has the name `user`, and the user or token with that name and `account` still
+    /// exists.
+    pub(crate) fn has_namesake(&self, user: &Name, account: u64) -> bool {
         let has_account = |known: &dyn LoginValidator| {
             contain(VALIDATOR, || known.has_account(self, account)).unwrap_or(false)
         };
