@@ -358,8 +358,9 @@ impl Pump {
                 return self.lose_target(reason.into());
             }
             // With `immediate`, this server puts the message into the declared queue, and keeps its address.
-            let immediate = is_local_queue && is_name(&message.exchange) && is_name(&message.key);
-            let (exchange, routing_key) = if immediate {
+            let has_address = is_name(&message.exchange) && is_name(&message.key);
+            let immediate = is_local_queue && (has_address || target.has_own_key);
+            let (exchange, routing_key) = if immediate && !target.has_own_key {
                 (Short(&message.exchange), Short(&message.key))
             } else {
                 (

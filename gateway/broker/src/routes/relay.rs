@@ -66,6 +66,8 @@ pub struct Target {
     pub exchange: Name,
     /// `None` keeps the key of each message.
     pub key: Option<Name>,
+    /// Whether the route sets the key. Otherwise, a queue of this server keeps each message's exchange and key.
+    pub has_own_key: bool,
 }
 
 /// What a plugin needs to run one route.

@@ -166,5 +166,5 @@ fn target_of(route: &StoredRoute) -> Result<Target, RouteError> {
         Endpoint::Topic(name) => (Name::from_static(AMQ_TOPIC), Some(name.clone())),
         Endpoint::Queue(name) | Endpoint::Jobs(name) => (Name::default(), Some(name.clone())),
     };
-    Ok(Target { location: location(&end)?, exchange, key })
+    Ok(Target { location: location(&end)?, exchange, key, has_own_key: end.key.is_some() })
 }

@@ -53,7 +53,7 @@ pub struct RouteSpec {
     /// The binding key of a source exchange. The default is `#`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_key: Option<String>,
-    /// The routing key for a target exchange. By default, each message keeps its own.
+    /// The routing key for a target exchange, or the name of a target queue. By default, each message keeps its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_key: Option<String>,
     /// The most messages that a relay holds without having acknowledged them. The default is 1000.
@@ -109,7 +109,11 @@ impl End<'_> {
         }
         match (self.endpoint, self.key) {
             (Endpoint::Exchange(_), Some(key)) => Ok(Name::new(key).map(drop)?),
-            (_, Some(key)) => Err(RouteError::invalid(key_field, key, "only an exchange takes a key")),
+            (Endpoint::Queue(name), Some(key)) if field == "target" && *name == key => Ok(()),
+            (_, Some(key)) => {
+                let reason = "only an exchange takes a key, and a target queue its own name";
+                Err(RouteError::invalid(key_field, key, reason))
+            }
             (Endpoint::Jobs(_), _) if !self.is_own => {
                 let reason = "expected queue:NAME outside the route's vhost";
                 Err(RouteError::invalid(field, &self.endpoint.to_string(), reason))
@@ -214,11 +218,12 @@ impl RouteSpec {
         [self.source().is_own, self.target().is_own]
     }
 
-    /// Returns whether the route is a relay: it leaves its vhost or names an exchange.
+    /// Returns whether the route is a relay: it leaves its vhost, or names an exchange or a key.
     #[must_use]
     pub fn is_relay(&self) -> bool {
         let ends = [self.source(), self.target()];
-        ends.iter().any(|end| !end.is_own || matches!(end.endpoint, Endpoint::Exchange(_)))
+        ends.iter()
+            .any(|end| !end.is_own || end.key.is_some() || matches!(end.endpoint, Endpoint::Exchange(_)))
     }
 
     /// Returns whether the route copies from a topic or exchange, through a queue of its own.

@@ -76,7 +76,7 @@ struct RelayArgs {
     /// Binding key of a source exchange [default: #].
     #[arg(long, value_name = "KEY")]
     from_key: Option<String>,
-    /// Routing key for a target exchange [default: that of each message].
+    /// Routing key for a target exchange, or the name of a target queue [default: that of each message].
     #[arg(long, value_name = "KEY")]
     to_key: Option<String>,
     /// Hold at most N unconfirmed messages [default: 1000].

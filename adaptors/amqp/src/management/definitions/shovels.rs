@@ -133,7 +133,8 @@ fn convert(
         _ => return Err("it has neither src-queue nor src-exchange".to_owned()),
     };
     let (to, to_key) = match (text("dest-queue")?, text("dest-exchange")?, text("dest-exchange-key")?) {
-        (Some(queue), ..) | (None, Some(""), Some(queue)) => (Endpoint::Queue(declared(queue)?), None),
+        // A shovel publishes through the default exchange, and the queue may dead-letter by that key.
+        (Some(queue), ..) | (None, Some(""), Some(queue)) => (Endpoint::Queue(declared(queue)?), Some(queue)),
         (None, Some(exchange), key) if !exchange.is_empty() => (Endpoint::Exchange(declared(exchange)?), key),
         // Without a destination, a message goes to the exchange that it was published to.
         (None, None, key) if from_key.is_some() => (from.clone(), key),
@@ -146,18 +147,13 @@ fn convert(
     (spec.to_url, spec.to_vhost) = locate(shovel, "dest", vhost, notes)?;
     // RabbitMQ still accepts these two settings without their prefix.
     let either = |key: &str| shovel.get(&format!("src-{key}")).or(shovel.get(key));
-    let until_empty = match either("delete-after") {
+    spec.until_empty = match either("delete-after") {
         None => false,
         Some(value) if value == "never" => false,
         Some(value) if value == "queue-length" => true,
         Some(_) => return Err("a route cannot stop after a number of messages".to_owned()),
     };
-    if until_empty && !spec.is_relay() {
-        return Err("it would move a queue once; use `framegate move`".to_owned());
-    }
-    spec.until_empty = until_empty;
-    let prefetch =
-        either("prefetch-count").and_then(Value::as_u64).filter(|count| *count > 0 && spec.is_relay());
+    let prefetch = either("prefetch-count").and_then(Value::as_u64).filter(|count| *count > 0);
     spec.prefetch = prefetch.map(|count| u16::try_from(count).unwrap_or(u16::MAX));
     for (key, value) in shovel.members().filter(|(key, _)| !KNOWN.contains(key)) {
         let is_default = value == false

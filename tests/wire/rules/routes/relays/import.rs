@@ -43,6 +43,27 @@ fn shovels_become_routes_and_the_others_are_reported() {
 }
 
 #[test]
+fn shovel_gives_messages_the_name_of_its_queue_as_their_key() {
+    for source in ["amqp://", "amqp:///shop"] {
+        let gateway = Gateway::start();
+        let shovel = json!({"src-uri": source, "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"});
+        let expires = json!({"x-message-ttl": 0, "x-dead-letter-exchange": "amq.direct"});
+        let definitions = json!({
+            "vhosts": [{"name": "shop"}],
+            "queues": [{"vhost": "/", "name": "b", "arguments": expires}, {"vhost": "/", "name": "dead"}],
+            "bindings": [{
+                "vhost": "/", "source": "amq.direct", "routing_key": "b",
+                "destination": "dead", "destination_type": "queue",
+            }],
+            "parameters": [{"component": "shovel", "vhost": "/", "name": "s", "value": shovel}],
+        });
+        assert_eq!(admin(&gateway, "POST /definitions", definitions)["warnings"], json!([]));
+        fill(connect(&gateway, if source == "amqp://" { "/" } else { "shop" }), "a", &numbered(3));
+        wait_for_ready(&gateway, "dead", 3);
+    }
+}
+
+#[test]
 fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
