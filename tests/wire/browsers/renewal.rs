@@ -159,3 +159,18 @@ fn slow_consumer_with_automatic_acks_loses_nothing_when_its_rights_shrink() {
         }
     }
 }
+
+#[test]
+fn deliveries_that_wait_for_a_slow_binding_consumer_remain_in_the_queue() {
+    let site = Site::start(Options::default());
+    let mut publisher = site.messagex();
+    publisher.declare("work");
+    for _ in 0..60 {
+        publisher.publish("work", &json!("x".repeat(400_000)));
+    }
+    let query = format!("?queue=work&access_token={}", jwt("ann", EVERYTHING));
+    let _stalled = Ws::try_connect(&site.address, &query, "cloudevents.json").expect("a socket");
+    wait_until("unacknowledged deliveries", || {
+        publisher.ok("QUEUE_GET", json!({"name": "work"}))["unackedCount"].as_u64().filter(|count| *count > 0)
+    });
+}

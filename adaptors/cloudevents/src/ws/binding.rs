@@ -279,9 +279,8 @@ impl Session for BindingSession {
     }
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
-        // There is no size limit. Reporting one still makes the broker lease frames that are not events,
-        // which cannot be encoded.
-        Some((usize::MAX, usize::MAX))
+        // A close discards the deliveries that are not yet encoded, so the broker must lease them all.
+        Some((0, 0))
     }
 
     fn drain(&mut self, out: &mut Outbound) {
