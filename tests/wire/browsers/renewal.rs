@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use framegate_adaptor_api::now_ms;
+use harness::messagex::MessageX;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Options, http, wait_until};
+use harness::{Options, http};
 use serde_json::{Value, json};
 
 use super::streams::{EVERYTHING, Site, assert_socket_closes, assert_stream_closes, control, jwt, jwt_until};
@@ -137,22 +138,24 @@ fn renewal_keeps_unacknowledged_deliveries() {
     );
 }
 
+/// Publishes numbered messages until some wait, unacknowledged, behind the full socket of the consumer of `work`.
+/// Returns their total. One message at a time, because a session encodes a whole batch at once.
+fn publish_until_stalled(publisher: &mut MessageX) -> u64 {
+    let last = (0..1000).find(|number| {
+        publisher.publish("work", &json!({"number": number, "padding": "x".repeat(50_000)}));
+        publisher.ok("QUEUE_GET", json!({"name": "work"}))["unackedCount"].as_u64() >= Some(3)
+    });
+    last.expect("the queue holds no delivery that waits for the socket") + 1
+}
+
 #[test]
 fn slow_consumer_with_automatic_acks_loses_nothing_when_its_rights_shrink() {
-    const MESSAGES: u64 = 60;
     let site = Site::start(Options::default());
-    let mut publisher = site.messagex();
+    let (mut publisher, mut socket) = (site.messagex(), site.socket(&jwt("ann", EVERYTHING)));
     publisher.declare("work");
-    for number in 0..MESSAGES {
-        publisher.publish("work", &json!({"number": number, "padding": "x".repeat(400_000)}));
-    }
-    let mut socket = site.socket(&jwt("ann", EVERYTHING));
     assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
-    wait_until("the first delivery", || {
-        (publisher.ok("QUEUE_GET", json!({"name": "work"}))["messageCount"] != MESSAGES).then_some(())
-    });
+    let mut missing: BTreeSet<_> = (0..publish_until_stalled(&mut publisher)).collect();
     socket.send(json!({"op": "refresh", "token": jwt("ann", "read:queue:work")}));
-    let mut missing: BTreeSet<_> = (0..MESSAGES).collect();
     while !missing.is_empty() {
         if let Some(number) = socket.message()["event"]["data"]["number"].as_u64() {
             missing.remove(&number);
@@ -165,12 +168,7 @@ fn deliveries_that_wait_for_a_slow_binding_consumer_remain_in_the_queue() {
     let site = Site::start(Options::default());
     let mut publisher = site.messagex();
     publisher.declare("work");
-    for _ in 0..60 {
-        publisher.publish("work", &json!("x".repeat(400_000)));
-    }
     let query = format!("?queue=work&access_token={}", jwt("ann", EVERYTHING));
     let _stalled = Ws::try_connect(&site.address, &query, "cloudevents.json").expect("a socket");
-    wait_until("unacknowledged deliveries", || {
-        publisher.ok("QUEUE_GET", json!({"name": "work"}))["unackedCount"].as_u64().filter(|count| *count > 0)
-    });
+    assert!(publish_until_stalled(&mut publisher) >= 3);
 }
