@@ -240,7 +240,7 @@ where
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let mut busy = false;
         if matches!(self.phase, Phase::Closing { until: Some(_), .. }) {
-            // A client may reconnect as soon as it reads the last message, so the broker must hear first.
+            // Disconnect from the broker first, because the client may reconnect once it reads the last message.
             self.flush_requests(cx);
         }
         if self.transport.unwritten() > 0 && !matches!(self.phase, Phase::Aborting { .. }) {

@@ -18,7 +18,7 @@ pub(crate) struct Creator(pub(super) Option<Principal>);
 impl Creator {
     /// Returns the definition of the missing queue, if the publisher could also have declared it.
     pub(crate) fn new_queue(&self, name: &Name, vhost: &Name) -> Result<QueueSpec, BrokerError> {
-        // Nobody would read a new queue at the reply address of a caller that has left.
+        // A missing reply queue means that its caller has disconnected, so a new one would have no consumer.
         let may_create = |principal: &&Principal| principal.is_internal() || !has_reply_prefix(name);
         let Some(principal) = self.0.as_ref().filter(may_create) else {
             return Err(BrokerError::NotFound {
