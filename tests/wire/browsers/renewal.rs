@@ -172,3 +172,39 @@ fn deliveries_that_wait_for_a_slow_binding_consumer_remain_in_the_queue() {
     let _stalled = Ws::try_connect(&site.address, &query, "cloudevents.json").expect("a socket");
     publish_until_stalled(&mut publisher);
 }
+
+/// Replaces the queue `work` with one that has the given members of `QUEUE_DECLARE`.
+fn redeclare(site: &Site, mut declaration: Value) -> MessageX {
+    let mut client = site.messagex();
+    client.ok("QUEUE_DELETE", json!({"name": "work"}));
+    (declaration["name"], declaration["durable"]) = ("work".into(), true.into());
+    client.ok("QUEUE_DECLARE", declaration);
+    client
+}
+
+#[test]
+fn unsent_deliveries_do_not_count_against_the_delivery_limit() {
+    let site = Site::start(Options::default());
+    let token = jwt("ann", EVERYTHING);
+    for ending in ["unsubscribe", "socket", "stream"] {
+        let mut publisher = redeclare(&site, json!({"arguments": {"x-delivery-limit": 0}}));
+        let mut socket = site.socket(&token);
+        let stream = (ending == "stream").then(|| site.stream("queue=work", &token));
+        if stream.is_none() {
+            assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
+        }
+        publish_until_stalled(&mut publisher);
+        if ending == "unsubscribe" {
+            socket.send(json!({"op": "unsubscribe", "sub": "s"}));
+            while socket.message()["op"] != "ok" {}
+        } else {
+            drop((socket, stream));
+        }
+        harness::wait_until("the leases to end", || {
+            (publisher.ok("QUEUE_GET", json!({"name": "work"}))["unackedCount"] == 0).then_some(())
+        });
+        let metrics = site.metrics();
+        let removed = metrics.lines().find(|line| line.contains(r#"removed_total{reason="delivery_limit"}"#));
+        assert!(removed.is_some_and(|line| line.ends_with(" 0")), "{ending}: {removed:?}");
+    }
+}

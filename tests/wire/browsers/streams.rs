@@ -49,6 +49,10 @@ impl Site {
         response
     }
 
+    pub(super) fn metrics(&self) -> String {
+        String::from_utf8_lossy(&self.request("GET", "/metrics", "text/plain", b"").body).into_owned()
+    }
+
     pub(super) fn admin(&self, method: &str, path: &str, body: &Value) -> Value {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let response =

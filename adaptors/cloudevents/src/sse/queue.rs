@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 
 use framegate_adaptor_api::Client;
 use framegate_broker::{
-    BrokerError, Connection, ConnectionId, Consume, ConsumerId, Delivery, Effect, Lease, Outcome, Position,
-    Principal, Request, RequestId, Seq, Settle,
+    BrokerError, Connection, ConnectionEvent, ConnectionId, Consume, ConsumerId, Delivery, Effect, Lease,
+    Outcome, Position, Principal, Request, RequestId, Seq, Settle,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -64,7 +64,11 @@ impl QueueSource {
             tokens: credit.is_some(),
             ..Consume::new(CONSUMER, source.name().clone())
         };
-        connection.submit(vec![(CONSUME, source.start(consume, &codec))]).await?;
+        let mut requests = vec![(CONSUME, source.start(consume, &codec))];
+        if credit.is_none() {
+            requests.insert(0, (RequestId(0), Request::Report(ConnectionEvent::AcksOnWrite)));
+        }
+        connection.submit(requests).await?;
         let (mut first, mut has_started) = (Vec::new(), false);
         while !has_started {
             for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {

@@ -122,6 +122,9 @@ pub enum ConnectionEvent {
         /// The event's topic.
         topic: crate::types::name::Name,
     },
+    /// The server acknowledges this connection's deliveries as it writes them. One that is still leased when
+    /// the connection closes was never sent, so it does not count against a delivery limit.
+    AcksOnWrite,
 }
 
 /// Protocol-level details of a settlement, reported in broker events.

@@ -92,6 +92,8 @@ pub(super) struct ConnectionConsumers {
     /// Set if the connection's protocol may fail to encode a message. A message that is not known to be
     /// encodable is leased even in auto-ack mode, so that an encoding failure does not lose it.
     pub(super) safe_size: Option<SafeSize>,
+    /// Whether every lease is [provisional](LeaseEntry::is_provisional).
+    pub(super) acks_on_write: bool,
     /// Whether the connection has ever refused a message, for example one that it could not encode. Queues
     /// record refusals to avoid offering the message again, and a disconnect must clear those records.
     pub(super) has_refused: bool,
@@ -106,6 +108,7 @@ impl ConnectionConsumers {
             consumers: IdMap::default(),
             window,
             safe_size: None,
+            acks_on_write: false,
             has_refused: false,
             pools: IdMap::default(),
             paused: BTreeSet::new(),
@@ -214,6 +217,7 @@ impl ConnectionConsumers {
     ) -> Option<(DeliveryMode, Option<Token>)> {
         let consumer = self.consumers.get_mut(&key.1)?;
         let mut mode = mode.unwrap_or(consumer.mode);
+        let is_provisional = mode.auto_ack || self.acks_on_write;
         if mode.auto_ack {
             if self.safe_size.is_none_or(|size| size.covers(&message.envelope, &message.frame)) {
                 return Some((mode, None));
@@ -227,7 +231,7 @@ impl ConnectionConsumers {
             QueueKind::Plain | QueueKind::Group => Token(ctx.ids.uuid_v4().as_u128()),
         });
         let deadline_ms = mode.lease_ms.map_or(0, |lease_ms| lease_deadline(lease_ms, ctx));
-        let lease = LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token };
+        let lease = LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token, is_provisional };
         consumer.leases.insert(key, message.origin.seq, lease, ctx);
         if let Some(pool) = consumer.pool.and_then(|id| self.pools.get_mut(&id)) {
             pool.used += 1;

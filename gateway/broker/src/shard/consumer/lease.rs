@@ -18,6 +18,8 @@ pub(crate) struct LeaseEntry {
     pub(crate) deadline_ms: u64,
     /// Allows any connection to settle the message.
     pub(crate) token: Option<Token>,
+    /// Whether the lease lasts only until the message is sent, because the client does not acknowledge.
+    pub(crate) is_provisional: bool,
 }
 
 /// Leases by sequence number.

@@ -325,6 +325,12 @@ impl Consumers {
         }
     }
 
+    pub(crate) fn set_acks_on_write(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
+            connection.acks_on_write = true;
+        }
+    }
+
     /// Returns the identity under which a consumer's refusals are recorded.
     pub(crate) fn recipient(&self, key: ConsumerKey) -> Recipient {
         (key.0, self.is_active(key).then_some(key.1))
@@ -445,13 +451,12 @@ impl Consumers {
         self.get(key).map_or(0, |consumer| consumer.leases.len())
     }
 
+    pub(crate) fn leases(&self, key: ConsumerKey) -> impl Iterator<Item = (&u64, &LeaseEntry)> {
+        self.get(key).into_iter().flat_map(|consumer| consumer.leases.entries())
+    }
+
     pub(crate) fn leased_seqs(&self, key: ConsumerKey) -> Vec<Seq> {
-        self.get(key)
-            .into_iter()
-            .flat_map(|consumer| consumer.leases.entries().keys())
-            .copied()
-            .map(Seq)
-            .collect()
+        self.leases(key).map(|(seq, _)| Seq(*seq)).collect()
     }
 
     /// Returns the consumer and the distinct messages that `lease` refers to, if all of them are leased.

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use super::{Shard, consume, define, job, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
-use crate::record::SeqSet;
 use crate::shard::command::{NewConnection, Peer};
 use crate::shard::consumer::{Leases, SafeSize};
 use crate::shard::ids::DETACHED;
 use crate::shared::Window;
 use crate::types::event::{ConnectionEvent, EventKind};
-use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
 
@@ -70,6 +69,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
             shard.consumers.set_safe_size(id, SafeSize { data_bytes, attribute_bytes });
         }
         ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
+        ConnectionEvent::AcksOnWrite => shard.consumers.set_acks_on_write(id),
     }
 }
 
@@ -123,5 +123,5 @@ pub(super) fn requeue_leases(shard: &mut Shard, id: QueueId, mut leases: Leases)
     shard.consumers.revoke_tokens(&leases);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_leases(leases.len() as u64);
-    settle::requeue(shard, id, &SeqSet::from_unsorted(leases.into_keys().map(Seq).collect()));
+    settle::requeue_abandoned(shard, id, &leases);
 }

@@ -8,7 +8,7 @@ use framegate_storage::Lsn;
 use super::{Shard, consume, dead_letter, group, job, removal, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::{SeqSet, Settled};
-use crate::shard::consumer::Released;
+use crate::shard::consumer::{Leases, Released};
 use crate::shard::group::RetryDelay;
 use crate::shard::ids::{AnswerTo, ConsumerKey};
 use crate::shard::log::QueueKind;
@@ -125,6 +125,19 @@ pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     shard.queues.requeue(queue, &seqs, &shard.log);
 }
 
+/// Requeues the messages of leases that ended unsettled. A provisional lease counts no failed delivery.
+pub(super) fn requeue_abandoned(shard: &mut Shard, queue: QueueId, leases: &Leases) {
+    let (mut unsent, mut failed) = (SeqSet::default(), SeqSet::default());
+    for (seq, lease) in leases {
+        let seqs = if lease.is_provisional { &mut unsent } else { &mut failed };
+        seqs.push(Seq(*seq));
+    }
+    if !unsent.is_empty() {
+        undo_delivery(shard, queue, &unsent);
+    }
+    requeue(shard, queue, &failed);
+}
+
 fn requeue_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_ms: u64) {
     let seqs = count_failure(shard, id, seqs);
     let Some(queue) = shard.queues.get_mut(id) else { return };
@@ -176,14 +189,15 @@ pub(super) fn recover(
     let count = keys.iter().map(|key| shard.consumers.lease_count(*key) as u64).sum();
     reply::ungated(shard, to, Ok(Reply::Settled { count }));
     // Merging the leases keeps messages in order if they exceed a delivery limit and are dead-lettered.
-    let mut by_queue = BTreeMap::<QueueId, Vec<Seq>>::new();
+    let mut by_queue = BTreeMap::<QueueId, Leases>::new();
     for &key in &keys {
-        if let Some((queue, seqs)) = release(shard, key, shard.consumers.leased_seqs(key)) {
-            by_queue.entry(queue).or_default().extend(seqs.iter());
+        let leases: Vec<_> = shard.consumers.leases(key).map(|(seq, lease)| (*seq, *lease)).collect();
+        if let Some((queue, _)) = release(shard, key, shard.consumers.leased_seqs(key)) {
+            by_queue.entry(queue).or_default().extend(leases);
         }
     }
-    for (queue, seqs) in by_queue {
-        requeue(shard, queue, &SeqSet::from_unsorted(seqs));
+    for (queue, leases) in by_queue {
+        requeue_abandoned(shard, queue, &leases);
     }
     for key in keys {
         wake_or_remove(shard, key);

@@ -187,7 +187,7 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
         let leases = run.iter().map(|((_, seq), lock)| {
             let token = Attempt::stored_token(lock);
             let deadline_ms = token.map_or(0, |_| monotonic_deadline(lock.renewed_ms, lock.lock_ms, now));
-            (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token })
+            (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token, is_provisional: false })
         });
         let consumer = shard.consumers.adopt_leases(queue, leases.collect(), &mut shard.ctx);
         for ((_, seq), lock) in run {
