@@ -191,7 +191,6 @@ fn the_owner_applies_the_permissions_and_identity_of_the_current_token() {
     ok(&mut bob, json!({"op": "refresh", "token": token("bob", writer)}));
     ok(&mut bob, publish_op("open", "d"));
     assert_eq!(ann.message()["event"]["framegateuser"], "jwt:bob");
-    // A token with fewer rights replaces the broker connection.
     let mut late = publish_op("open", "late");
     late["id"] = "p".into();
     bob.send_text(&json!([{"op": "refresh", "id": "r", "token": token("bob", reader)}, late]).to_string());

@@ -208,3 +208,34 @@ fn unsent_deliveries_do_not_count_against_the_delivery_limit() {
         assert!(removed.is_some_and(|line| line.ends_with(" 0")), "{ending}: {removed:?}");
     }
 }
+
+#[test]
+fn fewer_rights_end_only_the_consumers_that_need_them() {
+    let site = Site::start(Options::default());
+    let mut publisher = redeclare(&site, json!({"autoDelete": true}));
+    publisher.declare("secret");
+    let mut socket = site.socket(&jwt("ann", EVERYTHING));
+    for subscribe in [
+        json!({"op": "subscribe", "sub": "work", "queue": "work", "ack": "explicit", "credit": 1}),
+        json!({"op": "subscribe", "sub": "queue", "queue": "secret"}),
+        json!({"op": "subscribe", "sub": "group", "topic": "news", "group": "g"}),
+    ] {
+        assert_eq!(socket.call(subscribe)["op"], "ok");
+    }
+    publisher.publish("work", &json!("first"));
+    publisher.publish("work", &json!("second"));
+    let first = socket.message();
+
+    assert_eq!(socket.call(json!({"op": "refresh", "token": jwt("ann", "read:queue:work")}))["op"], "ok");
+    for sub in ["queue", "group"] {
+        let error = socket.message();
+        assert_eq!([&error["sub"], &error["code"]], [sub, "forbidden"], "{error}");
+    }
+    socket.send_text(&json!({"op": "ack", "sub": "work", "ackIds": [first["ackId"]]}).to_string());
+    assert_eq!(socket.message()["event"]["data"], "second");
+    assert_eq!(publisher.ok("QUEUE_GET", json!({"name": "secret"}))["consumerCount"], 0);
+    assert_eq!(
+        socket.call(json!({"op": "subscribe", "sub": "queue", "queue": "secret"}))["code"],
+        "forbidden"
+    );
+}

@@ -37,7 +37,7 @@ use super::timer::DeadlineTimer;
 use super::transport::{Input, Transport};
 use super::uplink::{Event, Uplink};
 use super::wake_filter::WakeFilter;
-use crate::connections::{LoginStage, Registration};
+use crate::connections::Registration;
 use crate::session::budget::{Reservation, UnfinishedBudget};
 use crate::session::outbound::{Close, Outbound};
 use crate::session::{Session, SessionContext, SessionError};
@@ -562,9 +562,7 @@ where
             }
         }
         if let Some(login) = self.out.login.take() {
-            let stage =
-                if self.session.may_select_vhost() { LoginStage::Provisional } else { LoginStage::Final };
-            self.uplink.login(login, self.session.client_id(), self.out.take_renewal(), stage);
+            self.start_login(login);
         }
         let close = self.out.close.take();
         if before_login {

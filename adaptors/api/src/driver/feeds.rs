@@ -195,6 +195,11 @@ impl<F: Feed + 'static> Feeds<F> {
         self.active.len() + self.pending.len() < before
     }
 
+    /// Returns whether a subscription is active or starting.
+    pub(super) fn has_any(&self) -> bool {
+        !(self.active.is_empty() && self.pending.is_empty())
+    }
+
     /// Returns whether no subscription is active.
     pub(super) fn is_empty(&self) -> bool {
         self.active.is_empty()

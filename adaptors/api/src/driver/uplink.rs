@@ -32,6 +32,16 @@ pub(super) enum Event {
     Failed(BrokerError),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LoginKind {
+    /// Replaces the broker connection.
+    New,
+    /// Replaces only the credentials, which must have the same user and lose no right.
+    Renewal,
+    /// Like `Renewal`, but the session authorizes its consumers again.
+    RenewalWithAnyRights,
+}
+
 struct Authenticated<L> {
     connection: L,
     effects: Effects,
@@ -77,8 +87,8 @@ pub(super) struct Uplink<P: Port> {
     replies: PendingReplies,
     /// Created by the first request, so that a connection that only subscribes stays small.
     batching: Option<Box<ReadBatching>>,
-    /// Whether the login in progress only replaces the credentials.
-    is_renewal: bool,
+    /// The kind of the latest login.
+    kind: LoginKind,
     /// The stage of the latest login.
     stage: LoginStage,
     port: P,
@@ -104,7 +114,7 @@ impl<P: Port> Uplink<P> {
             unwritten_bytes: 0,
             replies: PendingReplies::default(),
             batching: None,
-            is_renewal: false,
+            kind: LoginKind::New,
             stage: LoginStage::Final,
             port,
             label: label.into(),
@@ -169,12 +179,12 @@ impl<P: Port> Uplink<P> {
         &mut self,
         login: Login,
         client_id: Option<String>,
-        is_renewal: bool,
+        kind: LoginKind,
         stage: LoginStage,
     ) {
         self.stage = stage;
         self.login = Some(Box::new((login, client_id)));
-        self.is_renewal = is_renewal;
+        self.kind = kind;
     }
 
     /// Returns whether no batch or login is in progress.
@@ -258,12 +268,12 @@ impl<P: Port> Uplink<P> {
         let Some(attempt) = self.attempt.take() else { return Poll::Pending };
         let result =
             result.and_then(|principal| self.registration.check_peer(&principal).map(|()| principal));
-        let vhost = self.principal().map(|(_, vhost)| vhost).filter(|_| self.is_renewal);
+        let vhost = self.principal().map(|(_, vhost)| vhost).filter(|_| self.kind != LoginKind::New);
         let result = match attempt.client_id.as_ref().zip(vhost.or(attempt.vhost.as_ref().ok())) {
             Some((id, vhost)) => result.map(|principal| principal.with_client_id(id, vhost)),
             None => result,
         };
-        if self.is_renewal {
+        if self.kind != LoginKind::New {
             let result = result.and_then(|principal| self.renew(principal));
             return Poll::Ready(Event::Renewed { result, user: attempt.user });
         }
@@ -420,11 +430,16 @@ impl<P: Port> Uplink<P> {
         }
     }
 
-    /// Replaces the principal. Running consumers are not checked again, so it must not have fewer rights.
+    /// Replaces the principal. The broker does not check running consumers again.
     fn renew(&mut self, principal: Principal) -> Result<(), LoginError> {
         let principal = principal.with_protocol(self.registration.protocol());
-        let vhost = self.principal().map(|(_, vhost)| vhost.clone());
-        let vhost = vhost.filter(|vhost| self.keeps_access(&principal, vhost)).ok_or(LoginError::Refused)?;
+        let current = self.principal().filter(|(earlier, vhost)| match self.kind {
+            LoginKind::RenewalWithAnyRights => {
+                earlier.name() == principal.name() && principal.may_enter(vhost)
+            }
+            _ => self.keeps_access(&principal, vhost),
+        });
+        let vhost = current.ok_or(LoginError::Refused)?.1.clone();
         self.registration.log_in(&principal, &vhost, self.stage).inspect_err(|_| self.disconnect())?;
         if let Some(current) = &mut self.current {
             current.connection.set_principal(principal.clone());
@@ -436,8 +451,8 @@ impl<P: Port> Uplink<P> {
     fn keeps_access(&self, principal: &Principal, vhost: &Name) -> bool {
         self.principal().is_some_and(|(earlier, earlier_vhost)| {
             // A visitor who logs in keeps its subscriptions, which takes a new broker connection.
-            let is_same_client =
-                earlier.name() == principal.name() || (earlier.is_anonymous_reader() && !self.is_renewal);
+            let is_same_client = earlier.name() == principal.name()
+                || (earlier.is_anonymous_reader() && self.kind == LoginKind::New);
             is_same_client && earlier_vhost == vhost && principal.covers(earlier, vhost)
         })
     }

@@ -217,6 +217,12 @@ pub trait Session: Send {
         out: &mut Outbound,
     ) -> Result<(), SessionError>;
 
+    /// Whether a renewal may lose rights while the connection has no topic subscription. The broker does not
+    /// authorize running consumers again, so the session must then cancel those that have lost their right.
+    fn accepts_fewer_rights(&self) -> bool {
+        false
+    }
+
     /// Receives the result of [`Outbound::renew_login`]. Credentials of another user, or whose rights do not
     /// [cover](Principal::covers) the current ones, are `Refused`, and the previous login remains in force.
     ///

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::Client;
-use framegate_broker::{BrokerError, Consume, Name, Request};
+use framegate_broker::{Access, BrokerError, Consume, Kind, Name, Principal, Request};
 
 use super::group::Membership;
 use crate::codec::Codec;
@@ -30,6 +30,12 @@ impl Leased {
             Self::Queue(_) => Request::Consume(consume),
             Self::Group(membership) => Request::ConsumeGroup(consume, membership.member(codec)),
         }
+    }
+
+    /// Checks the permission that the request of [`Self::start`] needs.
+    pub(crate) fn authorize(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {
+        let kind = if let Self::Queue(_) = self { Kind::Queue } else { Kind::Topic };
+        principal.check(Access::Read, kind, self.name(), vhost)
     }
 
     /// Creates a missing group. A queue must already exist.

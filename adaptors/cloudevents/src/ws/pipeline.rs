@@ -53,8 +53,6 @@ pub(super) enum Pending {
         consumer: ConsumerId,
         step: SubscribeStep,
     },
-    /// The restart of a consumer after a token refresh.
-    Resubscribe(ConsumerId),
     ReplyQueue(ConsumerId),
     /// The publish of a `request` operation.
     Call {

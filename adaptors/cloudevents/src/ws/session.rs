@@ -273,16 +273,13 @@ impl JsonSession {
             (Pending::Subscribe { ticket, consumer, step }, result) => {
                 self.subscriptions.on_subscribe_reply(consumer, step, result, ticket, pipeline, out);
             }
-            (Pending::Resubscribe(consumer), Err(error)) => {
-                self.subscriptions.on_cancelled(consumer, &error.into(), out);
-            }
             (Pending::ReplyQueue(consumer), result) => {
                 self.calls.on_queue_opened(consumer, result, pipeline, out);
             }
             (Pending::Call { correlation_id }, Err(error)) => {
                 self.calls.fail(&correlation_id, &error.into(), out);
             }
-            (Pending::Resubscribe(_) | Pending::Call { .. }, Ok(_)) => {}
+            (Pending::Call { .. }, Ok(_)) => {}
         }
     }
 
@@ -390,6 +387,10 @@ impl Session for JsonSession {
         Ok(())
     }
 
+    fn accepts_fewer_rights(&self) -> bool {
+        true
+    }
+
     fn login_renewed(
         &mut self,
         result: Result<(), LoginError>,
@@ -480,7 +481,7 @@ impl Session for JsonSession {
     }
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
-        // Another login discards the deliveries that are not yet encoded, so the broker must lease them all.
+        // A close discards the deliveries that are not yet encoded, so the broker must lease them all.
         Some((0, 0))
     }
 

@@ -57,8 +57,8 @@ pub(crate) struct Subscription {
     /// The number of events delivered so far.
     seq: u64,
     outstanding: VecDeque<Outstanding>,
-    /// The header and the event of each message that cannot be written yet.
-    buffered: Vec<(BytesMut, SplitJson)>,
+    /// The header, the event and the provisional lease of each message that cannot be written yet.
+    buffered: Vec<(BytesMut, SplitJson, Option<Seq>)>,
 }
 
 impl Subscription {
@@ -116,7 +116,7 @@ impl Subscription {
             let mut text = BytesMut::new();
             header.write(&mut text);
             text.extend_from_slice(separator);
-            self.buffered.push((text, event.json));
+            self.buffered.push((text, event.json, event.position.filter(|_| event.is_provisional).map(Seq)));
             return;
         }
         header.write(out.buffer());
@@ -124,12 +124,14 @@ impl Subscription {
         finish(event.json, b"}", out);
     }
 
-    /// Writes buffered events and resumes the feed if there is credit.
-    pub(crate) fn release(&mut self, out: &mut Outbound) {
+    /// Writes buffered events and resumes the feed if there is credit. Returns the leases to acknowledge.
+    pub(crate) fn release(&mut self, out: &mut Outbound) -> Vec<Seq> {
+        let mut written = Vec::new();
         if self.paused && self.kind == Kind::Topic {
-            return;
+            return written;
         }
-        for (header, json) in std::mem::take(&mut self.buffered) {
+        for (header, json, lease) in std::mem::take(&mut self.buffered) {
+            written.extend(lease);
             out.put(&header);
             finish(json, b"}", out);
         }
@@ -137,6 +139,7 @@ impl Subscription {
             self.is_suspended = false;
             out.resume_feed.push(self.consumer);
         }
+        written
     }
 
     /// Returns whether `position` is news to the client, which has been sent every event before it.
@@ -192,13 +195,6 @@ impl Subscription {
         Ok(self.outstanding.drain(..count).map(|delivery| Seq(delivery.ack)).collect())
     }
 
-    /// Forgets the outstanding deliveries after the broker has requeued them.
-    pub(crate) fn forget_leases(&mut self) {
-        if matches!(self.kind, Kind::Leased(_)) {
-            self.outstanding.clear();
-        }
-    }
-
     pub(crate) fn requires_acks(&self) -> bool {
         self.ack != AckMode::Auto
     }
@@ -220,4 +216,6 @@ pub(crate) struct Message<'a> {
     /// The queue position. `None` for a topic.
     pub(crate) position: Option<u64>,
     pub(crate) attempt: u32,
+    /// Whether the session acknowledges the message once it is written.
+    pub(crate) is_provisional: bool,
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::{Outbound, SessionContext, Subscribed};
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, FeedItem, Lease, Outcome, Position,
-    PresenceEvent, Reply, Request, Settle, SlowConsumerPolicy,
+    BrokerError, Consume, ConsumerId, Credit, Cursor, Delivery, FeedItem, Lease, Name, Outcome, Position,
+    PresenceEvent, Principal, Reply, Request, Settle, SlowConsumerPolicy,
 };
 use serde_json::json;
 
@@ -228,14 +228,32 @@ impl Subscriptions {
         }
     }
 
-    /// Restarts the queue and group consumers on a new broker connection.
-    pub(super) fn resubscribe(&mut self, pipeline: &mut Pipeline, out: &mut Outbound) {
-        for entry in &mut self.entries {
-            entry.forget_leases();
-            if let Kind::Leased(source) = &entry.kind {
-                pipeline.submit(consume(entry, source), Pending::Resubscribe(entry.consumer), out);
+    /// Ends the queue and group consumers that `principal` could not start, and notifies the client.
+    pub(super) fn cancel_forbidden(
+        &mut self,
+        principal: &Principal,
+        vhost: &Name,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        let mut forbidden = Vec::new();
+        for entry in &self.entries {
+            if let Kind::Leased(source) = &entry.kind
+                && let Err(error) = source.authorize(principal, vhost)
+            {
+                let ticket = Ticket { sub: Some(entry.name.to_string()), ..pipeline.reserve(None) };
+                pipeline.fail(ticket, error);
+                forbidden.push(entry.consumer);
             }
         }
+        for consumer in forbidden {
+            self.unsubscribe(consumer, pipeline, out);
+        }
+    }
+
+    /// Returns whether any subscription reads a queue or group.
+    pub(super) fn has_consumers(&self) -> bool {
+        self.entries.iter().any(|entry| entry.kind != Kind::Topic)
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = (ConsumerId, &str)> {
@@ -254,7 +272,12 @@ impl Subscriptions {
             if !pipeline.is_written(entry.confirmation) {
                 return true;
             }
-            entry.release(out);
+            let written = entry.release(out);
+            if !written.is_empty() {
+                let lease = Lease::Positions(*consumer, written);
+                let settle = Settle { lease, outcome: Outcome::Ack, answer: false };
+                pipeline.submit_untracked(Request::Settle(settle), out);
+            }
             if std::mem::take(&mut entry.awaits_presence) {
                 out.watch_presence(*consumer);
             }
@@ -301,9 +324,17 @@ impl Subscriptions {
         };
         let outcome = if let Ok(json) = encoded {
             let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
-            let message = Message { json, cursor: &cursor, position: Some(seq.0), attempt: delivery.attempt };
-            entry.deliver(message, pipeline.is_written(entry.confirmation), out);
-            is_provisional.then_some(Outcome::Ack)
+            let message = Message {
+                json,
+                cursor: &cursor,
+                position: Some(seq.0),
+                attempt: delivery.attempt,
+                is_provisional,
+            };
+            let is_confirmed = pipeline.is_written(entry.confirmation);
+            entry.deliver(message, is_confirmed, out);
+            // `flush` acknowledges a buffered event.
+            (is_provisional && is_confirmed).then_some(Outcome::Ack)
         } else {
             self.codec.counters.undeliverable.add(1);
             (entry.requires_acks() || is_provisional).then_some(Outcome::Undeliverable)
@@ -336,7 +367,13 @@ impl Subscriptions {
                     codec.counters.delivered.add(1);
                     entry.sent = Some(event.cursor);
                     entry.deliver(
-                        Message { json, cursor: &event.cursor, position: None, attempt: 1 },
+                        Message {
+                            json,
+                            cursor: &event.cursor,
+                            position: None,
+                            attempt: 1,
+                            is_provisional: false,
+                        },
                         is_confirmed,
                         out,
                     );

@@ -1,21 +1,34 @@
-//! Passes the results of logins to the session.
+//! Starts logins, and passes their results to the session.
 
 use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::connections::Severity;
+use crate::connections::{LoginStage, Severity};
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
+use crate::driver::uplink::LoginKind;
 use crate::session::held::Account;
-use crate::session::{LoginError, SessionError, Welcome, finish_login};
+use crate::session::{Login, LoginError, SessionError, Welcome, finish_login};
 
 impl<P: Port, W: Transport> Connection<P, W>
 where
     P::Feed: 'static,
 {
+    pub(super) fn start_login(&mut self, login: Login) {
+        let stage = if self.session.may_select_vhost() { LoginStage::Provisional } else { LoginStage::Final };
+        let kind = if !self.out.take_renewal() {
+            LoginKind::New
+        } else if self.session.accepts_fewer_rights() && !self.feeds.has_any() {
+            LoginKind::RenewalWithAnyRights
+        } else {
+            LoginKind::Renewal
+        };
+        self.uplink.login(login, self.session.client_id(), kind, stage);
+    }
+
     /// `keeps_access` is whether the login has the user, the vhost and all rights of the previous one.
     pub(super) fn on_logged_in(
         &mut self,

@@ -1,7 +1,7 @@
 //! The first login of a session, and later ones with a new token.
 //!
-//! A new token is first tried as a renewal, which disturbs nothing but must keep the user and every right.
-//! Otherwise it logs in again, which replaces the broker connection and authorizes the queue consumers anew.
+//! A new token is first tried as a renewal, which keeps the broker connection. It must keep the user and, while
+//! topics are subscribed, every right. Otherwise it logs in again, as an anonymous reader does to become a user.
 
 use std::mem;
 
@@ -130,7 +130,12 @@ impl JsonSession {
         let Some(mut refresh) = self.refresh.take() else { return };
         let deferred = mem::take(&mut refresh.deferred);
         match result {
-            Ok(()) => self.confirm_refresh(*refresh),
+            Ok(()) => {
+                self.confirm_refresh(*refresh);
+                if let (Some(principal), State::Authenticated(login)) = (&self.principal, &self.state) {
+                    self.subscriptions.cancel_forbidden(principal, &login.vhost, &mut self.pipeline, out);
+                }
+            }
             // The token may be valid, with fewer rights or of another user. A login tells which.
             Err(LoginError::Refused) => {
                 (refresh.stage, refresh.deferred) = (Stage::AwaitingReplies, deferred);
@@ -164,7 +169,9 @@ impl JsonSession {
         let is_same_user = matches!(&self.state, State::Authenticated(login) if login.user == *previous_user);
         let refusal = if !is_same_user && !refresh.was_anonymous {
             Some(("another_user", "the token belongs to another user"))
-        } else if self.has_lost_rights && self.subscriptions.has_feeds() {
+        } else if self.subscriptions.has_consumers()
+            || (self.has_lost_rights && self.subscriptions.has_feeds())
+        {
             Some(("rights_lost", "the token lacks a right of the current one; reconnect and subscribe again"))
         } else {
             None
@@ -176,10 +183,9 @@ impl JsonSession {
         }
         let deferred = mem::take(&mut refresh.deferred);
         self.confirm_refresh(*refresh);
-        // The reply queue and the consumers ended with the previous broker connection.
+        // The reply queue ended with the previous broker connection.
         self.calls
             .fail_all(&Problem::new(409, "busy", "a token refresh interrupted the request; retry it"), out);
-        self.subscriptions.resubscribe(&mut self.pipeline, out);
         self.execute_all(deferred, out);
     }
 

@@ -257,7 +257,7 @@ fn refresh_without_a_key_set_keeps_the_connection() {
 }
 
 #[test]
-fn narrower_token_restarts_consumers_and_requires_the_same_user() {
+fn refused_renewal_closes_a_consumer_and_names_the_cause() {
     let log_in_again = |client: &mut Harness, user| {
         client.send(&json!({"op": "refresh", "id": 5, "token": "new"}));
         client.out.login = None;
@@ -265,11 +265,10 @@ fn narrower_token_restarts_consumers_and_requires_the_same_user() {
         client.log_in(user);
     };
     let mut client = Harness::ready();
-    let consumer = client.subscribe_queue(&json!({"ack": "explicit"}));
+    client.subscribe_queue(&json!({"ack": "explicit"}));
     log_in_again(&mut client, "guest");
-    assert_eq!(client.message(), json!({"op": "ok", "id": 5}));
-    let (_, request) = client.request();
-    assert!(matches!(request, Request::Consume(consume) if consume.consumer == consumer));
+    assert_eq!(client.message()["reason"], "rights_lost");
+    assert_eq!(client.out.close.as_ref().unwrap().code, 4403);
     let mut client = Harness::ready();
     log_in_again(&mut client, "somebody else");
     assert_eq!(client.message()["reason"], "another_user");
@@ -323,4 +322,28 @@ fn drain_completes_pending_operations_and_closes_with_1001() {
         (client.message()["op"].clone(), client.out.close.as_ref().unwrap().code),
         (json!("ok"), 1001)
     );
+}
+
+#[test]
+fn automatic_ack_waits_until_a_buffered_event_is_written() {
+    let mut client = Harness::ready();
+    client.send(&json!([
+        {"op": "subscribe", "sub": "slow", "topic": "t"},
+        {"op": "subscribe", "sub": "s", "queue": "q"},
+    ]));
+    let (id, Request::Consume(consume)) = client.request() else { panic!("expected a consumer") };
+    client.effect(Effect::Reply(id, Ok(Reply::Done)));
+    let Effect::Delivery(message) = delivery(consume.consumer, 7) else { unreachable!() };
+    client.effect(Effect::Delivery(Delivery { token: Some(framegate_broker::Token(1)), ..message }));
+    assert!(client.messages().is_empty() && client.out.requests.is_empty());
+
+    let (slow, _) = client.out.subscribe.remove(0);
+    client
+        .session
+        .subscribed(slow, Ok(Subscribed { cursor: cursor(1), exact: true }), &mut client.out)
+        .unwrap();
+    assert_eq!(client.message()["op"], "event");
+    let (_, Request::Settle(settle)) = client.request() else { panic!("expected an ack") };
+    assert_eq!(settle.outcome, Outcome::Ack);
+    assert!(matches!(settle.lease, Lease::Positions(_, seqs) if seqs == [Seq(7)]));
 }
