@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::discovery::Discovery;
 use crate::format::RecordFormat;
@@ -61,7 +62,7 @@ impl Bridges {
                 broker: broker.clone(),
                 principal: Principal::internal(Name::from_static("engines")),
                 format: format.with_scope(&settings.topics.vhost).with_binary(engine.stores_binary_records()),
-                engine,
+                engine: Client::new(engine),
                 stats: Arc::new(Stats::new(&settings)),
                 settings,
             }))

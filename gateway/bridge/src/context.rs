@@ -6,6 +6,7 @@ use framegate_adaptor_api::task;
 use framegate_broker::{Broker, BrokerError, Name, Principal, Reply, Request};
 use framegate_engine::{EngineError, TopicEngine};
 
+use crate::client::Client;
 use crate::format::RecordFormat;
 use crate::settings::BridgeSettings;
 use crate::stats::Stats;
@@ -14,7 +15,7 @@ pub(crate) struct Context {
     pub(crate) settings: BridgeSettings,
     pub(crate) broker: Broker,
     pub(crate) principal: Principal,
-    pub(crate) engine: Arc<dyn TopicEngine>,
+    pub(crate) engine: Client,
     pub(crate) format: RecordFormat,
     pub(crate) stats: Arc<Stats>,
 }
@@ -33,8 +34,8 @@ impl Context {
         &self,
         call: impl FnOnce(&dyn TopicEngine) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        let engine = Arc::clone(&self.engine);
-        let task = task::run_blocking(move || call(&*engine));
+        let engine = self.engine.clone();
+        let task = task::run_blocking(move || engine.call(call));
         task.await
             .unwrap_or_else(|error| Err(EngineError::Unavailable(format!("the client failed: {error}"))))
     }

@@ -9,6 +9,7 @@
 //! nor repeats a record. [`RecordFormat`] converts between messages and records.
 
 mod bridges;
+mod client;
 mod context;
 mod copier;
 mod discovery;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use framegate_broker::BrokerError;
-use framegate_engine::{EngineError, Partition, ReadEvent, TopicReader};
+use framegate_engine::{EngineError, Partition, ReadEvent};
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::client::ClientReader;
 use crate::context::{Context, is_shutdown};
 use crate::copier::{Copier, CopyOutcome, PartitionBatch};
 use crate::discovery::DiscoveryHandle;
@@ -43,12 +44,12 @@ struct Backoff {
 
 pub(crate) struct Reader {
     context: Arc<Context>,
-    reader: Box<dyn TopicReader>,
+    reader: ClientReader,
     copier: Copier,
     discovery: DiscoveryHandle,
     new_partitions: mpsc::Receiver<NewPartitions>,
-    /// The partitions that were given to `reader`.
-    added: BTreeSet<Partition>,
+    /// The partitions that were given to `reader`, with their start offsets.
+    added: BTreeMap<Partition, u64>,
     positions: BTreeMap<Partition, Position>,
     /// The partitions whose position may have a step or a conclusion.
     changed: BTreeSet<Partition>,
@@ -73,6 +74,13 @@ impl Reader {
             return;
         }
         while let Ok(has_changed) = self.discovery.catalog.has_changed() {
+            if self.reader.is_closed() {
+                std::thread::sleep(RETRY_DELAY_MAX);
+                if let Err(error) = self.replace_reader() {
+                    self.context.stats.on_read_error(None, &error);
+                }
+                continue;
+            }
             if has_changed {
                 self.on_catalog();
             }
@@ -97,6 +105,29 @@ impl Reader {
                 return;
             }
         }
+    }
+
+    /// Replaces a reader that has panicked. The new one continues as it would after a restart.
+    fn replace_reader(&mut self) -> Result<(), EngineError> {
+        let is_alone = self.context.settings.group.is_none();
+        let mut starts = self.added.clone();
+        if is_alone {
+            for (partition, start) in &mut starts {
+                *start = self.position(partition).history.next();
+            }
+        }
+        let mut reader = self.context.engine.reader(self.context.settings.group.as_deref())?;
+        if !starts.is_empty() {
+            reader.try_call(|reader| reader.assign(&starts))?;
+        }
+        self.reader = reader;
+        let assigned = self.positions.iter().filter(|(_, position)| position.is_assigned());
+        let assigned: Vec<_> = assigned.map(|(partition, _)| partition.clone()).collect();
+        for partition in assigned {
+            self.set_position(&partition, starts.get(&partition).copied().filter(|_| is_alone));
+        }
+        self.on_catalog();
+        Ok(())
     }
 
     /// Loads the histories, and retries while they are unreadable. Returns `Break` if the bridge stops first.
@@ -135,16 +166,17 @@ impl Reader {
         }
         let mut starts = catalog.starts.clone();
         drop(catalog);
-        starts.retain(|partition, _| !self.added.contains(partition));
+        starts.retain(|partition, _| !self.added.contains_key(partition));
         if starts.is_empty() {
             return;
         }
-        if let Err(error) = self.reader.assign(&starts) {
+        if let Err(error) = self.reader.try_call(|reader| reader.assign(&starts)) {
             return self.context.stats.on_read_error(None, &error);
         }
         for (partition, start) in starts {
             // In a consumer group, the position is set by `ReadEvent::Assigned` instead.
-            if self.added.insert(partition.clone()) && self.context.settings.group.is_none() {
+            if self.added.insert(partition.clone(), start).is_none() && self.context.settings.group.is_none()
+            {
                 self.set_position(&partition, Some(start));
             }
         }
@@ -152,13 +184,13 @@ impl Reader {
 
     /// Moves partitions to their first offsets, and stores those. Returns whether it succeeded.
     async fn restart(&mut self, starts: &BTreeMap<Partition, u64>) -> bool {
-        if let Err(error) = self.reader.assign(starts) {
+        if let Err(error) = self.reader.try_call(|reader| reader.assign(starts)) {
             self.context.stats.on_read_error(None, &error);
             return false;
         }
         let mut batches = BTreeMap::new();
         for (partition, &next) in starts {
-            self.added.insert(partition.clone());
+            self.added.insert(partition.clone(), next);
             self.position(partition).restart(next);
             if self.context.settings.group.is_none() && !self.position(partition).is_assigned() {
                 self.position(partition).assign(next);
@@ -196,11 +228,11 @@ impl Reader {
                 continue;
             }
             let Some(step) = position.take_step() else { continue };
-            self.reader.pause(&partition);
+            let _ = self.reader.call(|reader| reader.pause(&partition));
             match step {
                 Step::List => self.discovery.refresh(),
                 Step::Seek(offset) => {
-                    if let Err(error) = self.reader.resume(&partition, offset) {
+                    if let Err(error) = self.reader.try_call(|reader| reader.resume(&partition, offset)) {
                         position.retry(offset);
                         self.context.stats.on_read_error(Some(&partition), &error);
                         let resume_at = Some(Instant::now() + RETRY_DELAY_MAX);
@@ -214,7 +246,8 @@ impl Reader {
 
     fn poll(&mut self) -> BTreeMap<Partition, PartitionBatch> {
         let mut batches = BTreeMap::<Partition, PartitionBatch>::new();
-        for event in self.reader.poll(POLL_RECORDS_MAX, POLL_BYTES_MAX, POLL_WAIT) {
+        let events = self.reader.call(|reader| reader.poll(POLL_RECORDS_MAX, POLL_BYTES_MAX, POLL_WAIT));
+        for event in events.unwrap_or_else(|error| vec![ReadEvent::Error(None, error)]) {
             match event {
                 ReadEvent::Record(at, record) => {
                     let Some(position) = self.positions.get_mut(&at.partition) else { continue };
@@ -295,7 +328,7 @@ impl Reader {
         }
         if self.context.settings.group.is_some()
             && !durable.is_empty()
-            && let Err(error) = self.reader.commit(&durable)
+            && let Err(error) = self.reader.try_call(|reader| reader.commit(&durable))
         {
             self.context.stats.on_read_error(None, &error);
         }
@@ -303,7 +336,7 @@ impl Reader {
     }
 
     fn pause(&mut self, partition: Partition, reason: &BrokerError) {
-        self.reader.pause(&partition);
+        let _ = self.reader.call(|reader| reader.pause(&partition));
         let position = self.position(&partition);
         if position.is_reading() {
             position.resume();

@@ -130,7 +130,7 @@ impl Sender {
                 }));
             }
         };
-        context.engine.send(topic, record, Box::new(on_sent));
+        context.engine.send(topic, record, on_sent);
     }
 
     /// Prepares a topic, then sends the records that wait for it, or fails them if preparation failed.
@@ -169,7 +169,7 @@ impl Sender {
         let Inner { context, discovery, lookups, .. } = &*self.0;
         let settings = &context.settings;
         let convert = |error: EngineError| self.error(classify(&error), error.to_string());
-        context.engine.check_name(topic).map_err(convert)?;
+        context.engine.call(|engine| engine.check_name(topic)).map_err(convert)?;
         if settings.from_latest {
             // A record sent before the start offsets are chosen would be confirmed but never read.
             let mut catalog = discovery.catalog.clone();

@@ -1,6 +1,7 @@
 //! Tests a broker with a bridge to the memory engine.
 
 mod outbound;
+mod panics;
 mod publishing;
 mod reading;
 mod support;

@@ -159,7 +159,7 @@ impl Gateway {
     }
 }
 
-fn record_format(codec: &str) -> RecordFormat {
+pub(crate) fn record_format(codec: &str) -> RecordFormat {
     RecordFormat::new(codec, &Adaptors::collect().expect("registry")).expect("known codec")
 }
 
