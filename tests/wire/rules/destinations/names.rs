@@ -54,6 +54,23 @@ fn nothing_creates_a_queue_that_hides_a_stream() {
 }
 
 #[test]
+fn a_stream_cannot_take_the_name_of_a_queue() {
+    let server = Server::start("", &[]);
+    server.amqp("root", |client| client.send_declare(1, "audit", DURABLE, &[]));
+    let stream = json!({"durable": true, "arguments": {"x-queue-type": "stream", "x-max-age": "60m"}});
+    for _ in 0..2 {
+        for error in [
+            server.amqp("root", |client| client.send_declare(1, "audit", DURABLE, &STREAM)),
+            server.request("root", "amqp-http", "PUT /api/queues/%2F/audit", stream.clone()).text(),
+        ] {
+            assert!(error.contains("x-queue-type") && error.contains("classic"), "{error}");
+        }
+        // A topic that is created on first use does not become a stream either.
+        send(&mut server.stomp("root"), "/topic/audit", "a");
+    }
+}
+
+#[test]
 fn the_default_exchange_and_http_fall_back_to_a_topic() {
     let server = Server::start("", &[]);
     assert_eq!(server.publish("root", "orders"), 202);

@@ -68,6 +68,9 @@ pub(super) fn declare(
     record: Result<Option<String>, BrokerError>,
 ) -> Result<Reply, BrokerError> {
     let name = spec.name.clone();
+    if spec.is_stream() && find(shard, vhost, &name).is_none_or(TopicState::is_implicit) {
+        check_no_queue(shard, vhost, &name)?;
+    }
     if let Some(current) = find(shard, vhost, &name) {
         check_equivalent(&current.spec, &spec)?;
         if !current.declared {
@@ -84,6 +87,19 @@ pub(super) fn declare(
     }
     policy::apply_to_topic(shard, resolve(shard, vhost, &name)?.id);
     query::handle(shard, vhost, Query::Topic(name))
+}
+
+/// Fails if a queue has the name of a new stream, because it would take the stream's messages.
+fn check_no_queue(shard: &Shard, vhost: &Name, name: &Name) -> Result<(), BrokerError> {
+    let queue = shard.topology.current().queue(vhost, name).and_then(|id| shard.log.queue(id));
+    let Some(queue) = queue else { return Ok(()) };
+    Err(BrokerError::Inequivalent {
+        kind: Kind::Queue,
+        name: name.clone(),
+        argument: "x-queue-type".to_owned(),
+        current: if queue.spec.properties.is_quorum() { "quorum" } else { "classic" }.to_owned(),
+        given: "stream".to_owned(),
+    })
 }
 
 fn check_equivalent(current: &TopicSpec, requested: &TopicSpec) -> Result<(), BrokerError> {
