@@ -18,6 +18,7 @@ mod policies;
 mod queues;
 mod remote;
 mod repair;
+mod route_plugins;
 mod snapshots;
 mod statistics;
 mod support;

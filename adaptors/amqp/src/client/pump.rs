@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use framegate_broker::Name;
-use framegate_broker::routes::relay::{NO_PROBE, Relay, Task};
+use framegate_broker::routes::relay::{AS_PUBLISHED, Location, NO_PROBE, Relay, Task};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::connection::{Closed, Connection, Input};
@@ -24,9 +24,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
-/// The longest delay before a refused message is retried. Each attempt can leave a copy in the other queues
-/// of an exchange, or in a dead-letter queue.
+/// The longest delay before a refused message is retried. Each attempt can leave a copy in a remote
+/// dead-letter queue, or in a topic engine.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The same for a remote exchange, where each attempt leaves a copy in every queue that has space.
+const REMOTE_EXCHANGE_DELAY_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the length of the source is read, unless the route waits for it to be empty.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
@@ -96,6 +98,10 @@ struct SourceState {
     is_inspecting: bool,
     inspected: Option<Instant>,
     ready: u64,
+    /// With `only_existing`, how many messages are left to acknowledge, once the queue's length is known.
+    remaining: Option<usize>,
+    /// What was left on the previous connection. The queue's length omits the messages that it still holds.
+    remaining_before: usize,
     /// When the queue was first found empty, if nothing has been delivered since.
     empty_since: Option<Instant>,
     /// When the queue was first found not to be empty, if nothing has been delivered since.
@@ -132,7 +138,7 @@ struct Pump {
     next_warning: Instant,
 }
 
-/// Runs until the route is stopped, or returns `true` at an empty source.
+/// Runs until the route is stopped, or returns `true` once it has finished.
 pub(super) async fn run(relay: Relay) -> bool {
     let mut ticks = interval(Duration::from_millis(if relay.until_empty { 100 } else { 250 }));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -152,7 +158,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         next_warning: Instant::now(),
     };
     pump.restore();
-    while !(pump.queue.is_drained || (is_stopping && !pump.window.awaits_confirms())) {
+    while !(pump.is_finished() || (is_stopping && !pump.window.awaits_confirms())) {
         if !is_stopping {
             pump.connect();
             pump.consume();
@@ -173,13 +179,17 @@ pub(super) async fn run(relay: Relay) -> bool {
         pump.store();
         pump.report();
     }
-    for connection in [pump.source.connection, pump.target.connection].into_iter().flatten() {
+    for connection in [pump.source.connection.take(), pump.target.connection.take()].into_iter().flatten() {
         let _ = timeout(CLOSE_TIMEOUT, Box::pin(connection.close())).await;
     }
-    pump.queue.is_drained
+    pump.is_finished()
 }
 
 impl Pump {
+    fn is_finished(&self) -> bool {
+        self.queue.is_drained || self.queue.remaining == Some(0)
+    }
+
     fn restore(&mut self) {
         let Some(probe) = self.relay.probe.borrow().as_deref().map(probe::decode) else { return };
         (self.stored, self.cautious) = (Stored::Caution, self.relay.prefetch.into());
@@ -221,6 +231,7 @@ impl Pump {
     /// Starts consuming once the target is ready: connected, not blocking publishers, and past the probe.
     fn consume(&mut self) {
         if self.queue.prefetch == 0
+            && (!self.relay.only_existing || self.queue.remaining.is_some())
             && self.window.is_empty()
             && self.target.connection.as_ref().is_some_and(|target| target.blocked.is_none())
             && let Some(source) = &mut self.source.connection
@@ -231,10 +242,14 @@ impl Pump {
     }
 
     fn acknowledge(&mut self) {
+        let leased = self.window.leased();
         let (Some(delivery_tag), Some(source)) = (self.window.take_confirmed(), &mut self.source.connection)
         else {
             return;
         };
+        if let Some(remaining) = &mut self.queue.remaining {
+            *remaining = remaining.saturating_sub(leased - self.window.leased());
+        }
         self.cautious = self.cautious.saturating_sub(1);
         if self.cautious == 0 && self.queue.prefetch < self.relay.prefetch {
             // A prefetch applies only to a new consumer. That starts first, or an auto-delete queue would be
@@ -263,7 +278,11 @@ impl Pump {
     fn lose_source(&mut self, closed: Closed) {
         self.source.fail(source_error(closed, &self.relay.source.queue));
         let returned = self.window.leased();
-        self.queue = SourceState { ready: self.queue.ready + returned as u64, ..SourceState::default() };
+        self.queue = SourceState {
+            ready: self.queue.ready + returned as u64,
+            remaining_before: self.queue.remaining.unwrap_or(self.queue.remaining_before),
+            ..SourceState::default()
+        };
         let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::Probe(id));
         self.window.lose_source(is_blocked);
         if let Some((id, _)) = self.window.first() {
@@ -301,6 +320,9 @@ impl Pump {
                 }
                 (Input::Method(Method::QueueDeclareOk { message_count, consumer_count, .. }), None) => {
                     (queue.is_inspecting, queue.ready) = (false, message_count.into());
+                    if self.relay.only_existing && queue.remaining.is_none() {
+                        queue.remaining = Some(queue.remaining_before.max(message_count as usize));
+                    }
                     if !queue.is_consuming {
                         continue;
                     }
@@ -337,7 +359,10 @@ impl Pump {
             }
             let is_complete =
                 |(message, size): &mut (Message, Option<u64>)| *size == Some(message.body.len() as u64);
-            if let Some((message, _)) = queue.partial.take_if(is_complete) {
+            // Deliveries beyond the initial length return to the source when the connection closes.
+            if let Some((message, _)) = queue.partial.take_if(is_complete)
+                && queue.remaining.is_none_or(|remaining| self.window.leased() < remaining)
+            {
                 self.window.push(message);
             }
         }
@@ -364,7 +389,7 @@ impl Pump {
                 (Short(&message.exchange), Short(&message.key))
             } else {
                 (
-                    Short::text(&target.exchange),
+                    Short::text(if immediate { AS_PUBLISHED } else { target.exchange.as_str() }),
                     target.key.as_deref().map_or(Short(&message.key), Short::text),
                 )
             };
@@ -432,7 +457,11 @@ impl Pump {
 
     fn tick(&mut self, elapsed: Duration) {
         // A queue of this server keeps no copy of a message that it refuses.
-        let delay_max = if self.has_local_queue() { Duration::ZERO } else { REFUSAL_DELAY_MAX };
+        let delay_max = match self.relay.target.location {
+            _ if self.has_local_queue() => Duration::ZERO,
+            Location::Remote(_) if !self.relay.target.exchange.is_empty() => REMOTE_EXCHANGE_DELAY_MAX,
+            _ => REFUSAL_DELAY_MAX,
+        };
         self.window.resume(elapsed, delay_max);
         // If messages are waiting, the error stays until one is confirmed.
         if self.target.connection.is_some() && self.window.is_empty() {

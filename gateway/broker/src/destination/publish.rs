@@ -45,8 +45,16 @@ pub(crate) struct RoutedPublish {
     pub(crate) source: MessageSource,
     /// Only a publish of an atomic request changes a retained message.
     pub(crate) retain: Retain,
-    /// Whether a relay publishes to a queue. It never makes that queue drop its head.
-    pub(crate) is_relayed: bool,
+    pub(crate) relayed: Option<Relayed>,
+}
+
+/// How a relay publishes. It retries a refused message, so either all of the queues take that or none.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Relayed {
+    /// Whether it addresses a queue, and not an exchange.
+    pub(crate) is_to_queue: bool,
+    /// Whether a full `drop-head` queue takes the message.
+    pub(crate) may_drop_head: bool,
 }
 
 /// Authorizes and routes a client's publish.
@@ -66,9 +74,13 @@ pub(crate) fn resolve_publish(
         }
     }
     let mut targets = Targets::default();
-    let is_relayed = internal::is_relay(principal) && publish.exchange.is_empty();
+    let relayed = internal::is_relay(principal).then(|| {
+        let is_to_queue = publish.exchange.is_empty();
+        let is_as_published = publish.keys.get(1).is_some_and(|name| *name == internal::RELAY_AS_PUBLISHED);
+        Relayed { is_to_queue, may_drop_head: !is_to_queue || is_as_published }
+    });
     let mut deaths = Vec::new();
-    if is_relayed {
+    if relayed.is_some_and(|relayed| relayed.is_to_queue) {
         // A history that does not fit stays an ordinary header.
         deaths = DeathHeaderPlugin::read(&publish.frame)
             .filter(|read| read.len() <= DEATHS_MAX)
@@ -89,7 +101,7 @@ pub(crate) fn resolve_publish(
         deaths,
         source,
         retain,
-        is_relayed,
+        relayed,
     })
 }
 
@@ -112,7 +124,10 @@ fn find_relay_targets(
         && targets.only_queue().is_some()
         && targets.external.is_empty()
     {
-        (publish.exchange, publish.keys) = (exchange, keys);
+        publish.keys = keys;
+        if exchange != internal::RELAY_AS_PUBLISHED {
+            publish.exchange = exchange;
+        }
     }
     Ok(())
 }
@@ -137,7 +152,7 @@ pub(crate) fn resolve_external(
         // The exchange marks a broker event, whose delivery must not cause another event.
         publish.exchange = Name::from_static(AMQ_EVENT);
     }
-    let (creator, retain, is_relayed) = (Creator(None), Retain::Unchanged, false);
+    let (creator, retain, relayed) = (Creator(None), Retain::Unchanged, None);
     Ok(RoutedPublish {
         publish,
         targets,
@@ -147,7 +162,7 @@ pub(crate) fn resolve_external(
         deaths,
         source,
         retain,
-        is_relayed,
+        relayed,
     })
 }
 

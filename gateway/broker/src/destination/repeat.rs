@@ -26,7 +26,7 @@ pub(crate) struct RepeatedRoute {
 impl RepeatedRoute {
     /// Returns the route of a publish if `next` has the same address and can follow it.
     pub(crate) fn of(routed: &RoutedPublish, next: &Publish) -> Option<Self> {
-        let RoutedPublish { publish, targets, is_relayed: false, .. } = routed else { return None };
+        let RoutedPublish { publish, targets, relayed: None, .. } = routed else { return None };
         // On `amq.topic`, the content decides whether a message is a reply.
         let is_fixed = !targets.depends_on_content && !targets.via_amq_topic && publish.exchange != AMQ_TOPIC;
         let queue = targets.only_queue().filter(|_| is_fixed && targets.external.is_empty())?;
@@ -60,7 +60,7 @@ impl RepeatedRoute {
             deaths: Vec::new(),
             source: MessageSource::Publish,
             retain: Retain::Unchanged,
-            is_relayed: false,
+            relayed: None,
         }
     }
 }

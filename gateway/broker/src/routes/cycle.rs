@@ -112,8 +112,11 @@ impl<'a> Graph<'a> {
 /// Fails if the routes of one vhost lead from the target of `start` to its source, through a relay.
 ///
 /// The bindings and routes of other vhosts and brokers are unknown, so only equal endpoints are connected.
-pub(super) fn check_relays(routes: &[RouteSpec], start: &RouteSpec) -> Result<(), RouteError> {
-    let mut unvisited: Vec<&RouteSpec> = routes.iter().collect();
+///
+/// # Errors
+/// `Cycle`, with the path.
+pub fn check_relays(routes: Vec<&RouteSpec>, start: &RouteSpec) -> Result<(), RouteError> {
+    let mut unvisited = routes;
     let mut pending = VecDeque::from([(start, start.source().to_string(), start.is_relay())]);
     while let Some((route, path, has_relay)) = pending.pop_front() {
         let path = format!("{path} -> {}", route.target());

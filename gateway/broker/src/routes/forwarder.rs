@@ -37,13 +37,13 @@ pub(super) struct ForwarderHandle {
 }
 
 impl ForwarderHandle {
-    /// Returns the handle of a route that forwards nothing yet.
-    pub(super) fn idle() -> Self {
+    /// Returns the handle of a route that forwards nothing, because it is held or cannot start.
+    pub(super) fn idle(error: Option<String>) -> Self {
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
             let _ = stopped.await;
         });
-        Self { stop, task, progress: watch::channel(Progress::default()).1 }
+        Self { stop, task, progress: watch::channel(Progress { error, ..Progress::default() }).1 }
     }
 
     pub(super) fn progress(&self) -> Progress {

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
+pub use super::cycle::check_relays;
 use super::error::RouteError;
 pub use super::status::Progress;
 use super::url::RemoteUrl;
-use crate::types::internal::RELAY_USER;
+use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER};
 use crate::types::name::Name;
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
@@ -24,7 +25,16 @@ pub const LISTENER: &str = "(route)";
 ///
 /// Its publishes to the default exchange name one queue, and are refused if that is full, whatever its overflow
 /// setting. Further keys are not routed: they are the exchange and the routing keys that the message keeps.
+/// A publish to another exchange is refused as a whole if any of its queues rejects it.
 pub const USER: &str = RELAY_USER;
+
+/// As the exchange that a message keeps, stands for the default exchange and lets a full queue drop its head.
+pub const AS_PUBLISHED: &str = RELAY_AS_PUBLISHED;
+
+/// The most routes of one vhost.
+pub const ROUTES_MAX: usize = crate::limits::ROUTES_MAX;
+
+pub(super) const PLUGIN_FAILED: &str = "the relay plugin failed";
 
 /// The value of [`Relay::probe`] that stands for a message which could not be stored.
 pub const NO_PROBE: &[u8] = &[0];
@@ -80,6 +90,7 @@ pub struct Relay {
     /// The most messages that may be delivered but not acknowledged.
     pub prefetch: u16,
     pub until_empty: bool,
+    pub only_existing: bool,
     pub dialer: Dialer,
     /// Becomes `true` when the relay should settle what it has sent, and return.
     pub stopping: watch::Receiver<bool>,
@@ -98,7 +109,7 @@ pub struct RelayPlugin {
     pub schemes: [(&'static str, &'static str); 2],
     /// Validates a URL. The error must not quote its credentials.
     pub check: fn(&RemoteUrl) -> Result<(), String>,
-    /// Forwards messages, retrying after every failure. Returns `true` if it ended with an empty source.
+    /// Forwards messages, retrying after every failure. Returns `true` if it has finished, and was not stopped.
     pub run: fn(Relay) -> Task<bool>,
     /// Unbinds the source's queue, and deletes it if it is empty or the flag is set.
     pub release: fn(Source, Dialer, bool) -> Task<Result<(), String>>,

@@ -1,5 +1,7 @@
 //! The task of one relay: a route that a [`RelayPlugin`] runs as a client of both ends.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
@@ -7,12 +9,13 @@ use tokio::time::{sleep, timeout};
 
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
-use super::relay::{Dialer, Location, NO_PROBE, Relay, RelayPlugin, Source, Target};
+use super::relay::{Dialer, Location, NO_PROBE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task};
 use super::session::Session;
 use super::spec::End;
 use super::status::Progress;
 use super::store::{RouteStore, StoredRoute};
 use crate::AMQ_TOPIC;
+use crate::types::callback::contain;
 use crate::types::name::Name;
 use crate::types::route::Endpoint;
 
@@ -57,12 +60,13 @@ pub(super) fn spawn(
             target,
             prefetch: route.spec.prefetch.unwrap_or(PREFETCH_DEFAULT),
             until_empty: route.spec.until_empty || route.draining,
+            only_existing: route.spec.only_existing,
             dialer,
             stopping,
             progress: progress.clone(),
             probe,
         };
-        while (plugin.run)(relay.clone()).await {
+        while run_plugin(plugin, relay.clone()).await {
             // A write fails only if the broker has stopped. The next start then finds the source empty again.
             if !route.draining {
                 route.finished = Some(progress.borrow().forwarded);
@@ -94,6 +98,23 @@ pub(super) fn spawn(
         }
     });
     Ok(ForwarderHandle { stop, task, progress: reported })
+}
+
+/// Returns whether the relay has finished. After a panic it stays blocked, because every new attempt would count
+/// against the delivery limit of the source.
+async fn run_plugin(plugin: &RelayPlugin, mut relay: Relay) -> bool {
+    if let Some(is_finished) = contain_task(|| (plugin.run)(relay.clone())).await {
+        return is_finished;
+    }
+    relay.progress.send_modify(|progress| progress.error = Some(PLUGIN_FAILED.to_owned()));
+    let _ = relay.stopping.wait_for(|is_stopping| *is_stopping).await;
+    false
+}
+
+/// Runs a plugin's task. Returns `None` if it panics.
+async fn contain_task<T>(start: impl FnOnce() -> Task<T>) -> Option<T> {
+    let mut task = contain("relay", start)?;
+    poll_fn(|cx| contain("relay", || task.as_mut().poll(cx).map(Some)).unwrap_or(Poll::Ready(None))).await
 }
 
 /// Stores each change of a relay's probe. Returns only after the relay has.
@@ -131,8 +152,9 @@ pub(super) async fn release(route: &StoredRoute, dialer: &DialerSlot, force: boo
     let release = async move {
         let dialer = slot.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
         let Some(dialer) = dialer else { return };
-        let result = timeout(RELEASE_TIMEOUT, (plugin.release)(source, dialer, force)).await;
-        if let Err(reason) = result.unwrap_or_else(|_| Err("timed out".to_owned())) {
+        let result = timeout(RELEASE_TIMEOUT, contain_task(|| (plugin.release)(source, dialer, force))).await;
+        let result = result.unwrap_or_else(|_| Some(Err("timed out".to_owned())));
+        if let Err(reason) = result.unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned())) {
             tracing::warn!(route = name, queue, reason, "the queue of a deleted route remains in its source");
         }
     };

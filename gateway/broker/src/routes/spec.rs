@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::filter;
-use super::relay::RelayPlugin;
+use super::relay::{PLUGIN_FAILED, RelayPlugin};
 use super::url::RemoteUrl;
 use crate::limits::ROUTES_MAX;
 use crate::routing::{Topology, pattern_matches};
+use crate::types::callback::contain;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -62,6 +63,9 @@ pub struct RouteSpec {
     /// Whether a relay from a queue stops for good once that is empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_empty: bool,
+    /// With `until_empty`, whether the relay also stops after as many messages as the queue had at first.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_existing: bool,
 }
 
 /// The source or target of a route, with its location.
@@ -105,7 +109,9 @@ impl End<'_> {
             if url.expose().len() > URL_BYTES_MAX {
                 return Err(invalid(format!("expected at most {URL_BYTES_MAX} bytes")));
             }
-            (RelayPlugin::find_for(url_field, &url.to_string())?.check)(url).map_err(invalid)?;
+            let plugin = RelayPlugin::find_for(url_field, &url.to_string())?;
+            let checked = contain("relay", || (plugin.check)(url));
+            checked.unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned())).map_err(invalid)?;
         }
         match (self.endpoint, self.key) {
             (Endpoint::Exchange(_), Some(key)) => Ok(Name::new(key).map(drop)?),
@@ -180,6 +186,7 @@ impl RouteSpec {
             to_key: None,
             prefetch: None,
             until_empty: false,
+            only_existing: false,
         }
     }
 
@@ -292,6 +299,9 @@ impl RouteSpec {
             }
         }
         match (self.is_relay(), self.prefetch, &self.filter) {
+            _ if self.only_existing && !self.until_empty => {
+                invalid("only_existing", &true, "it requires until_empty")
+            }
             (false, Some(prefetch), _) => invalid("prefetch", &prefetch, ONLY_RELAYS),
             (false, ..) if self.until_empty => invalid("until_empty", &true, ONLY_RELAYS),
             (false, ..) => Ok(()),
@@ -338,7 +348,7 @@ pub fn validate(routes: &[RouteSpec], vhosts: &[String]) -> Result<(), (usize, R
             return Err(TOO_MANY_ROUTES.into());
         }
         Graph::new(&Topology::default(), earlier).check(&spec, None)?;
-        check_relays(earlier, &spec)?;
+        check_relays(earlier.iter().collect(), &spec)?;
         earlier.push(spec);
         Ok(())
     };

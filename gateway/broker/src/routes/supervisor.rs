@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
+use super::filter;
 use super::forwarder::{Forwarder, ForwarderHandle};
 use super::relay_task::{self, DialerSlot};
 use super::session::Session;
@@ -64,6 +65,12 @@ pub(super) struct Startup {
 struct RunningRoute {
     stored: StoredRoute,
     forwarder: ForwarderHandle,
+}
+
+impl RunningRoute {
+    fn is_finished(&self) -> bool {
+        self.stored.finished.is_some() || self.forwarder.progress().is_finished
+    }
 }
 
 pub(super) struct Supervisor {
@@ -177,7 +184,7 @@ impl Supervisor {
         for route in held {
             if route.draining {
                 let session = Session::open(&self.broker, &route.spec)?;
-                self.start(route, session)?;
+                self.start(route, session);
             } else {
                 self.resume(route).await?;
             }
@@ -231,7 +238,8 @@ impl Supervisor {
         if let Err(error) = created.and(self.store.bind_backlog(&route).await) {
             tracing::warn!(route = route.spec.name(), %error, "cannot create the endpoints of a route");
         }
-        self.start(route, session)
+        self.start(route, session);
+        Ok(())
     }
 
     async fn add(&mut self, spec: RouteSpec, origin: RouteOrigin) -> Result<RouteInfo, RouteError> {
@@ -242,9 +250,13 @@ impl Supervisor {
             None if self.routes.len() >= ROUTES_MAX => return Err(TOO_MANY_ROUTES.into()),
             None => {}
         }
+        if let Some(text) = &spec.filter {
+            filter::compile(text, &*self.filter_context)?;
+        }
         let mut session = Session::open(&self.broker, &spec)?;
         Graph::new(&session.shared().topology.load(), &self.active.borrow()).check(&spec, None)?;
-        check_relays(&self.active.borrow(), &spec)?;
+        let running = self.routes.values().filter(|route| !route.stored.draining && !route.is_finished());
+        check_relays(running.map(|route| &route.stored.spec).collect(), &spec)?;
         self.create_endpoints(&mut session, &spec).await?;
         let last_id = &mut self.last_ids[usize::from(spec.is_relay())];
         *last_id += 1;
@@ -263,7 +275,7 @@ impl Supervisor {
             }
             Ok(()) => {}
         }
-        self.start(route, session)?;
+        self.start(route, session);
         self.describe(&self.routes[&id]).await
     }
 
@@ -311,25 +323,30 @@ impl Supervisor {
                     self.store.save(&route).await?;
                 }
                 let session = Session::open(&self.broker, &route.spec)?;
-                return self.start(route, session);
+                self.start(route, session);
+                return Ok(());
             }
         }
         relay_task::release(&route, &self.dialer, false).await;
         Ok(self.store.delete(&route).await?)
     }
 
-    fn start(&mut self, stored: StoredRoute, session: Session) -> Result<(), RouteError> {
+    /// A route that this build cannot run, for example without its plugin, is blocked and keeps its messages.
+    fn start(&mut self, stored: StoredRoute, session: Session) {
         let (route, store) = (stored.clone(), self.store.clone());
         let forwarder = if self.is_held {
-            ForwarderHandle::idle()
+            Ok(ForwarderHandle::idle(None))
         } else if stored.spec.is_relay() {
-            relay_task::spawn(route, session, store, &self.dialer)?
+            relay_task::spawn(route, session, store, &self.dialer)
         } else {
-            Forwarder::spawn(route, session, store, self.active.subscribe(), &*self.filter_context)?
+            Forwarder::spawn(route, session, store, self.active.subscribe(), &*self.filter_context)
         };
+        let forwarder = forwarder.unwrap_or_else(|error| {
+            tracing::error!(vhost = %self.vhost, route = stored.spec.name(), %error, "cannot start a route");
+            ForwarderHandle::idle(Some(error.to_string()))
+        });
         self.routes.insert(stored.id, RunningRoute { stored, forwarder });
         self.publish_active();
-        Ok(())
     }
 
     /// Sends the current list of non-draining routes to the forwarders, and to the routing of replies.
@@ -349,12 +366,9 @@ impl Supervisor {
         Ok(routes)
     }
 
-    async fn describe(
-        &self,
-        RunningRoute { stored, forwarder }: &RunningRoute,
-    ) -> Result<RouteInfo, RouteError> {
-        let Progress { forwarded, skipped, error, mut pending, bind_error, is_finished } =
-            forwarder.progress();
+    async fn describe(&self, route: &RunningRoute) -> Result<RouteInfo, RouteError> {
+        let (RunningRoute { stored, forwarder }, is_finished) = (route, route.is_finished());
+        let Progress { forwarded, skipped, error, mut pending, bind_error, .. } = forwarder.progress();
         let error = bind_error.or(error);
         if stored.spec.source().is_own {
             pending = self.store.queue_info(stored).await?.map_or(0, |queue| queue.ready + queue.unacked);

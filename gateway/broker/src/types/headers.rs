@@ -120,7 +120,9 @@ impl DeathHeaderPlugin {
     }
 
     pub(crate) fn read(frame: &Frame) -> Option<Vec<Death>> {
-        inventory::iter::<Self>.into_iter().find_map(|plugin| (plugin.read)(frame))
+        inventory::iter::<Self>
+            .into_iter()
+            .find_map(|plugin| contain("header reader", || (plugin.read)(frame))?)
     }
 }
 

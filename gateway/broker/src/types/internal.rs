@@ -19,6 +19,9 @@ inventory::collect!(InternalQueue);
 /// The name of the internal principal as which relays publish.
 pub(crate) const RELAY_USER: &str = "routes";
 
+/// See `relay::AS_PUBLISHED`. No exchange has this name, because its prefix is reserved.
+pub(crate) const RELAY_AS_PUBLISHED: &str = "amq.as-published";
+
 /// Returns whether `principal` is that of a route, and not a user of the same name.
 #[inline]
 pub(crate) fn is_relay(principal: &Principal) -> bool {

@@ -766,6 +766,7 @@ export type Route = {
   to_key?: string;
   prefetch?: number;
   until_empty?: boolean;
+  only_existing?: boolean;
 };
 
 /** A job schedule, which has either a cron `pattern` or an interval. */

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use framegate_broker::routes::{Endpoint, RemoteUrl, RouteError, RouteSpec, Routes, validate};
+use framegate_broker::routes::relay::{ROUTES_MAX, check_relays};
+use framegate_broker::routes::{Endpoint, RemoteUrl, RouteOrigin, RouteSpec, RouteState, Routes, validate};
 use framegate_broker::{Name, Principal};
 use framegate_management::{Error, Management};
 use serde_json::Value;
@@ -73,7 +74,17 @@ pub(super) async fn import(
         // The import may have created the vhost a moment ago.
         routes.add_vhost(vhost).await?;
     }
-    let existing = routes.list(&principal, vhost).await.unwrap_or_default();
+    // RabbitMQ deletes a shovel that has finished, so its route is in the way of no other.
+    let (mut existing, mut finished) = (Vec::new(), HashSet::new());
+    for route in routes.list(&principal, vhost).await.unwrap_or_default() {
+        match route.state {
+            RouteState::Draining => {}
+            RouteState::Finished if route.origin == RouteOrigin::Api => {
+                finished.insert(route.spec.name());
+            }
+            _ => existing.push(route.spec),
+        }
+    }
     for shovel in shovels {
         let name = shovel["name"].as_str().unwrap_or_default();
         let mut notes = Vec::new();
@@ -81,19 +92,26 @@ pub(super) async fn import(
             validate(std::slice::from_ref(&spec), &[vhost.to_string()])
                 .map_err(|(_, error)| error.to_string())?;
             check_streams(&spec, streams)?;
-            match existing.iter().find(|route| route.spec.name == spec.name && route.spec != spec) {
-                Some(_) => Err("a route of that name exists with other settings".to_owned()),
-                None => Ok(spec),
+            match existing.iter().find(|route| route.name == spec.name) {
+                Some(route) if *route == spec => {}
+                Some(_) => return Err("a route of that name exists with other settings".to_owned()),
+                None if existing.len() >= ROUTES_MAX => {
+                    return Err(format!("a vhost has at most {ROUTES_MAX} routes"));
+                }
+                None => {
+                    check_relays(existing.iter().collect(), &spec).map_err(|error| error.to_string())?;
+                    existing.push(spec.clone());
+                }
             }
+            Ok(spec)
         });
         match route {
-            Ok(spec) if apply => match routes.add(&principal, spec).await {
-                Ok(_) => {}
-                Err(error @ (RouteError::Cycle(_) | RouteError::Exists(_))) => {
-                    tracing::warn!(%vhost, shovel = name, %error, "a shovel was not imported");
+            Ok(spec) if apply => {
+                if finished.remove(name) {
+                    routes.delete(&principal, vhost, name, false).await?;
                 }
-                Err(error) => return Err(error.into()),
-            },
+                routes.add(&principal, spec).await?;
+            }
             Ok(_) => {}
             Err(reason) => notes = vec![format!("skipped: {reason}")],
         }
@@ -153,6 +171,7 @@ fn convert(
         Some(value) if value == "queue-length" => true,
         Some(_) => return Err("a route cannot stop after a number of messages".to_owned()),
     };
+    spec.only_existing = spec.until_empty;
     let prefetch = either("prefetch-count").and_then(Value::as_u64).filter(|count| *count > 0);
     spec.prefetch = prefetch.map(|count| u16::try_from(count).unwrap_or(u16::MAX));
     for (key, value) in shovel.members().filter(|(key, _)| !KNOWN.contains(key)) {

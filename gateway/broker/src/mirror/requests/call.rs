@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 
 use crate::shared::UserQuery;
+use crate::types::callback::{DropGuard, contain};
 use crate::types::error::BrokerError;
 use crate::types::group::{Filter, GroupSpec, HistoryQuery, Member};
 use crate::types::ids::ConsumerId;
@@ -63,7 +64,10 @@ impl Call {
             Request::Consume(consume) => Self::Consume(consume),
             Request::ConsumeGroup(consume, Member { group, name, filter }) => {
                 let filter = match filter {
-                    Some(filter) => Some(filter.export()?),
+                    Some(filter) => {
+                        let filter = DropGuard::new(filter);
+                        Some(contain("group filter", || filter.export())??)
+                    }
                     None => None,
                 };
                 Self::ConsumeGroup { consume, group, name, filter }
@@ -123,7 +127,26 @@ impl Call {
 }
 
 fn restore_filter(text: &str, context: &dyn Any) -> Result<Arc<dyn Filter>, BrokerError> {
-    let filter =
-        inventory::iter::<MemberFilterPlugin>.into_iter().find_map(|plugin| (plugin.restore)(text, context));
-    filter.ok_or(BrokerError::NotSupported { what: "this filter of a group member" })
+    let filter = inventory::iter::<MemberFilterPlugin>
+        .into_iter()
+        .find_map(|plugin| contain("group filter", || (plugin.restore)(text, context))?);
+    let filter = filter.ok_or(BrokerError::NotSupported { what: "this filter of a group member" })?;
+    Ok(Arc::new(DropGuard::new(filter)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restore(text: &str, _: &dyn Any) -> Option<Arc<dyn Filter>> {
+        assert_ne!(text, "faulty", "injected");
+        None
+    }
+
+    inventory::submit! { MemberFilterPlugin::new(restore) }
+
+    #[test]
+    fn a_panic_while_restoring_a_filter_refuses_its_member() {
+        assert!(matches!(restore_filter("faulty", &()), Err(BrokerError::NotSupported { .. })));
+    }
 }

@@ -81,7 +81,7 @@ pub(super) fn reserve(
     Ok(())
 }
 
-/// Fails if a target is full, even if it would make space by dropping its head.
+/// Fails if a target is full. That includes `drop-head` queues, unless `may_drop_head` is set.
 ///
 /// A quorum queue of RabbitMQ rejects publishes only once it exceeds its limit. The same rule applies here, so
 /// that the messages of a full one fit.
@@ -89,8 +89,12 @@ pub(super) fn require_space(
     shard: &mut Shard,
     targets: &mut Targets,
     frame: &Frame,
+    may_drop_head: bool,
 ) -> Result<(), BrokerError> {
     for &queue in &targets.queues {
+        if may_drop_head && !rejects_when_full(shard, queue) {
+            continue;
+        }
         let may_exceed = rejects_when_full(shard, queue)
             && shard.log.queue(queue).is_some_and(|state| state.properties().is_quorum());
         let (messages, bytes) = if may_exceed { (0, 0) } else { (1, data_bytes(frame).into()) };

@@ -103,11 +103,12 @@ pub(super) fn handle(
 /// Refuses an event as a whole if one of its queues is full, so that retries leave no copies in the others.
 ///
 /// An event has a deduplication key, or is published to a topic by a call. Any other message still reaches
-/// the queues that have space, as in RabbitMQ. A relay keeps a refused message, so it displaces no other.
+/// the queues that have space, as in RabbitMQ, unless it comes from a relay.
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
-    let RoutedPublish { publish, targets, is_relayed, .. } = routed;
-    if *is_relayed {
-        return overflow::require_space(shard, targets, &publish.frame);
+    let RoutedPublish { publish, targets, relayed, .. } = routed;
+    if let Some(relayed) = relayed {
+        resolve_reply_candidate(shard, targets);
+        return overflow::require_space(shard, targets, &publish.frame, relayed.may_drop_head);
     }
     let is_new_event = match &publish.dedup {
         Some(dedup) => shard.log.logged().original_publish(&dedup.key, shard.ctx.now.wall_ms).is_none(),
@@ -129,7 +130,7 @@ pub(super) fn apply(
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
     resolve_reply_candidate(shard, &mut routed.targets);
-    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, is_relayed, .. } = routed;
+    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, relayed, .. } = routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
         let mut outcome = PublishOutcome::default();
@@ -159,7 +160,7 @@ pub(super) fn apply(
     let body = blob_reference(shard, blob.as_ref());
     let mut envelope = build_envelope(publish, now_ms);
     envelope.deaths = std::mem::take(deaths);
-    if *is_relayed {
+    if relayed.is_some_and(|relayed| relayed.is_to_queue) {
         // The history may be a publisher's copy of old headers, so it must not count as a cycle.
         record_move(&mut envelope, now_ms);
     }

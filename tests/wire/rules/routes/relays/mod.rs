@@ -5,6 +5,7 @@ mod exports;
 mod failures;
 mod import;
 mod losses;
+mod shovels;
 mod waiting;
 
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, CONNECTION_OPEN_OK, PERSISTENT};

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::failures::listening_at;
 use super::{add, admin, call, connect, contents, get, numbered, publish, url, wait_for, wait_for_error};
 
-const REFUSED: &str = "target: the broker refused a message";
+pub(super) const REFUSED: &str = "target: the broker refused a message";
 
 /// Declares the queue `to`, which refuses every message until the policy `full` is deleted.
-fn declare_full(server: &Gateway) {
+pub(super) fn declare_full(server: &Gateway) {
     admin(server, "POST /queues", json!({"name": "to"}));
     let limit = json!({"pattern": "^to$", "definition": {"max-length": 0, "overflow": "reject-publish"}});
     admin(server, "PUT /policies/full", limit);
@@ -33,7 +33,7 @@ fn assert_untouched(source: &Gateway, count: u64) {
     );
 }
 
-fn bodies(server: &Gateway) -> Vec<String> {
+pub(super) fn bodies(server: &Gateway) -> Vec<String> {
     let arrived = contents(connect(server, "/"), "to");
     arrived.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
 }

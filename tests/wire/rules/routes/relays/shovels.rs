@@ -1,0 +1,88 @@
+//! An imported shovel starts, overflows and finishes as RabbitMQ's does.
+
+use harness::Gateway;
+use serde_json::{Value, json};
+
+use super::waiting::{REFUSED, bodies, declare_full};
+use super::{admin, connect, fill, get, numbered, wait_for, wait_for_error, wait_for_ready};
+
+fn shovel(name: &str, from: &str, to: &str, delete_after: &str) -> Value {
+    let target = if to.starts_with("amq.") { "dest-exchange" } else { "dest-queue" };
+    let value = json!({
+        "src-uri": "amqp://", "src-queue": from, "src-delete-after": delete_after, "dest-uri": "amqp://", target: to,
+    });
+    json!({"component": "shovel", "vhost": "/", "name": name, "value": value})
+}
+
+/// Returns the warnings, which a dry run must predict.
+fn import(gateway: &Gateway, shovels: &[Value]) -> Value {
+    let [predicted, warnings] = ["POST /definitions?dry_run=true", "POST /definitions"]
+        .map(|path| admin(gateway, path, json!({"parameters": shovels}))["warnings"].take());
+    assert_eq!(predicted, warnings);
+    warnings
+}
+
+#[test]
+fn a_shovel_that_closes_a_cycle_is_reported() {
+    let gateway = Gateway::start();
+    let shovels = [shovel("r", "a", "b", "never"), shovel("back", "b", "a", "never")];
+    let warning =
+        "shovel 'back' in vhost '/': skipped: the route forms a cycle: queue:b -> queue:a -> queue:b";
+    assert_eq!(import(&gateway, &shovels), json!([warning]));
+    assert_eq!(import(&gateway, &shovels[1..]), json!([warning]));
+}
+
+#[test]
+fn a_finished_shovel_can_be_repeated_and_reversed() {
+    let gateway = Gateway::start();
+    for count in [2, 0, 3] {
+        if count > 0 {
+            fill(connect(&gateway, "/"), "a", &numbered(count));
+        }
+        assert_eq!(import(&gateway, &[shovel("r", "a", "b", "queue-length")]), json!([]));
+        assert_eq!(wait_for(&gateway, "state", "finished")["forwarded"], count);
+    }
+    assert_eq!(import(&gateway, &[shovel("back", "b", "a", "queue-length")]), json!([]));
+    wait_for_ready(&gateway, "a", 5);
+}
+
+#[test]
+fn queue_length_leaves_later_messages_in_the_source() {
+    let gateway = Gateway::start();
+    declare_full(&gateway);
+    fill(connect(&gateway, "/"), "from", &numbered(3));
+    import(&gateway, &[shovel("r", "from", "to", "queue-length")]);
+    wait_for_error(&gateway, REFUSED);
+    fill(connect(&gateway, "/"), "from", &numbered(2));
+    admin(&gateway, "DELETE /policies/full", Value::Null);
+    wait_for(&gateway, "state", "finished");
+    assert_eq!(bodies(&gateway), ["0", "1", "2"]);
+    wait_for_ready(&gateway, "from", 2);
+}
+
+#[test]
+fn a_full_target_drops_its_head_for_a_shovel() {
+    let gateway = Gateway::start();
+    admin(&gateway, "PUT /policies/short", json!({"pattern": "^to$", "definition": {"max-length": 2}}));
+    fill(connect(&gateway, "/"), "from", &numbered(5));
+    import(&gateway, &[shovel("r", "from", "to", "never")]);
+    wait_for(&gateway, "forwarded", 5);
+    assert_eq!(bodies(&gateway), ["3", "4"]);
+}
+
+#[test]
+fn retries_leave_no_copies_in_the_other_queues_of_a_local_exchange() {
+    let gateway = Gateway::start();
+    declare_full(&gateway);
+    admin(&gateway, "POST /queues", json!({"name": "other"}));
+    for queue in ["to", "other"] {
+        admin(&gateway, "POST /bindings", json!({"exchange": "amq.fanout", "queue": queue, "key": ""}));
+    }
+    fill(connect(&gateway, "/"), "from", &numbered(2));
+    import(&gateway, &[shovel("r", "from", "amq.fanout", "never")]);
+    wait_for_error(&gateway, REFUSED);
+    admin(&gateway, "DELETE /policies/full", Value::Null);
+    wait_for(&gateway, "forwarded", 2);
+    assert_eq!(bodies(&gateway), ["0", "1"]);
+    assert_eq!(get(&gateway, "/queues/other")["ready"], 2);
+}
