@@ -160,7 +160,9 @@ impl Sampler {
     async fn read_paths(&self, elapsed: Duration) -> Result<HashMap<Name, Vec<PathRate>>, BrokerError> {
         self.connections.collect_mirror_traffic().await;
         let transfers = self.broker.take_transfers();
-        let is_delivery = |transfer: &Transfer| matches!(transfer.path, TransferPath::ToConsumer { .. });
+        let is_delivery = |transfer: &Transfer| {
+            transfer.messages > 0 && matches!(transfer.path, TransferPath::ToConsumer { .. })
+        };
         let members = match self.has_groups && transfers.iter().any(is_delivery) {
             true => self.broker.consumers(&self.principal, None).await?,
             false => Vec::new(),

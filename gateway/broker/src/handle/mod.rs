@@ -257,6 +257,7 @@ impl Broker {
         let permit = self.shared().admit(bytes).await?;
         let metered = Metered { meter: &self.shared().meter, principal, vhost, connection: ConnectionId(0) };
         metered.count_tasks(std::iter::once(&*task));
+        let _poll = metered.track_poll(&task);
         let (reply, response) = oneshot::channel();
         let _ticket =
             self.executor.submit_call(Command::Call { vhost: vhost.clone(), task, permit, reply }, bytes)?;

@@ -2,6 +2,9 @@
 //!
 //! Consecutive messages with the same path are counted together, so most cost only a comparison.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use foldhash::HashMap;
 
 use super::Broker;
@@ -13,7 +16,7 @@ use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Effect, JobReply, JobRequest, Reply};
+use crate::types::request::{Effect, JobReply, JobRequest, Reply, Request};
 use crate::types::transfer::{Transfer, TransferPath};
 
 impl Broker {
@@ -79,6 +82,17 @@ impl Metered<'_> {
         if tasks.clone().any(|task| matches!(task, Task::Publish(_) | Task::Atomic(_) | Task::Job(..))) {
             self.count(|tally| self.add_tasks(tally, &mut tasks.clone()));
         }
+    }
+
+    /// Reports the path of a long poll while the result is held. Without a connection, the poll is in no
+    /// list of consumers.
+    pub(super) fn track_poll(self, task: &Task) -> Option<Arc<AtomicU64>> {
+        let Task::Request(request) = task else { return None };
+        let (Request::Fetch(fetch) | Request::FetchGroup(fetch, _)) = &**request else { return None };
+        let protocol = self.principal.protocol().filter(|_| fetch.wait_ms > 0)?;
+        let (source, connection) = (fetch.queue.clone(), self.connection);
+        let path = TransferPath::ToConsumer { source, connection, consumer: fetch.consumer };
+        Some(self.meter.counter((self.vhost.clone(), protocol), path))
     }
 
     pub(super) fn count_effects(self, effects: &[Effect]) {

@@ -98,7 +98,12 @@ impl Meter {
 
     /// Returns the counter that the subscriptions to `patterns` share.
     pub(crate) fn subscription(&self, scope: Scope, patterns: &[Name]) -> Arc<AtomicU64> {
-        let mut key = (scope, TransferPath::FromSubscription(patterns.into()));
+        self.counter(scope, TransferPath::FromSubscription(patterns.into()))
+    }
+
+    /// Returns a counter whose path is reported for as long as it is held, even without messages.
+    pub(crate) fn counter(&self, scope: Scope, path: TransferPath) -> Arc<AtomicU64> {
+        let mut key = (scope, path);
         let mut counters = lock(&self.subscriptions);
         if counters.len() >= PATHS_MAX && !counters.contains_key(&key) {
             key.1 = TransferPath::FromOther;

@@ -15,7 +15,7 @@ pub struct Transfer {
     pub protocol: &'static str,
     /// Where the messages entered or left the broker.
     pub path: TransferPath,
-    /// The number of messages. It is 0 only for an idle subscription.
+    /// The number of messages. It is 0 only for an idle subscription or a waiting long poll.
     pub messages: u64,
 }
 

@@ -245,13 +245,13 @@ impl<'a> Builder<'a> {
         self.graph.link(&exchange, &target);
     }
 
-    /// Adds the edges of idle consumers.
+    /// Adds the edges of idle consumers, and of pulls that wait or hold messages.
     fn add_consumers(&mut self, consumers: &[ConsumerInfo], connections: &Connections) {
         let clients = connections.summaries().into_iter();
         let protocols: HashMap<_, _> = clients
             .filter_map(|client| Some((client.broker_connection?, client.endpoint.protocol)))
             .collect();
-        for consumer in consumers.iter().filter(|consumer| consumer.is_push) {
+        for consumer in consumers {
             let Some(protocol) = protocols.get(&consumer.connection) else { continue };
             let source = match &consumer.group {
                 Some(group) => Key::group(&consumer.queue, group),
