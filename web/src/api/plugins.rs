@@ -38,7 +38,8 @@ async fn webhooks(admin: Admin) -> ApiResult {
     for webhook in &mut webhooks {
         let key = webhook.source.as_deref().zip(webhook.group.as_deref());
         if let Some(group) = key.and_then(|key| groups.get(&key)) {
-            (webhook.pending, webhook.delivered) = (Some(group.lag), Some(group.counts.acked));
+            (webhook.pending, webhook.failed) = (Some(group.lag), Some(group.failed));
+            webhook.delivered.get_or_insert(group.counts.acked);
         }
         if !admin.caller.principal().may_manage(webhook.owner.as_deref().unwrap_or_default()) {
             webhook.hide_path();

@@ -68,6 +68,17 @@ pub struct Attempt {
     pub duration: Duration,
 }
 
+impl Attempt {
+    /// Returns why the request failed, or `None` if the receiver accepted it.
+    #[must_use]
+    pub fn error(&self) -> Option<String> {
+        (self.verdict != Verdict::Delivered).then(|| match &self.status {
+            Ok(status) => format!("HTTP status {status}"),
+            Err(error) => error.to_string(),
+        })
+    }
+}
+
 /// A receiver's URL with its connection pool.
 pub struct Endpoint {
     client: HttpClient,

@@ -17,7 +17,7 @@ pub struct WebhookStatus {
     pub url: String,
     /// The topic or queue, or `None` for all job queues.
     pub source: Option<String>,
-    /// The consumer group that tracks the deliveries. The admin API takes `pending` and `delivered` from it.
+    /// The consumer group that tracks the deliveries. The admin API takes the missing counts from it.
     pub group: Option<String>,
     /// `active`, `paused`, `suspended` by the server, or a state of the protocol.
     pub state: String,
@@ -25,7 +25,7 @@ pub struct WebhookStatus {
     pub pending: Option<u64>,
     /// Events that were delivered since the shard started.
     pub delivered: Option<u64>,
-    /// Events that could not be delivered since the shard started.
+    /// Events that could not be delivered since the group was created, or else since the shard started.
     pub failed: Option<u64>,
     /// Why the latest request failed.
     pub error: Option<String>,

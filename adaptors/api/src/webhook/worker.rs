@@ -26,6 +26,8 @@ const CONSUMER: ConsumerId = ConsumerId(1);
 const DEFINE: RequestId = RequestId(1);
 const CONSUME: RequestId = RequestId(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// The shortest time between two warnings about the failed requests of one webhook.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The protocol-specific part of a [`Worker`].
 pub trait Handler: Send + Sync {
@@ -172,6 +174,8 @@ impl<H: Handler> Worker<H> {
                 connection.submit(self.join_requests()).await?;
                 let session = Session {
                     worker: &self,
+                    label: &label,
+                    warned_at: None,
                     connection,
                     last_request: CONSUME,
                     backlog: Backlog::default(),
@@ -254,6 +258,8 @@ enum State {
 /// A worker's state for one broker connection.
 struct Session<'a, H> {
     worker: &'a Worker<H>,
+    label: &'a str,
+    warned_at: Option<Instant>,
     connection: Connection,
     last_request: RequestId,
     backlog: Backlog,
@@ -351,6 +357,12 @@ impl<H: Handler> Session<'_, H> {
         let Some((id, attempt)) = request else { return Ok(()) };
 
         let now = Instant::now();
+        if let Some(error) = attempt.error()
+            && self.warned_at.is_none_or(|at| now - at >= WARNING_INTERVAL)
+        {
+            self.warned_at = Some(now);
+            tracing::warn!(webhook = self.label, error, verdict = ?attempt.verdict, "webhook request failed");
+        }
         // A receiver that rejects an event is still healthy.
         let has_failed = matches!(attempt.verdict, Verdict::Retry | Verdict::Gone);
         match &mut self.throttle {

@@ -81,11 +81,12 @@ impl Notification {
 }
 
 /// A webhook's delivery counters since startup.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct DeliveryStats {
     pub(super) last_success_ms: Option<u64>,
     pub(super) successes: u64,
     pub(super) failures: u64,
+    pub(super) last_error: Option<String>,
 }
 
 /// The handle of a delivery task. After it is dropped, the task delivers the queued events and exits.
@@ -130,7 +131,7 @@ impl DeliveryQueue {
     }
 
     pub(super) fn stats(&self) -> DeliveryStats {
-        *self.target.stats()
+        self.target.stats().clone()
     }
 }
 
@@ -148,7 +149,9 @@ impl Target {
     async fn deliver(self: Arc<Self>, notification: Arc<Notification>, _permit: OwnedSemaphorePermit) {
         let Self { webhook, endpoint, signature, policy, hub, .. } = &*self;
         let is_active = || !self.is_cancelled.load(Ordering::Relaxed);
-        let delivery = endpoint.deliver(&notification.payload, signature, policy, is_active, |_| ());
+        let delivery = endpoint.deliver(&notification.payload, signature, policy, is_active, |attempt| {
+            self.stats().last_error = attempt.error();
+        });
         let Some(verdict) = delivery.await else { return };
         let outcome = if verdict == Verdict::Delivered {
             let mut stats = self.stats();

@@ -96,6 +96,7 @@ async fn status_rows(sender: Option<mpsc::Sender<Call>>) -> Vec<Value> {
         status.owner = webhook.owner.map(|owner| owner.user);
         status.source = webhook.queue;
         (status.delivered, status.failed) = (Some(stats.successes), Some(stats.failures));
+        status.error = stats.last_error;
         json!(status)
     });
     rows.collect()

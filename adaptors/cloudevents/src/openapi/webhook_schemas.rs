@@ -43,6 +43,7 @@ pub(crate) fn view() -> Value {
         "id": {"type": "string"},
         "status": one_of(&["pending", "active", "paused", "disabled", "deleting"]),
         "reason": {"type": "string"},
+        "lastError": {"type": "string", "description": "Why the latest request failed, if it did."},
         "disabledAt": time(),
         "owner": {"type": "string"},
         "created": time(),

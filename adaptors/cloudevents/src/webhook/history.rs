@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use framegate_broker::lock::LockExt as _;
 use serde_json::{Value, json};
@@ -26,27 +27,38 @@ pub(crate) struct Attempt {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct History(Mutex<VecDeque<Attempt>>);
+pub(crate) struct History {
+    attempts: Mutex<VecDeque<Attempt>>,
+    delivered: AtomicU64,
+}
 
 impl History {
     pub(crate) fn push(&self, attempt: Attempt) {
-        let mut attempts = self.0.locked();
+        if attempt.outcome == "delivered" {
+            self.delivered.fetch_add(attempt.events as u64, Ordering::Relaxed);
+        }
+        let mut attempts = self.attempts.locked();
         if attempts.len() == WEBHOOK_HISTORY_MAX {
             attempts.pop_front();
         }
         attempts.push_back(attempt);
     }
 
+    /// Returns the number of events that the receiver has accepted. The group's acks include filtered events.
+    pub(crate) fn delivered(&self) -> u64 {
+        self.delivered.load(Ordering::Relaxed)
+    }
+
     /// Returns why the latest attempt failed, if it did.
     pub(crate) fn last_error(&self) -> Option<String> {
-        let attempts = self.0.locked();
+        let attempts = self.attempts.locked();
         let failed = attempts.back().filter(|attempt| attempt.outcome != "delivered")?;
         Some(failed.response.clone().map_or_else(|error| error, |status| format!("HTTP status {status}")))
     }
 
     /// Returns the attempts, newest first.
     pub(crate) fn json(&self) -> Value {
-        let attempts = self.0.locked();
+        let attempts = self.attempts.locked();
         let rendered = attempts.iter().rev().map(|attempt| {
             let mut rendered = json!({
                 "id": attempt.id, "events": attempt.events, "attempt": attempt.number, "time": format_time(attempt.at_ms),

@@ -122,6 +122,9 @@ impl Routes {
             view["status"] = "paused".into();
             view["reason"] = "forbidden".into();
         }
+        if let Some(error) = self.webhooks.history(&record.id).last_error() {
+            view["lastError"] = error.into();
+        }
         view
     }
 

@@ -74,7 +74,8 @@ impl Webhooks {
         status.owner = Some(record.owner.clone());
         status.source = Some(record.spec.config.topic.clone());
         status.group = record.group(GroupStart::Earliest).ok().map(|group| group.name.to_string());
-        status.error = self.history(&record.id).last_error();
+        let history = self.history(&record.id);
+        (status.delivered, status.error) = (Some(history.delivered()), history.last_error());
         json!(status)
     }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::Arc;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine as _;
@@ -10,9 +11,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::webhook::{
-    Endpoint, Handler, HttpClient, OwnerAccess, Payload, RetryPolicy, Signature, Sink, Verdict, Worker,
+    Endpoint, Handler, HttpClient, OwnerAccess, Payload, Report, RetryPolicy, Signature, Sink, Verdict,
+    Worker,
 };
 use framegate_adaptor_api::{Client, HttpContext, now_ms, task};
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Access, Delivery, Kind, Name, Principal};
 use framegate_frame::names;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
@@ -29,12 +32,16 @@ use crate::subscriptions::replies::ReplyRoutes;
 /// The characters that are percent-encoded in a form.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'*');
 
+/// Why the latest request of a subscription failed, if it did.
+pub(super) type LastError = Arc<Mutex<Option<String>>>;
+
 /// Starts the worker of a subscription.
 pub(super) fn spawn(
     context: &HttpContext,
     http: &HttpClient,
     hook: &Arc<Webhook>,
     replies: &Arc<ReplyRoutes>,
+    last_error: LastError,
 ) -> Result<(AbortHandle, OwnerAccess), Box<dyn Error>> {
     let group = hook.group()?;
     let (topic, vhost, owned) = (group.topic.clone(), context.vhost.clone(), Arc::clone(hook));
@@ -45,7 +52,7 @@ pub(super) fn spawn(
         });
     let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);
     let converter = Converter::new(&context.adaptors).with_accept(parse_accept(hook.accept.as_deref())?);
-    let encoder = Encoder { hook: Arc::clone(hook), converter, replies: Arc::clone(replies) };
+    let encoder = Encoder { hook: Arc::clone(hook), converter, replies: Arc::clone(replies), last_error };
     let worker = Worker::new(group, endpoint, retry_policy(&hook.format), encoder)
         .concurrency(HOOK_WINDOW)
         .owned_by(access.clone())
@@ -88,6 +95,7 @@ struct Encoder {
     hook: Arc<Webhook>,
     converter: Converter,
     replies: Arc<ReplyRoutes>,
+    last_error: LastError,
 }
 
 impl Encoder {
@@ -170,6 +178,11 @@ impl Handler for Encoder {
             trace.write_http(&mut payload.headers);
         }
         Some(payload)
+    }
+
+    fn on_report(&self, report: &Report<'_>) -> ControlFlow<()> {
+        *self.last_error.locked() = report.attempt.error();
+        ControlFlow::Continue(())
     }
 
     fn signature(&self) -> Signature {

@@ -106,6 +106,7 @@ impl Webhook {
 struct Running {
     hook: Arc<Webhook>,
     last_seen: Instant,
+    last_error: delivery::LastError,
     /// `None` if the subscription has expired, or the settings do not allow it.
     worker: Option<(AbortHandle, OwnerAccess)>,
 }
@@ -119,6 +120,7 @@ impl Running {
         status.owner = Some(hook.user.clone());
         status.source = Some(hook.topic.clone());
         status.group = hook.group().ok().map(|group| group.name.to_string());
+        status.error.clone_from(&lock(&self.last_error));
         json!(status)
     }
 }
@@ -166,13 +168,15 @@ impl Webhooks {
                     current.hook = hook;
                     return;
                 }
+                let last_error = delivery::LastError::default();
                 let spawn = || {
-                    delivery::spawn(&context, &http, &hook, &replies).inspect_err(|error| {
+                    delivery::spawn(&context, &http, &hook, &replies, Arc::clone(&last_error)).inspect_err(|error| {
                         tracing::warn!(id = hook.id, owner = hook.user, %error, "suspending EventMesh webhook");
                     })
                 };
                 let worker = if hook.is_expired { None } else { spawn().ok() };
-                lock(&running).insert(hook.id.clone(), Running { hook, last_seen: Instant::now(), worker });
+                lock(&running)
+                    .insert(hook.id.clone(), Running { hook, last_seen: Instant::now(), last_error, worker });
             }
         };
         let weak = Arc::downgrade(&running);

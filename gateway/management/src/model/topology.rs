@@ -2,8 +2,8 @@
 
 use framegate_broker::policy::{Applied, Policy};
 use framegate_broker::{
-    BindTarget, BindingInfo, ExchangeInfo, GroupInfo, GroupStats, HeaderValue, Name, Overflow, PriorityMode,
-    QueueInfo, QueueProperties, QueueStats, TopicStats,
+    BindTarget, BindingInfo, ExchangeInfo, GroupCounts, GroupInfo, GroupStats, HeaderValue, Name, Overflow,
+    PriorityMode, QueueInfo, QueueProperties, QueueStats, TopicStats,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -337,15 +337,21 @@ pub struct Group {
     pub counts: Counts,
     /// Event rates.
     pub rates: Rates,
+    /// Events that were dead-lettered, dropped or lost before a member acknowledged them. Only
+    /// [`VhostAdmin::groups`](crate::VhostAdmin::groups) is certain to set it, because it is not serialized.
+    #[serde(skip)]
+    pub failed: u64,
 }
 
 impl Group {
     pub(crate) fn new(vhost: &str, info: GroupInfo, stats: Option<&GroupStats>) -> Self {
+        let GroupCounts { lost, expired, dead_lettered, dropped, dropped_nested, damaged, .. } = info.counts;
         Self {
             vhost: vhost.to_owned(),
             topic: info.spec.topic.to_string(),
             name: info.spec.name.to_string(),
             offset: info.floor.0,
+            failed: lost + expired + dead_lettered + dropped + dropped_nested + damaged,
             lag: info.lag,
             unacked: info.unacked,
             waiting: info.waiting,

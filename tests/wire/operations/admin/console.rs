@@ -1,9 +1,12 @@
 //! What the web console needs: browser logins, traffic by protocol, and the lists of plugins.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use harness::peers::amqp::Amqp;
-use harness::receiver::Receiver;
+use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
 use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
@@ -122,6 +125,35 @@ fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
 }
 
 #[test]
+fn flow_shows_long_polls_while_they_wait() {
+    let gateway = Gateway::start();
+    let admin = Admin::new(&gateway);
+    admin.ok("POST /queues", json!({"name": "mail"}));
+    let polls = [
+        ("http", "/v1/queues/mail/events?wait=300"),
+        ("http", "/v1/topics/t/events?group=g&wait=300"),
+        ("bunqueue-http", "/queues/mail/jobs?timeout=60000"),
+    ]
+    .map(|(listener, path)| {
+        let mut socket = TcpStream::connect(gateway.address(listener)).unwrap();
+        write!(socket, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+        socket
+    });
+    let shown = || {
+        let flow = admin.get("/flow");
+        [("queue:mail", "cloudevents"), ("group:1:t:g", "cloudevents"), ("queue:mail", "bunqueue")].map(
+            |(from, protocol)| {
+                let edge = json!({"from": from, "to": format!("consumer:{protocol}"), "rate": 0.0});
+                flow["edges"].as_array().expect("edges").contains(&edge)
+            },
+        )
+    };
+    wait_until("an edge for each poll", || (shown() == [true; 3]).then_some(()));
+    drop(polls);
+    wait_until("the edges to end with the polls", || (shown() == [false; 3]).then_some(()));
+}
+
+#[test]
 fn a_routes_job_queue_is_always_listed_and_counts_acknowledged_messages() {
     let gateway = Gateway::start();
     let (admin, address) = (Admin::new(&gateway), gateway.address("http"));
@@ -169,6 +201,36 @@ fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
     let id = webhooks[1]["id"].as_str().expect("an id");
     let origin = receiver.url().splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
     assert_eq!(column(&monitor.get(&format!("/webhooks?id={id}"))["webhooks"], "url"), json!([origin]));
+}
+
+#[test]
+fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
+    let ((gateway, admin, _), receiver) = (start_secured(), Receiver::with(|_| Reaction::status(415)));
+    let url = receiver.url();
+    let subscription = json!({"config": {"topic": "a"}, "sink": url, "types": ["framegate.plain"]});
+    send(&gateway, "http", "POST /v1/subscriptions", subscription);
+    send(&gateway, "bunqueue-http", "POST /webhooks", json!({"url": url, "events": ["job.pushed"]}));
+    let subscription = json!({"url": url, "consumerGroup": "g", "topics": ["b"]});
+    send(&gateway, "eventmesh-http", "POST /eventmesh/subscribe", subscription);
+    // The filter skips this event, which is neither delivered nor failed.
+    admin.ok("POST /topics/a/publish", json!({"data": "other type"}));
+    let publish_and_expect = |delivered: u64, error: Value| {
+        send(&gateway, "http", "POST /v1/topics/a/events", json!(1));
+        send(&gateway, "http", "POST /v1/topics/b/events", json!(1));
+        admin.ok("POST /job-queues/mail/jobs", json!({"data": 1}));
+        wait_until("each webhook to report the outcome", || {
+            let webhooks = admin.get("/webhooks")["webhooks"].take();
+            let has_outcome =
+                |row: &Value| row["delivered"] == delivered && row["failed"] == 1 && row["error"] == error;
+            (0..3).all(|index| has_outcome(&webhooks[index])).then_some(())
+        });
+        let headers = [("Authorization", &*format!("Bearer {TOKEN}"))];
+        let own = http::request(&gateway.address("http"), "GET", "/v1/subscriptions", &headers, b"");
+        assert_eq!(own.text().contains("lastError"), !error.is_null(), "{}", own.text());
+    };
+    publish_and_expect(0, json!("HTTP status 415"));
+    receiver.react(|_| Reaction::status(200));
+    publish_and_expect(1, Value::Null);
 }
 
 #[test]
