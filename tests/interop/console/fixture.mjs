@@ -43,7 +43,9 @@ export async function createObjects(clients) {
   await clients.failJob("markup", "job-1", MARKUP);
   await clients.jobs("POST", "crons", { name: MARKUP, queue: "markup", schedule: "@yearly", data: {} });
 
-  const receiver = http.createServer((_, response) => response.end()).listen(0, "127.0.0.1");
+  const receiver = http
+    .createServer(({ url }, response) => response.writeHead(url === "/hook" ? 200 : 400).end())
+    .listen(0, "127.0.0.1");
   await once(receiver, "listening");
   const sink = `http://127.0.0.1:${receiver.address().port}/hook`;
   const webhook = await clients.http("POST", "v1/subscriptions", {

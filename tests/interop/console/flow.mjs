@@ -10,7 +10,7 @@ const LONG_PATH = [
   "exchange:amq.topic",
   "topic:orders.created",
   "subscription:orders.#",
-  "route:to-mails",
+  "route:orders.created-to-mails-for-all-customers",
   "queue:mails",
   "consumer:bunqueue",
 ];
@@ -56,9 +56,10 @@ function measure() {
     band = Math.max(band, box.top - bottom);
     bottom = Math.max(bottom, box.bottom);
   }
-  const clipped = [...frame.querySelectorAll("small")].filter((line) => line.scrollWidth > line.clientWidth);
+  const clipped = [...frame.querySelectorAll("a > *")].filter((line) => line.scrollWidth > line.clientWidth);
   return {
     hidden: boxes.filter((box) => box.right > right).length,
+    overlaps: boxes.some((a) => boxes.some((b) => a.left === b.left && a.top < b.top && a.bottom > b.top)),
     canScroll: frame.scrollWidth > frame.clientWidth,
     clipped: clipped.map((line) => line.textContent),
     nodeHeight: boxes[0].height,
@@ -72,6 +73,7 @@ export async function checkFlow(ui) {
     eventually(async () => {
       const { hidden, canScroll, clipped, ...sizes } = await ui.page.evaluate(measure);
       assert.deepEqual({ hidden, canScroll, clipped }, { hidden: 0, canScroll: false, clipped: [] });
+      assert.ok(!sizes.overlaps, "nodes overlap");
       return sizes;
     });
   await ui.page.route(/\/v1\/flow/, (route) => route.fulfill({ json: FLOW }));

@@ -13,6 +13,7 @@ import { createObjects } from "./fixture.mjs";
 import { checkFlow } from "./flow.mjs";
 import { check } from "./harness.mjs";
 import { checkJobs } from "./jobs.mjs";
+import { checkNumbers } from "./numbers.mjs";
 import { checkPages } from "./pages.mjs";
 import { checkPlayground } from "./playground.mjs";
 import { checkScale } from "./scale.mjs";
@@ -53,6 +54,7 @@ await checkFigures(ui, clients);
 await checkJobs(ui, clients);
 await checkDefinitions(ui, clients);
 await checkAccess(browser, clients, pages);
+await checkNumbers(ui, clients);
 
 const tokenUi = await Console.open(browser, server.url, { token: TOKEN });
 await checkPlayground(tokenUi, clients, server);

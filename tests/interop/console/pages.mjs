@@ -176,6 +176,20 @@ async function checkContent(ui, clients) {
     assert.equal((await clients.admin("GET", "webhooks")).webhooks[0].state, "paused");
   });
 
+  await check("a webhook whose receiver refuses its events is shown as failing", async () => {
+    const sink = (await clients.admin("GET", "webhooks")).webhooks[0].url.replace("/hook", "/wrong");
+    const subscription = { sink, handshake: false, config: { topic: MARKUP } };
+    const { id } = await clients.http("POST", "v1/subscriptions", subscription);
+    await clients.publish(MARKUP, "refused", 1);
+    await ui.go("webhooks");
+    await ui.expectRow("Webhooks", { State: "failing", Delivered: "0", Failed: "1" });
+    await assertLayout(ui, "webhooks-failing");
+    await ui.link(sink).click();
+    await ui.expectText("The latest request failed: HTTP status 400");
+    await assertLayout(ui, "webhook-failing");
+    await clients.http("DELETE", `v1/subscriptions/${id}`);
+  });
+
   await check("listeners, agents and their tasks are listed", async () => {
     await ui.go("cluster");
     for (const name of ["http", "messagex"]) {

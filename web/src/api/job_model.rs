@@ -2,10 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use framegate_adaptor_api::payload::MediaClass;
 use framegate_adaptor_api::readable;
 use framegate_broker::{JobId, JobInfo, JobQueueStats, JobReason, JobState};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
 /// The largest payload that a response includes. Larger data and results are reported by size only.
 const PAYLOAD_BYTES_MAX: usize = 64 * 1024;
@@ -206,7 +207,7 @@ impl<'a> JobDetails<'a> {
 struct JobData<'a> {
     bytes: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
-    json: Option<Value>,
+    json: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     text: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -220,7 +221,10 @@ impl<'a> JobData<'a> {
             return size;
         }
         if let Some(value) = readable(media_type, data) {
-            return Self { json: Some(value), ..size };
+            // A `Value` rounds long decimals, and integers above 64 bits.
+            let is_json = MediaClass::of(media_type) == MediaClass::Json;
+            let json = if is_json { serde_json::from_slice(data) } else { to_raw_value(&value) };
+            return Self { json: json.ok(), ..size };
         }
         match std::str::from_utf8(data) {
             Ok(text) => Self { text: Some(text), ..size },

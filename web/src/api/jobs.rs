@@ -3,6 +3,8 @@
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use framegate_broker::{
     JobId, JobList, JobOptions, JobQueueStats, JobReply, JobRequest, JobState, NewDependencies, NewJob,
@@ -137,9 +139,11 @@ async fn set_paused(admin: Admin, Path(queue): Path<String>, is_paused: bool) ->
     Ok(Json::ok(json!({ "name": queue, "paused": is_paused })))
 }
 
-async fn get_job(admin: Admin, Path(id): Path<String>) -> ApiResult {
+async fn get_job(admin: Admin, Path(id): Path<String>) -> Result<Response, Error> {
     match job_request(&admin.vhost()?, JobRequest::Get(JobId::from(id))).await? {
-        JobReply::Jobs(jobs) if jobs.len() == 1 => Ok(Json::ok(JobDetails::new(&jobs[0]))),
+        JobReply::Jobs(jobs) if jobs.len() == 1 => {
+            Ok(Json(StatusCode::OK, JobDetails::new(&jobs[0])).into_response())
+        }
         other => Err(unexpected_job_reply(other)),
     }
 }

@@ -178,7 +178,7 @@ impl Admin {
 }
 
 /// A JSON response and its status.
-struct Json(StatusCode, Value);
+struct Json<T = Value>(StatusCode, T);
 
 impl Json {
     fn ok(value: impl Serialize) -> Self {
@@ -207,10 +207,10 @@ impl Json {
     }
 }
 
-impl IntoResponse for Json {
+impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
         let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
-        (self.0, headers, self.1.to_string()).into_response()
+        (self.0, headers, serde_json::to_string(&self.1).unwrap_or_default()).into_response()
     }
 }
 

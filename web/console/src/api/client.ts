@@ -1,4 +1,5 @@
 // HTTP requests to the server that served the page.
+import { parse, stringify } from "../lib/json";
 import { type Params, queryString } from "../lib/router";
 import { Store } from "../lib/store";
 import { authorization, endSession, session, startSession, vhost } from "./session";
@@ -68,7 +69,7 @@ export async function send(method: string, target: string, options: RequestOptio
     ...options.headers,
   });
   const url = urlOf(target + queryString({ vhost: vhost(), ...params }));
-  const payload = body instanceof Blob ? body : JSON.stringify(body);
+  const payload = body === undefined || body instanceof Blob ? body : stringify(body);
   const response = await fetch(url, { method, headers, body: payload, signal }).catch(() => null);
   const error = response ? (response.ok ? null : await errorOf(response)) : new UnreachableError();
   if (signal?.reason?.name !== "AbortError") isConnected.set(!(error instanceof UnreachableError));
@@ -86,7 +87,7 @@ export async function request<T>(method: string, target: string, options: Reques
   if (method === "GET") signals.push(AbortSignal.timeout(READ_TIMEOUT_MS));
   const response = await send(method, target, { ...options, signal: AbortSignal.any(signals) });
   const text = await response.text().catch(() => Promise.reject(new UnreachableError()));
-  return JSON.parse(text || "null") as T;
+  return parse(text || "null");
 }
 
 export function admin<T>(method: string, target: string, options?: RequestOptions): Promise<T> {

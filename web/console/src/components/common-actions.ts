@@ -1,9 +1,10 @@
 // Actions that several kinds of object share.
 import { admin, ApiError } from "../api/client";
 import { plural } from "../lib/format";
+import { isJson } from "../lib/json";
 import { navigate, type Params } from "../lib/router";
 import type { Action } from "./action";
-import { type Field, isJson } from "./form";
+import type { Field } from "./form";
 
 /** Asks for confirmation and deletes an object. `then` is the page to show afterwards. */
 export function deletion(object: {

@@ -1,6 +1,7 @@
 // Form fields that are described as data, and typed access to their values.
 import type { JSX } from "preact";
 import { useId, useState } from "preact/hooks";
+import { RawJson } from "../lib/json";
 
 export interface Field {
   name: string;
@@ -38,30 +39,24 @@ export class Values {
   }
 
   number(name: string): number | undefined {
-    return this.text(name) === "" ? undefined : Number(this.text(name));
+    const text = this.text(name);
+    if (Math.abs(Number(text)) > Number.MAX_SAFE_INTEGER) {
+      throw new Error(`invalid ${name} ${text}: expected at most ${Number.MAX_SAFE_INTEGER}`);
+    }
+    return text === "" ? undefined : Number(text);
   }
 
   flag(name: string): boolean {
     return this.#data.has(name);
   }
 
-  json(name: string): unknown {
+  json(name: string): RawJson | undefined {
     if (this.text(name).trim() === "") return undefined;
     try {
-      return JSON.parse(this.text(name));
+      return new RawJson(this.text(name));
     } catch (cause) {
       throw new Error(`invalid ${name}: expected JSON (${(cause as Error).message})`, { cause });
     }
-  }
-}
-
-/** Returns whether `text` is a JSON document. */
-export function isJson(text: string): boolean {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
   }
 }
 

@@ -3,6 +3,7 @@ import type { ComponentChildren, JSX } from "preact";
 import { useId, useLayoutEffect } from "preact/hooks";
 import type { Resource } from "../api/resource";
 import { text } from "../lib/format";
+import { member } from "../lib/json";
 import { href, useLocation } from "../lib/router";
 import { Loaded } from "./states";
 
@@ -128,11 +129,13 @@ const STATUS_TONES: Record<string, Tone> = {
   paused: "warn",
   pending: "warn",
   reconnecting: "warn",
+  suspended: "warn",
   warn: "warn",
   blocked: "bad",
   disabled: "bad",
   error: "bad",
   failed: "bad",
+  failing: "bad",
   rejected: "bad",
 };
 
@@ -175,7 +178,7 @@ export function Facts({ items }: { items: Fact[] }): JSX.Element {
 
 /** Turns the members of a JSON object into facts. */
 export function members(object: object | null | undefined): Fact[] {
-  return Object.entries(object ?? {}).map(([name, value]) => [name, <code>{text(value)}</code>]);
+  return object ? Object.keys(object).map((name) => [name, <code>{text(member(object, name))}</code>]) : [];
 }
 
 /** Preformatted text. It is focusable so that a keyboard can scroll it. */

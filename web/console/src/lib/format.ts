@@ -1,4 +1,5 @@
 // Formats numbers, sizes, durations and times for display.
+import { stringify } from "./json";
 
 export const NONE = "–";
 
@@ -51,9 +52,9 @@ export function time(at: Maybe | string): string {
 
 export const yesNo = (value: boolean): string => (value ? "Yes" : "No");
 
-export const json = (value: unknown): string => JSON.stringify(value, null, 2);
+export const json = (value: unknown): string => stringify(value, "  ");
 
-export const text = (value: unknown): string => (typeof value === "string" ? value : JSON.stringify(value));
+export const text = (value: unknown): string => (typeof value === "string" ? value : stringify(value));
 
 export const truncate = (value: string, max: number): string =>
   value.length > max ? `${value.slice(0, max - 1)}…` : value;

@@ -1,7 +1,8 @@
 // Lays out the flow graph in columns from left to right, in the manner of Sugiyama's method.
 import type { FlowEdge, FlowNode } from "../api/types";
 
-export const NODE_HEIGHT = 64;
+export const NODE_HEIGHT_MIN = 64;
+const LANE_HEIGHT = 2;
 const NODE_WIDTH_MIN = 116;
 const NODE_WIDTH_MAX = 200;
 const COLUMN_GAP_MIN = 48;
@@ -12,6 +13,7 @@ const ORDERING_SWEEPS = 4;
 interface Slot {
   node?: FlowNode;
   column: number;
+  height: number;
   /** The vertical centre. */
   y: number;
   sources: Slot[];
@@ -46,8 +48,6 @@ function assignColumns(nodes: FlowNode[], edges: FlowEdge[]): Map<string, number
   return columns;
 }
 
-const heightOf = (slot: Slot): number => (slot.node ? NODE_HEIGHT : 2);
-
 const mean = (slots: Slot[], fallback: number): number =>
   slots.length === 0 ? fallback : slots.reduce((sum, slot) => sum + slot.y, 0) / slots.length;
 
@@ -59,8 +59,8 @@ function arrange(column: Slot[], neighbours: (slot: Slot) => Slot[]): void {
   let drift = 0;
   for (const slot of column) {
     const y = wanted.get(slot) ?? 0;
-    slot.y = Math.max(y, bottom + ROW_GAP + heightOf(slot) / 2);
-    bottom = slot.y + heightOf(slot) / 2;
+    slot.y = Math.max(y, bottom + ROW_GAP + slot.height / 2);
+    bottom = slot.y + slot.height / 2;
     drift += (slot.y - y) / column.length;
   }
   for (const slot of column) slot.y -= drift;
@@ -68,23 +68,30 @@ function arrange(column: Slot[], neighbours: (slot: Slot) => Slot[]): void {
 
 /** Moves the slots up to start at 0, and closes the empty bands that unconnected parts leave between them. */
 function closeGaps(slots: Slot[]): void {
-  const top = (slot: Slot) => slot.y - heightOf(slot) / 2;
+  const top = (slot: Slot) => slot.y - slot.height / 2;
   let [bottom, shift] = [-ROW_GAP, -Infinity];
   for (const slot of slots.toSorted((a, b) => top(a) - top(b))) {
     shift = Math.max(shift, top(slot) - bottom - ROW_GAP);
     slot.y -= shift;
-    bottom = Math.max(bottom, top(slot) + heightOf(slot));
+    bottom = Math.max(bottom, top(slot) + slot.height);
   }
 }
 
-export function layOut(unordered: FlowNode[], unorderedEdges: FlowEdge[], availableWidth: number): Layout {
+/** `heights` has the rendered height of each node, by id. */
+export function layOut(
+  unordered: FlowNode[],
+  unorderedEdges: FlowEdge[],
+  availableWidth: number,
+  heights: Map<string, number>,
+): Layout {
   // The server orders by rate. A fixed order keeps the picture still while rates change.
   const nodes = unordered.toSorted((a, b) => a.id.localeCompare(b.id));
   const edges = unorderedEdges.toSorted((a, b) => a.from.localeCompare(b.from) || a.to.localeCompare(b.to));
   const columnOf = assignColumns(nodes, edges);
   const columns = Array.from({ length: Math.max(0, ...columnOf.values()) + 1 }, (): Slot[] => []);
   const addSlot = (column: number, node?: FlowNode): Slot => {
-    const slot = { node, column, y: 0, sources: [], targets: [] };
+    const height = node ? (heights.get(node.id) ?? NODE_HEIGHT_MIN) : LANE_HEIGHT;
+    const slot = { node, column, height, y: 0, sources: [], targets: [] };
     columns[column]?.push(slot);
     return slot;
   };
@@ -121,10 +128,10 @@ export function layOut(unordered: FlowNode[], unorderedEdges: FlowEdge[], availa
 
   return {
     width: columns.length * nodeWidth + gaps * gap,
-    height: Math.max(...all.map((slot) => slot.y + heightOf(slot) / 2)),
+    height: Math.max(...all.map((slot) => slot.y + slot.height / 2)),
     nodeWidth,
     nodes: all.flatMap((slot) =>
-      slot.node ? [{ node: slot.node, x: left(slot), y: slot.y - NODE_HEIGHT / 2 }] : [],
+      slot.node ? [{ node: slot.node, x: left(slot), y: slot.y - slot.height / 2 }] : [],
     ),
     edges: chains.map(({ edge, from, rest }) => {
       let [x, y] = [left(from) + nodeWidth, from.y];

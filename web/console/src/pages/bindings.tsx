@@ -100,7 +100,7 @@ export function Bindings(owner: Owner): JSX.Element {
           KEY,
           actionColumn<Binding>((row) => [row.exchange !== "" && unbinding(row)]),
         ]}
-        rowKey={(row) => JSON.stringify(row)}
+        rowKey={(row) => text(row)}
       />
     </Card>
   );

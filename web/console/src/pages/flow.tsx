@@ -8,7 +8,7 @@ import { DEFAULT_EXCHANGE } from "../components/links";
 import { Empty, Loaded } from "../components/states";
 import { type Column, numeric, Table } from "../components/table";
 import { compact, plural, rate } from "../lib/format";
-import { layOut, NODE_HEIGHT } from "../lib/graph-layout";
+import { layOut, NODE_HEIGHT_MIN } from "../lib/graph-layout";
 import { href, setParams, useLocation } from "../lib/router";
 
 const SIZES = [20, 50, 100] as const;
@@ -16,6 +16,10 @@ const ZOOM_STEP = 1.5;
 const SCALE_MAX = 2;
 
 const nameOf = (node: FlowNode): string => node.name || "(default)";
+
+/** Lets a name wrap after its separators rather than within a word. */
+const breakable = (name: string): (string | JSX.Element)[] =>
+  name.split(/(?<=[.:_/])/).flatMap((part) => [part, <wbr />]);
 
 const isLinked = (flow: Flow, { id }: FlowNode): boolean =>
   flow.edges.some(({ from, to }) => from === id || to === id);
@@ -79,11 +83,19 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
     if (frame.current) observer.observe(frame.current);
     return () => observer.disconnect();
   }, []);
+  // A node's height depends on how its name wraps, which only the browser knows.
+  const [heights, setHeights] = useState(new Map<string, number>());
+  useLayoutEffect(() => {
+    const boxes = [...(frame.current?.querySelectorAll<HTMLElement>(".flow-node") ?? [])];
+    const measured = boxes.map((box) => [box.dataset.id ?? "", box.offsetHeight] as const);
+    if (measured.some(([id, height]) => heights.get(id) !== height)) setHeights(new Map(measured));
+  });
 
   const layout = layOut(
     flow.nodes.filter((node) => isLinked(flow, node)),
     flow.edges,
     width,
+    heights,
   );
   const peak = Math.max(1, ...flow.edges.map((edge) => edge.rate ?? 0));
   const isDimmed = (edge: FlowEdge) => selected !== null && edge.from !== selected && edge.to !== selected;
@@ -120,6 +132,7 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
             {layout.nodes.map(({ node, x, y }) => (
               <a
                 key={node.id}
+                data-id={node.id}
                 class={`flow-node ${node.kind}`}
                 href={linkOf(node)}
                 title={nameOf(node)}
@@ -127,7 +140,7 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
                   left: `${x}px`,
                   top: `${y}px`,
                   width: `${layout.nodeWidth}px`,
-                  height: `${NODE_HEIGHT}px`,
+                  minHeight: `${NODE_HEIGHT_MIN}px`,
                 }}
                 onPointerEnter={() => setSelected(node.id)}
                 onPointerLeave={() => setSelected(null)}
@@ -135,7 +148,7 @@ function Diagram({ flow }: { flow: Flow }): JSX.Element {
                 onBlur={() => setSelected(null)}
               >
                 <small class="kind">{node.kind}</small>
-                <strong>{nameOf(node)}</strong>
+                <strong>{breakable(nameOf(node))}</strong>
                 <small>{rates(node)}</small>
                 {backlog(node)}
               </a>
@@ -166,7 +179,7 @@ function Links({ flow }: { flow: Flow }): JSX.Element {
         <>
           <span class="muted">{node.kind}</span>{" "}
           <a class="inline" href={linkOf(node)}>
-            {nameOf(node)}
+            {breakable(nameOf(node))}
           </a>
         </>
       )

@@ -3,10 +3,10 @@ import type { JSX } from "preact";
 import { path } from "../api/client";
 import { useResource } from "../api/resource";
 import type { Delivery, Excerpt, Inspection, Message } from "../api/types";
-import { isJson } from "../components/form";
 import { Card, Code, type Crumb, DetailPage, type Fact, Facts } from "../components/layout";
 import { ExchangeLink, Link } from "../components/links";
 import { bytes, count, json, plural, time } from "../lib/format";
+import { isJson, parse, stringify } from "../lib/json";
 import { href } from "../lib/router";
 import { MessageBadges } from "./messages";
 
@@ -23,9 +23,9 @@ function hexDump(data: number[]): string {
   return lines.join("\n");
 }
 
-/** Indents JSON, unless parsing would change it, as it does with large integers. */
+/** Indents JSON, unless parsing would change it, as it does with repeated keys. */
 function indented(text: string): string {
-  return isJson(text) && JSON.stringify(JSON.parse(text)) === text ? json(JSON.parse(text)) : text;
+  return isJson(text) && stringify(parse(text)) === text ? json(parse(text)) : text;
 }
 
 function PayloadView(props: {

@@ -8,6 +8,7 @@ import { deletion } from "../components/common-actions";
 import { Card, Code, DetailPage, type Fact, Facts, Status } from "../components/layout";
 import { Link } from "../components/links";
 import { bytes, duration, json, time } from "../lib/format";
+import { member } from "../lib/json";
 import { href } from "../lib/router";
 
 /** The actions that make a job ready to run. */
@@ -30,7 +31,7 @@ export function runActions({ id, state }: JobSummary): (Action | false)[] {
 }
 
 function Data({ title, data }: { title: string; data: JobData }): JSX.Element {
-  const text = data.json === undefined ? (data.text ?? data.base64) : json(data.json);
+  const text = data.json === undefined ? (data.text ?? data.base64) : json(member(data, "json"));
   const absence = data.bytes === 0 ? "None" : `${bytes(data.bytes)}, too large to show`;
   return (
     <Card title={title}>

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { admin, path, replaceLogin } from "../api/client";
 import { useResource } from "../api/resource";
-import { authorization, basic, session } from "../api/session";
+import { authorization, basic, session, useIdentity } from "../api/session";
 import type { Permission, TopicPermission, User } from "../api/types";
 import { type Action, ActionButton, actionColumn, Actions } from "../components/action";
 import { deletion, refuseExisting } from "../components/common-actions";
@@ -64,6 +64,9 @@ const ADDING = { users: addingUser, tokens: addingToken, vhosts: addingVhost };
 
 export function UsersPage(): JSX.Element {
   const tab = useTab(TABS);
+  const emptyHint = useIdentity().anonymous
+    ? "The first user must have the tag administrator. Creating it ends anonymous access."
+    : "Clients log in with tokens or JWTs. Add a user to allow a login with a password.";
   return (
     <Page title="Users" actions={<ActionButton action={ADDING[tab]()} />}>
       <Tabs tabs={TABS} />
@@ -74,7 +77,7 @@ export function UsersPage(): JSX.Element {
           defaultSort="name"
           columns={COLUMNS}
           rowKey={({ name }) => name}
-          emptyHint="The first user must have the tag administrator. Creating it ends anonymous access."
+          emptyHint={emptyHint}
         />
       )}
       {tab === "tokens" && <List {...TOKEN_LIST} />}

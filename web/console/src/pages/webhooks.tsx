@@ -12,6 +12,10 @@ import { type Column, List, numeric, Table } from "../components/table";
 import { count, duration, time } from "../lib/format";
 import { href, navigate } from "../lib/router";
 
+const status = ({ state, error }: Webhook): JSX.Element => (
+  <Status state={state === "active" && error ? "failing" : state} />
+);
+
 const COLUMNS: Column<Webhook>[] = [
   {
     title: "URL",
@@ -21,7 +25,7 @@ const COLUMNS: Column<Webhook>[] = [
   },
   { title: "Source", kind: "text", sort: "source", secondary: true, cell: ({ source }) => source },
   { title: "Protocol", sort: "protocol", secondary: true, cell: ({ protocol }) => protocol },
-  { title: "State", sort: "state", cell: ({ state }) => <Status state={state} /> },
+  { title: "State", sort: "state", cell: status },
   numeric("Pending", "pending", { secondary: true }),
   numeric("Delivered", "delivered", { secondary: true }),
   numeric("Failed", "failed", { secondary: true }),
@@ -112,14 +116,14 @@ export function WebhookPage({ id }: { id: string }): JSX.Element {
       title={resource.data?.url ?? "Webhook"}
       parents={[["Webhooks", href(["webhooks"])]]}
       resource={resource}
-      badges={({ state }) => <Status state={state} />}
+      badges={status}
       actions={(webhook) => isManaged && <Actions actions={actions(webhook)} />}
     >
       {(webhook) => (
         <>
           {webhook.error && (
             <p class="notice bad" role="alert">
-              {webhook.error}
+              The latest request failed: {webhook.error}
             </p>
           )}
           <Stats

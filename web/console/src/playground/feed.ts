@@ -1,6 +1,7 @@
 // What a subscriber has received, independently of its transport.
 import { Store } from "../lib/store";
 import { text, truncate } from "../lib/format";
+import { member } from "../lib/json";
 
 /** The sources of events that a playground numbers with the attribute `consoleseq`. */
 export const SOURCE_PREFIX = "/framegate/console/";
@@ -126,7 +127,7 @@ export class Feed {
         id: event.id,
         heading: [event.type, event.subject].filter(Boolean).join(" · "),
         text: truncate(
-          text(event.data === undefined ? (event.data_base64 ?? "") : event.data),
+          text(event.data === undefined ? (event.data_base64 ?? "") : member(event, "data")),
           DATA_LENGTH_MAX,
         ),
       },

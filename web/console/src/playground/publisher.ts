@@ -1,6 +1,6 @@
 // Publishes numbered CloudEvents, so that a subscriber can tell whether it has missed one.
 import { path, request } from "../api/client";
-import { isJson } from "../components/form";
+import { isJson, RawJson } from "../lib/json";
 import { SOURCE_PREFIX } from "./feed";
 
 export interface Draft {
@@ -30,7 +30,7 @@ export class Publisher {
       type,
       consoleseq: sequence.published + 1,
       datacontenttype: isJson(data) ? "application/json" : "text/plain",
-      data: isJson(data) ? JSON.parse(data) : data,
+      data: isJson(data) ? new RawJson(data) : data,
     };
     const headers = { "content-type": "application/cloudevents+json" };
     await request("POST", path`v1/topics/${topic}/events`, { body, headers });

@@ -5,9 +5,9 @@ import { admin, urlOf } from "../api/client";
 import { usePolling } from "../api/resource";
 import { authorization, useIdentity, vhost } from "../api/session";
 import type { Listener } from "../api/types";
-import { isJson } from "../components/form";
 import { Card, Code } from "../components/layout";
 import { CopyButton } from "../components/toast";
+import { isJson } from "../lib/json";
 import { queryString } from "../lib/router";
 import type { Draft } from "./publisher";
 
@@ -31,7 +31,7 @@ function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string
       `${curl} -N ${shell(streamUrl)}`,
       "",
       "# Publish",
-      `${curl} ${shell(publishUrl)} \\`,
+      `${curl} -w '\\n' ${shell(publishUrl)} \\`,
       `  -H 'Content-Type: ${contentType}' --data-raw ${shell(data)}`,
     ),
     EventSource: lines(

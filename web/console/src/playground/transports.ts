@@ -2,6 +2,7 @@
 import { createParser } from "eventsource-parser";
 import { ApiError, send, urlOf } from "../api/client";
 import { authorization, base64, vhost } from "../api/session";
+import { parse } from "../lib/json";
 import { queryString } from "../lib/router";
 import { type CloudEvent, FatalError, type Transport } from "./feed";
 
@@ -31,8 +32,8 @@ export const sse: Transport = async (feed, { topics, from }, cursors, signal) =>
   const parser = createParser({
     onEvent({ id, event, data }) {
       if (id) cursors.set("stream", id);
-      if (event !== "framegate") return feed.onEvent(JSON.parse(data), id);
-      const notice: Notice = JSON.parse(data);
+      if (event !== "framegate") return feed.onEvent(parse(data), id);
+      const notice: Notice = parse(data);
       if (notice.retryable === false) throw new FatalError(notice.detail ?? notice.error);
       if (notice.error) feed.onNote(notice.detail ?? notice.error);
       if (notice.lost) feed.onGap(LOST);
@@ -66,7 +67,7 @@ export const webSocket: Transport = (feed, { topics, from }, cursors, signal) =>
         socket.send(JSON.stringify({ op: "subscribe", id, sub, topic, from: cursors.get(sub) ?? from }));
       });
     socket.onmessage = ({ data }) => {
-      const { op, sub = "", seq, cursor, event, lost, code, detail, retryable }: Notice = JSON.parse(data);
+      const { op, sub = "", seq, cursor, event, lost, code, detail, retryable }: Notice = parse(data);
       if (cursor) cursors.set(sub, cursor);
       if (lost || code === "lost") feed.onGap(LOST);
       if (op === "event" && seq !== undefined) {
