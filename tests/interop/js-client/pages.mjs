@@ -198,20 +198,23 @@ export async function checkPages(context) {
     assert.equal(network.streams, 1);
   });
 
-  await inPage("htmx swaps bare data into the page", async (page) => {
-    site.pages.set(
-      "/htmx",
-      `<!doctype html><script src="/htmx.js"></script><script src="/htmx-sse.js"></script>
-      <ul hx-ext="sse" sse-connect="${server.url}/v1/sse?topic=public.html&encoding=data&from=earliest"
-        sse-swap="message" hx-swap="beforeend"></ul>`,
-    );
-    const publish = (html) => admin.publish("public.html", html, { attributes: { datacontenttype: "text/html" } });
-    await publish('<li class="first">one</li>');
-    await page.goto(`${site.url}/htmx`);
-    await page.locator("li.first").waitFor();
-    await publish("<li>two\n<b>lines</b></li>");
-    await until(() => page.locator("li").allTextContents(), ["one", "two\nlines"]);
-  });
+  const examples = fs.readFileSync(`${root}/docs/protocols/subscriptions.md`, "utf8").match(/(?<=```html\n)[^`]*/g);
+  for (const [index, htmx] of ["htmx4", "htmx"].entries()) {
+    await inPage(`the manual's example for ${htmx} swaps bare data into a page of another origin`, async (page) => {
+      const topic = `public.${htmx}`;
+      const example = examples[index]
+        .replace("http://127.0.0.1:8080", server.url)
+        .replace("topic=orders", `topic=${topic}&from=earliest`);
+      const scripts = `<script src="/${htmx}.js"></script><script src="/${htmx}-sse.js"></script>`;
+      site.pages.set(`/${htmx}`, `<!doctype html>${example}${scripts}`);
+      const publish = (html) => admin.publish(topic, html, { attributes: { datacontenttype: "text/html" } });
+      await publish('<li class="first">one</li>');
+      await page.goto(`${site.url}/${htmx}`);
+      await page.locator("li.first").waitFor();
+      await publish("<li>two\n<b>lines</b></li>");
+      await until(() => page.locator("li").allTextContents(), ["one", "two\nlines"]);
+    });
+  }
 
   await inPage("the manual's page works with the default settings", async (page) => {
     const plain = await new Server(`${home}/plain`, "").start();

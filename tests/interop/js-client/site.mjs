@@ -8,6 +8,8 @@ const SCRIPTS = {
   "/app.mjs": "app.mjs",
   "/htmx.js": "node_modules/htmx.org/dist/htmx.js",
   "/htmx-sse.js": "node_modules/htmx-ext-sse/dist/sse.js",
+  "/htmx4.js": "node_modules/htmx4/dist/htmx.js",
+  "/htmx4-sse.js": "node_modules/htmx4/dist/ext/hx-sse.js",
 };
 
 export class Site {

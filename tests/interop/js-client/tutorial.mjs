@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
-import { PHONE } from "./browser.mjs";
+import { Console, PHONE } from "./browser.mjs";
 import { check, eventually, WAIT_MS } from "./harness.mjs";
 
 /** The code blocks of a guide, which the checks take in order, so that none is left out. */
@@ -130,6 +130,19 @@ async function followTutorial(guide, reader, root, url) {
   await bob.getByRole("alert").getByText("lowercase letters").waitFor();
 }
 
+/** @type {(browser: import("playwright-core").Browser, reader: Reader, url: string) => Promise<void>} */
+async function visitConsole(browser, reader, url) {
+  const ui = await Console.open(browser, url, { token: await reader.run('printf %s "$FRAMEGATE_TOKEN"') });
+  assert.doesNotMatch(await ui.go("users", "empty"), /anonymous/);
+  await ui.go("flow");
+  await ui.expectRow("Links", { From: "queue reports", To: "consumer cloudevents", Rate: "0/s" });
+  const clipped = await ui.main
+    .locator(".flow-node, .flow-node strong")
+    .evaluateAll((all) => all.filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.textContent));
+  assert.deepEqual(clipped, []);
+  await ui.close();
+}
+
 async function followRecipes(guide, reader, consoleUrl) {
   /** Saves the next page, runs the commands after it, and opens the links that they print. */
   async function openNext(file) {
@@ -185,6 +198,14 @@ export async function checkTutorial({ home, root, browser }) {
   reader.profile.setDefaultTimeout(WAIT_MS);
 
   await check("the tutorial's steps", () => followTutorial(tutorial, reader, root, url));
+  await check("the console shows the tutorial's idle worker, whole names and no anonymous access", () =>
+    visitConsole(browser, reader, consoleUrl.slice(0, -1)),
+  );
+  await check("the output of the README's publish ends with a newline", async () => {
+    const [publish] = /^curl .*\/events .*/m.exec(fs.readFileSync(`${root}/README.md`, "utf8"));
+    const command = publish.replace("http://127.0.0.1:8080/", consoleUrl);
+    assert.match(await reader.run(`${command} --oauth2-bearer "$FRAMEGATE_TOKEN"`), /}\n$/);
+  });
   await followRecipes(new Guide(root, "recipes"), reader, consoleUrl);
   await check("the example application stops its server, and reported only the bad request", async () => {
     await reader.profile.close();

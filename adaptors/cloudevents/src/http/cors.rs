@@ -1,7 +1,7 @@
 //! The CORS preflights of the CloudEvents routes.
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Response, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, Response, StatusCode, header};
 use framegate_adaptor_api::http::cors;
 
 const ALLOWED: &str =
@@ -12,8 +12,8 @@ const MAX_AGE_S: u32 = 7200;
 /// The number of requested headers that a preflight examines.
 const REQUESTED_MAX: usize = 64;
 
-/// Responds to a preflight request, also allowing the `ce-` headers that it lists. Returns `None` for any
-/// other `OPTIONS` request.
+/// Responds to a preflight request, also allowing the `ce-` headers and htmx's `hx-` headers that it lists.
+/// Returns `None` for any other `OPTIONS` request.
 pub(crate) fn preflight(methods: &str, request: &HeaderMap) -> Option<Response<Body>> {
     if !cors::is_preflight(request) {
         return None;
@@ -28,7 +28,8 @@ pub(crate) fn preflight(methods: &str, request: &HeaderMap) -> Option<Response<B
         let attribute = name.strip_prefix("ce-").unwrap_or_default();
         let is_attribute =
             !attribute.is_empty() && attribute.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        if is_attribute || PUBLISH_HEADERS.contains(&name.as_str()) {
+        let is_htmx = name.starts_with("hx-") && HeaderName::try_from(&name).is_ok();
+        if is_attribute || is_htmx || PUBLISH_HEADERS.contains(&name.as_str()) {
             allowed.extend([", ", &name]);
         }
     }
