@@ -80,6 +80,39 @@ export async function checkConsumers(context, transport) {
     await room.has([1]);
   });
 
+  await check("a deleted group ends its consumer, and is not created again", async (s) => {
+    const client = s.client();
+    await client.consume({ topic: s.id, group: "g" }, () => {}).ready;
+    await s.server.admin("DELETE", `topics/${s.id}/groups/g`);
+    await until(() => client.state, "failed");
+    assert.equal(s.errors.pop().code, "gone");
+    await assert.rejects(s.server.admin("GET", `topics/${s.id}/groups/g`), /404/);
+  });
+
+  await check("a job whose handler throws fails after its last attempt", async (s) => {
+    const { id } = await s.server.admin("POST", `job-queues/${s.id}/jobs`, { data: 1, attempts_max: 2 });
+    const client = s.client();
+    const consumer = client.consume({ queue: s.id }, () => assert.fail("broken"));
+    await until(async () => (await s.server.admin("GET", `jobs/${id}`)).state, "failed");
+    consumer.close();
+    await until(() => client.state, "idle");
+    assert.equal(s.errors.splice(0).length, 2);
+  });
+
+  await check("an exception discards no message that only resembles a job", async (s) => {
+    const [queue, client, retried] = [await s.queue(), s.client(), []];
+    await s.admin.publish(queue, "attribute", { attributes: { jobid: "7" } });
+    await s.server.admin("POST", `job-queues/${s.id}-jobs/jobs`, { data: "relayed" });
+    await s.server.admin("POST", "bindings", { exchange: "amq.direct", ...queue, key: s.id });
+    await s.server.admin("POST", "routes", { from: `jobs:${s.id}-jobs`, to: "exchange:amq.direct", to_key: s.id });
+    const handler = ({ data, framegateattempt }) => (framegateattempt > 1 ? retried.push(data) : assert.fail("once"));
+    const consumer = client.consume(queue, handler, { retryDelay: 1 });
+    await until(() => retried.toSorted(), ["attribute", "relayed"]);
+    consumer.close();
+    await until(() => client.state, "idle");
+    assert.equal(s.errors.splice(0).length, 2);
+  });
+
   await check("a request to a topic or a queue gets its reply", async (s) => {
     const scopes = (kind, names) => names.flatMap((name) => [`read:${kind}:${name}`, `write:${kind}:${name}`]);
     let tokens = 0;
@@ -147,6 +180,19 @@ export async function checkCalls(context) {
     );
     const again = await client.publish(s.id, 2, { attributes: { id: results[1].id } });
     assert.deepEqual([again.offset, again.duplicate], [1, true]);
+  });
+
+  await check("an id is deduplicated among the clients of one user, and not across users", async (s) => {
+    const duplicates = [];
+    for (const [user, data] of [["ann", 1], ["bob", 1], ["cy", 2], ["ann", 1]]) {
+      const client = s.client({ token: sign(user, [`write:topic:${s.id}`]) });
+      duplicates.push((await client.publish(s.id, data, { id: "vote" })).duplicate);
+    }
+    assert.deepEqual(duplicates, [false, false, false, true]);
+    assert.deepEqual(
+      (await s.admin.history(s.id)).events.map(({ source, id }) => [source, id]),
+      ["ann", "bob", "cy"].map((user) => [`/clients/jwt%3A${user}`, "vote"]),
+    );
   });
 
   await check("a call renews a token that has expired or lacks its right, once", async (s) => {
@@ -252,6 +298,8 @@ export async function checkCalls(context) {
       [() => client.subscribe("a", handler, { from: { last: 1e6 }, onError: handler }).ready, /1000000.*from 0 to/],
       [() => client.consume({ queue: "a" }, handler, { concurrency: "2" }), /invalid concurrency "2"/],
       [() => client.publish("..", 1), /invalid name "\.\."/],
+      [() => client.publish("a", 1, { type: "t" }), /invalid option "type"/],
+      [() => client.request("a", 1, { subject: "s" }), /invalid option "subject"/],
       ...bodies.map((data) => [() => client.publish("a", data), /TypeError: invalid data/]),
       [() => client.reply({ id: "7" }, 1), /invalid replyto "undefined"/],
       [

@@ -91,12 +91,12 @@ export class Client {
   async #publish(
     target: Target,
     data: unknown,
-    { attributes, timeout = TIMEOUT_MS }: PublishOptions = {},
+    { timeout = TIMEOUT_MS, ...options }: PublishOptions = {},
     right?: Need,
   ): Promise<Published> {
     const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
     const [need, path] = route(target, "events");
-    const call = { path, ...encode(data, attributes) };
+    const call = { path, ...encode(data, options) };
     const send = () =>
       this.#http.call<Published>(right ?? need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
     const published = this.#publishes.get(path)?.then(send, send) ?? send();
@@ -112,13 +112,17 @@ export class Client {
   async request<T = unknown>(
     target: Target,
     data?: unknown,
-    { attributes, timeout = TIMEOUT_MS }: PublishOptions = {},
+    { timeout = TIMEOUT_MS, ...options }: PublishOptions = {},
   ): Promise<CloudEvent<T>> {
     const seconds = Math.ceil(checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS) / 1000);
     const [need, path] = route(target, "request");
-    const { body, headers } = encode(data, attributes);
-    const call = { path, body, headers: { ...headers, prefer: `wait=${seconds}` }, once: true };
-    return (await this.#http.call<CloudEvent<T>>(need, { ...call, timeoutMs: seconds * 1000 + REPLY_GRACE_MS }))[0];
+    const call = {
+      path,
+      ...encode(data, options, { prefer: `wait=${seconds}` }),
+      once: true,
+      timeoutMs: seconds * 1000 + REPLY_GRACE_MS,
+    };
+    return (await this.#http.call<CloudEvent<T>>(need, call))[0];
   }
 
   /** Answers a request of any protocol. Resolves with `undefined` if the caller is gone. */
@@ -230,20 +234,30 @@ function route(target: Target, action: string): [Need, string] {
 }
 
 /** Encodes a structured CloudEvent. Its random id lets the server recognize a retry. */
-function encode(data: unknown, attributes: PublishOptions["attributes"]): Pick<Call, "body" | "headers"> {
-  // `crypto.randomUUID` exists only on secure pages.
-  const id = [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36)).join("-");
-  const event = { specversion: "1.0", source: "/clients/js", type: "message", ...attributes, id: attributes?.id ?? id };
+function encode(
+  data: unknown,
+  { id, attributes, ...unknown }: PublishOptions,
+  headers?: Call["headers"],
+): Pick<Call, "body" | "headers"> {
+  for (const name in unknown) throw invalid("option", name, "id, attributes or timeout");
   const kind = {}.toString.call(data).slice(8, -1);
   // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
   if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
     throw invalid("data", kind, "JSON or a Uint8Array");
-  const payload =
-    kind === "Uint8Array"
-      ? { data_base64: btoa(Array.from(data as Uint8Array, (byte) => String.fromCharCode(byte)).join("")) }
-      : { data };
+  const event = {
+    specversion: "1.0",
+    // The server replaces `~` with the user's name, so that the ids of different users cannot collide.
+    source: "/clients/~",
+    type: "message",
+    ...attributes,
+    // `crypto.randomUUID` exists only on secure pages.
+    id: id ?? attributes?.id ?? crypto.getRandomValues(new Uint32Array(4)).join("-"),
+    ...(kind === "Uint8Array"
+      ? { data_base64: btoa([...(data as Uint8Array)].map((byte) => String.fromCharCode(byte)).join("")) }
+      : { data }),
+  };
   return {
-    body: JSON.stringify({ ...event, ...payload }),
-    headers: { "content-type": "application/cloudevents+json" },
+    body: JSON.stringify(event),
+    headers: { ...headers, "content-type": "application/cloudevents+json" },
   };
 }

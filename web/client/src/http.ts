@@ -24,7 +24,7 @@ export interface Call {
 export class Http {
   readonly timers: Timers;
   readonly tokens: Tokens;
-  isClosed = false;
+  isClosed?: boolean;
   readonly #base: string;
   readonly #options: ClientOptions;
 
@@ -76,7 +76,9 @@ export class Http {
   async call<T>(need: Need, call: Call): Promise<[T, Headers]> {
     const { timers, tokens } = this;
     const { timeoutMs = TIMEOUT_MS, once } = call;
-    const [since, backoff, deadline] = [tokens.serial, new Backoff(timers), Date.now() + timeoutMs];
+    const since = tokens.serial;
+    const backoff = new Backoff(timers);
+    const deadline = Date.now() + timeoutMs;
     let wasGranted = false;
     tokens.needs.add(need);
     try {

@@ -42,7 +42,8 @@ export abstract class Link {
   /** Handles the server's last message. Whether it still accepts the client shows at the next login. */
   protected onClosing({ code, detail }: Problem): void {
     if (code === "token_expired") this.http.tokens.discard(this.token);
-    this.close(fromProblem({ code, detail }));
+    // Joining a deleted group would create it again.
+    this.close(fromProblem({ code, detail, retryable: code !== "gone" }));
   }
 
   /** Switches to the client's current token. If the server refuses that, a new connection must take over. */
@@ -68,7 +69,8 @@ export abstract class Link {
   /** Handles the expiry warning. The callback may fail, or return the old token, for as long as that is valid. */
   protected async onExpiring(): Promise<void> {
     const { tokens, timers } = this.http;
-    const [expiring, backoff] = [this.token, new Backoff(timers)];
+    const expiring = this.token;
+    const backoff = new Backoff(timers);
     const isRenewed = () => (expiring.value ? this.token.value !== expiring.value : this.token !== expiring);
     while (tokens.isRenewable && !this.failure && !isRenewed()) {
       tokens.discard(this.token);

@@ -26,7 +26,8 @@ export const isCursor = (from: Start): from is string => typeof from === "string
 /** Returns whether the cursor `a` is later than `b`. Both must come from the same log. */
 export function isAfter(a: string, b: string): boolean {
   const difference = (part: number) => number(a, part) - number(b, part);
-  const [positions, generations] = [difference(2), BigInt.asIntN(64, difference(1))];
+  const positions = difference(2);
+  const generations = BigInt.asIntN(64, difference(1));
   return positions ? positions > 0 : generations > 0 && generations < ORDINALS;
 }
 
@@ -42,7 +43,8 @@ export function matches(pattern: string, topic: string): boolean {
   // `reached[n]` says whether the pattern so far matches the first n words.
   let reached = [true, ...words.map(() => false)];
   for (const part of pattern.split(".")) {
-    const [before, first] = [reached, reached.indexOf(true)];
+    const before = reached;
+    const first = reached.indexOf(true);
     if (first < 0) return false;
     reached = before.map((_, n) =>
       part === "#" ? n >= first : !!before[n - 1] && (part === "*" || part === words[n - 1]),

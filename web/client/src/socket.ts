@@ -30,7 +30,7 @@ export class Socket extends Link {
   readonly #socket: WebSocket;
   readonly #pending = new Map<number, (response: Message | undefined) => void>();
   #lastId = 0;
-  #isWelcomed = false;
+  #isWelcomed?: boolean;
   #pingTimer?: ReturnType<typeof setTimeout>;
   #onClosed!: (error: FramegateError) => void;
 

@@ -43,7 +43,7 @@ class Lane {
   #temporary?: Stream;
   /** The subscriptions of the latest request, one of which has caused any refusal. */
   #requested: Subscriber[] = [];
-  #hasChanged = false;
+  #hasChanged?: boolean;
   #interrupt?: () => void;
 
   constructor(http: Http) {
@@ -104,7 +104,8 @@ class Lane {
     const from = cohorts.length > 1 ? "latest" : subscribers[0]!.from;
     const [main, start] = await this.#open(subscribers, from, token, true);
     this.#main?.close();
-    [this.#main, this.#temporary] = [main, undefined];
+    this.#main = main;
+    this.#temporary = undefined;
 
     const behind = cohorts.filter(([first]) => first!.from !== from);
     for (const subscriber of subscribers.filter((subscriber) => subscriber.from === from)) {

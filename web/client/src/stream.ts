@@ -40,12 +40,13 @@ export class Stream extends Link {
 
   /** Returns the next message, or throws once the stream has ended. */
   async next(): Promise<Message> {
-    let id: string | undefined, name: string | undefined, topic: string | undefined, data: string | undefined;
+    let id: string | undefined, name: string | undefined, topic: string | undefined;
+    let data = "";
     for (;;) {
       if (this.failure) throw this.failure;
       const line = this.#lines.pop();
       if (line === undefined) await this.#read();
-      else if (line.startsWith("data:")) data = `${data ?? ""}${line.slice(5)}\n`;
+      else if (line.startsWith("data:")) data += `${line.slice(5)}\n`;
       else if (line.startsWith("id:")) id = line.slice(3).trim();
       else if (line.startsWith("event:")) name = line.slice(6).trim();
       else if (line.startsWith(": topic ")) topic = JSON.parse(line.slice(8));

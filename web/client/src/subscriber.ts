@@ -55,7 +55,7 @@ export class Subscriber implements Subscription {
   #settleReady!: (error?: FramegateError) => void;
   #waiting: (() => Promise<void>)[] = [];
   #running = 0;
-  #isClosing = false;
+  #isClosing?: boolean;
   #hadLogin?: boolean;
   #space?: Promise<void>;
   #onSpace?: () => void;
@@ -171,7 +171,10 @@ export class Subscriber implements Subscription {
       const delivery: Delivery = { ack: () => finish("ack"), nack: (details) => finish("nack", details) };
       const isHandled = await this.#run(() => this.#handler(event, delivery));
       clearInterval(extender);
-      await (isHandled ? finish("ack") : finish("nack", { delay: this.#settings.retryDelay })).catch((cause) => {
+      // Only a rejection uses up a job's attempt, but it would discard any other event.
+      const isJob = this.source.queue && event.jobid && /^framegate\.reply\.job\./.test(event.replyto as string);
+      const retry = isJob ? { requeue: false } : { delay: this.#settings.retryDelay };
+      await (isHandled ? finish("ack") : finish("nack", retry)).catch((cause) => {
         const error = asError(cause);
         const message = `event "${event.id}" may be delivered again: ${error.message}`;
         if (!this.isEnded) this.#settings.onError(this.#error(error.code, message, error));
@@ -179,11 +182,11 @@ export class Subscriber implements Subscription {
     });
   }
 
-  onPresence(change: PresenceChange["change"], { user, name, users = [], userCount }: Partial<PresenceChange>): void {
+  onPresence(change: PresenceChange["change"], { user, name, users = [], userCount = 0 }: Partial<PresenceChange>): void {
     if (change === "sync") this.#users = new Map(users.map(({ user, name }) => [user, { user, name }]));
     else if (change === "join") this.#users.set(user!, { user: user!, name });
     else this.#users.delete(user!);
-    this.#userCount = change === "sync" ? (userCount ?? 0) : this.#userCount + (change === "join" ? 1 : -1);
+    this.#userCount = change === "sync" ? userCount : this.#userCount + (change === "join" ? 1 : -1);
     const update = { change, user, name, users: [...this.#users.values()], userCount: this.#userCount };
     if (!this.isEnded) void this.#run(() => this.#settings.onPresence?.(update));
   }

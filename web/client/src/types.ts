@@ -94,7 +94,7 @@ export type ConsumeSource =
 export interface ConsumeOptions {
   /** The number of events that are handled at once: 1 by default and at most 1,000. */
   concurrency?: number;
-  /** The delay before an event whose handler threw is delivered again. Default 1,000. */
+  /** The delay before an event whose handler threw is delivered again. Default 1,000. A job has its own backoff. */
   retryDelay?: number;
   onError?: (error: FramegateError) => void;
 }
@@ -116,7 +116,9 @@ export interface Subscription {
 }
 
 export interface PublishOptions {
-  /** CloudEvents attributes, such as `type`, `subject` or an `id` for deduplication. */
+  /** The event's id, by which the server recognizes a repeated publish of this user. Random by default. */
+  id?: string;
+  /** CloudEvents attributes, such as `type` or `subject`. */
   attributes?: Record<string, string | number | boolean>;
   /** How long to retry a publish, or to wait for a reply. Default 30,000, and at most 300,000. */
   timeout?: number;

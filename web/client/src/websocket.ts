@@ -16,9 +16,9 @@ export class WebSocketTransport implements Transport {
   /** The subscriptions, and their names on the wire. */
   readonly #names = new Map<Subscriber, string>();
   #lastName = 0;
-  #isRunning = false;
+  #isRunning?: boolean;
   #socket?: Socket;
-  #isWelcomed = false;
+  #isWelcomed?: boolean;
 
   constructor(http: Http, Constructor: SocketConstructor) {
     this.#http = http;
@@ -34,7 +34,8 @@ export class WebSocketTransport implements Transport {
   }
 
   remove(subscriber: Subscriber): void {
-    const [sub, socket] = [this.#names.get(subscriber)!, this.#socket];
+    const sub = this.#names.get(subscriber)!;
+    const socket = this.#socket;
     this.#names.delete(subscriber);
     if (socket?.listeners.delete(sub)) socket.send({ op: "unsubscribe", sub });
     // The socket stays open if the last subscription is replaced at once.
@@ -72,7 +73,8 @@ export class WebSocketTransport implements Transport {
   /** Subscribes on a socket, and repeats that after a refusal that is temporary or that a new token may end. */
   async #attach(socket: Socket, subscriber: Subscriber): Promise<void> {
     const { tokens, timers } = this.#http;
-    const [sub, backoff] = [this.#names.get(subscriber)!, new Backoff(timers)];
+    const sub = this.#names.get(subscriber)!;
+    const backoff = new Backoff(timers);
     const { source, filter, credit, wantsPresence } = subscriber;
     const isWanted = () => !socket.failure && !subscriber.isEnded;
     for (let needsToken = isPattern(source.topic); isWanted();) {
@@ -125,6 +127,8 @@ export class WebSocketTransport implements Transport {
       } else if (op === "presence") subscriber.onPresence(message.change, message);
       else if (code === "position") subscriber.advance(cursor);
       else if (code === "lost") subscriber.onLoss(message.resumedFrom);
+      // Joining a deleted group would create it again.
+      else if (code === "gone") subscriber.end(fromProblem(message));
       else if (op === "error") {
         // The server has ended the subscription. Subscribing again shows whether that is permanent.
         socket.close(fromProblem({ code, detail: message.detail }));

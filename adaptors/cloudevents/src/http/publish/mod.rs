@@ -30,6 +30,8 @@ use crate::settings::Settings;
 /// The `Accept-Post` header of the publish routes.
 pub(crate) const ACCEPT_POST: &str = "application/cloudevents+json, application/cloudevents-batch+json, */*";
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The `source` that stands for the publisher's own. No user has it, because `~` is percent-encoded.
+const OWN_SOURCE: &str = "/clients/~";
 
 /// The CloudEvents content mode of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +162,10 @@ fn prepare_at(
 ) -> Result<PreparedEvent, Problem> {
     if context.headers.contains_key(IDEMPOTENCY_KEY) {
         context.codec.warn_ignored("Idempotency-Key", "events are deduplicated by their source and id");
+    }
+    if event.get(SOURCE) == Some(OWN_SOURCE) {
+        let user = utf8_percent_encode(context.user, NON_ALPHANUMERIC);
+        event.attributes.replace(SOURCE, &format!("/clients/{user}"));
     }
     apply_metadata_and_validate(context, &mut event)?;
     let target = select_target(context, &event, location)?;
