@@ -347,3 +347,21 @@ fn subscribers_of_a_vhost_are_closed_if_their_gateway_sees_only_its_successor() 
     partition.heal();
     assert_eq!(closing_detail(&mut stream), "the vhost was deleted");
 }
+
+#[test]
+fn idle_consumer_outlives_the_login_that_it_has_replaced() {
+    let nats = Nats::single();
+    let [owner, standby] = cluster(&nats);
+    let mut publisher = harness::messagex::MessageX::connect(&owner.address("messagex"));
+    publisher.ok("AUTH", json!({"token": ADMIN}));
+    publisher.declare("q");
+    create_user(&owner, "ann", None);
+    let bearer = create_token(&owner, "ann", ".*");
+    wait_until("the token on the standby", || try_stream(&standby, &bearer).ok());
+    let mut socket = socket(&standby, ANN);
+    assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "q"}))["op"], "ok");
+    assert_eq!(socket.call(json!({"op": "refresh", "token": bearer.strip_prefix("Bearer ")}))["op"], "ok");
+    admin(&owner, "DELETE /admin/v1/users/ann", &Value::Null);
+    publisher.publish("q", &json!("later"));
+    assert_eq!(socket.message()["event"]["data"], "later");
+}

@@ -153,6 +153,9 @@ impl Connection {
     pub fn set_principal(&mut self, principal: Principal) {
         self.outbox_principal.store(Arc::new(principal.clone()));
         self.submitter.principal = principal;
+        if let Some(remote) = self.shared().remote.get() {
+            remote.renew(self.id());
+        }
     }
 
     /// Returns a handle that authorizes publishes before they are buffered, as in a transaction.

@@ -86,6 +86,9 @@ pub(crate) trait RemoteShard: Send + Sync + RefUnwindSafe {
         requests: Vec<(RequestId, Request)>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send + '_>>;
 
+    /// Reports that the principal has been replaced.
+    fn renew(&self, id: ConnectionId);
+
     fn report(&self, id: ConnectionId, event: ConnectionEvent);
 
     /// Reports that effects have left the outbox.

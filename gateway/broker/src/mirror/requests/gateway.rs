@@ -388,6 +388,15 @@ impl RemoteShard for Requests {
         })
     }
 
+    fn renew(&self, id: ConnectionId) {
+        // Otherwise the owner would end an idle consumer once its previous login is revoked.
+        self.with_client(id, |client, link| {
+            if client.session.is_some() {
+                client.log_in(id, link);
+            }
+        });
+    }
+
     fn report(&self, id: ConnectionId, event: ConnectionEvent) {
         self.with_client(id, |client, link| {
             if let ConnectionEvent::SafeDeliverySize { .. } = event {
