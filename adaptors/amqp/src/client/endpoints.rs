@@ -116,8 +116,9 @@ pub(super) async fn release(source: Source, dialer: Dialer, force: bool) -> Resu
                 .call(Method::QueueUnbind { reserved_1: 0, queue, exchange, routing_key, arguments })
                 .await?;
         }
+        // `if_empty` overlooks the messages that are leased to a consumer whose connection has silently failed.
         let delete =
-            Method::QueueDelete { reserved_1: 0, queue, if_unused: false, if_empty: !force, nowait: false };
+            Method::QueueDelete { reserved_1: 0, queue, if_unused: !force, if_empty: !force, nowait: false };
         connection.call(delete).await?;
         connection.close().await;
         Ok(())

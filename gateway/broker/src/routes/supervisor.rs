@@ -22,6 +22,7 @@ use super::store::{RELAY_ID_BASE, RouteStore, StoredRoute};
 use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
 use crate::types::error::BrokerError;
+use crate::types::internal::RELAY_QUEUE_PREFIX;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
@@ -262,7 +263,7 @@ impl Supervisor {
         *last_id += 1;
         // The name is random, because several servers may copy from one exchange.
         let bound_queue = (spec.copies() && !spec.source().is_own)
-            .then(|| format!("framegate.route.{:032x}", rand::random::<u128>()));
+            .then(|| format!("{RELAY_QUEUE_PREFIX}{:032x}", rand::random::<u128>()));
         let id = *last_id;
         let route = StoredRoute { id, spec, origin, draining: false, bound_queue, finished: None };
         self.store.save(&route).await?;

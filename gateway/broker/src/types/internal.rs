@@ -19,6 +19,9 @@ inventory::collect!(InternalQueue);
 /// The name of the internal principal as which relays publish.
 pub(crate) const RELAY_USER: &str = "routes";
 
+/// Starts the name of the queue that a relay binds to a source exchange outside its vhost.
+pub(crate) const RELAY_QUEUE_PREFIX: &str = "framegate.route.";
+
 /// See `relay::AS_PUBLISHED`. No exchange has this name, because its prefix is reserved.
 pub(crate) const RELAY_AS_PUBLISHED: &str = "amq.as-published";
 

@@ -16,7 +16,7 @@ use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
-use crate::types::internal::RESERVED_PREFIX;
+use crate::types::internal::{RELAY_QUEUE_PREFIX, RESERVED_PREFIX};
 use crate::types::name::Name;
 use crate::types::properties::compare_specs;
 use crate::types::removal::RemovalReason;
@@ -69,8 +69,9 @@ fn apply(
                 return Err(BrokerError::InUse { kind: Kind::Queue, name });
             }
             let mut messages = shard.queues.ready_count(queue, &shard.log);
-            // Exhausted messages are not ready, but this queue holds their only copy.
-            if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) {
+            // Exhausted messages, and the delayed ones of a relay, are not ready, but this is their only copy.
+            if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || name.starts_with(RELAY_QUEUE_PREFIX)
+            {
                 messages += shard.queues.get(queue).map_or(0, Queue::withheld);
             }
             if if_empty && messages > 0 {

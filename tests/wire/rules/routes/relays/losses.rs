@@ -312,3 +312,23 @@ fn a_topic_that_was_created_on_first_use_does_not_replace_an_imported_queue() {
     let queue = get(&gateway, "/queues/orders");
     assert_eq!((&queue["ready"], &queue["max_priority"]), (&json!(1), &json!(5)));
 }
+
+#[test]
+fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
+    for is_delayed in [true, false] {
+        let (gateway, remote) = (Gateway::start(), Gateway::start());
+        add(&gateway, json!({"from": "topic:orders", "from_url": url(&remote), "to": "queue:here"}));
+        let queue = wait_until("the relay's consumer", || {
+            let queue = get(&remote, "/queues")["items"][0].clone();
+            queue["name"].as_str().filter(|_| queue["consumers"] == 1).map(str::to_owned)
+        });
+        let mut client = harness::messagex::MessageX::connect(&remote.address("messagex"));
+        if is_delayed {
+            client.ok("PUBLISH", json!({"routingKey": queue, "body": 1, "delay": 3_600_000}));
+        } else {
+            client.ok("CONSUME", json!({"queueName": queue}));
+        }
+        admin(&gateway, "DELETE /routes/r", Value::Null);
+        assert_eq!(get(&remote, "/queues")["items"][0]["name"], queue, "delayed: {is_delayed}");
+    }
+}
