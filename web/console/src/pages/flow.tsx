@@ -17,9 +17,11 @@ const SCALE_MAX = 2;
 
 const nameOf = (node: FlowNode): string => node.name || "(default)";
 
-/** Lets a name wrap after its separators rather than within a word. */
+/** Lets a name wrap after its separators rather than within a word or a route's arrow. */
 const breakable = (name: string): (string | JSX.Element)[] =>
-  name.split(/(?<=[.:_/])/).flatMap((part) => [part, <wbr />]);
+  name
+    .split(/(?<=[.:_/]|->)|(?=->)/)
+    .flatMap((part) => [part === "->" ? <span class="flow-arrow">{part}</span> : part, <wbr />]);
 
 const isLinked = (flow: Flow, { id }: FlowNode): boolean =>
   flow.edges.some(({ from, to }) => from === id || to === id);
