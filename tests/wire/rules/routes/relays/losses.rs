@@ -319,7 +319,7 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
         let (gateway, remote) = (Gateway::start(), Gateway::start());
         add(&gateway, json!({"from": "topic:orders", "from_url": url(&remote), "to": "queue:here"}));
         let queue = wait_until("the relay's consumer", || {
-            let queue = get(&remote, "/queues")["items"][0].clone();
+            let queue = get(&remote, "/queues")["queues"][0].clone();
             queue["name"].as_str().filter(|_| queue["consumers"] == 1).map(str::to_owned)
         });
         let mut client = harness::messagex::MessageX::connect(&remote.address("messagex"));
@@ -329,6 +329,6 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
             client.ok("CONSUME", json!({"queueName": queue}));
         }
         admin(&gateway, "DELETE /routes/r", Value::Null);
-        assert_eq!(get(&remote, "/queues")["items"][0]["name"], queue, "delayed: {is_delayed}");
+        assert_eq!(get(&remote, "/queues")["queues"][0]["name"], queue, "delayed: {is_delayed}");
     }
 }
