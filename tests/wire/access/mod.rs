@@ -1,6 +1,7 @@
 //! Isolation between users and between vhosts, and limits on what one client can consume.
 
 mod a2a_limits;
+mod ack_ids;
 mod before_login;
 pub(crate) mod clients;
 pub(crate) mod fixture;

@@ -1,6 +1,7 @@
 //! Confirmed messages are never discarded silently.
 
 mod amqp;
+mod dropped_children;
 mod stream_limits;
 mod undeliverable;
 

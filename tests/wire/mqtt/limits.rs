@@ -194,3 +194,27 @@ fn takeover_needs_no_room_in_a_connection_limit() {
         wait_until("a free connection", || eve("other").try_open(&gateway).ok());
     }
 }
+
+#[test]
+fn one_vhost_cannot_use_up_the_budgets_of_another() {
+    let gateway = start(
+        "vhosts = ['/', 'other']\nlimits.index_bytes_max = 4194304\n\
+         [[auth.users]]\nname = 'u'\npassword = 'u'\npermissions = [{ vhost = '*', write = '.*', read = '.*' }]",
+    );
+    // Returns how many subscriptions, QoS 2 packet ids and retained messages a vhost can store.
+    let fill = |user: &str| {
+        let mut client =
+            v5("c").stored().with_login(user, "u").with_will(message("will", "x")).open(&gateway);
+        let subscriptions =
+            (0..10_000).position(|n| client.try_subscribe(&[(&format!("{n:0>250}"), 1)], &[]).payload != [1]);
+        let retained = (0..1000)
+            .position(|n| client.try_publish(&message(&format!("t/{n}"), [7; 20_000]).retained()).is_err());
+        let ids = (1..8000).position(|id| {
+            client.send(&message("t", "x").with_qos(2).with_id(id));
+            client.expect(PUBREC).code == 0x97
+        });
+        (client, [subscriptions, ids, retained].map(|count| count.expect("a limit")))
+    };
+    let ((_first, most), (_second, share)) = (fill("u"), fill("other:u"));
+    assert!(share.iter().zip(most).all(|(share, most)| (1..most).contains(share)), "{share:?} of {most:?}");
+}

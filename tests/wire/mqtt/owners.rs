@@ -77,3 +77,41 @@ fn will_depends_only_on_the_permission_to_write_it() {
         assert_eq!(watcher.bodies(), expected);
     }
 }
+
+#[test]
+fn backlog_waits_until_a_user_may_read_it_again() {
+    let (gateway, eve) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
+    put_user(&gateway, Some("eve"), "a", "a|b");
+    subscriber(&gateway, &eve, "+", 1).disconnect();
+    ["a", "b"].iter().for_each(|topic| root().open(&gateway).publish(&message(topic, *topic)));
+    for read in ["", "b"] {
+        put_user(&gateway, None, "a", read);
+        assert_eq!(eve.code(&gateway), 0x87, "{read}");
+    }
+    put_user(&gateway, None, "a", "a|b");
+    let mut client = eve.resume(&gateway);
+    assert_eq!([(); 2].map(|()| client.take().body()), ["a", "b"]);
+}
+
+#[test]
+fn login_that_may_not_read_the_backlog_leaves_its_client_connected() {
+    let gateway = Fixture::empty().gateway;
+    let login = |scopes: &str| v5("c").stored().with_login("", &jwt("ann", scopes, 3600.0));
+    let mut holder = subscriber(&gateway, &login("read:topic:a.#"), "#", 1);
+    root().open(&gateway).publish(&message("a/y", "unacknowledged"));
+    holder.expect(PUBLISH);
+    assert_eq!(login("read:topic:a.x").code(&gateway), 0x87);
+    holder.ping();
+}
+
+#[test]
+fn will_that_does_not_fit_leaves_the_client_of_its_id_connected() {
+    let gateway = start("limits.index_bytes_max = 1048576");
+    let with_will = |id: &str, topic: &str| v5(id).with_will(message(topic, [7; 40_000]));
+    let _full = ["a", "b"].map(|id| with_will(id, "wills").open(&gateway));
+    let mut holder = v5("c").open(&gateway);
+    assert_eq!(with_will("c", "wills").code(&gateway), 0x97);
+    holder.ping();
+    // A will needs no room beside the one that it replaces.
+    with_will("a", "other").open(&gateway);
+}

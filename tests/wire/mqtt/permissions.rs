@@ -160,9 +160,10 @@ fn resumed_session_has_the_current_permissions() {
     let mut client = subscriber(&gateway, &connect, "a", 1);
     client.subscribe("b", 1);
     client.disconnect();
-    ["a", "b"].iter().for_each(|topic| root().open(&gateway).publish(&message(topic, "x")));
     put_user(&gateway, "b");
-    assert_eq!(connect.resume(&gateway).take().topic, "b");
+    let mut client = connect.resume(&gateway);
+    ["a", "b"].iter().for_each(|topic| root().open(&gateway).publish(&message(topic, "x")));
+    assert_eq!(client.take().topic, "b");
 }
 
 #[test]
@@ -175,6 +176,11 @@ fn qos_2_message_that_cannot_be_repeated_releases_its_packet_id() {
         publisher.publish(&message("b", "first").with_qos(2));
         publisher.publish(&message("a", [b'x'; 1000]).with_qos(2));
         let ids = [(); 2].map(|()| client.expect(PUBLISH).id);
+        if pattern == "b" {
+            // A forbidden message that is still subscribed would refuse the login.
+            client.subscribe("b", 2);
+            client.unsubscribe("+");
+        }
         client.disconnect();
 
         // The queue overflows under the new login, while the second message waits behind the first.

@@ -3,20 +3,35 @@
 //! A queue that has a dead-letter exchange but no dead-letter key *forwards* the keys of its messages. A stored
 //! message has no principal, so a key is checked when a user chooses it, or opens a way into such a queue.
 
+use std::collections::BTreeSet;
 use std::slice;
 
 use crate::AMQ_TOPIC;
-use crate::routing::{Targets, Topology};
+use crate::routing::Topology;
+use crate::shared::Shared;
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError};
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
-use crate::types::policy::Policy;
+use crate::types::policy::{ObjectClass, Policy};
 use crate::types::principal::Principal;
-use crate::types::request::Define;
+use crate::types::properties::QueueProperties;
+use crate::types::request::{Define, JobRequest};
+use crate::types::route::Endpoint;
+
+/// The keys with which messages travel.
+#[derive(Clone, Copy)]
+enum KeySet<'a> {
+    Known(&'a [Name]),
+    /// Any key. Those that come from the exchange `source` have been checked for it already.
+    Any {
+        source: Option<&'a str>,
+    },
+}
 
 /// The checks of one user in one vhost.
 pub(crate) struct Forwarding<'a> {
+    pub(crate) shared: &'a Shared,
     pub(crate) topology: &'a Topology,
     pub(crate) principal: &'a Principal,
     pub(crate) vhost: &'a Name,
@@ -25,13 +40,51 @@ pub(crate) struct Forwarding<'a> {
 impl Forwarding<'_> {
     /// Checks the keys of a publish against the exchanges to which its queues forward them.
     #[inline]
-    pub(super) fn check_publish(&self, keys: &[Name], queues: &[QueueId]) -> Result<(), BrokerError> {
+    pub(crate) fn check_publish(&self, keys: &[Name], queues: &[QueueId]) -> Result<(), BrokerError> {
         if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }
         let mut exchanges = Vec::new();
         self.add_exchanges(queues, &mut exchanges);
-        self.check_keys(keys, exchanges)
+        self.follow(KeySet::Known(keys), exchanges)
+    }
+
+    /// Like `check_publish`, for a queue that may not exist yet.
+    pub(super) fn check_named(&self, queue: &Name, keys: &[Name]) -> Result<(), BrokerError> {
+        self.follow_queue(KeySet::Known(keys), queue)
+    }
+
+    /// Checks a request that adds jobs. The key of a job is the name of its queue.
+    pub(crate) fn check_jobs(&self, request: &JobRequest) -> Result<(), BrokerError> {
+        if !self.principal.has_key_rules(self.vhost) {
+            return Ok(());
+        }
+        let mut queues = BTreeSet::<&Name>::new();
+        match request {
+            JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
+                queues.extend(jobs.iter().map(|job| &job.queue))
+            }
+            JobRequest::Restore(jobs) => queues.extend(jobs.iter().map(|restored| &restored.job.queue)),
+            JobRequest::Schedule { what, .. } => _ = queues.insert(&what.queue),
+            JobRequest::RestoreSchedule(schedule) => _ = queues.insert(&schedule.what.queue),
+            _ => {}
+        }
+        queues.into_iter().try_for_each(|queue| self.check_named(queue, slice::from_ref(queue)))
+    }
+
+    /// Checks the target of a new route. Without a `key`, messages keep those that they had in `source`.
+    pub(crate) fn check_route(
+        &self,
+        source: Option<&str>,
+        target: &Endpoint,
+        key: Option<&Name>,
+    ) -> Result<(), BrokerError> {
+        let keys = key.map_or(KeySet::Any { source }, |key| KeySet::Known(slice::from_ref(key)));
+        match target {
+            Endpoint::Queue(name) | Endpoint::Jobs(name) => self.follow_queue(keys, name),
+            Endpoint::Topic(name) => self.check_fixed_key(Some(&Name::from_static(AMQ_TOPIC)), name),
+            Endpoint::Exchange(name) => self.follow(keys, vec![name.clone()]),
+        }
     }
 
     /// Checks a new queue's dead-letter key, or a binding to a queue that forwards keys.
@@ -52,18 +105,14 @@ impl Forwarding<'_> {
     /// Checks that the user may let messages with any key into a queue. If they come from the exchange to which
     /// the queue forwards them, their keys have been checked already.
     pub(crate) fn check_entry(&self, queue: &Name, source: Option<&Name>) -> Result<(), BrokerError> {
-        let queue = self.topology.queue(self.vhost, queue);
-        match queue.and_then(|queue| self.topology.forwarding_exchange(self.vhost, queue)) {
-            Some(exchange) if Some(exchange) != source => self.check_any_key(exchange),
-            _ => Ok(()),
-        }
+        self.follow_queue(KeySet::Any { source: source.map(Name::as_str) }, queue)
     }
 
     /// Checks the dead-letter and alternate exchanges of a policy.
     pub(crate) fn check_policy(&self, policy: &Policy) -> Result<(), BrokerError> {
         let name = |key: &str| Name::new(policy.definition().get(key)?.as_str()?).ok();
         if let Some(alternate) = name("alternate-exchange") {
-            self.check_any_key(&alternate)?;
+            self.follow(KeySet::Any { source: None }, vec![alternate])?;
         }
         match (name("dead-letter-exchange"), name("dead-letter-routing-key")) {
             // A topic of that name may be created at any time.
@@ -74,37 +123,76 @@ impl Forwarding<'_> {
                 self.check_key(AMQ_TOPIC, Some(&key))
             }
             (exchange, Some(key)) => self.check_fixed_key(exchange.as_ref(), &key),
-            (Some(exchange), None) => self.check_any_key(&exchange),
+            (Some(exchange), None) => self.follow(KeySet::Any { source: None }, vec![exchange]),
             (None, None) => Ok(()),
         }
     }
 
     fn check_fixed_key(&self, exchange: Option<&Name>, key: &Name) -> Result<(), BrokerError> {
         match exchange {
-            _ if !self.principal.has_key_rules(self.vhost) => Ok(()),
-            Some(exchange) => self.check_keys(slice::from_ref(key), vec![exchange.clone()]),
+            Some(exchange) => self.follow(KeySet::Known(slice::from_ref(key)), vec![exchange.clone()]),
             // Arguments and policies combine, so the other of the two may name the exchange.
             None => self.check_key(AMQ_TOPIC, Some(key)),
         }
     }
 
-    /// Follows `keys` from `exchanges` through bindings, alternate exchanges and queues that forward them.
-    fn check_keys(&self, keys: &[Name], mut exchanges: Vec<Name>) -> Result<(), BrokerError> {
+    fn follow_queue(&self, keys: KeySet<'_>, name: &Name) -> Result<(), BrokerError> {
+        if !self.principal.has_key_rules(self.vhost) {
+            return Ok(());
+        }
+        let mut exchanges = Vec::new();
+        match self.topology.queue(self.vhost, name) {
+            Some(queue) => self.add_exchanges(&[queue], &mut exchanges),
+            None => exchanges.extend(self.policy_exchange(name)),
+        }
+        self.follow(keys, exchanges)
+    }
+
+    /// Returns the exchange to which a queue will forward keys once its first use has created it.
+    fn policy_exchange(&self, queue: &Name) -> Option<Name> {
+        let forwards = |policy: &Policy| {
+            let has = |key: &str| policy.definition().contains_key(key);
+            has("dead-letter-exchange") && !has("dead-letter-routing-key")
+        };
+        let set = self.shared.policies.set(self.vhost).filter(|set| set.policies.values().any(forwards))?;
+        // A backtracking pattern is too slow for a client's task, so the stricter result is assumed.
+        let mut is_match = |policy: &Policy| {
+            if policy.may_backtrack() { forwards(policy) } else { policy.matches_name(queue) }
+        };
+        let selection = set.select_with(ObjectClass::ClassicQueue, &mut is_match)?;
+        let properties = selection.queue_properties(&QueueProperties::default());
+        properties.dead_letter_exchange.filter(|_| properties.dead_letter_key.is_none())
+    }
+
+    /// Follows `keys` from `exchanges` through bindings, alternate exchanges, routes and queues that forward them.
+    fn follow(&self, keys: KeySet<'_>, mut exchanges: Vec<Name>) -> Result<(), BrokerError> {
         let (topology, vhost, mut next) = (self.topology, self.vhost, 0);
+        if !self.principal.has_key_rules(vhost) {
+            return Ok(());
+        }
         while let Some(exchange) = exchanges.get(next) {
             next += 1;
-            let mut targets = Targets::default();
-            // A dead-letter exchange need not exist.
-            let _ = topology.route(vhost, exchange, keys, &|_| {}, &mut targets);
-            for key in keys {
-                self.check_key(exchange, Some(key))?;
+            let (known, source) = match keys {
+                KeySet::Known(keys) => (Some(keys), None),
+                KeySet::Any { source } if source == Some(exchange.as_str()) => continue,
+                KeySet::Any { source } => (None, source),
+            };
+            let targets = topology.possible_targets(vhost, exchange, known);
+            let is_topic =
+                |key: &Name| topology.queue(vhost, key).is_none() && topology.topic(vhost, key).is_some();
+            let check = |key: Option<&Name>| {
+                self.check_key(exchange, key)?;
                 let reaches_topic = match exchange.is_empty() {
-                    true => topology.queue(vhost, key).is_none() && topology.topic(vhost, key).is_some(),
-                    false => targets.via_amq_topic || !targets.external.is_empty(),
+                    true => key.is_none_or(is_topic),
+                    false => {
+                        source != Some(AMQ_TOPIC) && (targets.via_amq_topic || !targets.external.is_empty())
+                    }
                 };
-                if reaches_topic {
-                    self.check_key(AMQ_TOPIC, Some(key))?;
-                }
+                if reaches_topic { self.check_key(AMQ_TOPIC, key) } else { Ok(()) }
+            };
+            match known {
+                Some(keys) => keys.iter().map(Some).try_for_each(check)?,
+                None => check(None)?,
             }
             self.add_exchanges(&targets.queues, &mut exchanges);
         }
@@ -112,19 +200,14 @@ impl Forwarding<'_> {
     }
 
     fn add_exchanges(&self, queues: &[QueueId], exchanges: &mut Vec<Name>) {
-        for exchange in queues.iter().filter_map(|id| self.topology.forwarding_exchange(self.vhost, *id)) {
-            if !exchanges.contains(exchange) {
+        let routed = self.shared.route_links.downstream_queues(self.topology, self.vhost, queues);
+        for queue in queues.iter().chain(&routed) {
+            if let Some(exchange) = self.topology.forwarding_exchange(self.vhost, *queue)
+                && !exchanges.contains(exchange)
+            {
                 exchanges.push(exchange.clone());
             }
         }
-    }
-
-    fn check_any_key(&self, exchange: &str) -> Result<(), BrokerError> {
-        if exchange.is_empty() {
-            // With arbitrary keys, the default exchange reaches every topic.
-            self.check_key(AMQ_TOPIC, None)?;
-        }
-        self.check_key(exchange, None)
     }
 
     fn check_key(&self, exchange: &str, key: Option<&Name>) -> Result<(), BrokerError> {

@@ -4,8 +4,8 @@
 //! [`Authorized`] value or an [`AuthorizedSubscribe`]. Only this module can build these types, so a new entry
 //! point cannot skip its checks.
 //!
-//! Job requests are the exception. They carry their principal to the shard, which alone can resolve a job id
-//! to its queue (`shard::job::authorize`).
+//! Job requests and settlements by token are the exceptions. They carry their principal to the shard, which
+//! alone can resolve a job id (`shard::job::authorize`) or a token to its queue.
 
 mod creation;
 mod forwarding;
@@ -24,7 +24,7 @@ pub(crate) use forwarding::Forwarding;
 pub(crate) use identity::identify_jobs;
 pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
 pub(crate) use repeat::RepeatedRoute;
-pub(crate) use request::{authorize, filter_list};
+pub(crate) use request::{authorize, filter_list, may_settle};
 pub(crate) use route::{authorize_route_task, check_route_endpoint};
 pub(crate) use session::{authorize_session, retain};
 pub(crate) use subscription::AuthorizedSubscribe;

@@ -224,7 +224,11 @@ fn find_targets(
         return Err(crate::types::headers::unreadable(&publish.frame));
     }
     check_reached_topics(&topology, principal, vhost, publish, targets)?;
-    Forwarding { topology: &topology, principal, vhost }.check_publish(&publish.keys, &targets.queues)?;
+    let forwarding = Forwarding { shared, topology: &topology, principal, vhost };
+    forwarding.check_publish(&publish.keys, &targets.queues)?;
+    if let Some(queue) = publish.keys.first().filter(|_| creates_queue(publish) && targets.is_empty()) {
+        forwarding.check_named(queue, &publish.keys)?;
+    }
     if publish.exchange.is_empty() {
         // Routing skips private queues, so a direct publish by the gateway is the only way in.
         for key in publish.keys.iter().filter(|key| internal::is_private(key)) {

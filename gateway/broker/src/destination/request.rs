@@ -57,12 +57,17 @@ pub(crate) fn authorize(
     if let Request::Define(define) = &request {
         let topology = &shared.topology.load();
         check_stream_target(topology, principal, vhost, define)?;
-        Forwarding { topology, principal, vhost }.check_define(define)?;
+        Forwarding { shared, topology, principal, vhost }.check_define(define)?;
     }
     if let Request::Define(Define::Queue(spec)) = &mut request {
         restrict_queue(principal, vhost, spec);
     }
     Ok(Authorized(request))
+}
+
+/// Returns whether the user may settle the deliveries of a queue, or of a topic's consumer groups.
+pub(crate) fn may_settle(principal: &Principal, kind: Kind, name: &Name, vhost: &Name) -> bool {
+    !principal.is_anonymous_reader() && principal.allows(Access::Read, kind, name, vhost)
 }
 
 /// Returns `NotFound` for a refused request that looks for a queue where there is none, if the user's scopes
@@ -241,7 +246,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         Request::Mailbox { prefix, .. } => {
             Err(principal.forbidden(Access::Write, Kind::Queue, &Name::from_static(prefix), vhost))
         }
-        // These act on the connection's own consumers and deliveries, or take a secret token.
+        // These act on the connection's own consumers and deliveries. The shard checks a token with `may_settle`.
         Request::Credit(_)
         | Request::Cancel(_)
         | Request::Settle(_)

@@ -43,7 +43,7 @@ pub(crate) fn authorize_route_task(
         RouteTask::Settle { target, .. } | RouteTask::MoveParked { target, .. } => {
             require(Access::Write, target)?;
             if target.kind() == Kind::Queue {
-                Forwarding { topology: &shared.topology.load(), principal, vhost }
+                Forwarding { shared, topology: &shared.topology.load(), principal, vhost }
                     .check_entry(target.name(), None)?;
             }
         }

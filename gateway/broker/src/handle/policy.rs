@@ -92,8 +92,9 @@ impl Policies {
     /// # Errors
     /// `Forbidden` otherwise.
     pub fn authorize(&self, principal: &Principal, policy: &Policy) -> Result<(), PolicyError> {
-        let topology = self.broker.shared().topology.load();
-        Ok(Forwarding { topology: &topology, principal, vhost: &self.vhost }.check_policy(policy)?)
+        let shared = self.broker.shared();
+        Ok(Forwarding { shared, topology: &shared.topology.load(), principal, vhost: &self.vhost }
+            .check_policy(policy)?)
     }
 
     /// Creates or replaces a policy, and returns whether it is new.

@@ -4,7 +4,7 @@
 //! accepted but not yet durable.
 
 use super::{blob, external};
-use crate::destination::{self, RepeatedRoute};
+use crate::destination::{self, Forwarding, RepeatedRoute};
 use crate::limits::FANOUT_BYTES_PER_QUEUE;
 use crate::runtime::Executor;
 use crate::shard::command::Task;
@@ -16,7 +16,7 @@ use crate::types::internal;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Answer, Define, JobRequest, NewJob, Request};
+use crate::types::request::{Answer, Define, JobRequest, Lease, NewJob, Request, Settle};
 
 /// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
 pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut request: Request) -> Task {
@@ -37,7 +37,9 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
             check_atomic_size(shared, Task::Atomic(tasks))
         }
         Request::Job(mut request) => {
-            if let Err(error) = destination::identify_jobs(&shared.headers, principal, &mut request) {
+            let identified = destination::identify_jobs(&shared.headers, principal, &mut request);
+            let forwarding = Forwarding { shared, topology: &shared.topology.load(), principal, vhost };
+            if let Err(error) = identified.and_then(|()| forwarding.check_jobs(&request)) {
                 return Task::Refused(error);
             }
             let is_atomic = matches!(*request, JobRequest::PushFlow(_) | JobRequest::Restore(_));
@@ -51,7 +53,13 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
             route(shared, principal, vhost, Request::Define(Define::QueuePassive(spec.name)))
         }
         request => match destination::authorize(shared, principal, vhost, request) {
-            Ok(request) => Task::Request(request),
+            Ok(request) => match *request {
+                Request::Settle(Settle { lease: Lease::Token(token), .. })
+                | Request::SettleAs(Settle { lease: Lease::Token(token), .. }, _) => {
+                    Task::SettleToken(token, request, Box::new(principal.clone()))
+                }
+                _ => Task::Request(request),
+            },
             Err(error) => Task::Refused(error),
         },
     }

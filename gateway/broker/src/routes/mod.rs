@@ -224,6 +224,9 @@ impl Routes {
     pub async fn add(&self, principal: &Principal, spec: RouteSpec) -> Result<RouteInfo, RouteError> {
         spec.authorize(principal)?;
         spec.check()?;
+        if let Some((broker, _)) = &self.context {
+            spec.authorize_forwarding(broker.shared(), principal)?;
+        }
         self.call(principal, &Name::new(spec.vhost())?, |reply| {
             Command::Add(Box::new(spec.normalized()), reply)
         })

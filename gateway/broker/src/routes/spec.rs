@@ -12,6 +12,7 @@ use super::relay::{PLUGIN_FAILED, RelayPlugin};
 use super::url::RemoteUrl;
 use crate::limits::ROUTES_MAX;
 use crate::routing::{Topology, pattern_matches};
+use crate::shared::Shared;
 use crate::types::callback::contain;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
@@ -153,6 +154,10 @@ impl End<'_> {
         if !self.is_own && matches!(self.endpoint, Endpoint::Queue(_)) {
             // To a client, a stream of this name looks like a queue.
             principal.check_key(access, AMQ_TOPIC, Some(name), &vhost)?;
+            if access == Access::Write && self.key.is_none() {
+                // The queue may dead-letter the keys into topics, which only its own shard can tell.
+                principal.check_key(access, AMQ_TOPIC, None, &vhost)?;
+            }
         }
         destination::check_route_endpoint(principal, &vhost, access, self.endpoint)
     }
@@ -323,6 +328,25 @@ impl RouteSpec {
     pub fn authorize(&self, principal: &Principal) -> Result<(), BrokerError> {
         self.source().authorize(principal, Access::Read)?;
         self.target().authorize(principal, Access::Write)
+    }
+
+    /// Checks the keys with which the messages of a new route could be dead-lettered beyond its target.
+    pub(super) fn authorize_forwarding(
+        &self,
+        shared: &Shared,
+        principal: &Principal,
+    ) -> Result<(), BrokerError> {
+        let (source, target) = (self.source(), self.target());
+        if target.url.is_some() {
+            return Ok(());
+        }
+        let (vhost, key) = (&Name::new(target.vhost)?, target.key.map(Name::new).transpose()?);
+        let exchange = source.exchange().filter(|_| source.is_own && target.is_own).map(|(name, _)| name);
+        destination::Forwarding { shared, topology: &shared.topology.load(), principal, vhost }.check_route(
+            exchange,
+            target.endpoint,
+            key.as_ref(),
+        )
     }
 }
 

@@ -63,6 +63,11 @@ impl ConsistentHash {
         }
     }
 
+    /// Adds every entry.
+    pub(super) fn find_all<'t>(&'t self, matches: &mut Matches<'t>) {
+        matches.entries.extend(self.weights.values().flat_map(Entries::iter).map(|node| &node.entry));
+    }
+
     /// Adds the winning binding, if the exchange has any.
     pub(super) fn find<'t>(&'t self, input: &RoutingInput<'_>, matches: &mut Matches<'t>) {
         if self.weights.is_empty() {

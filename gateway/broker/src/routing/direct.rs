@@ -25,6 +25,11 @@ impl Direct {
         }
     }
 
+    /// Adds every entry.
+    pub(super) fn find_all<'t>(&'t self, matches: &mut Matches<'t>) {
+        matches.entries.extend(self.keys.values().flat_map(Entries::iter));
+    }
+
     pub(super) fn find<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
         matches.comparisons += 1;
         if let Some(entries) = self.keys.get(key) {

@@ -141,6 +141,16 @@ impl Headers {
         bindings.find(&comparable, matches);
     }
 
+    /// Adds every entry.
+    pub(super) fn find_all<'t>(&'t self, matches: &mut Matches<'t>) {
+        for bindings in std::iter::once(&self.ordinary).chain(self.literal.as_deref()) {
+            let lists =
+                bindings.names.values().flat_map(|index| index.equal.values().chain([&index.present]));
+            matches.entries.extend(lists.flat_map(Entries::iter).map(|binding| &binding.entry));
+            matches.entries.extend(bindings.always.iter());
+        }
+    }
+
     fn table(&mut self, criteria: &Criteria) -> &mut Bindings {
         if criteria.is_literal { self.literal.get_or_insert_default() } else { &mut self.ordinary }
     }

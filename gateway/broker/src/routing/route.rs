@@ -68,6 +68,26 @@ impl Topology {
         Ok(())
     }
 
+    /// Returns the targets that a message with `keys`, or with any key, can reach for some headers and
+    /// properties. Without keys, the queues and topics that a key would name are left out.
+    pub(crate) fn possible_targets(&self, vhost: &str, exchange: &str, keys: Option<&[Name]>) -> Targets {
+        let mut targets = Targets::default();
+        if let Ok(EntryExchange { vhost, first, .. }) = self.entry_exchange(vhost, exchange) {
+            let input = &RoutingInput {
+                keys: keys.unwrap_or_default(),
+                headers: &|_| {},
+                property: &|_| None,
+                delayed: false,
+                from_engine: false,
+            };
+            let (pending, visited) = (SmallVec::new(), VisitedSet::default());
+            Traversal { vhost, input, out: &mut targets, pending, visited }
+                .run(first, |traversal, exchange| traversal.visit_possible(exchange, keys.is_some()));
+        }
+        targets.dedup();
+        targets
+    }
+
     /// Looks up the exchange that a message is published to.
     ///
     /// # Errors
@@ -126,7 +146,8 @@ impl EntryExchange<'_> {
     pub(crate) fn route(&self, input: &RoutingInput<'_>, out: &mut Targets) {
         out.version = self.version;
         let pending = SmallVec::new();
-        Traversal { vhost: self.vhost, input, out, pending, visited: VisitedSet::default() }.run(self.first);
+        Traversal { vhost: self.vhost, input, out, pending, visited: VisitedSet::default() }
+            .run(self.first, Traversal::visit);
         out.dedup();
     }
 }
@@ -147,14 +168,14 @@ struct Traversal<'t, 'm> {
 }
 
 impl<'t> Traversal<'t, '_> {
-    fn run(&mut self, first: &'t Exchange) {
+    fn run(&mut self, first: &'t Exchange, visit: impl Fn(&mut Self, &'t Exchange) -> bool) {
         self.visited.insert_ref(first);
         self.pending.push(first);
         let mut next = 0;
         // Search breadth first. Each exchange is queued at most once, which bounds the list.
         while let Some(exchange) = self.pending.get(next).copied() {
             next += 1;
-            if !self.visit(exchange)
+            if !visit(self, exchange)
                 && let Some(alternate) =
                     exchange.spec.alternate.as_ref().or(exchange.policy_alternate.as_ref())
             {
@@ -201,6 +222,27 @@ impl<'t> Traversal<'t, '_> {
         if !matches.entries.is_sorted_by_key(|entry| entry.order) {
             matches.entries.sort_unstable_by_key(|entry| entry.order);
         }
+        self.collect(&matches);
+        reached || !matches.entries.is_empty()
+    }
+
+    /// Collects the possible targets of one exchange, and returns whether a message is certain to have one.
+    fn visit_possible(&mut self, exchange: &'t Exchange, has_keys: bool) -> bool {
+        let mut matches = Matches::default();
+        match &exchange.table {
+            Table::Headers(headers) => headers.find_all(&mut matches),
+            Table::ConsistentHash(consistent_hash) => consistent_hash.find_all(&mut matches),
+            Table::Direct(direct) if !has_keys => direct.find_all(&mut matches),
+            Table::Topic(trie) | Table::AmqTopic(trie) if !has_keys => trie.find_all(&mut matches),
+            _ => return self.visit(exchange),
+        }
+        self.out.via_amq_topic |= matches!(exchange.table, Table::AmqTopic(_));
+        self.collect(&matches);
+        false
+    }
+
+    #[inline]
+    fn collect(&mut self, matches: &Matches<'t>) {
         for entry in &matches.entries {
             match &entry.destination {
                 Destination::Queue(id) => self.out.queues.push(*id),
@@ -209,7 +251,6 @@ impl<'t> Traversal<'t, '_> {
                 Destination::Exchange(name) => self.follow(name),
             }
         }
-        reached || !matches.entries.is_empty()
     }
 
     fn follow(&mut self, name: &str) {

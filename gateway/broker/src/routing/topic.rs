@@ -64,6 +64,15 @@ impl Trie {
         Self::find_below(&self.root, words(key), matches);
     }
 
+    /// Adds every entry.
+    pub(super) fn find_all<'t>(&'t self, matches: &mut Matches<'t>) {
+        let mut pending = vec![&self.root];
+        while let Some(node) = pending.pop() {
+            matches.entries.extend(node.entries.iter());
+            pending.extend(node.words.values().chain(&node.star).chain(&node.hash));
+        }
+    }
+
     /// Like `find`, without the patterns that start with a wildcard.
     pub(super) fn find_by_first_word<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
         let mut words = words(key);

@@ -86,10 +86,10 @@ impl Inbox {
 }
 
 fn only_settles(batch: &Batch) -> bool {
-    batch
-        .tasks
-        .iter()
-        .all(|(_, task)| matches!(task, Task::Request(request) if matches!(**request, Request::Settle(_) | Request::SettleAs(..))))
+    batch.tasks.iter().all(|(_, task)| match task {
+        Task::Request(request) => matches!(**request, Request::Settle(_) | Request::SettleAs(..)),
+        _ => matches!(task, Task::SettleToken(..)),
+    })
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
-use crate::types::session::{SessionPage, SessionRequest, SessionTotals};
+use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
 use crate::types::session_store::Eviction;
 use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics, TopicStats};
 
@@ -218,6 +218,8 @@ pub(crate) enum Task {
     /// A job request with its principal and, for each of its jobs, the blob that holds the body.
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>),
     Route(Authorized<RouteTask>),
+    /// A settlement by token. Only the shard knows the token's queue, on which the principal needs a permission.
+    SettleToken(Token, Authorized<Request>, Box<Principal>),
     Request(Authorized<Request>),
 }
 
@@ -274,7 +276,8 @@ pub(crate) struct StoreCommand {
 
 pub(crate) enum StoreStep {
     Read(KvRead),
-    Claim(ClaimRequest),
+    /// A claim, with the login and the session if the connection will open one.
+    Claim(ClaimRequest, Option<(Principal, Box<SessionSpec>)>),
     /// The connection's next claim fails with this error, unless it replaces another connection.
     RequireTakeover(BrokerError),
     /// A request about a stored session in this namespace.

@@ -20,6 +20,7 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::read_filter::{FilterCache, ReadFilter};
 use crate::types::session::{Retain, SessionSubscription};
+use crate::types::vhost_bytes::VhostBytes;
 
 /// The most keys that all replays of a shard skip.
 const OVERTAKEN_MAX: usize = 65_536;
@@ -208,6 +209,13 @@ pub(crate) struct Sessions {
     pub(crate) awaits_logins: bool,
     last_order: u64,
     memory_bytes: u64,
+    /// What the sessions, subscriptions and filters of each vhost add to the definitions.
+    vhost_bytes: VhostBytes,
+}
+
+/// Estimates the queue argument that holds a session's id and owner.
+fn argument_bytes(session: &Session) -> u64 {
+    128 + 2 * session.key.key.len() as u64
 }
 
 impl Sessions {
@@ -255,13 +263,16 @@ impl Sessions {
             session.key = other.sibling(session.key.key);
         }
         *self.counts.entry(session.key.vhost.clone()).or_default() += 1;
+        self.vhost_bytes.resize(&session.key.vhost, 0, argument_bytes(&session));
         self.by_key.insert(session.key.clone(), queue);
         self.by_queue.insert(queue, Box::new(session));
     }
 
     /// Removes a session that has no subscriptions left.
     pub(crate) fn remove(&mut self, queue: QueueId) -> Option<Box<Session>> {
+        self.set_filter(queue, None);
         let session = self.by_queue.remove(&queue)?;
+        self.vhost_bytes.resize(&session.key.vhost, argument_bytes(&session), 0);
         self.by_key.remove(&session.key);
         if let Some(connection) = session.connection {
             self.by_connection.remove(&connection);
@@ -274,7 +285,6 @@ impl Sessions {
         }
         self.replays.remove(&queue);
         self.parked.remove(&queue);
-        self.set_filter(queue, None);
         Some(session)
     }
 
@@ -284,11 +294,22 @@ impl Sessions {
 
     pub(crate) fn set_filter(&mut self, queue: QueueId, filter: Option<ReadFilter>) {
         self.scans.remove(&queue);
-        self.memory_bytes -= self.filters.remove(&queue).map_or(0, |earlier| earlier.memory_bytes());
-        if let Some(filter) = filter {
-            self.memory_bytes += filter.memory_bytes();
-            self.filters.insert(queue, filter);
+        let from = self.filters.remove(&queue).map_or(0, |earlier| earlier.memory_bytes());
+        let to = filter.as_ref().map_or(0, ReadFilter::memory_bytes);
+        self.resize(queue, from, to);
+        self.filters.extend(filter.map(|filter| (queue, filter)));
+    }
+
+    /// Records that an item of a session has changed its size.
+    fn resize(&mut self, queue: QueueId, from: u64, to: u64) {
+        self.memory_bytes = self.memory_bytes + to - from;
+        if let Some(session) = self.by_queue.get(&queue) {
+            self.vhost_bytes.resize(&session.key.vhost, from, to);
         }
+    }
+
+    pub(crate) fn vhost_bytes(&self, vhost: &Name) -> u64 {
+        self.vhost_bytes.of(vhost)
     }
 
     pub(crate) fn remove_vhost(&mut self, vhost: &Name) {
@@ -323,7 +344,9 @@ impl Sessions {
         match session.position(&subscription.group, &subscription.pattern) {
             Ok(index) => session.subscriptions[index] = subscription,
             Err(index) => {
-                self.memory_bytes += footprint::of_subscription(&subscription.pattern, &subscription.group);
+                let bytes = footprint::of_subscription(&subscription.pattern, &subscription.group);
+                self.memory_bytes += bytes;
+                self.vhost_bytes.resize(&session.key.vhost, 0, bytes);
                 if session.subscriptions.is_empty() {
                     // Most sessions have only one.
                     session.subscriptions.reserve_exact(1);
@@ -344,7 +367,9 @@ impl Sessions {
         }
         let session = self.by_queue.get_mut(&queue)?;
         let index = session.position(group, pattern).ok()?;
-        self.memory_bytes -= footprint::of_subscription(pattern, group);
+        let bytes = footprint::of_subscription(pattern, group);
+        self.memory_bytes -= bytes;
+        self.vhost_bytes.resize(&session.key.vhost, bytes, 0);
         if group.is_empty() {
             session.may_have_leftovers = true;
             self.scans.remove(&queue);
@@ -439,7 +464,7 @@ impl Sessions {
             && self.overtaken.entry((queue, pattern.clone())).or_default().insert(key.clone());
         if is_new {
             self.overtaken_count += 1;
-            self.memory_bytes += footprint::of_overtaken_key(key);
+            self.resize(queue, 0, footprint::of_overtaken_key(key));
         }
         is_new
     }
@@ -451,7 +476,7 @@ impl Sessions {
     pub(crate) fn clear_overtaken(&mut self, queue: QueueId, pattern: &Name) {
         let Some(keys) = self.overtaken.remove(&(queue, pattern.clone())) else { return };
         self.overtaken_count -= keys.len();
-        self.memory_bytes -= keys.iter().map(|key| footprint::of_overtaken_key(key)).sum::<u64>();
+        self.resize(queue, keys.iter().map(|key| footprint::of_overtaken_key(key)).sum(), 0);
     }
 
     pub(crate) fn has_runnable_replays(&self) -> bool {

@@ -25,6 +25,28 @@ impl RouteLinks {
         }
     }
 
+    /// Returns the queues into which routes move the messages of `sources` with their keys, whatever the filters.
+    pub(crate) fn downstream_queues(
+        &self,
+        topology: &Topology,
+        vhost: &Name,
+        sources: &[QueueId],
+    ) -> Vec<QueueId> {
+        let links = if sources.is_empty() { None } else { self.0.locked().get(vhost).cloned() };
+        let Some(links) = links else { return Vec::new() };
+        let mut unused: Vec<_> = links
+            .iter()
+            .filter(|(_, to)| matches!(to, Endpoint::Queue(_) | Endpoint::Jobs(_)))
+            .filter_map(|(from, to)| topology.queue(vhost, from).zip(topology.queue(vhost, to.name())))
+            .collect();
+        let (mut reached, mut next) = (sources.to_vec(), 0);
+        while let Some(&queue) = reached.get(next) {
+            next += 1;
+            reached.extend(unused.extract_if(.., |(from, _)| *from == queue).map(|(_, to)| to));
+        }
+        reached.split_off(sources.len())
+    }
+
     /// Returns whether routes lead from one of `sources` to the queue `target`, whatever their filters.
     pub(crate) fn lead_to(
         &self,

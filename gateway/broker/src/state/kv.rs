@@ -8,6 +8,7 @@ use framegate_storage::BodyRef;
 
 use crate::types::kv::{KeyRange, ScopedKey};
 use crate::types::name::Name;
+use crate::types::vhost_bytes::VhostBytes;
 
 /// Ids per page. A write during a snapshot copies one page.
 const PAGE_IDS: u64 = 1024;
@@ -46,9 +47,9 @@ pub(crate) struct KvIndex {
     last_id: u64,
     memory_bytes: u64,
     /// The memory of the keys of sessions, plus the size of their values.
-    session_bytes: u64,
+    session_bytes: VhostBytes,
     /// The same for retained messages, and their number in each vhost.
-    retained_bytes: u64,
+    retained_bytes: VhostBytes,
     retained: BTreeMap<Name, u64>,
 }
 
@@ -78,12 +79,12 @@ impl KvIndex {
         self.memory_bytes
     }
 
-    pub(crate) fn session_bytes(&self) -> u64 {
-        self.session_bytes
+    pub(crate) fn session_bytes(&self) -> &VhostBytes {
+        &self.session_bytes
     }
 
-    pub(crate) fn retained_bytes(&self) -> u64 {
-        self.retained_bytes
+    pub(crate) fn retained_bytes(&self) -> &VhostBytes {
+        &self.retained_bytes
     }
 
     /// Returns the number of retained messages of each vhost that has any.
@@ -112,10 +113,10 @@ impl KvIndex {
 
     pub(super) fn put(&mut self, key: ScopedKey, body: BodyRef) {
         if key.is_of_session() {
-            self.session_bytes = self.session_bytes - self.charged_bytes(&key) + charge(&key, body.len);
+            self.session_bytes.resize(&key.vhost, self.charged_bytes(&key), charge(&key, body.len));
         } else if key.is_retained() {
             let current = self.charged_bytes(&key);
-            self.retained_bytes = self.retained_bytes - current + charge(&key, body.len);
+            self.retained_bytes.resize(&key.vhost, current, charge(&key, body.len));
             *self.retained.entry(key.vhost.clone()).or_default() += u64::from(current == 0);
         }
         if let Some(current) = self.id(&key).and_then(|id| self.body_mut(id)) {
@@ -131,9 +132,9 @@ impl KvIndex {
 
     pub(super) fn delete(&mut self, key: &ScopedKey) {
         if key.is_of_session() {
-            self.session_bytes -= self.charged_bytes(key);
+            self.session_bytes.resize(&key.vhost, self.charged_bytes(key), 0);
         } else if key.is_retained() && self.id(key).is_some() {
-            self.retained_bytes -= self.charged_bytes(key);
+            self.retained_bytes.resize(&key.vhost, self.charged_bytes(key), 0);
             match self.retained.get_mut(&key.vhost) {
                 Some(count) if *count > 1 => *count -= 1,
                 _ => _ = self.retained.remove(&key.vhost),

@@ -40,3 +40,4 @@ pub(crate) mod session_store;
 pub(crate) mod statistics;
 pub(crate) mod topic_grant;
 pub(crate) mod transfer;
+pub(crate) mod vhost_bytes;

@@ -1,6 +1,7 @@
 //! The rules for destinations: topic permissions, implicit creation, and a queue and a topic of one name.
 
 mod creation;
+mod dead_letters;
 mod names;
 mod topic_permissions;
 

@@ -19,7 +19,7 @@ use crate::types::ids::RequestId;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
 use crate::types::request::{Reply, Request};
-use crate::types::session::SessionRequest;
+use crate::types::session::{SessionRequest, SessionSpec};
 use crate::types::session_store::{Eviction, NAMESPACE_PREFIX, StoreBatch, StoreRequest};
 
 impl Broker {
@@ -136,13 +136,13 @@ impl Store<'_> {
                 let (prefix, after) = (self.scoped("prefix", &prefix)?, after.map(Arc::from));
                 Reply::Entries(self.read(KeyRange::Page { prefix, after, limit }).await?)
             }
-            StoreRequest::Claim(name) => self.claim(&name, on_takeover).await.map(|()| Reply::Done)?,
+            StoreRequest::Claim(name) => self.claim(&name, None, on_takeover).await.map(|()| Reply::Done)?,
             StoreRequest::Session(request) => {
                 let Submitter { executor, principal, vhost, .. } = self.submitter;
                 // A request that is refused must not close the session's holder.
                 let request = destination::authorize_session(executor.shared(), principal, vhost, request)?;
                 if let SessionRequest::Open(spec) = &*request {
-                    self.claim(&spec.id, on_takeover).await?;
+                    self.claim(&spec.id, Some(spec.clone()), on_takeover).await?;
                 }
                 self.submitter.send_step(StoreStep::Session(
                     id,
@@ -155,9 +155,15 @@ impl Store<'_> {
         }))
     }
 
-    async fn claim(&self, name: &str, on_takeover: Takeover) -> Result<(), BrokerError> {
+    async fn claim(
+        &self,
+        name: &str,
+        session: Option<Box<SessionSpec>>,
+        on_takeover: Takeover,
+    ) -> Result<(), BrokerError> {
         let (name, (reply, granted)) = (self.scoped("claim", name)?, oneshot::channel());
-        self.submitter.send_step(StoreStep::Claim(ClaimRequest { name, on_takeover, reply }));
+        let opening = session.map(|spec| (self.submitter.principal.clone(), spec));
+        self.submitter.send_step(StoreStep::Claim(ClaimRequest { name, on_takeover, reply }, opening));
         granted.await.map_err(|_| self.submitter.executor.shared().closed_error())?
     }
 

@@ -459,6 +459,12 @@ impl Consumers {
         self.leases(key).map(|(seq, _)| Seq(*seq)).collect()
     }
 
+    /// Returns the connection that holds a token's lease, and the queue.
+    pub(crate) fn token_source(&self, token: Token) -> Option<(ConnectionId, QueueId)> {
+        let (key, _) = self.tokens.get(&token)?;
+        Some((key.0, self.get(*key)?.queue))
+    }
+
     /// Returns the consumer and the distinct messages that `lease` refers to, if all of them are leased.
     pub(crate) fn resolve_lease(
         &self,

@@ -51,7 +51,9 @@ pub(super) fn handle(
                 }
             }
             Task::KvWrite(write, blob) => gate = gate.max(kv::write(shard, write, blob.as_ref())),
-            Task::Request(request) => request::handle(shard, AnswerTo::Discard, connection, vhost, request),
+            Task::Request(request) | Task::SettleToken(_, request, _) => {
+                request::handle(shard, AnswerTo::Discard, connection, vhost, request);
+            }
             _ => {}
         }
     }
@@ -92,7 +94,10 @@ fn validate(
                     return Err(BrokerError::Conflict);
                 }
             }
-            Task::Request(request) => {
+            Task::Request(request) | Task::SettleToken(_, request, _) => {
+                if let Task::SettleToken(token, _, principal) = task {
+                    request::authorize_token(shard, connection, *token, principal)?;
+                }
                 let (Request::Settle(settle) | Request::SettleAs(settle, _)) = &**request else {
                     return Err(UNSUPPORTED);
                 };

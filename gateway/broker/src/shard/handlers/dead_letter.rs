@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use smallvec::SmallVec;
 
-use super::{Shard, bodies, enqueue, group, overflow, publish, removal, restrictions, undeliverable};
+use super::{Shard, bodies, enqueue, group, job, overflow, publish, removal, restrictions, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::routing::{RoutingInput, Targets};
@@ -80,6 +80,7 @@ pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: Deat
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, finished.len() as u64);
     for run in finished.chunk_by(|a, b| a.0 == b.0) {
         let seqs = SeqSet::from_unsorted(run.iter().map(|(_, seq)| *seq).collect());
+        job::note_dropped(shard, id, &seqs, reason);
         removal::remove(shard, id, &seqs, run[0].0);
     }
 }
@@ -105,14 +106,15 @@ fn retain(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
 
 /// Removes messages that have no dead-letter target. Undeliverable ones are requeued instead.
 fn discard(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: DeathReason) {
-    let reason = match reason {
+    let counted_as = match reason {
         DeathReason::Rejected => RemovalReason::Rejected,
         DeathReason::Expired => RemovalReason::Expired,
         DeathReason::MaxLen => RemovalReason::MaxLength,
         DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
         DeathReason::Undeliverable => return undeliverable::requeue_for_others(shard, queue, seqs),
     };
-    removal::remove(shard, queue, seqs, reason);
+    job::note_dropped(shard, queue, seqs, reason);
+    removal::remove(shard, queue, seqs, counted_as);
 }
 
 /// Continues with the dead letters that were waiting for their bodies.

@@ -7,6 +7,7 @@ use crate::shard::log::ShardLog;
 use crate::shared::{LARGE_BYTES_MIN, Shared};
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
+use crate::types::name::Name;
 
 /// Larger definitions leave a quarter of the budget, so that they cannot lock ordinary ones out.
 const ORDINARY_BYTES_MAX: u64 = 8 * 1024;
@@ -31,12 +32,30 @@ pub(super) fn admit_definition(shard: &Shard, bytes: u64) -> Result<(), BrokerEr
 
 /// Like `admit_definition`, for sessions and their subscriptions. They too leave a quarter of the budget, and
 /// those of users who may only read leave half.
-pub(super) fn admit_subscriptions(shard: &Shard, bytes: u64, may_write: bool) -> Result<(), BrokerError> {
+pub(super) fn admit_subscriptions(
+    shard: &Shard,
+    vhost: &Name,
+    bytes: u64,
+    may_write: bool,
+) -> Result<(), BrokerError> {
     let max = shard.ctx.shared.limits.definition_bytes_max() / 4 * if may_write { 3 } else { 2 };
-    if bytes > 0 && definition_bytes(shard) + bytes > max {
+    let (total, own) = (definition_bytes(shard) + bytes, shard.sessions.vhost_bytes(vhost) + bytes);
+    if bytes > 0 && !fits_shared_budget(shard, total, own, max) {
         return Err(BrokerError::Limit { what: "bytes of session subscriptions and other definitions", max });
     }
     Ok(())
+}
+
+/// Returns whether a vhost may use `own` bytes of a budget, of which all vhosts would then use `total`.
+///
+/// So that no vhost can lock the others out, they have equal shares of a further quarter. The hard limit is
+/// needed because a vhost keeps what it stored while there were fewer.
+pub(super) fn fits_shared_budget(shard: &Shard, total: u64, own: u64, max: u64) -> bool {
+    if total <= max {
+        return true;
+    }
+    let vhosts = shard.ctx.shared.served_vhosts.count() as u64;
+    vhosts > 1 && own <= max / 4 / vhosts && total / 2 <= max
 }
 
 /// Returns whether a message fits into the budget for unread deliveries. If not, its queue tries again soon.

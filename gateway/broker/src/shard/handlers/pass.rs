@@ -71,6 +71,7 @@ pub(super) fn end(shard: &mut Shard) {
         session_store::grant_claims(shard);
         publish::flush_events(shard);
         overflow::enforce_limits(shard);
+        job::fail_dropped(shard);
         define::publish_topology(shard);
         poll_delivery_marks(shard);
         shard.bodies.evict(&mut shard.log);

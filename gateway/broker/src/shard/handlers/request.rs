@@ -6,13 +6,15 @@ use super::{
     Shard, atomic, bodies, browse, connection, consume, define, external, group, job, kv, not_found,
     overflow, policy, publish, pull, query, reply, route, session, settle, statistics, storage, topic, vhost,
 };
-use crate::destination::Authorized;
+use crate::destination::{Authorized, may_settle};
 use crate::shard::command::{Batch, Command, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
 use crate::shard::pacing::QueueLoad;
+use crate::state::is_group;
 use crate::types::error::{BrokerError, Kind};
-use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::ids::{ConnectionId, QueueId, Token};
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::request::{Query, Reply, Request};
 
 pub(super) fn handle_command(shard: &mut Shard, command: Command) {
@@ -149,6 +151,8 @@ pub(super) fn handle_task(
     vhost: &Name,
     task: Task,
 ) {
+    // A request must not find a parent that still waits for a dropped child.
+    job::fail_dropped(shard);
     match task {
         Task::Publish(mut routed) => publish::handle(shard, to, connection, vhost, &mut routed),
         Task::Atomic(tasks) => atomic::handle(shard, to, connection, vhost, tasks),
@@ -159,9 +163,30 @@ pub(super) fn handle_task(
             job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
+        Task::SettleToken(token, request, principal) => {
+            match authorize_token(shard, connection, token, &principal) {
+                Ok(()) => handle(shard, to, connection, vhost, request),
+                Err(error) => reply::ungated(shard, to, Err(error)),
+            }
+        }
         Task::Request(request) => handle(shard, to, connection, vhost, request),
     }
     overflow::enforce_limits(shard);
+}
+
+/// Checks that a token is the connection's own, or that the user may consume from its queue or group. A refusal
+/// does not reveal that the token is valid.
+pub(super) fn authorize_token(
+    shard: &Shard,
+    connection: ConnectionId,
+    token: Token,
+    principal: &Principal,
+) -> Result<(), BrokerError> {
+    let (holder, queue) = shard.consumers.token_source(token).ok_or(BrokerError::UnknownDelivery)?;
+    let kind = if is_group(queue) { Kind::Topic } else { Kind::Queue };
+    let is_allowed = (holder == connection && holder != DETACHED)
+        || shard.log.source_name(queue).is_some_and(|(vhost, name)| may_settle(principal, kind, name, vhost));
+    if is_allowed { Ok(()) } else { Err(BrokerError::UnknownDelivery) }
 }
 
 /// Handles a request that needs no routing.

@@ -37,7 +37,9 @@ pub(crate) use waits::CompletionWait;
 
 use crate::clock::Now;
 use crate::shard::ids::AnswerTo;
+use crate::state::{JobEntry, JobLinks};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::message::DeathReason;
 use crate::types::name::Name;
 
 /// The queue and sequence number of a job's message.
@@ -50,6 +52,8 @@ pub(crate) struct Jobs {
     pub(super) attempts: attempts::Attempts,
     pub(super) dependencies: flows::DependencyResolver,
     pub(super) dlq: dlq::DlqScanner,
+    /// The linked jobs that queues have dropped in this pass, until their parents are updated.
+    pub(super) dropped: Vec<(JobEntry, JobLinks, DeathReason)>,
     pub(super) events: events::JobEvents,
     pub(super) group_limits: group_limits::GroupLimiter,
     pub(super) pages: paging::PageCursors,

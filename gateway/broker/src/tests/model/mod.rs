@@ -163,6 +163,7 @@ pub(crate) struct Model {
     pub(crate) read_ms: u64,
     /// Overflow-rejected messages waiting to be dead-lettered.
     overflow_dead_letters: Vec<(Envelope, Frame)>,
+    dropped_jobs: Vec<jobs::DroppedJob>,
     /// The number of delayed messages that the shard released in this pass and the model has yet to route.
     released_count: usize,
     /// Whether the message being routed comes from the broker rather than from a client.
@@ -233,6 +234,7 @@ impl Model {
             is_constrained: false,
             read_ms: 0,
             overflow_dead_letters: Vec::new(),
+            dropped_jobs: Vec::new(),
             released_count: 0,
             from_broker: false,
             expected_events: Vec::new(),
@@ -612,6 +614,6 @@ impl Model {
             // The new head may have expired.
             self.expire(&name);
         }
-        changed
+        self.fail_dropped() || changed
     }
 }

@@ -165,6 +165,7 @@ impl Model {
         let (dead, remaining): (Vec<_>, Vec<_>) =
             std::mem::take(&mut queue.messages).into_iter().partition(|m| uids.contains(&m.uid));
         queue.messages = remaining;
+        dead.iter().for_each(|message| self.note_dropped(message.uid, reason));
         self.remove_jobs_of(uids);
         for message in dead {
             let Some(envelope) = dead_letter_envelope(&message.envelope, &spec, reason, wall_ms) else {

@@ -155,5 +155,5 @@ fn expired_retained_message_is_deleted_without_a_subscriber() {
     leave(&mut rig, 0, will(0, Some(DEADLINE_MS)));
     assert_eq!(rig.shard.logged().kv.retained_counts().len(), 1);
     wait(&mut rig, 2 * DEADLINE_MS);
-    assert_eq!(rig.shard.logged().kv.retained_bytes(), 0);
+    assert_eq!(rig.shard.logged().kv.retained_bytes().total(), 0);
 }

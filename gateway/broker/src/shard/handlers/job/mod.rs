@@ -6,6 +6,7 @@ mod children;
 mod complete;
 mod dedup;
 mod dlq;
+mod dropped;
 mod events;
 mod fail;
 mod flows;
@@ -30,6 +31,7 @@ mod transfer;
 pub(crate) use bulk::continue_bulk;
 pub(crate) use complete::{on_acked, on_removed_results_timer, on_wait_timeout};
 pub(crate) use dlq::{on_dlq_timer, start_retention};
+pub(crate) use dropped::{fail_dropped, note_dropped};
 pub(crate) use events::{on_expired, send_events};
 pub(crate) use fail::{on_rejected, on_timeout};
 pub(crate) use locks::{

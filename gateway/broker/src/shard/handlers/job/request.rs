@@ -26,10 +26,12 @@ use super::schedules::{list_schedules, remove_schedule, restore_schedule, upsert
 use super::settings::{set_paused, set_rate, update_group, update_limits, update_policy};
 use super::stats::{count_by_priority, count_grouped, count_jobs, list_queues, list_workers, vhost_stats};
 use super::throttle::{describe_group, describe_limits};
+use crate::destination::Forwarding;
 use crate::shard::handlers::Shard;
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::bulk::BulkSpec;
-use crate::shard::job::{Finish, authorize, dlq, flows, validate};
+use crate::shard::job::{Finish, authorize, dlq, flows, messages, validate};
+use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
@@ -47,7 +49,8 @@ pub(crate) fn handle_request(
     blobs: &[Option<StoredBody>],
 ) {
     let (state, now) = (shard.log.logged(), shard.ctx.now);
-    let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal);
+    let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal)
+        .and_then(|()| authorize_new_data(shard, vhost, &request, principal));
     if let Err(error) = authorized.and_then(|()| validate::check_request(state, vhost, &request)) {
         return send_error(shard, to, error);
     }
@@ -195,6 +198,25 @@ pub(crate) fn handle_request(
         Ok(response) => response.send_synced(shard, to),
         Err(error) => send_error(shard, to, error),
     }
+}
+
+/// Checks the keys with which a job would be dead-lettered, if the request replaces its data.
+fn authorize_new_data(
+    shard: &Shard,
+    vhost: &Name,
+    request: &JobRequest,
+    principal: &Principal,
+) -> Result<(), BrokerError> {
+    let (state, topology) = (shard.log.logged(), shard.topology.current());
+    if let JobRequest::Change(id, _, JobChange::Message(_)) = request
+        && let Some(((queue, seq), home)) =
+            state.jobs.find(vhost, id).or_else(|| messages::find(state, vhost, id))
+        && let Some(envelope) = state.queue(queue).and_then(|queue| queue.envelope(seq))
+    {
+        Forwarding { shared: &shard.ctx.shared, topology, principal, vhost }
+            .check_publish(&envelope.keys, topology.queue(vhost, home).as_slice())?;
+    }
+    Ok(())
 }
 
 /// Runs a query on a queue. A queue that does not exist is reported like an empty one.

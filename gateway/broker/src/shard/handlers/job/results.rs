@@ -9,6 +9,7 @@ use framegate_storage::Lsn;
 use super::complete::trim_completed;
 use super::query::job_state;
 use super::storage::update_job;
+use crate::destination::Forwarding;
 use crate::limits::JOB_RESULT_BYTES_MAX;
 use crate::record::ReplyTo;
 use crate::shard::handlers::{Shard, publish};
@@ -66,6 +67,9 @@ fn try_send_reply(
         ..Envelope::default()
     };
     let mut targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
+    Forwarding { shared: &shard.ctx.shared, topology, principal: worker, vhost }
+        .check_publish(&envelope.keys, &targets.queues)
+        .map_err(|error| error.to_string())?;
     if targets.is_empty() && worker.may_send_to_sessions(&to.address, vhost) {
         topology.route_reply_to_sessions(vhost, &to.address, &mut targets);
     }

@@ -3,6 +3,7 @@
 //! A session is a hidden queue, and the keys that start with its id; `stored` has their format. One that ends
 //! with its connection has a volatile queue, and stores only its will.
 
+pub(super) mod admission;
 mod recovery;
 pub(super) mod replay;
 pub(super) mod retained;
@@ -18,7 +19,7 @@ use framegate_frame::Frame;
 
 pub(super) use self::recovery::recover;
 use super::publish::PublishOutcome;
-use super::{Shard, consume, define, enqueue, memory, reply};
+use super::{Shard, consume, define, enqueue, reply};
 use crate::record::{Body, Record};
 use crate::routing::Targets;
 use crate::shard::command::ReplyTo;
@@ -106,34 +107,16 @@ fn open(
     connection: ConnectionId,
     key: ScopedKey,
     principal: &Principal,
-    spec: SessionSpec,
+    mut spec: SessionSpec,
 ) -> Result<Reply, BrokerError> {
     if let Some(queue) = shard.sessions.find(&key) {
         run_due(shard, queue);
     }
     let existing = shard.sessions.find(&key);
-    if existing.and_then(|queue| shard.sessions.get(queue)).is_some_and(|s| !s.admits(principal)) {
-        return Err(BrokerError::ClaimedByOtherUser { name: key.key.escape_debug().take(80).collect() });
-    }
-    if existing.is_none() && shard.sessions.count(&key.vhost) >= spec.sessions_max {
-        return Err(BrokerError::Limit { what: "sessions per vhost", max: spec.sessions_max });
-    }
-    let filter = principal.read_filter(&key.vhost);
-    let filter_bytes = |filter: Option<&ReadFilter>| filter.map_or(0, ReadFilter::memory_bytes);
-    let growth = match existing {
-        Some(queue) => {
-            filter_bytes(filter.as_ref()).saturating_sub(filter_bytes(shard.sessions.filter(queue)))
-        }
-        None => filter_bytes(filter.as_ref()) + 2 * key.key.len() as u64 + 1,
-    };
-    memory::admit_subscriptions(shard, growth, principal.may_write(&key.vhost))?;
-    let new_will = spec.will.map(|will| will::admit(shard, &key, will, principal)).transpose()?;
-
-    let is_own = |queue: &QueueId| shard.sessions.get(*queue).is_some_and(|s| s.belongs_to(principal));
-    let resumed = existing.filter(|_| !spec.is_fresh).filter(is_own);
+    let admission::Admitted { resumed, filter, will: new_will } =
+        admission::check(shard, &key, principal, &mut spec)?;
     let queue = match resumed {
         Some(queue) => {
-            unwanted::check_backlog(shard, queue, principal, filter.as_ref())?;
             unwanted::set_filter(shard, queue, filter);
             queue
         }
@@ -160,11 +143,6 @@ fn open(
     Ok(Reply::Session(
         resumed.map(|session| session.subscriptions().iter().map(Subscription::describe).collect()),
     ))
-}
-
-/// The part of the sessions' store that subscriptions and wills leave for the state of deliveries.
-fn reserved_bytes(shard: &Shard) -> u64 {
-    shard.ctx.shared.limits.session_store_bytes_max() / 4
 }
 
 fn create(

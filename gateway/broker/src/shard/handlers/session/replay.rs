@@ -54,7 +54,8 @@ pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
     let range = KeyRange::Prefix { prefix, after: None };
     for pattern in patterns {
-        let has_room = memory::admit_subscriptions(shard, footprint::of_overtaken_key(key), false).is_ok();
+        let has_room =
+            memory::admit_subscriptions(shard, &vhost, footprint::of_overtaken_key(key), false).is_ok();
         if has_room && shard.sessions.mark_overtaken(queue, &pattern, key) {
             let value = shard.log.logged().kv.range(&range).find(|value| value.body.block.0 != OPEN_BLOCK);
             let found = value.and_then(|value| {

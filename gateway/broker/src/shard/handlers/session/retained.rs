@@ -7,7 +7,7 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Lsn, StoredBody};
 
-use super::super::{Shard, kv};
+use super::super::{Shard, kv, memory};
 use super::stored::{self, RetainedKey};
 use crate::record::{Body, Record};
 use crate::shard::command::RoutedPublish;
@@ -53,7 +53,10 @@ pub(crate) fn admit(
     let owner = scoped(vhost, key);
     // A replacement that is no larger is always admitted.
     *growth += index.growth(stored::keys_of(shard, &owner).first().unwrap_or(&owner), len);
-    if *growth > 0 && index.retained_bytes() + *growth > max {
+    let used = index.retained_bytes();
+    if *growth > 0
+        && !memory::fits_shared_budget(shard, used.total() + *growth, used.of(vhost) + *growth, max)
+    {
         return Err(BrokerError::Limit { what: "bytes of retained messages", max });
     }
     Ok(())

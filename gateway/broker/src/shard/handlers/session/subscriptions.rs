@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::{Shard, kv, memory, not_found, session_store};
-use super::{create_queue, delete_queue, replay, reserved_bytes, stored};
+use super::{create_queue, delete_queue, replay, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::shard::ids::is_volatile;
 use crate::shard::sessions::{Group, Subscription};
@@ -52,7 +52,7 @@ fn admit(
     principal: &Principal,
 ) -> Result<(), BrokerError> {
     let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
-    let (mut count, mut bytes, mut growth) = (session.subscriptions().len(), 0, reserved_bytes(shard));
+    let (mut count, mut bytes, mut growth) = (session.subscriptions().len(), 0, 0);
     for new in subscriptions.iter().filter(|new| session.subscription(&new.group, &new.pattern).is_none()) {
         count += 1;
         if count > SESSION_SUBSCRIPTIONS_MAX {
@@ -62,10 +62,11 @@ fn admit(
         bytes += footprint::of_subscription(&new.pattern, &new.group);
         if !is_volatile(queue) {
             let key = stored::subscription_key(&session.key, &new.group, &new.pattern, new.options);
-            session_store::admit_write(shard, &stored::marker(key), &mut growth)?;
+            growth += session_store::growth_of(shard, &stored::marker(key));
+            session_store::admit_lasting(shard, &session.key.vhost, growth, 0)?;
         }
     }
-    memory::admit_subscriptions(shard, bytes, principal.may_write(&session.key.vhost))
+    memory::admit_subscriptions(shard, &session.key.vhost, bytes, principal.may_write(&session.key.vhost))
 }
 
 /// Routes a subscription, or replaces its options. The caller stores it.

@@ -24,8 +24,7 @@ const EXAMINED_PER_EXCESS: u64 = 256;
 /// A shared subscription whose members have more filters counts as unrestricted, which bounds the work.
 const GROUP_FILTERS_MAX: usize = 64;
 
-/// Refuses a login that carries its own rights, as a JWT does, if it would discard confirmed messages that the
-/// session's last login may read. That login may still be valid, whereas an account has only its current rights.
+/// Refuses a login if it would discard confirmed messages that the session's last login could read.
 pub(super) fn check_backlog(
     shard: &mut Shard,
     id: QueueId,
@@ -33,9 +32,8 @@ pub(super) fn check_backlog(
     filter: Option<&ReadFilter>,
 ) -> Result<(), BrokerError> {
     let earlier = shard.sessions.filter(id).cloned();
-    let has_own_rights = principal.account() == 0 && principal.expires_at_ms().is_some();
     let Some(state) = shard.log.queue(id) else { return Ok(()) };
-    if !has_own_rights || filter.is_none() || filter == earlier.as_ref() {
+    if filter.is_none() || filter == earlier.as_ref() {
         return Ok(());
     }
     for (number, _) in state.slots.iter() {

@@ -32,8 +32,13 @@ pub(super) fn admit(
         source: Some((publish.frame, principal.clone())),
         login: principal.login_reference().map(|reference| StoredLogin { reference, client_id }),
     };
-    session_store::admit_write(shard, &to_write(session, &will), &mut super::reserved_bytes(shard))
-        .map(|()| will)
+    let write = to_write(session, &will);
+    // The session's current will is published or cancelled before this one is stored.
+    let current = shard.sessions.find(session).and_then(|queue| shard.sessions.get(queue)?.will.as_ref());
+    let replaced = current.map(|will| stored::will_key(session, will)).filter(|key| *key != write.key);
+    let freed = replaced.map_or(0, |key| shard.log.logged().kv.charged_bytes(&key));
+    session_store::admit_lasting(shard, &session.vhost, session_store::growth_of(shard, &write), freed)?;
+    Ok(will)
 }
 
 fn to_write(session: &ScopedKey, will: &PendingWill) -> KvWrite {

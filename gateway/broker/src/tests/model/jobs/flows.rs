@@ -13,6 +13,7 @@ use super::{Body, JobResult, Model, ModelJob, ready_state, record_state};
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{JobId, JobPhase, JobReason, JobState};
+use crate::types::message::DeathReason;
 use crate::types::name::Name;
 use crate::types::request::{JobEventKind, JobInfo, JobReply, NewJob};
 
@@ -30,6 +31,9 @@ pub(crate) struct Links {
     /// Plain dependencies first, then the children in order.
     pub(super) dependencies: Vec<(JobId, Link)>,
 }
+
+/// The id, queue and links of a job that its queue has dropped, and the reason.
+pub(crate) type DroppedJob = (JobId, Name, Links, DeathReason);
 
 /// A link to one child or dependency.
 #[derive(Debug, Clone, Default)]
@@ -293,6 +297,32 @@ impl Model {
         let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
         self.finish_failed(id, started_ms, remove);
         self.on_child_failed(id, &queue, &links, error);
+    }
+
+    /// Notes a message that is about to be dropped or dead-lettered, if it is a job that has not failed.
+    pub(crate) fn note_dropped(&mut self, uid: u64, reason: DeathReason) {
+        let found =
+            self.state.jobs.all.values().find(|entry| matches!(entry.body, Body::Queued(own) if own == uid));
+        if let Some(entry) = found.filter(|_| reason != DeathReason::Rejected) {
+            let links = self.links_of(&entry.job.id);
+            self.dropped_jobs.push((JobId::clone(&entry.job.id), entry.job.queue.clone(), links, reason));
+        }
+    }
+
+    /// Updates the parents that wait for dropped jobs, and returns whether there were any.
+    pub(crate) fn fail_dropped(&mut self) -> bool {
+        let mut changed = false;
+        for (id, queue, mut links, reason) in std::mem::take(&mut self.dropped_jobs) {
+            let Some((parent, _)) = &links.parent else { continue };
+            if self.links_of(parent).link_to(&id).is_some_and(|link| link.is_awaited && !link.is_resolved) {
+                if links.failure_policy == ChildFailurePolicy::Unheard {
+                    links.failure_policy = ChildFailurePolicy::FailsParent;
+                }
+                self.on_child_failed(&id, &queue, &links, Some(reason.as_str().into()));
+                changed = true;
+            }
+        }
+        changed
     }
 
     /// Applies a failed child's policy to its parent.

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 
 pub(crate) use events::ExpectedJobEvent;
+pub(crate) use flows::DroppedJob;
 pub(crate) use flows::Links;
 pub(crate) use groups::GroupUsage;
 pub(crate) use limits::TokenBucket;

@@ -1,0 +1,69 @@
+//! Checks whether a login may open a session, without changing the session.
+
+use super::super::{Shard, memory};
+use super::{unwanted, will};
+use crate::shard::sessions::PendingWill;
+use crate::types::error::BrokerError;
+use crate::types::ids::QueueId;
+use crate::types::kv::ScopedKey;
+use crate::types::principal::Principal;
+use crate::types::read_filter::ReadFilter;
+use crate::types::session::SessionSpec;
+
+/// What a login that has passed the checks will open.
+pub(super) struct Admitted {
+    /// The queue of the session that continues, if any.
+    pub(super) resumed: Option<QueueId>,
+    pub(super) filter: Option<ReadFilter>,
+    pub(super) will: Option<PendingWill>,
+}
+
+/// Makes the checks in advance if the session has a client, which a refused login must not disconnect.
+pub(crate) fn check_takeover(
+    shard: &mut Shard,
+    key: &ScopedKey,
+    principal: &Principal,
+    mut spec: SessionSpec,
+) -> Result<(), BrokerError> {
+    match shard.sessions.find(key).and_then(|queue| shard.sessions.get(queue)?.connection) {
+        Some(_) => check(shard, key, principal, &mut spec).map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Checks the owner, the limits and the backlog. Takes the will out of `spec`.
+pub(super) fn check(
+    shard: &mut Shard,
+    key: &ScopedKey,
+    principal: &Principal,
+    spec: &mut SessionSpec,
+) -> Result<Admitted, BrokerError> {
+    let existing = shard.sessions.find(key);
+    let session = existing.and_then(|queue| shard.sessions.get(queue));
+    if session.is_some_and(|session| !session.admits(principal)) {
+        return Err(BrokerError::ClaimedByOtherUser { name: key.key.escape_debug().take(80).collect() });
+    }
+    // A session without an expiry ends with the connection that is taken over.
+    let lasting = session.filter(|session| session.expiry_ms > 0);
+    let others = shard.sessions.count(&key.vhost) - u64::from(existing.is_some());
+    if lasting.is_none() && others >= spec.sessions_max {
+        return Err(BrokerError::Limit { what: "sessions per vhost", max: spec.sessions_max });
+    }
+    let filter = principal.read_filter(&key.vhost);
+    let filter_bytes = |filter: Option<&ReadFilter>| filter.map_or(0, ReadFilter::memory_bytes);
+    let growth = u64::from(lasting.is_none())
+        + match existing {
+            Some(queue) => {
+                filter_bytes(filter.as_ref()).saturating_sub(filter_bytes(shard.sessions.filter(queue)))
+            }
+            None => filter_bytes(filter.as_ref()) + 2 * key.key.len() as u64,
+        };
+    memory::admit_subscriptions(shard, &key.vhost, growth, principal.may_write(&key.vhost))?;
+    let will = spec.will.take().map(|will| will::admit(shard, key, will, principal)).transpose()?;
+
+    let resumed = existing.filter(|_| !spec.is_fresh && lasting.is_some_and(|s| s.belongs_to(principal)));
+    if let Some(queue) = resumed {
+        unwanted::check_backlog(shard, queue, principal, filter.as_ref())?;
+    }
+    Ok(Admitted { resumed, filter, will })
+}

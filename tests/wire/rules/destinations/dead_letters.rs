@@ -1,0 +1,81 @@
+//! Jobs, header routing and routes do not let a user's dead letters into a forbidden topic.
+
+use super::*;
+
+/// Starts a server on which `ann` may write only `news.*`, and `*.work` dead-letters to `exchange`.
+fn start(exchange: &str) -> Server {
+    let ann =
+        format!("tags = ['administrator']\n{ALL}\ntopic_permissions = [{{ write = 'news.*', read = '.*' }}]");
+    let server = Server::start("", &[("ann", &ann)]);
+    let definition = json!({"dead-letter-exchange": exchange});
+    server.admin("PUT /policies/p", json!({"pattern": "work$", "definition": definition}));
+    server
+}
+
+/// Binds a new queue to `amq.fanout`, so that any key reaches it.
+fn bind_new_queue(server: &Server, queue: &str) {
+    server.admin("POST /queues", json!({"name": queue}));
+    server.admin("POST /bindings", json!({"exchange": "amq.fanout", "queue": queue}));
+}
+
+fn publish_statuses(server: &Server) -> [u16; 2] {
+    ["pay.x", "news.x"]
+        .map(|key| server.status("ann", &format!("POST /v1/exchanges/amq.fanout/events?key={key}"), json!(1)))
+}
+
+fn add_route(server: &Server, user: &str, from: &str, to: &str) -> u16 {
+    server.status(user, "POST /admin/v1/routes", json!({"from": from, "to": to}))
+}
+
+#[test]
+fn jobs_are_checked_with_the_name_of_their_queue() {
+    let server = start("amq.topic");
+    let is_ok = |user: &str, route: &str, body: Value| {
+        let response = server.request(user, "bunqueue-http", route, body);
+        serde_json::from_slice::<Value>(&response.body).expect("JSON")["ok"] == true
+    };
+    for (queue, is_allowed) in [("pay.work", false), ("news.work", true), ("pay.other", true)] {
+        let push = format!("POST /queues/{queue}/jobs");
+        assert_eq!(is_ok("ann", &push, json!({"data": 1})), is_allowed, "new queue {queue}");
+        assert!(is_ok("root", &push, json!({"data": 1, "jobId": queue})));
+        let cron = json!({"name": queue, "queue": queue, "data": 1, "repeatEvery": 60_000});
+        let update = format!("PUT /jobs/{queue}/data");
+        for (route, body) in
+            [(&*push, json!({"data": 1})), ("POST /crons", cron), (&update, json!({"data": 2}))]
+        {
+            assert_eq!(is_ok("ann", route, body), is_allowed, "{route} for {queue}");
+        }
+    }
+}
+
+#[test]
+fn a_publish_that_creates_its_queue_is_checked() {
+    let server = start("amq.topic");
+    let is_refused = |queue| server.stomp_error("ann", "SEND", &[("destination", queue)]).is_some();
+    assert_eq!(["/queue/pay.work", "/queue/news.work"].map(is_refused), [true, false]);
+}
+
+#[test]
+fn header_bindings_are_followed() {
+    let server = start("amq.headers");
+    bind_new_queue(&server, "work");
+    assert_eq!(publish_statuses(&server), [202, 202]);
+    let binding = json!({"exchange": "amq.headers", "to_exchange": "amq.topic", "arguments": {"a": "b"}});
+    server.admin("POST /bindings", binding);
+    assert_eq!(publish_statuses(&server), [403, 202]);
+    assert_eq!(add_route(&server, "ann", "queue:first", "queue:work"), 403);
+}
+
+#[test]
+fn routes_are_checked_and_followed() {
+    let server = start("amq.topic");
+    bind_new_queue(&server, "first");
+    assert_eq!(add_route(&server, "ann", "queue:first", "jobs:work"), 403);
+    // These keys have already passed through the exchange.
+    assert_eq!(add_route(&server, "ann", "topic:news.in", "queue:work"), 201);
+    assert_eq!(add_route(&server, "ann", "queue:first", "queue:second"), 201);
+    assert_eq!(add_route(&server, "ann", "queue:second", "queue:work"), 403);
+    assert_eq!(publish_statuses(&server), [202, 202]);
+    assert_eq!(add_route(&server, "root", "queue:second", "queue:work"), 201);
+    assert_eq!(publish_statuses(&server), [403, 202]);
+}
