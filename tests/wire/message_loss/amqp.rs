@@ -135,6 +135,28 @@ fn at_least_once_dead_letter_waits_for_a_full_target() {
 }
 
 #[test]
+fn at_least_once_takes_its_overflow_from_a_policy() {
+    let gateway = Gateway::start();
+    let mut client = connect(&gateway);
+    let strategy = ("x-dead-letter-strategy", Field::Text("at-least-once"));
+    declare(&mut client, "q", &[QUORUM, strategy, DEFAULT_DLX, dead_letter_key("target")]);
+    publish(&mut client, "q", NO_PROPERTIES, b"unbounded");
+    reject_head(&mut client, "q");
+    wait_until("the removal", || (removed_count(&gateway, "no_route") == 1).then_some(()));
+
+    let policy = json!({"pattern": "^q$", "definition": {"overflow": "reject-publish"}}).to_string();
+    let headers = [("Content-Type", "application/json")];
+    let response =
+        http::request(&gateway.address("http"), "PUT", "/admin/v1/policies/p", &headers, policy.as_bytes());
+    assert!(response.status < 300, "{}", response.text());
+    publish(&mut client, "q", NO_PROPERTIES, b"rejected");
+    reject_head(&mut client, "q");
+    assert_eq!(client.get("q"), None);
+    declare(&mut client, "target", &[]);
+    assert_eq!(next_body(&mut client, "target"), b"rejected");
+}
+
+#[test]
 fn dead_letters_are_routed_by_their_death_headers() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);

@@ -162,6 +162,11 @@ impl QueueProperties {
 
     /// Whether the queue keeps a dead letter until its targets have accepted it.
     pub(crate) fn dead_letters_at_least_once(&self) -> bool {
+        self.requests_at_least_once() && (self.overflow == Overflow::RejectPublish || !self.is_quorum())
+    }
+
+    /// Whether the queue has that strategy, for which a policy may yet supply the overflow.
+    pub(crate) fn requests_at_least_once(&self) -> bool {
         self.has_argument(DEAD_LETTER_STRATEGY, AT_LEAST_ONCE)
     }
 

@@ -176,8 +176,8 @@ fn redeclare_queue(shard: &mut Shard, id: QueueId, requested: QueueSpec) -> Resu
     arguments::report_ineffective(shard, state, &requested);
     // Redeclaring enables at-least-once dead-lettering for a queue that was stored without it.
     if !is_volatile(id)
-        && requested.properties.dead_letters_at_least_once()
-        && !current.properties.dead_letters_at_least_once()
+        && requested.properties.requests_at_least_once()
+        && !current.properties.requests_at_least_once()
         && current.properties.is_quorum() == requested.properties.is_quorum()
     {
         let mut spec = Box::new(current.clone());

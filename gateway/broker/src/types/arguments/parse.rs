@@ -184,7 +184,10 @@ impl DeclarationRules {
         let may_retry = is_quorum && overflow == Some(Overflow::RejectPublish);
         let strategy = text(DEAD_LETTER_STRATEGY).filter(|strategy| *strategy == AT_LEAST_ONCE);
         if strategy.is_some() && !may_retry {
-            ignored(DEAD_LETTER_STRATEGY, "requires a quorum queue with x-overflow=reject-publish");
+            ignored(
+                DEAD_LETTER_STRATEGY,
+                "requires a quorum queue with x-overflow=reject-publish, or such a policy",
+            );
         }
         let timeout_ms = number(CONSUMER_TIMEOUT).map(|ms| ms.to_string());
         let without_field = [
@@ -192,7 +195,7 @@ impl DeclarationRules {
             (CONSUMER_TIMEOUT, timeout_ms.as_deref()),
             // An explicit default takes precedence over a policy, so it must differ from an absent argument.
             (OVERFLOW, overflow.filter(|overflow| *overflow == Overflow::default()).map(Overflow::as_str)),
-            (DEAD_LETTER_STRATEGY, strategy.filter(|_| may_retry)),
+            (DEAD_LETTER_STRATEGY, strategy.filter(|_| is_quorum)),
         ];
         let priority = number(MAX_PRIORITY).and_then(|max| u8::try_from(max).ok()).filter(|max| *max > 0);
         QueueProperties {

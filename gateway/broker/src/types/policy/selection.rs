@@ -144,7 +144,7 @@ impl Selection {
             properties.overflow = overflow;
         }
         // With any other overflow, the dead letters that are kept for a retry would escape the length limit.
-        let wants_retries = declared.dead_letters_at_least_once()
+        let wants_retries = declared.requests_at_least_once()
             || self.text(PolicyKey::DeadLetterStrategy) == Some(AT_LEAST_ONCE);
         if wants_retries && properties.overflow == Overflow::RejectPublish {
             properties.enable_at_least_once();
