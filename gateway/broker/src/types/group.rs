@@ -140,7 +140,7 @@ pub enum Distribution {
     /// without a key are distributed round-robin.
     Sticky(KeySource),
     /// Each event goes to the least loaded member whose filter matches it. An event that matches no filter is
-    /// skipped for the whole group, unless the group has no members.
+    /// skipped for the whole group, unless the group has no members or still waits for one to reconnect.
     Filtered,
 }
 

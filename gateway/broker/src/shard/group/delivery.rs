@@ -9,6 +9,7 @@
 //! | `retries` | waiting for its next attempt |
 //! | `members` | assigned to a member, waiting for credit |
 //! | `refusals` | refused; waiting for a member whose protocol can carry it |
+//! | `absences` | held for a member of a filtered group that may return |
 //! | `dead_letters` | dead-lettered as soon as its body has been read |
 //! | a consumer's leases | delivered and unacknowledged |
 //!
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_frame::Frame;
 
+use super::absences::Absences;
 use super::members::Members;
 use super::refusals::Refusals;
 use super::retry::RetryQueue;
@@ -34,7 +36,6 @@ use crate::shard::log::ShardLog;
 use crate::shard::queue::Recipient;
 use crate::state::GroupState;
 use crate::types::group::{Distribution, Member};
-use crate::types::headers::HeaderTable;
 use crate::types::ids::Offset;
 use crate::types::ids::QueueId;
 use crate::types::message::DeathReason;
@@ -47,6 +48,8 @@ pub(crate) enum Assignment {
     Assigned,
     /// The event was refused before, and no other member can take it yet.
     Parked,
+    /// The event waits for a member that has left.
+    Held,
     /// No member's filter matches the event.
     Unmatched,
 }
@@ -61,6 +64,8 @@ pub(crate) struct Group {
     retries: RetryQueue,
     members: Members,
     refusals: Refusals,
+    is_filtered: bool,
+    absences: Absences,
     dead_letters: BTreeMap<u64, DeathReason>,
     /// Offsets below this may have been delivered before the last restart or seek.
     redelivered_below: u64,
@@ -75,6 +80,7 @@ impl Group {
         Self {
             id: stored.id,
             is_load_balanced: stored.spec.distribution == Distribution::LoadBalance,
+            is_filtered: stored.spec.distribution == Distribution::Filtered,
             cursor: stored.floor(),
             redelivered_below: stored.delivered_below,
             reported_lost: stored.counts.lost,
@@ -93,7 +99,11 @@ impl Group {
 
     /// Adds a member and rebalances the assigned events. Returns false if it was already a member.
     pub(crate) fn join(&mut self, key: ConsumerKey, recipient: Recipient, member: Member, now: Now) -> bool {
+        let filter = member.filter.clone();
         let is_new = self.members.insert(key, member, now);
+        if is_new && self.is_filtered {
+            self.requeued.extend(self.absences.on_join(filter.as_deref()));
+        }
         if is_new && !self.is_load_balanced {
             self.members.unassign_all(&mut self.requeued);
             self.requeued.extend(self.refusals.unpark_for(recipient));
@@ -103,7 +113,25 @@ impl Group {
 
     /// Removes a member and makes its assigned events available to the others.
     pub(crate) fn leave(&mut self, key: ConsumerKey) {
-        self.requeued.extend(self.members.remove(key));
+        let Some(member) = self.members.remove(key) else { return };
+        self.requeued.extend(member.assigned);
+        if self.is_filtered {
+            self.absences.on_leave(member.filter);
+        }
+    }
+
+    /// Gives the members of a recovered group time to reconnect.
+    pub(crate) fn on_restart(&mut self) {
+        if self.is_filtered {
+            self.absences.on_restart();
+        }
+    }
+
+    /// Stops waiting for members that have not returned. Returns whether dispatch is needed.
+    pub(crate) fn expire_absences(&mut self, now: Now) -> bool {
+        let released = self.absences.expire(now.mono_ms);
+        self.requeued.extend(&released);
+        !released.is_empty()
     }
 
     /// Records that a member is out of credit. It is reported as slow if that lasts.
@@ -149,19 +177,21 @@ impl Group {
         view: GroupView<'_>,
         offset: u64,
         frame: &Frame,
-        headers: &HeaderTable,
         consumers: &Consumers,
+        ctx: &mut Context,
     ) -> Assignment {
         let refused_by = self.refusals.recipients(offset);
         let is_eligible = |key| refused_by.is_none_or(|set| !set.contains(&consumers.recipient(key)));
         let (distribution, envelope) = (&view.group.spec.distribution, view.topic.envelope(Offset(offset)));
         if let Some(key) =
-            self.members.select(distribution, &envelope, frame, headers, consumers, is_eligible)
+            self.members.select(distribution, &envelope, frame, &ctx.shared.headers, consumers, is_eligible)
         {
             self.members.assign(key, offset);
             Assignment::Assigned
         } else if self.refusals.park(offset) {
             Assignment::Parked
+        } else if self.absences.hold(self.id, offset, &envelope, frame, ctx) {
+            Assignment::Held
         } else {
             Assignment::Unmatched
         }
@@ -281,6 +311,7 @@ impl Group {
     pub(crate) fn discard(&mut self, offset: u64) -> bool {
         self.requeued.remove(&offset);
         self.members.discard(offset);
+        self.absences.discard(offset);
         self.remove_dead_letter(offset)
     }
 
@@ -293,6 +324,7 @@ impl Group {
         self.refusals.remove_below(floor);
         self.dead_letters = self.dead_letters.split_off(&floor);
         self.members.discard_below(floor);
+        self.absences.discard_below(floor);
         withheld - self.withheld()
     }
 
@@ -362,7 +394,7 @@ impl Group {
         let id = self.id;
         let mut offsets = self.members.checked_offsets();
         offsets.extend(self.retries.checked_offsets().chain(self.refusals.parked()));
-        offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()));
+        offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()).chain(self.absences.held()));
         assert!(
             offsets.iter().all(|offset| stored.is_unsettled(*offset)),
             "group {id} tracks a settled offset"

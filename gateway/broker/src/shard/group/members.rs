@@ -8,27 +8,26 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use super::sticky;
+use super::{absences, sticky};
 use crate::clock::Now;
 use crate::limits::{GROUP_ASSIGNED_MAX, SLOW_MEMBER_MS};
 use crate::shard::consumer::Consumers;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::outbox::Outboxes;
 use crate::sort::SharedSort as _;
-use crate::types::callback::contain;
 use crate::types::group::{Distribution, Filter, Member, MemberInfo, MemberState};
 use crate::types::headers::HeaderTable;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
-struct Membership {
+pub(super) struct Membership {
     name: Option<Name>,
-    filter: Option<Arc<dyn Filter>>,
+    pub(super) filter: Option<Arc<dyn Filter>>,
     /// When the member joined, in broker time.
     joined_ms: u64,
     /// The monotonic time since which the member has been out of credit.
     blocked_since_ms: Option<u64>,
-    assigned: BTreeSet<u64>,
+    pub(super) assigned: BTreeSet<u64>,
     /// The value of `Members::assignments` when this member was last selected.
     last_assignment: u64,
 }
@@ -61,11 +60,10 @@ impl Members {
         true
     }
 
-    /// Removes a member and returns the offsets that were assigned to it.
-    pub(super) fn remove(&mut self, key: ConsumerKey) -> BTreeSet<u64> {
-        let assigned = self.by_key.remove(&key).map(|member| member.assigned).unwrap_or_default();
-        self.backlog -= assigned.len();
-        assigned
+    pub(super) fn remove(&mut self, key: ConsumerKey) -> Option<Membership> {
+        let member = self.by_key.remove(&key)?;
+        self.backlog -= member.assigned.len();
+        Some(member)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -96,11 +94,9 @@ impl Members {
             let weighted = candidates.map(|(key, member)| (sticky::weight(hash, identity(key, member)), key));
             return weighted.max().map(|(_, key)| key);
         }
-        // An event that no filter accepts is skipped for good, so a filter that panics accepts it.
-        let matches =
-            |filter: &dyn Filter| contain("group filter", || filter.matches(envelope, frame)).unwrap_or(true);
         let accepts = |member: &Membership| {
-            *distribution != Distribution::Filtered || member.filter.as_deref().is_none_or(matches)
+            *distribution != Distribution::Filtered
+                || absences::accepts(member.filter.as_deref(), envelope, frame)
         };
         candidates
             .filter(|(_, member)| accepts(member))

@@ -118,6 +118,10 @@ impl Filter for StartsWith {
     fn matches(&self, _: &Envelope, frame: &Frame) -> bool {
         frame.data().starts_with(self.0.as_bytes())
     }
+
+    fn export(&self) -> Option<String> {
+        Some(self.0.to_owned())
+    }
 }
 
 fn join_with_prefix(rig: &mut Rig, peer: &mut Peer, id: u32, prefix: &'static str) {
@@ -168,4 +172,40 @@ fn event_matching_several_filters_goes_to_the_least_loaded_member() {
     let count_for =
         |consumer| received.iter().filter(|delivery| delivery.consumer == ConsumerId(consumer)).count();
     assert_eq!((count_for(1), count_for(2)), (15, 15));
+}
+
+#[test]
+fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
+    let mut rig = Rig::new();
+    let (mut a, mut b) = (rig.connect(), rig.connect());
+    declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
+    join_with_prefix(&mut rig, &mut a, 1, "a");
+    join_with_prefix(&mut rig, &mut b, 1, "b");
+    publish(&mut rig, &mut a, &["b1"]);
+    assert_eq!(texts(&take(&mut rig, &mut b, 1)), ["b1"]);
+    rig.disconnect(b);
+    publish(&mut rig, &mut a, &["b2", "x", "a1"]);
+    assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a1"]);
+    assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 1);
+    let mut b = rig.connect();
+    join_with_prefix(&mut rig, &mut b, 1, "b");
+    assert_eq!(texts(&take(&mut rig, &mut b, 2)), ["b1", "b2"]);
+
+    // After a restart, the wait starts with the first member.
+    rig.assert_log_matches_state();
+    rig = Rig::on(&rig.store, rig.now);
+    rig.wait(60_000);
+    let (mut a, mut b) = (rig.connect(), rig.connect());
+    join_with_prefix(&mut rig, &mut a, 1, "a");
+    assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a1"]);
+    rig.wait(29_000);
+    join_with_prefix(&mut rig, &mut b, 1, "b");
+    assert_eq!(texts(&take(&mut rig, &mut b, 2)), ["b1", "b2"]);
+
+    rig.disconnect(b);
+    rig.run_until_idle();
+    rig.wait(30_000);
+    publish(&mut rig, &mut a, &["b3", "a2"]);
+    assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a2"]);
+    assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 4);
 }

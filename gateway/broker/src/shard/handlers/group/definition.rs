@@ -51,6 +51,9 @@ pub(crate) fn recover(shard: &mut Shard) {
     let ids: Vec<_> = shard.log.logged().groups().map(|group| group.id).collect();
     for id in ids {
         activate(shard, id, Lsn(0));
+        if let Some(group) = shard.groups.get_mut(id) {
+            group.on_restart();
+        }
     }
 }
 

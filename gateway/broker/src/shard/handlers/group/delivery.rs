@@ -94,10 +94,15 @@ fn assign_events(shard: &mut Shard, id: QueueId) {
         if view.is_expired(offset, shard.ctx.now) {
             expired.push(Seq(offset));
         } else if let Some(frame) = shard.bodies.frame(id, offset) {
-            match group.assign(view, offset, frame, &shard.ctx.shared.headers, &shard.consumers) {
+            match group.assign(view, offset, frame, &shard.consumers, &mut shard.ctx) {
                 Assignment::Assigned => {}
                 // Parked events may fill the whole batch.
                 Assignment::Parked => shard.queues.mark_dirty(id),
+                Assignment::Held => {
+                    // Its body must not use up the read-ahead of the events behind it.
+                    shard.bodies.remove(id, Seq(offset));
+                    shard.queues.mark_dirty(id);
+                }
                 Assignment::Unmatched => unmatched.push(Seq(offset)),
             }
         } else {

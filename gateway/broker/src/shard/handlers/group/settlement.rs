@@ -92,11 +92,14 @@ pub(crate) fn refuse(shard: &mut Shard, id: QueueId, seqs: &SeqSet, recipient: R
     shard.queues.mark_dirty(id);
 }
 
-/// Makes the events whose retry delay has passed ready.
+/// Makes the events ready whose retry delay, or wait for an absent member, has passed.
 pub(crate) fn on_retry_timer(shard: &mut Shard, id: QueueId) {
     let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
     if let Some(released) = group.release_due_retries(&mut shard.ctx) {
         queue.end_withholding(released);
+        shard.queues.mark_dirty(id);
+    }
+    if group.expire_absences(shard.ctx.now) {
         shard.queues.mark_dirty(id);
     }
 }
