@@ -213,7 +213,7 @@ fn webhooks_of_all_protocols_report_their_failures_until_they_recover() {
     let subscription = json!({"url": url, "consumerGroup": "g", "topics": ["b"]});
     send(&gateway, "eventmesh-http", "POST /eventmesh/subscribe", subscription);
     // The filter skips this event, which is neither delivered nor failed.
-    admin.ok("POST /topics/a/publish", json!({"data": "other type"}));
+    admin.ok("POST /exchanges/amq.topic/publish", json!({"key": "a", "data": "other type"}));
     let publish_and_expect = |delivered: u64, error: Value| {
         send(&gateway, "http", "POST /v1/topics/a/events", json!(1));
         send(&gateway, "http", "POST /v1/topics/b/events", json!(1));
