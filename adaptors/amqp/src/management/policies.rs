@@ -16,6 +16,8 @@ use super::tables::present;
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 /// The `component` of the parameter that holds a vhost's limits.
 pub(super) const VHOST_LIMITS: &str = "vhost-limits";
+/// Marks a [lenient](Policy::is_lenient) policy, so that an import does not change what it matches.
+pub(super) const LENIENT: &str = "framegate_lenient";
 
 /// The policies and limits of one vhost.
 #[derive(Serialize, Deserialize)]
@@ -64,7 +66,11 @@ impl VhostPolicies {
         let policies = self.operator_policies.iter().map(|policy| {
             let value =
                 ["pattern", "definition", "priority", "apply-to"].map(|key| (key, policy.get(key).cloned()));
-            parameter(OPERATOR_POLICY, policy["name"].clone(), present(value).into())
+            let mut entry = parameter(OPERATOR_POLICY, policy["name"].clone(), present(value).into());
+            if policy[LENIENT] == true {
+                entry[LENIENT] = true.into();
+            }
+            entry
         });
         let limits =
             (!self.limits.is_empty()).then(|| parameter(VHOST_LIMITS, json!("limits"), json!(self.limits)));
@@ -90,6 +96,9 @@ impl ShardCall for ListPolicies {
 fn row(vhost: &str, policy: &Policy) -> Value {
     let mut row = policy.to_json();
     row["vhost"] = vhost.into();
+    if policy.is_lenient() {
+        row[LENIENT] = true.into();
+    }
     row
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::files::origin;
 use crate::management::fields::Fields;
 use crate::management::limits::{MAX_CONNECTIONS, MAX_QUEUES, set_user_limit};
-use crate::management::policies::{OPERATOR_POLICY, VHOST_LIMITS};
+use crate::management::policies::{LENIENT, OPERATOR_POLICY, VHOST_LIMITS};
 use crate::management::users::{ParseGrant, parse_permission, parse_topic_permission, parse_user};
 use crate::management::vhosts::parse_vhost;
 
@@ -288,6 +288,7 @@ impl<'a> Document<'a> {
             OPERATOR_POLICY => {
                 let mut policy = entry.object("value")?.0.as_object().cloned().unwrap_or_default();
                 policy.insert("name".to_owned(), name.into());
+                policy.extend(entry.get(LENIENT).map(|mark| (LENIENT.to_owned(), mark.clone())));
                 entries.operator_policies.push(policy.into());
                 self.count("operator_policies");
             }

@@ -19,6 +19,10 @@ use crate::management::users::{Selection, user_row};
 use crate::management::vhosts::metadata;
 use crate::session::VERSION;
 
+/// These mark the limits that a topic did not declare. Its arguments then show a default or a policy's value.
+pub(super) const DEFAULT_AGE: &str = "framegate_default_age";
+pub(super) const DEFAULT_BYTES: &str = "framegate_default_bytes";
+
 /// Exports `vhost`, which must be on the caller's shard, or else the whole server.
 pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Value, Error> {
     caller.require(Role::Administrator)?;
@@ -135,7 +139,13 @@ impl VhostExport {
                     (spec.age_ms_max.or(Some(topic.age_ms_max)), spec.bytes_max.or(Some(topic.bytes_max)));
                 let arguments =
                     shard.broker().stream_arguments(vhost, &TopicSpec::stream(spec.name, age, bytes));
-                queues.push(queue_entry(&topic.name, true, false, arguments));
+                let mut entry = queue_entry(&topic.name, true, false, arguments);
+                for (mark, limit) in [(DEFAULT_AGE, spec.age_ms_max), (DEFAULT_BYTES, spec.bytes_max)] {
+                    if limit.is_none() {
+                        entry[mark] = true.into();
+                    }
+                }
+                queues.push(entry);
             }
         }
         let exchanges =

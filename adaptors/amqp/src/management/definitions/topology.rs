@@ -14,11 +14,13 @@ use futures_util::future::try_join_all;
 use serde_json::Value;
 
 use super::document::{Findings, VhostEntries};
+use super::export::{DEFAULT_AGE, DEFAULT_BYTES};
 use super::files::origin;
 use super::{Objects, RESERVED_PREFIX, dialect, retries, unrestricted};
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
+use crate::management::policies::LENIENT;
 use crate::management::queues::parse_queue;
 use crate::management::tables::arguments_to_json;
 
@@ -235,9 +237,9 @@ impl<'a> Planner<'a> {
     }
 
     fn add_policy(&mut self, kind: PolicyKind, entry: Fields<'_>) -> Result<(), String> {
-        let policy = Policy::from_json(kind, entry.required_text("name")?, entry.0)
-            .map_err(|e| e.to_string())?
-            .strict();
+        let policy =
+            Policy::from_json(kind, entry.required_text("name")?, entry.0).map_err(|e| e.to_string())?;
+        let policy = if entry.flag(LENIENT)? == Some(true) { policy } else { policy.strict() };
         self.notes
             .extend(policy.ignored_keys().into_iter().map(|key| format!("the key {key} is not enforced")));
         self.plan.policies.push(policy);
@@ -323,6 +325,14 @@ impl<'a> Planner<'a> {
             None => {
                 if let Define::Queue(spec) = &define {
                     spec.properties.check_arguments_size().map_err(|error| error.to_string())?;
+                }
+                let (default_age, default_bytes) = (entry.flag(DEFAULT_AGE)?, entry.flag(DEFAULT_BYTES)?);
+                if let Some(mut topic) = define.declared_topic()
+                    && [default_age, default_bytes].contains(&Some(true))
+                {
+                    topic.age_ms_max.take_if(|_| default_age == Some(true));
+                    topic.bytes_max.take_if(|_| default_bytes == Some(true));
+                    define = Define::Topic(topic);
                 }
                 self.queues.insert(name, declared);
                 self.plan.objects.push(define);

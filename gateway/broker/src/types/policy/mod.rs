@@ -189,6 +189,12 @@ impl Policy {
         Self { is_strict: true, skips, ..self }
     }
 
+    /// Returns whether the policy matches a queue type that it would skip if it were [strict](Self::strict).
+    #[must_use]
+    pub fn is_lenient(&self) -> bool {
+        self.skips != self.clone().strict().skips
+    }
+
     /// Parses the result of [`to_stored`](Self::to_stored).
     pub(crate) fn from_stored(kind: PolicyKind, name: &str, stored: &Value) -> Result<Self, PolicyError> {
         let mut stored = stored.clone();

@@ -71,3 +71,27 @@ fn values_that_rabbitmq_accepts_do_not_fail_an_import() {
     get(&gateway, "/queues/axb");
     assert!(call(&gateway, "http", "POST /admin/v1/queues", &json!({"name": "more"})).0 >= 400);
 }
+
+#[test]
+fn an_export_keeps_what_policies_match_and_does_not_declare_their_limits() {
+    let (gateway, copy) = (Gateway::start(), Gateway::start());
+    connect(&gateway, "/").declare("q");
+    admin(&gateway, "POST /topics", json!({"name": "t"}));
+    let default_age = get(&gateway, "/topics/t")["age_ms_max"].as_u64().expect("an age");
+    admin(
+        &gateway,
+        "PUT /policies/q",
+        json!({"pattern": "^q$", "definition": {"delivery-limit": 3, "max-length": 9}}),
+    );
+    admin(
+        &gateway,
+        "PUT /policies/t",
+        json!({"pattern": "^t$", "apply-to": "topics", "definition": {"max-age": "2s"}}),
+    );
+
+    admin(&copy, "POST /definitions", get(&gateway, "/definitions"));
+    assert_eq!(get(&copy, "/queues/q")["policy"], "q");
+    assert_eq!(get(&copy, "/topics/t")["age_ms_max"], 2000);
+    admin(&copy, "DELETE /policies/t", Value::Null);
+    assert_eq!(get(&copy, "/topics/t")["age_ms_max"], default_age);
+}
