@@ -1,5 +1,6 @@
 //! The identity service of a node: the current directory, and the path of a change to shard 0.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
@@ -62,6 +63,8 @@ pub struct Identity {
     /// Held from the validation of a batch until it is durable.
     write_turn: tokio::sync::Mutex<()>,
     cluster: OnceLock<Box<dyn Cluster>>,
+    /// The unlisted vhosts whose data is on another shard than their placement names, with that shard.
+    misplaced: Mutex<HashMap<String, u16>>,
 }
 
 #[derive(Default)]
@@ -81,6 +84,7 @@ impl Identity {
             served: Mutex::default(),
             write_turn: tokio::sync::Mutex::default(),
             cluster: OnceLock::new(),
+            misplaced: Mutex::default(),
         })
     }
 
@@ -99,6 +103,25 @@ impl Identity {
     /// serves every stored vhost.
     pub fn set_cluster(&self, cluster: impl Cluster + 'static) {
         self.cluster.get_or_init(|| Box::new(cluster));
+    }
+
+    /// Refuses to create `vhost`, which would start empty although it has data in `shard`.
+    pub fn reserve_misplaced_vhost(&self, vhost: &str, shard: u16) {
+        self.misplaced.locked().insert(vhost.to_owned(), shard);
+    }
+
+    fn check_placement(&self, changes: &[Change]) -> Result<(), IdentityError> {
+        for change in changes {
+            if let Change::PutVhost { name, .. } = change
+                && self.directory().vhost(name).is_none()
+                && let Some(shard) = self.misplaced.locked().get(name)
+            {
+                return Err(IdentityError::Invalid(format!(
+                    "vhost {name:?} has data in shard {shard}; restore its entry in [placement] first"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the current entries.
@@ -221,6 +244,7 @@ impl Identity {
     /// # Errors
     /// As for [`apply`](Self::apply). `Unavailable` if no broker is attached.
     pub async fn commit(&self, batch: Batch) -> Result<Committed, IdentityError> {
+        self.check_placement(&batch.changes)?;
         let this = self.this.upgrade().ok_or(BrokerError::Stopping)?;
         // A separate task, so that a caller who goes away cannot leave the directory behind the store.
         let task = task::run(async move {

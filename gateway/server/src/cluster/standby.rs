@@ -14,7 +14,7 @@ use super::observer::Vacancy;
 use super::placement::PlacementGuard;
 use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE};
 use crate::exit::FatalError;
-use crate::node::identity::{read_from, with_stored_vhosts};
+use crate::node::identity::{read_from, reserve_misplaced_vhosts, with_stored_vhosts};
 use crate::node::{DIRECTORY_AGE_MAX, LinkStatus, Location, Node};
 use crate::shutdown::blocking;
 use crate::storage;
@@ -97,6 +97,7 @@ impl Standby {
     /// Refuses a placement that separates a configured or stored vhost from its data. Blocks.
     pub(super) fn check_placement(&self, follower: &mut Follower) -> Result<(), FatalError> {
         let config = with_stored_vhosts(&self.node.config, self.node.users.identity());
+        reserve_misplaced_vhosts(&config, self.node.users.identity(), self.index, follower);
         storage::check_placement(&config, self.index, follower)
     }
 

@@ -7,7 +7,7 @@ use framegate_broker::Broker;
 use framegate_management::identity::Identity;
 use framegate_storage::ShardStore;
 
-use super::identity::{read_from, with_stored_vhosts};
+use super::identity::{read_from, reserve_misplaced_vhosts, with_stored_vhosts};
 use super::{LocalShard, Location, Node};
 use crate::config::{Backend, Config};
 use crate::exit::FatalError;
@@ -39,6 +39,7 @@ impl ExclusiveShards {
                 if index == 0 && read_from(&follower, &mut Identity::replica(), &identity).is_ok() {
                     storage::check_placement(&with_stored_vhosts(&config, &identity), index, &mut follower)?;
                 }
+                reserve_misplaced_vhosts(&config, &identity, index, &follower);
                 Ok::<_, FatalError>((follower, store))
             };
             loaded.push(blocking(load).await?);

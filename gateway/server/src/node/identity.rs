@@ -59,6 +59,21 @@ pub(crate) fn with_stored_vhosts(config: &Config, identity: &Identity) -> Config
     Config { vhosts, ..config.clone() }
 }
 
+/// Keeps a vhost that was dropped from the configuration from being created again, apart from its data in `shard`.
+pub(crate) fn reserve_misplaced_vhosts(
+    config: &Config,
+    identity: &Identity,
+    shard: u16,
+    follower: &Follower,
+) {
+    let directory = identity.directory();
+    for vhost in follower.stored_vhosts() {
+        if !vhost.is_empty() && config.shard_of(&vhost) != shard && directory.vhost(&vhost).is_none() {
+            identity.reserve_misplaced_vhost(&vhost, shard);
+        }
+    }
+}
+
 /// Keeps the connections and vhosts of one shard in line with the directory.
 pub(super) struct ShardIdentity {
     index: u16,

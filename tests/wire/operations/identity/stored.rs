@@ -141,3 +141,20 @@ fn user_without_tags_learns_its_own_vhosts() {
     let identity = send(&gateway, "http", &basic("ann", "secret"), "GET /admin/v1/whoami", &Value::Null);
     assert_eq!(identity.json()["vhosts"], json!(["shop"]));
 }
+
+#[test]
+fn vhost_is_not_created_apart_from_its_data() {
+    let options = |config| Options::default().config(&with_root(config));
+    let gateway = start("shards = 2\nvhosts = ['/', 'shop']\n[placement]\nshop = 1\n");
+    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("*")}));
+    let mut client = log_in(&gateway, "ann", "secret", "shop");
+    client.declare("q");
+    client.publish("q", &json!(1));
+
+    let gateway = gateway.kill_and_restart_with(options("shards = 2\n"));
+    let refusal = send(&gateway, "http", ROOT, "PUT /admin/v1/vhosts/shop", &json!({}));
+    assert!(refusal.status == 400 && refusal.text().contains("has data in shard 1"), "{}", refusal.text());
+    let gateway = gateway.kill_and_restart_with(options("shards = 2\n[placement]\nshop = 1\n"));
+    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    assert_eq!(log_in(&gateway, "ann", "secret", "shop").get("q").expect("a message")["body"], 1);
+}
