@@ -141,6 +141,12 @@ pub fn websocket(address: &str, headers: &[(&str, &str)]) -> Result<WebSocket, u
 }
 
 impl WebSocket {
+    /// Sends a last message and the close frame in one write.
+    pub fn close_after(&mut self, bytes: Vec<u8>) {
+        self.0.write(tungstenite::Message::binary(bytes)).expect("queued");
+        self.0.close(None).expect("sent");
+    }
+
     pub fn send_text(&mut self, text: &str) {
         self.0.send(tungstenite::Message::text(text)).expect("sent");
     }

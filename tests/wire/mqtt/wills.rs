@@ -1,5 +1,7 @@
 //! Wills, and their delays.
 
+use std::io::{Read as _, Write as _};
+
 use harness::peers::mqtt::*;
 
 use super::{NONE, VERSIONS, start, subscriber};
@@ -90,4 +92,30 @@ fn will_without_a_subscriber_is_no_routing_failure_after_a_crash() {
         (removed("moved") + removed("no_route") > removed("purged")).then_some(())
     });
     assert!(removed("moved") > removed("no_route"));
+}
+
+#[test]
+fn packets_behind_a_subscription_change_are_handled_after_the_socket_has_closed() {
+    let gateway = start("");
+    let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);
+    let connect = v3("c").stored().with_will(message("wills", "will"));
+    let changes = [framed(0x82, &[&[0, 1], &string("t"), &[1]]), framed(0xa2, &[&[0, 2], &string("t")])];
+    let packets = [changes.concat().repeat(3), message("wills", "last").encode(false)].concat();
+    for (end, rest) in [(&[0xe0, 0][..], &NONE[..]), (&[][..], &["will"][..])] {
+        for is_websocket in [true, false] {
+            let input = [&packets[..], end].concat();
+            if is_websocket {
+                let mut socket = websocket(&gateway.address("http"), &[]).expect("an upgrade");
+                socket.write_all(&connect.encode()).expect("CONNECT");
+                socket.read_exact(&mut [0; 4]).expect("CONNACK");
+                socket.close_after(input);
+            } else {
+                connect.open(&gateway).write(&input);
+            }
+            assert_eq!(watcher.take().body(), "last", "WebSocket: {is_websocket}");
+            // This waits for the end of the previous connection.
+            v3("c").open(&gateway).disconnect();
+            assert_eq!(watcher.bodies(), rest, "WebSocket: {is_websocket}");
+        }
+    }
 }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
+use framegate_broker::Effect;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -62,6 +63,8 @@ pub(super) struct Connection<P: Port, W> {
     transport: W,
     out: Outbound,
     phase: Phase,
+    /// Why the socket is unusable, while the session handles the input that had already arrived.
+    socket_lost: Option<Box<CloseReason>>,
     /// Whether the reason for closing has been reported.
     has_ended: bool,
     /// Whether `Session::woken` is due.
@@ -125,6 +128,7 @@ where
             out: transport.outbound(),
             transport,
             phase: Phase::Open,
+            socket_lost: None,
             has_ended: false,
             is_woken: false,
             opened: false,
@@ -243,13 +247,18 @@ where
             // Disconnect from the broker first, because the client may reconnect once it reads the last message.
             self.flush_requests(cx);
         }
+        if self.socket_lost.is_some() {
+            // The output does not count as written, which would make room for more deliveries.
+            self.transport.discard_output();
+            return false;
+        }
         if self.transport.unwritten() > 0 && !matches!(self.phase, Phase::Aborting { .. }) {
             let written = self.transport.poll_write(cx);
             DriverMetrics::add(&self.metrics.bytes_out_total, written.bytes);
             self.uplink.registration.add_bytes_out(written.bytes);
             match written.status {
                 Poll::Ready(Ok(())) => busy = true,
-                Poll::Ready(Err(error)) => self.abort(CloseReason::Failed(error)),
+                Poll::Ready(Err(error)) => self.on_socket_lost(CloseReason::Failed(error), now),
                 Poll::Pending if written.bytes > 0 => self.blocked_since = Some(now),
                 Poll::Pending => self.blocked_since = self.blocked_since.or(Some(now)),
             }
@@ -392,6 +401,10 @@ where
                     busy = true;
                     for effect in effects {
                         self.uplink.on_effect(&effect);
+                        // A session may acknowledge what it has written.
+                        if self.socket_lost.is_some() && matches!(effect, Effect::Delivery(_)) {
+                            continue;
+                        }
                         if let Err(error) = self.session.effect(effect, &mut self.out) {
                             self.apply_output(Err(error), now);
                             return true;
@@ -506,8 +519,8 @@ where
                 self.track_unfinished(now);
             }
             Input::Eof => self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT },
-            Input::Closed => self.abort(CloseReason::Peer),
-            Input::Failed(error) => self.abort(CloseReason::Failed(error)),
+            Input::Closed => self.on_socket_lost(CloseReason::Peer, now),
+            Input::Failed(error) => self.on_socket_lost(CloseReason::Failed(error), now),
             Input::Session(error) => self.apply_output(Err(error), now),
             Input::Close(close) => {
                 self.apply_output(Ok(()), now);

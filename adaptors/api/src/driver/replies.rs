@@ -25,7 +25,6 @@ impl PendingReplies {
             Request::Fetch(fetch) | Request::FetchGroup(fetch, _) if fetch.wait_ms > 0 => {
                 self.long_polls.push(id);
             }
-            Request::Credit(_) | Request::Cancel(_) | Request::Recover(_) => {}
             _ => self.replies += 1,
         }
     }

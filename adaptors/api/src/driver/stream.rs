@@ -210,6 +210,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
         self.need = 0;
     }
 
+    fn discard_output(&mut self) {
+        self.output = Output::default();
+    }
+
     fn enqueue(&mut self, chunks: Vec<Chunk>, _formats: PacketFormats) {
         self.output.push(chunks);
     }

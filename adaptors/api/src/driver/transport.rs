@@ -75,6 +75,9 @@ pub(super) trait Transport: Send {
     /// Discards the unconsumed input.
     fn discard(&mut self);
 
+    /// Discards the unwritten output of a socket that is unusable.
+    fn discard_output(&mut self);
+
     fn enqueue(&mut self, chunks: Vec<Chunk>, formats: PacketFormats);
 
     /// Returns the amount of unwritten output, which is nonzero until it is flushed.

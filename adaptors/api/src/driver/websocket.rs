@@ -297,6 +297,11 @@ where
         }
     }
 
+    fn discard_output(&mut self) {
+        self.outgoing.clear();
+        (self.bytes, self.unflushed, self.appended) = (0, 0, 0);
+    }
+
     fn enqueue(&mut self, mut list: Vec<Chunk>, formats: PacketFormats) {
         let mut formats = formats.into_iter().peekable();
         let mut chosen_at = |index| formats.next_if(|(end, _)| *end == index).map(|(_, format)| format);

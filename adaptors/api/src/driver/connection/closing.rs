@@ -9,7 +9,8 @@ use super::Connection;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
-    CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, LINGER_TIMEOUT, WRITE_TIMEOUT,
+    CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT,
+    WRITE_TIMEOUT,
 };
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
@@ -21,23 +22,44 @@ impl<P: Port, W: Transport> Connection<P, W>
 where
     P::Feed: 'static,
 {
-    /// Closes a half-closed connection once its replies are written. Returns whether it did.
-    pub(super) fn finish_half_close(&mut self, now: Instant) -> bool {
-        let finished = matches!(self.phase, Phase::HalfClosed { .. })
-            && self.uplink.idle()
-            && !self.uplink.awaits_prompt_reply()
-            && !self.session.has_pending_work()
-            && self.transport.unwritten() == 0;
-        if finished {
-            self.close(CloseReason::Peer, Close::normal(), now);
+    /// Aborts the connection, unless the session has yet to handle packets that the peer sent before it left.
+    pub(super) fn on_socket_lost(&mut self, reason: CloseReason, now: Instant) {
+        if !self.is_live() || !self.transport.has_deferred_input() {
+            return self.abort(reason);
         }
-        finished
+        self.phase = Phase::HalfClosed { until: self.phase.until().unwrap_or(now + HALF_CLOSED_TIMEOUT) };
+        self.socket_lost = Some(Box::new(reason));
+        self.blocked_since = None;
+        self.transport.discard_output();
+    }
+
+    /// Closes a half-closed connection once its replies are written, or without a socket, once its input is
+    /// handled. Returns whether it did.
+    pub(super) fn finish_half_close(&mut self, now: Instant) -> bool {
+        if !matches!(self.phase, Phase::HalfClosed { .. }) || !self.uplink.idle() {
+            return false;
+        }
+        let is_waiting = self.uplink.awaits_prompt_reply()
+            || self.session.has_pending_work()
+            || self.transport.unwritten() > 0;
+        if is_waiting && (self.socket_lost.is_none() || self.transport.has_deferred_input()) {
+            return false;
+        }
+        match self.socket_lost.take() {
+            Some(reason) => self.abort(*reason),
+            None => self.close(CloseReason::Peer, Close::normal(), now),
+        }
+        true
     }
 
     /// Submits the remaining requests, disconnects from the broker and waits for the output to drain.
     pub(super) fn poll_closing(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         if !self.flush_requests(cx) {
             return false;
+        }
+        if self.socket_lost.is_some() {
+            self.phase = Phase::Closed;
+            return true;
         }
         let Phase::Closing { close, until } = &mut self.phase else { return false };
         *until = None;
