@@ -156,3 +156,20 @@ fn qos_0_traffic_never_displaces_a_confirmed_message() {
         assert_eq!(numbers(0..5), [(); 5].map(|()| client.take().body()), "{commands} {granted} {published}");
     }
 }
+
+#[test]
+fn topics_that_a_wildcard_hides_displace_nothing() {
+    for filter in ["#", "+/b", "$share/g/#"] {
+        let gateway = start("protocols.mqtt.queued_messages_max = 4");
+        let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+        let mut client = subscriber(&gateway, &connect, filter, 1);
+        // This one collects nothing while the client is offline.
+        client.subscribe("$x/b", 0);
+        client.disconnect();
+        publisher.publish(&message("a/b", "first"));
+        (0..8).for_each(|_| publisher.publish(&message("$x/b", "hidden")));
+        publisher.publish(&message("a/b", "last"));
+        let mut client = connect.resume(&gateway);
+        ["first", "last"].iter().for_each(|body| assert_eq!(client.take().body(), *body, "{filter}"));
+    }
+}

@@ -54,6 +54,38 @@ fn streams_are_complete_through_random_kills() {
     streams.iter_mut().for_each(|stream| stream.finish(&gateway));
 }
 
+#[test]
+fn kill_does_not_revive_the_unsent_messages_of_an_ended_subscription() {
+    let gateway = start("");
+    let (connect, mut publisher) = (v5("c").stored().with_number(RECEIVE_MAX, 1), v5("").open(&gateway));
+    let mut client = subscriber(&gateway, &connect, "t", 1);
+    ["sent", "unsent"].iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
+    client.expect(PUBLISH);
+    client.unsubscribe("t");
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(connect.resume(&gateway).bodies(), ["sent"]);
+}
+
+#[test]
+fn message_that_waits_for_its_repeat_keeps_its_qos() {
+    for (before, after, is_killed) in [(2, 1, false), (2, 0, true), (1, 2, true)] {
+        let mut gateway = start("");
+        let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+        let mut client = subscriber(&gateway, &connect, "t", before);
+        ["a", "b"].iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
+        let repeats = [(); 2].map(|()| Packet { dup: true, ..client.expect(PUBLISH) });
+        client.disconnect();
+
+        let connect = connect.with_number(RECEIVE_MAX, 1);
+        let mut client = subscriber(&gateway, &connect, "t", after);
+        if is_killed {
+            gateway = gateway.kill_and_restart();
+            client = connect.resume(&gateway);
+        }
+        assert_eq!([client.take(), client.take()], repeats, "from QoS {before} to {after}");
+    }
+}
+
 fn state() -> Packet {
     message("state/on", "retained").retained().with_text(CONTENT_TYPE, "text/plain").with_pair("unit", "K")
 }

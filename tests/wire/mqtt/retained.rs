@@ -207,3 +207,27 @@ fn live_messages_do_not_displace_the_retained_set() {
     }
     assert_eq!((retained, last_live.as_str()), (topics, "29"));
 }
+
+#[test]
+fn queued_retained_messages_of_qos_0_survive_a_restart() {
+    for restart in [harness::Gateway::restart, harness::Gateway::kill_and_restart] {
+        let gateway = start("");
+        let (connect, mut publisher) = (v5("c").stored().with_number(RECEIVE_MAX, 1), v5("").open(&gateway));
+        for body in numbers(100..400) {
+            publisher.publish(&message(&format!("t/{body}"), &body).with_qos(0).retained());
+        }
+        publisher.publish(&message("t/0", "first").with_qos(2).retained());
+        // This exchange fills the window, although its message has left the queue.
+        let mut client = subscriber(&gateway, &connect, "t/+", 2);
+        let id = client.expect(PUBLISH).id;
+        client.ack(PUBREC, id);
+        client.expect_reply(PUBREL, id);
+
+        let gateway = restart(gateway);
+        let mut client = connect.resume(&gateway);
+        client.expect_reply(PUBREL, id);
+        client.ack(PUBCOMP, id);
+        numbers(100..400).iter().for_each(|body| assert_eq!(client.take().body(), *body));
+        assert_eq!(client.bodies(), NONE);
+    }
+}

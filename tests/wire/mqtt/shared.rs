@@ -83,3 +83,25 @@ fn own_and_shared_subscription_each_deliver_a_copy() {
     let ids = std::collections::BTreeSet::from([(); 3].map(|()| client.expect(PUBLISH).id));
     assert_eq!(ids.len(), 3, "{ids:?}");
 }
+
+#[test]
+fn repeated_messages_keep_their_packet_ids() {
+    let mut gateway = start("");
+    let (connect, mut publisher) = (v5("c").stored(), v5("").open(&gateway));
+    let mut member = subscriber(&gateway, &connect, "$share/g/t", 1);
+    member.subscribe("$share/h/u", 1);
+    for (topic, body) in [("t", "a"), ("t", "b"), ("u", "c"), ("u", "d")] {
+        publisher.publish(&message(topic, body));
+    }
+    let ids = |member: &mut Mqtt| {
+        let mut ids = [(); 3].map(|()| member.expect(PUBLISH)).map(|sent| (sent.body(), sent.id));
+        ids.sort();
+        ids
+    };
+    assert_eq!(member.take().body(), "a");
+    let first = ids(&mut member);
+    member.disconnect();
+    assert_eq!(ids(&mut connect.resume(&gateway)), first);
+    gateway = gateway.kill_and_restart();
+    assert_eq!(ids(&mut connect.resume(&gateway)), first);
+}

@@ -1,7 +1,7 @@
 //! Handles `CONNECT`: the login, the stored session and its QoS 2 state, and then `CONNACK`.
 
 use framegate_adaptor_api::broker::{
-    AMQ_TOPIC, KvEntry, Name, Reply, SessionRequest, SessionSpec, SessionSubscription, Will,
+    AMQ_TOPIC, KvEntry, Name, Reply, ResumedSession, SessionRequest, SessionSpec, Will,
 };
 use framegate_adaptor_api::bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::uuid::Uuid;
@@ -36,8 +36,7 @@ pub(super) struct Handshake {
     spec: Option<Box<SessionSpec>>,
     /// The properties of `CONNACK`.
     properties: BytesMut,
-    /// The subscriptions of a session that is resumed.
-    resumed: Option<Vec<SessionSubscription>>,
+    resumed: Option<Box<ResumedSession>>,
     /// The packet ids that need another `PUBREL`.
     released: Vec<u16>,
 }
@@ -73,6 +72,7 @@ impl MqttSession {
         let (messages_max, sessions_max) = (self.settings.queued_messages_max, self.settings.sessions_max);
         let mut spec = SessionSpec::new(&*self.client_id, messages_max.into(), sessions_max.into());
         (spec.is_fresh, spec.expiry_ms) = (connect.clean_start, expiry_ms(self.expiry_seconds));
+        spec.window = window as u16;
         spec.will = connect.will.as_ref().map(|will| self.convert_will(will)).transpose()?;
         out.login = Some(self.login(&connect)?);
         self.state = State::Connecting(Box::new(Handshake {
@@ -186,7 +186,7 @@ impl MqttSession {
                 (&[kind], _, Ok(seq))
                     if kind == Stored::SentWithQos1 as u8 || kind == Stored::SentWithQos2 as u8 =>
                 {
-                    self.sent_qos.get_or_insert_default().0.insert(seq, kind - b'0');
+                    self.sent_qos.get_or_insert_default().stored.insert(seq, kind - b'0');
                 }
                 _ => return Err(Fault::invalid(reason::UNSPECIFIED, "stored key", &entry.key, "is unknown")),
             }
@@ -204,8 +204,9 @@ impl MqttSession {
             self.inflight.restore(id);
             self.writer.ack(out, Ack::Released, id, None);
         }
-        if let Some(subscriptions) = resumed {
-            self.resume(subscriptions, out);
+        if let Some(resumed) = resumed {
+            self.resume(resumed.subscriptions, out);
+            self.note_unrepeated(&resumed.sent);
         }
     }
 

@@ -58,7 +58,11 @@ enum Omission {
 impl MqttSession {
     pub(super) fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
         let (consumer, seq) = (delivery.consumer, Seq(delivery.origin.seq));
-        let outcome = match self.plan(delivery).and_then(|plan| self.put_message(delivery, &plan, out)) {
+        let result = self.plan(delivery).and_then(|plan| self.put_message(delivery, &plan, out));
+        if consumer == MANUAL_ACK && !matches!(result, Err(Omission::IdInUse)) {
+            self.forget_unrepeated(seq);
+        }
+        let outcome = match result {
             Ok(1..) => return,
             Ok(0) | Err(Omission::Excluded) => Outcome::Ack,
             Err(Omission::IdInUse) => Outcome::Requeue { delay_ms: ID_RETRY_MS },
@@ -68,7 +72,7 @@ impl MqttSession {
                 // with that id for a duplicate.
                 if qos == 2
                     && delivery.redelivered
-                    && let Some(id) = self.inflight.start(qos, consumer, seq)
+                    && let Some(id) = self.inflight.start(qos, delivery)
                 {
                     return self.release_delivery(id, consumer, seq, out);
                 }
@@ -116,7 +120,8 @@ impl MqttSession {
                 omission = Omission::Skipped(Skipped::Unnamed, 0);
             } else if self.restricted.as_ref().is_some_and(|user| !user.may_receive(key, &self.vhost)) {
                 omission = Omission::Skipped(Skipped::Forbidden, qos);
-            } else if published_qos > 0 || !redelivered {
+            } else if published_qos > 0 || !redelivered || retained_for.is_some() {
+                // A crash also marks unsent messages as redelivered, and a retained one has no other chance.
                 let retain = retained_for.is_some() || (retain && selection.keeps_retain);
                 return Ok(Plan { key, qos, retain, subscription_ids: selection.subscription_ids });
             }
@@ -160,11 +165,7 @@ impl MqttSession {
         }
         let id = match plan.qos {
             0 => None,
-            qos => Some(
-                self.inflight
-                    .start(qos, delivery.consumer, Seq(delivery.origin.seq))
-                    .ok_or(Omission::IdInUse)?,
-            ),
+            qos => Some(self.inflight.start(qos, delivery).ok_or(Omission::IdInUse)?),
         };
 
         let buffer = out.buffer();

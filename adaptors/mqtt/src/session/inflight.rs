@@ -1,13 +1,13 @@
 //! The server's QoS 1 and 2 messages that the client has not finished, and their packet ids.
 //!
-//! An id follows from the message's position in the session's queue, so a repeat has the same one without
+//! An id follows from the message's position in its queue, so a repeat has the same one without
 //! anything being stored. At `PUBREC`, one block removes the message and stores its id.
 
 use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{
-    ConsumerId, Credit, Lease, Outcome, PoolId, Request, Seq, Settle, StoreBatch,
+    ConsumerId, Credit, Delivery, Lease, Outcome, PoolId, Request, Seq, Settle, StoreBatch,
 };
 
 use super::connect::Stored;
@@ -17,8 +17,12 @@ use crate::codec::{Ack, Fault, reason};
 
 /// The prefetch limit that the consumers of a connection share.
 pub(super) const POOL: PoolId = PoolId(0);
-/// The ids that follow from positions. The rest are for QoS 1 messages that have none, or whose own is in use.
+/// The ids that follow from positions in the session's own queue.
 const POSITION_IDS: u16 = 60_000;
+/// The ids for shared subscriptions, and for QoS 1 messages whose own is in use.
+const SPARE_IDS: u64 = (u16::MAX - POSITION_IDS) as u64;
+/// `SPARE_IDS` divided by the golden ratio, which keeps the first ids of different queues far apart.
+const QUEUE_STRIDE: u64 = 3421;
 pub(crate) const INFLIGHT_MAX: u16 = 4096;
 
 #[derive(Clone, Copy)]
@@ -77,9 +81,15 @@ impl Inflight {
     }
 
     /// Assigns an id to a message. Returns `None` if it must wait, because its id is in use.
-    pub(super) fn start(&mut self, qos: u8, consumer: ConsumerId, seq: Seq) -> Option<u16> {
-        let own = (seq.0.wrapping_sub(1) % u64::from(POSITION_IDS)) as u16 + 1;
-        let id = if consumer == MANUAL_ACK && !self.steps.contains_key(&own) {
+    pub(super) fn start(&mut self, qos: u8, delivery: &Delivery) -> Option<u16> {
+        let (consumer, seq) = (delivery.consumer, Seq(delivery.origin.seq));
+        let own = if consumer == MANUAL_ACK {
+            (seq.0.wrapping_sub(1) % u64::from(POSITION_IDS)) as u16 + 1
+        } else {
+            let first = u64::from(delivery.origin.id) * QUEUE_STRIDE;
+            POSITION_IDS + 1 + (seq.0.wrapping_add(first) % SPARE_IDS) as u16
+        };
+        let id = if !self.steps.contains_key(&own) {
             own
         } else if qos == 1 {
             let next = self.last_spare_id.wrapping_add(1).max(POSITION_IDS + 1);

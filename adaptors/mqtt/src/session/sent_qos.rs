@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
-use framegate_adaptor_api::broker::{ConsumerId, Lease, Outcome, Request, Seq, Settle, StoreBatch};
+use framegate_adaptor_api::broker::{ConsumerId, Envelope, Lease, Outcome, Request, Seq, Settle, StoreBatch};
 
 use super::connect::Stored;
 use super::inflight::settle_delivery;
@@ -14,23 +14,55 @@ use super::{MqttSession, request};
 
 const WRITES_PER_COMMIT: usize = 1024;
 
-/// The stored QoS of messages, by their position in the session's queue.
+/// The QoS of messages, by their position in the session's queue.
 #[derive(Default)]
-pub(super) struct SentQos(pub(super) BTreeMap<u64, u8>);
+pub(super) struct SentQos {
+    pub(super) stored: BTreeMap<u64, u8>,
+    /// What an earlier connection has sent, and this one has yet to repeat.
+    unrepeated: BTreeMap<u64, u8>,
+}
+
+impl SentQos {
+    fn is_empty(&self) -> bool {
+        self.stored.is_empty() && self.unrepeated.is_empty()
+    }
+}
 
 impl MqttSession {
-    pub(super) fn stored_qos(&self, consumer: ConsumerId, seq: u64) -> Option<u8> {
-        self.sent_qos.as_ref().filter(|_| consumer == MANUAL_ACK)?.0.get(&seq).copied()
+    /// Notes the QoS that the restored subscriptions give to the messages of earlier connections.
+    pub(super) fn note_unrepeated(&mut self, sent: &[(Seq, Envelope)]) {
+        for (seq, envelope) in sent {
+            let retained_for = envelope.retained_for();
+            let mut keys = envelope.keys.iter();
+            let qos =
+                keys.find_map(|key| self.subscriptions.select(MANUAL_ACK, key, retained_for, false).qos);
+            if let Some(qos @ 1..) = qos.filter(|_| envelope.persistent) {
+                self.sent_qos.get_or_insert_default().unrepeated.insert(seq.0, qos);
+            }
+        }
     }
 
-    /// Stores the QoS of the messages that are in flight.
+    pub(super) fn forget_unrepeated(&mut self, seq: Seq) {
+        if let Some(sent) = &mut self.sent_qos {
+            sent.unrepeated.remove(&seq.0);
+        }
+        self.sent_qos.take_if(|sent| sent.is_empty());
+    }
+
+    pub(super) fn stored_qos(&self, consumer: ConsumerId, seq: u64) -> Option<u8> {
+        self.sent_qos.as_ref().filter(|_| consumer == MANUAL_ACK)?.stored.get(&seq).copied()
+    }
+
+    /// Stores the QoS of the messages that are in flight, also from an earlier connection.
     pub(super) fn store_sent_qos(&mut self, out: &mut Outbound) {
         let is_new = |(seq, _): &(u64, u8)| self.is_stored && self.stored_qos(MANUAL_ACK, *seq).is_none();
-        let messages: Vec<_> = self.inflight.own_messages().filter(is_new).collect();
+        let unrepeated =
+            self.sent_qos.iter().flat_map(|sent| &sent.unrepeated).map(|(seq, qos)| (*seq, *qos));
+        let messages: Vec<_> = self.inflight.own_messages().chain(unrepeated).filter(is_new).collect();
         for messages in messages.chunks(WRITES_PER_COMMIT) {
             let mut batch = StoreBatch::default();
             for &(seq, qos) in messages {
-                self.sent_qos.get_or_insert_default().0.insert(seq, qos);
+                self.sent_qos.get_or_insert_default().stored.insert(seq, qos);
                 batch.put(&self.qos_key(seq, qos), b"");
             }
             out.commit(request::IGNORED, batch);
@@ -42,9 +74,9 @@ impl MqttSession {
         if let Some(qos) = self.stored_qos(consumer, seq.0) {
             batch.delete(&self.qos_key(seq.0, qos));
             if let Some(sent) = &mut self.sent_qos {
-                sent.0.remove(&seq.0);
+                sent.stored.remove(&seq.0);
             }
-            self.sent_qos.take_if(|sent| sent.0.is_empty());
+            self.sent_qos.take_if(|sent| sent.is_empty());
         }
         batch.push(Request::Settle(Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Ack)));
     }

@@ -6,12 +6,22 @@ use smallvec::SmallVec;
 
 use super::editor::TopologyEditor;
 use super::entries::{Destination, Entry};
+use super::pattern::pattern_matches;
 use super::route::Matches;
 use super::targets::Targets;
 use super::topology::{Topology, Vhost};
 use crate::types::ids::QueueId;
 use crate::types::job_message::JOB_REPLY_PREFIX;
 use crate::types::reply_address::has_reply_prefix;
+
+/// A key with this prefix is hidden from the patterns that start with a wildcard.
+const HIDDEN_PREFIX: char = '$';
+
+/// Returns whether the pattern of a session's subscription matches a key.
+pub(crate) fn session_matches(pattern: &str, key: &str) -> bool {
+    let is_hidden = key.starts_with(HIDDEN_PREFIX) && !pattern.starts_with(HIDDEN_PREFIX);
+    !is_hidden && pattern_matches(pattern, key)
+}
 
 impl TopologyEditor {
     /// Routes a pattern to a session's queue. `order` must exceed that of every earlier call, and is odd if the
@@ -43,7 +53,7 @@ impl Topology {
     pub(crate) fn echoes_to_session(&self, vhost: &str, key: &str, queue: QueueId) -> bool {
         let Some(tables) = self.vhosts.get(vhost) else { return false };
         let mut matches = Matches::default();
-        tables.sessions.find(key, &mut matches);
+        tables.find_sessions(key, &mut matches);
         matches
             .entries
             .iter()
@@ -65,6 +75,14 @@ impl Topology {
 }
 
 impl Vhost {
+    fn find_sessions<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
+        if key.starts_with(HIDDEN_PREFIX) {
+            self.sessions.find_by_first_word(key, matches);
+        } else {
+            self.sessions.find(key, matches);
+        }
+    }
+
     /// Adds the sessions whose patterns match `key`, and returns whether there are any.
     #[inline]
     pub(super) fn route_to_sessions(&self, key: &str, out: &mut Targets) -> bool {
@@ -72,7 +90,7 @@ impl Vhost {
             return false;
         }
         let mut matches = Matches::default();
-        self.sessions.find(key, &mut matches);
+        self.find_sessions(key, &mut matches);
         add_matches(&matches, out);
         !matches.entries.is_empty()
     }

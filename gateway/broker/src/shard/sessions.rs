@@ -12,14 +12,14 @@ use framegate_storage::Lsn;
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
-use crate::routing::pattern_matches;
+use crate::routing::session_matches;
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::read_filter::{FilterCache, ReadFilter};
-use crate::types::session::{Retain, SessionSubscription};
+use crate::types::session::{DEFAULT_WINDOW, Retain, SessionSubscription};
 use crate::types::vhost_bytes::VhostBytes;
 
 /// The most keys that all replays of a shard skip.
@@ -33,6 +33,8 @@ pub(crate) struct Session {
     pub(crate) account: u64,
     pub(crate) expiry_ms: u64,
     pub(crate) connection: Option<ConnectionId>,
+    /// The most unacknowledged messages of the last connection.
+    pub(crate) window: u16,
     /// The broker time at which the last connection ended.
     pub(crate) offline_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
@@ -113,6 +115,7 @@ impl Session {
             key,
             user,
             account: 0,
+            window: DEFAULT_WINDOW,
             expiry_ms,
             connection,
             offline_since_ms,
@@ -151,7 +154,7 @@ impl Session {
         keys.iter().any(|key| {
             self.subscription(&Name::default(), key).is_some_and(counts)
                 || own()
-                    .any(|subscription| counts(subscription) && pattern_matches(&subscription.pattern, key))
+                    .any(|subscription| counts(subscription) && session_matches(&subscription.pattern, key))
         })
     }
 

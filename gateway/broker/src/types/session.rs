@@ -1,12 +1,14 @@
 //! Stored sessions: a client's subscriptions, waiting messages and will, which can outlive its connection.
 
-use crate::types::ids::ConnectionId;
+use crate::types::ids::{ConnectionId, Seq};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::request::{Consume, Publish};
 
 /// The exchange in the envelope of a retained message. Its second key is the pattern that found it.
 pub(crate) const RETAINED_EXCHANGE: &str = "amq.framegate.retained";
+
+pub(crate) const DEFAULT_WINDOW: u16 = 4096;
 
 /// A request about the connection's session. All but `Open` fail with `Invalid` if it has none.
 #[derive(Debug, Clone)]
@@ -46,6 +48,9 @@ pub struct SessionSpec {
     pub expiry_ms: u64,
     /// The number of waiting messages above which the oldest is dropped, transient ones first.
     pub messages_max: u64,
+    /// The most unacknowledged messages that the protocol allows this connection. After a crash, that many count as
+    /// sent. The default is 4,096.
+    pub window: u16,
     /// The number of sessions in the vhost at which a new one is refused.
     pub sessions_max: u64,
     /// The message to publish when the connection ends.
@@ -59,7 +64,15 @@ impl SessionSpec {
     /// Describes a session that ends with its connection.
     #[must_use]
     pub fn new(id: impl Into<String>, messages_max: u64, sessions_max: u64) -> Self {
-        Self { id: id.into(), is_fresh: false, expiry_ms: 0, messages_max, sessions_max, will: None }
+        Self {
+            id: id.into(),
+            is_fresh: false,
+            expiry_ms: 0,
+            messages_max,
+            window: DEFAULT_WINDOW,
+            sessions_max,
+            will: None,
+        }
     }
 
     /// Returns the prefix of the [stored keys](crate::StoreBatch) that are deleted with the session `id`.
@@ -67,6 +80,16 @@ impl SessionSpec {
     pub fn key_prefix(id: &str) -> String {
         format!("{id}\0k")
     }
+}
+
+/// The state with which a session continues.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ResumedSession {
+    /// Its subscriptions.
+    pub subscriptions: Vec<SessionSubscription>,
+    /// The messages of its own queue that an earlier connection may have sent, and that will be delivered again.
+    pub sent: Vec<(Seq, Envelope)>,
 }
 
 /// A message that the broker publishes when a session's connection ends, also after a crash.
@@ -111,7 +134,7 @@ pub enum Retain {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SessionSubscription {
-    /// The pattern, without NUL.
+    /// The pattern, without NUL. If it starts with a wildcard, it does not match keys that start with `$`.
     pub pattern: Name,
     /// Empty, or the name under which sessions share the subscription. Each message then goes to one of them.
     pub group: Name,

@@ -66,7 +66,9 @@ pub(super) fn enqueue(
     let times = Times::of(envelope);
 
     shard.ctx.shared.messages.count_added(1);
-    let (lsn, written) = if !is_volatile(queue) && (envelope.persistent || properties.is_quorum()) {
+    // A replay stores its position, so it would not queue a retained message again after a restart.
+    let must_survive = envelope.persistent || properties.is_quorum() || envelope.retained_for().is_some();
+    let (lsn, written) = if must_survive && !is_volatile(queue) {
         let body = body.unwrap_or(Body::Memory { len });
         shard.log.enqueue((queue, seq), envelope, body, frame)
     } else {

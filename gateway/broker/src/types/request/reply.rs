@@ -12,7 +12,7 @@ use crate::types::ids::{ConsumerId, Offset, RequestId, Seq};
 use crate::types::kv::KvEntry;
 use crate::types::message::{Delivery, Envelope};
 use crate::types::name::Name;
-use crate::types::session::SessionSubscription;
+use crate::types::session::ResumedSession;
 
 /// The reply to a successful request.
 #[derive(Debug, Clone)]
@@ -82,8 +82,8 @@ pub enum Reply {
     Value(Option<Bytes>),
     /// A page of a session's keys, in key order.
     Entries(Vec<KvEntry>),
-    /// A session was opened. Holds its subscriptions if it was resumed, and `None` if it is new.
-    Session(Option<Vec<SessionSubscription>>),
+    /// A session is open. `None` means that it is new.
+    Session(Option<Box<ResumedSession>>),
 }
 
 /// The result of a publish.

@@ -39,7 +39,7 @@ use crate::types::principal::Principal;
 use crate::types::read_filter::ReadFilter;
 use crate::types::removal::RemovalReason;
 use crate::types::request::Reply;
-use crate::types::session::{SessionRequest, SessionSpec, SessionSubscription};
+use crate::types::session::{ResumedSession, SessionRequest, SessionSpec, SessionSubscription};
 
 /// A message takes about 32 bytes of the index, so sessions add about 3 % of it between two checks of their share.
 const INDEX_BYTES_PER_CHECK: usize = 1024;
@@ -125,13 +125,13 @@ fn open(
             // A connection whose session was deleted may have written keys until it closed.
             stored::delete_keys(shard, &key);
             let mut session = Session::new(key, principal.name().clone(), spec.expiry_ms, 0);
-            session.account = principal.account();
+            (session.account, session.window) = (principal.account(), spec.window);
             create(shard, session, filter, spec.messages_max)?
         }
     };
     shard.sessions.attach(queue, connection);
     if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
-        session.expiry_ms = spec.expiry_ms;
+        (session.expiry_ms, session.window) = (spec.expiry_ms, spec.window);
         save(shard, queue, Some(spec.messages_max));
         will::cancel(shard, queue);
     }
@@ -139,10 +139,16 @@ fn open(
         will::store(shard, queue, will);
     }
     shard.sessions.schedule(queue, &mut shard.ctx);
-    let resumed = resumed.and_then(|queue| shard.sessions.get(queue));
-    Ok(Reply::Session(
-        resumed.map(|session| session.subscriptions().iter().map(Subscription::describe).collect()),
-    ))
+    Ok(Reply::Session(resumed.and_then(|queue| describe_resumed(shard, queue))))
+}
+
+fn describe_resumed(shard: &Shard, queue: QueueId) -> Option<Box<ResumedSession>> {
+    let (session, state) = shard.sessions.get(queue).zip(shard.log.queue(queue))?;
+    let sent = shard.queues.get(queue)?.sent(state);
+    Some(Box::new(ResumedSession {
+        subscriptions: session.subscriptions().iter().map(Subscription::describe).collect(),
+        sent: sent.filter_map(|seq| Some((seq, state.envelope(seq)?))).collect(),
+    }))
 }
 
 fn create(
@@ -191,7 +197,17 @@ pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
     // Otherwise the next start does this.
     if shard.log.is_writable() {
         run_due(shard, queue);
+        mark_sent(shard, queue);
         save(shard, queue, None);
+    }
+}
+
+/// Logs what a closed connection has sent, because a restart knows only the window of an open one.
+fn mark_sent(shard: &mut Shard, queue: QueueId) {
+    let Some((state, entry)) = shard.log.queue(queue).zip(shard.queues.get(queue)) else { return };
+    let last = entry.sent(state).last();
+    if let Some(upto) = last.filter(|last| last.0 > state.delivered && !is_volatile(queue)) {
+        shard.log.append(Record::Delivered { queue, upto });
     }
 }
 

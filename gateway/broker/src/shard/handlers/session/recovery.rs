@@ -9,9 +9,6 @@ use crate::types::internal::SESSION_QUEUE;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 
-/// The number of unacknowledged messages that a connection is assumed to have had at a crash.
-const SENT_MAX: usize = 4096;
-
 /// Call this after the queues are registered. Stored times move forward by `shift_ms`.
 pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
     let now_ms = shard.ctx.now.wall_ms;
@@ -20,7 +17,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
         match owner {
             Some(QueueOwner::Group(key)) => subscriptions::add_group(shard, key, queue),
             Some(QueueOwner::Session(mut session, filter)) => {
-                let stored_ms = session.offline_since_ms;
+                let (stored_ms, window) = (session.offline_since_ms, session.window);
                 // A connection that the last run did not close has ended now.
                 session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
                 let has_changed = session.offline_since_ms != stored_ms;
@@ -28,7 +25,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
                 shard.sessions.set_filter(queue, filter);
                 if stored_ms == 0
                     && let (Some(state), Some(entry)) = (shard.log.queue(queue), shard.queues.get_mut(queue))
-                    && let Some(upto) = entry.assume_sent(state, SENT_MAX)
+                    && let Some(upto) = entry.assume_sent(state, window.into())
                 {
                     // The next start finds the session offline, and so assumes nothing.
                     shard.log.append(Record::Delivered { queue, upto });

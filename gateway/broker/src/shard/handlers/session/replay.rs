@@ -11,7 +11,7 @@ use super::super::{Shard, enqueue, kv, memory};
 use super::retained::{KEYS_PER_PASS, scoped};
 use super::stored::{self, RetainedKey};
 use crate::record::Body;
-use crate::routing::pattern_matches;
+use crate::routing::session_matches;
 use crate::shard::ids::is_volatile;
 use crate::shard::sessions::Replay;
 use crate::shard::timers::Timer;
@@ -48,7 +48,7 @@ pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
     let Some(vhost) = shard.sessions.get(queue).map(|session| session.key.vhost.clone()) else { return };
     let (prefix, now_ms) = (scoped(&vhost, format!("{key}\0")), shard.ctx.now.wall_ms);
     let is_ahead = |replay: &&Replay| {
-        pattern_matches(&replay.pattern, key) && replay.after.as_ref().is_none_or(|after| *after < prefix.key)
+        session_matches(&replay.pattern, key) && replay.after.as_ref().is_none_or(|after| *after < prefix.key)
     };
     let patterns: Vec<_> =
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
@@ -101,7 +101,7 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
             let is_unwritten = value.body.block.0 == OPEN_BLOCK;
             let is_live = is_unwritten && shard.log.open_lsn() > *started_at;
             let retained = RetainedKey::parse(&value.key.key).filter(|_| !is_live);
-            let retained = retained.filter(|r| !r.has_expired(now_ms) && pattern_matches(pattern, r.key));
+            let retained = retained.filter(|r| !r.has_expired(now_ms) && session_matches(pattern, r.key));
             if let Some(retained) = retained.filter(|r| !shard.sessions.is_overtaken(queue, pattern, r.key)) {
                 if is_unwritten {
                     shard.ctx.schedule_after(1, Timer::Dispatch(queue));

@@ -5,12 +5,14 @@
 //!
 //! | object | where | text |
 //! |---|---|---|
-//! | session | queue argument | `[1, namespace, id, user, expiry, offline since or 0]`, optionally with the account and the read filter |
+//! | session | queue argument | `[1, namespace, id, user, expiry, offline since]`, optionally with the account and the read filter |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
 //! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain`, optionally with `|login|client id` |
 //! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0` |
+//!
+//! A connected session has `[window]` in place of its offline time, or 0 for the default window.
 
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::Lsn;
@@ -74,8 +76,9 @@ pub(super) fn session_spec(
     length_max: Option<u64>,
 ) -> QueueSpec {
     let Session { key, user, expiry_ms, .. } = session;
-    let offline_since_ms = if session.connection.is_some() { 0 } else { session.offline_since_ms };
-    let mut argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, offline_since_ms]);
+    let is_connected = session.connection.is_some() || session.offline_since_ms == 0;
+    let presence = if is_connected { json!([session.window]) } else { json!(session.offline_since_ms) };
+    let mut argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, presence]);
     if let Some(parts) = argument.as_array_mut().filter(|_| session.account != 0 || filter.is_some()) {
         parts.push(session.account.into());
         parts.extend(filter.map(ReadFilter::to_json));
@@ -98,8 +101,12 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
     match rest {
         _ if *format != FORMAT => None,
         [] => Some(QueueOwner::Group(key)),
-        [user, expiry, since, login @ ..] => {
-            let mut session = Session::new(key, name(user)?, expiry.as_u64()?, since.as_u64()?);
+        [user, expiry, presence, login @ ..] => {
+            let mut session = Session::new(key, name(user)?, expiry.as_u64()?, 0);
+            match presence.get(0) {
+                Some(window) => session.window = window.as_u64()?.try_into().ok()?,
+                None => session.offline_since_ms = presence.as_u64()?,
+            }
             session.may_have_leftovers = true;
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
             Some(QueueOwner::Session(session, login.get(1).map(ReadFilter::from_json)))

@@ -8,7 +8,7 @@
 use super::super::{Shard, dead_letter, expiry};
 use super::stored::{self, QueueOwner};
 use crate::record::SeqSet;
-use crate::routing::{Targets, pattern_matches};
+use crate::routing::{Targets, session_matches};
 use crate::shard::sessions::Scan;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
@@ -48,7 +48,7 @@ pub(super) fn check_backlog(
             && let Some(subscription) = session
                 .subscriptions()
                 .iter()
-                .find(|own| own.group.is_empty() && keys.iter().any(|key| pattern_matches(&own.pattern, key)))
+                .find(|own| own.group.is_empty() && keys.iter().any(|key| session_matches(&own.pattern, key)))
         {
             return Err(principal.forbidden(Access::Read, Kind::Topic, &subscription.pattern, &state.vhost));
         }

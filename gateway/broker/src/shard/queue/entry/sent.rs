@@ -16,6 +16,12 @@ impl Queue {
         state.spec.name == SESSION_QUEUE && is_sent(state, self.delivered_before_restart, seq)
     }
 
+    /// Iterates over the sent messages of a session without a connection. They are the first of its queue.
+    pub(crate) fn sent(&self, state: &QueueState) -> impl Iterator<Item = Seq> {
+        let positions = state.slots.iter().map(|(seq, _)| seq);
+        positions.take_while(|seq| is_sent(state, self.delivered_before_restart, *seq)).map(Seq)
+    }
+
     /// Treats the first `count` messages as delivered, because a crash loses the latest delivery marks.
     /// Returns the new mark, unless the log already covers it.
     pub(crate) fn assume_sent(&mut self, state: &QueueState, count: usize) -> Option<Seq> {
