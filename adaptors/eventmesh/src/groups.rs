@@ -1,11 +1,23 @@
 //! EventMesh's consumer group policy: a 30 s ack timeout and six attempts, followed by dead-lettering.
 
-use framegate_broker::{BrokerError, GroupSpec, Name};
+use framegate_broker::{BrokerError, GroupSpec, Name, PrivateGroups};
 
 use crate::limits::ACK_TIMEOUT_MS;
 
 /// The suffix of a dead-letter topic. Such a topic has no dead-letter topic of its own.
 pub(crate) const DEAD_LETTER_SUFFIX: &str = "_DLQ";
+
+/// Precedes the id in the group name of a broadcast webhook.
+pub(crate) const HOOK_PREFIX: &str = "eventmesh.hook.";
+/// Precedes `USER.CLIENT` in the group name of a broadcast or multicast subscription.
+pub(crate) const CLIENT_PREFIX: &str = "eventmesh.client.";
+
+inventory::submit! { PrivateGroups::new(excludes) }
+
+fn excludes(group: &str, user: &str) -> bool {
+    let is_own = |rest: &str| rest.strip_prefix(user).is_some_and(|client| client.starts_with('.'));
+    group.starts_with(HOOK_PREFIX) || group.strip_prefix(CLIENT_PREFIX).is_some_and(|rest| !is_own(rest))
+}
 
 /// Returns the definition of a load-balanced group. Fails if the dead-letter topic's name is too long.
 pub(crate) fn group(topic: &Name, name: Name) -> Result<GroupSpec, BrokerError> {

@@ -105,7 +105,9 @@ pub use types::message::{
 };
 pub use types::name::Name;
 pub use types::name_pattern::{InvalidPattern, NamePattern};
-pub use types::principal::{AccessRules, Grant, LoginValidator, Principal, Revocation, VhostGrant};
+pub use types::principal::{
+    AccessRules, Grant, LoginValidator, Principal, PrivateGroups, Revocation, VhostGrant,
+};
 pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;

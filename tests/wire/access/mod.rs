@@ -7,6 +7,7 @@ pub(crate) mod clients;
 pub(crate) mod fixture;
 mod inventory;
 mod log_injection;
+mod neighbours;
 mod ownership;
 mod pages;
 mod rabbitmq;

@@ -34,8 +34,10 @@ impl Leased {
 
     /// Checks the permission that the request of [`Self::start`] needs.
     pub(crate) fn authorize(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {
-        let kind = if let Self::Queue(_) = self { Kind::Queue } else { Kind::Topic };
-        principal.check(Access::Read, kind, self.name(), vhost)
+        match self {
+            Self::Queue(queue) => principal.check(Access::Read, Kind::Queue, queue, vhost),
+            Self::Group(membership) => principal.check_group(&membership.topic, &membership.group, vhost),
+        }
     }
 
     /// Creates a missing group. A queue must already exist.

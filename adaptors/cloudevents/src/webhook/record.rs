@@ -1,7 +1,8 @@
 //! The stored form of a webhook subscription. Field names are part of the storage format.
 
+use framegate_adaptor_api::inventory;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Principal, Retry};
+use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Principal, PrivateGroups, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -40,6 +41,16 @@ impl Status {
             Self::Deleting => "deleting",
         }
     }
+}
+
+const GROUP_PREFIX: &str = "webhook-";
+
+inventory::submit! { PrivateGroups::new(is_webhook_group) }
+
+fn is_webhook_group(group: &str, _user: &str) -> bool {
+    group
+        .strip_prefix(GROUP_PREFIX)
+        .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok_and(|id| id.get_version_num() == 7))
 }
 
 /// A rotated secret that still signs requests.
@@ -114,7 +125,7 @@ impl Record {
             // The group only counts attempts. The worker enforces the limit.
             retry: Retry { attempts_max: 0, base_ms: 1000, max_ms: 16_000, jitter_percent: 20 },
             dead_letter_topic,
-            ..GroupSpec::new(topic, Name::declared(&format!("webhook-{}", self.id))?)
+            ..GroupSpec::new(topic, Name::declared(&format!("{GROUP_PREFIX}{}", self.id))?)
         })
     }
 

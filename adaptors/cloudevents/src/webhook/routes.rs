@@ -85,6 +85,14 @@ impl Routes {
             _ => Value::Null,
         };
         let record = || self.find(&client, params.first().copied().unwrap_or_default());
+        // Unlike an administrator, an owner's login may have fewer rights than the one that subscribed.
+        if matches!(
+            action,
+            Action::Deliveries | Action::Test | Action::Pause | Action::Enable | Action::Replay
+        ) && !client.principal.has_tag("administrator")
+        {
+            record()?.spec.check_permissions(&client.principal, &client.vhost)?;
+        }
         let body = match action {
             Action::List => self.list(&client, &query)?,
             Action::Create => return self.create(&client, json).await,

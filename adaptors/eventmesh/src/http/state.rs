@@ -117,6 +117,11 @@ impl HttpState {
         let group = subscription.group(start)?;
         client.principal.check(Access::Read, Kind::Topic, &group.topic, &client.vhost)?;
         self.claim(client, &subscription.client_key.client).await?;
+        if self.mailboxes.is_group_taken(&subscription) {
+            let detail =
+                format!("the group '{}' belongs to another user; choose another clientId", group.name);
+            return Err(HttpError::new(StatusCode::CONFLICT, detail));
+        }
         match client.call(Request::Define(Define::Group(group))).await {
             // `Forbidden` is not an error: the user may be allowed to join a group that only another user can
             // define.

@@ -174,6 +174,25 @@ impl Mailboxes {
         mailboxes
     }
 
+    /// Returns whether another user has the private group that `new` needs. Its name joins the user and the client
+    /// ID with a dot, which both may contain.
+    pub(crate) fn is_group_taken(&self, new: &Subscription) -> bool {
+        let (name, table) = (format!("{}.{}", new.client_key.user, new.client_key.client), lock(&self.table));
+        let has_group = |at: usize| {
+            let key = ClientKey { user: name[..at].to_owned(), client: name[at + 1..].to_owned() };
+            table.by_client.get(&key).is_some_and(|mailbox| {
+                mailbox
+                    .subscriptions
+                    .borrow()
+                    .iter()
+                    .any(|other| other.is_exclusive() && other.topic == new.topic)
+            })
+        };
+        new.is_exclusive()
+            && !has_group(new.client_key.user.len())
+            && name.match_indices('.').any(|(at, _)| has_group(at))
+    }
+
     /// Returns whether `principal` may use a client ID. If the ID belongs to a deleted user or token of the
     /// same name, this removes its mailbox.
     pub(crate) async fn claim(&self, context: &HttpContext, key: &ClientKey, principal: &Principal) -> bool {

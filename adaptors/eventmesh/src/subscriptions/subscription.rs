@@ -164,7 +164,8 @@ impl Subscription {
     }
 
     pub(crate) fn group(&self, start: GroupStart) -> Result<GroupSpec, BrokerError> {
-        let exclusive = || format!("eventmesh.client.{}.{}", self.client_key.user, self.client_key.client);
+        let exclusive =
+            || format!("{}{}.{}", groups::CLIENT_PREFIX, self.client_key.user, self.client_key.client);
         let (name, distribution) = match self.mode {
             Mode::LoadBalance => (self.shared(SHARED), Distribution::LoadBalance),
             Mode::LoadBalanceSticky => {

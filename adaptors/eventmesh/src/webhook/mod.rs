@@ -91,7 +91,7 @@ impl Webhook {
     /// The subscription's consumer group. A broadcast subscription has its own.
     pub(crate) fn group(&self) -> Result<GroupSpec, BrokerError> {
         let name = match self.is_broadcast {
-            true => format!("eventmesh.hook.{}", self.id),
+            true => format!("{}{}", groups::HOOK_PREFIX, self.id),
             false => self.target.group.clone(),
         };
         groups::group(&Name::topic(&self.topic)?, Name::declared(&name)?)
@@ -219,6 +219,9 @@ impl Webhooks {
             is_expired: false,
         };
         client.principal.check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
+        if !hook.is_broadcast {
+            client.principal.check_group(&item.topic, &target.group, &client.vhost)?;
+        }
         if self.http.refuses(&sink).await {
             return Err(invalid_url("has an address that is neither public nor listed in hook_addresses"));
         }

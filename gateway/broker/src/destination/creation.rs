@@ -47,7 +47,10 @@ pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut Que
     {
         properties.set_argument(DEAD_LETTERS_TO_QUEUE, String::new());
     }
-    if !spec.name.is_empty() && is_denied(Access::Read, Some(&spec.name)) {
+    // Scopes can grant a queue without the topic of its name.
+    let may_read = |kind| principal.allows(Access::Read, kind, &spec.name, vhost);
+    let is_queue_only = may_read(Kind::Queue) && !may_read(Kind::Topic);
+    if !spec.name.is_empty() && (is_queue_only || is_denied(Access::Read, Some(&spec.name))) {
         properties.set_argument(NO_TOPIC_EVENTS, String::new());
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn authorize(
 
 /// Returns whether the user may settle the deliveries of a queue, or of a topic's consumer groups.
 pub(crate) fn may_settle(principal: &Principal, kind: Kind, name: &Name, vhost: &Name) -> bool {
-    !principal.is_anonymous_reader() && principal.allows(Access::Read, kind, name, vhost)
+    !principal.is_anonymous_reader() && principal.own_rights().allows(Access::Read, kind, name, vhost)
 }
 
 /// Returns `NotFound` for a refused request that looks for a queue where there is none, if the user's scopes
@@ -138,10 +138,7 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         false => Err(principal.forbidden(Access::Read, kind, name, vhost)),
     };
     match request {
-        // A group member takes events away from the others.
-        Request::ConsumeGroup(Consume { queue: topic, .. }, _)
-        | Request::FetchGroup(Fetch { queue: topic, .. }, _)
-        | Request::Query(Query::Group { topic, .. } | Query::Groups(Some(topic)))
+        Request::Query(Query::Group { topic, .. } | Query::Groups(Some(topic)))
             if principal.is_anonymous_reader() =>
         {
             Err(principal.forbidden(Access::Read, Kind::Group, topic, vhost))
@@ -149,8 +146,10 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
         Request::Fetch(fetch) => require(Access::Read, Kind::Queue, &fetch.queue),
         Request::Browse(browse) => require(Access::Read, Kind::Queue, &browse.queue),
         Request::Consume(consume) => require(Access::Read, Kind::Queue, &consume.queue),
-        Request::ConsumeGroup(consume, _) => require(Access::Read, Kind::Topic, &consume.queue),
-        Request::FetchGroup(fetch, _) => require(Access::Read, Kind::Topic, &fetch.queue),
+        Request::ConsumeGroup(Consume { queue: topic, .. }, member)
+        | Request::FetchGroup(Fetch { queue: topic, .. }, member) => {
+            principal.check_group(topic, &member.group, vhost)
+        }
         Request::Define(define) => match define {
             Define::Exchange(spec) => {
                 require(Access::Configure, Kind::Exchange, &spec.name)?;

@@ -10,6 +10,7 @@ use axum::extract::Request;
 use axum::http::Response;
 use framegate_adaptor_api::connections::{HttpPeer, Transport};
 use framegate_adaptor_api::http::{extend_timeout, sse};
+use framegate_broker::Access;
 use futures_util::stream::{StreamExt as _, iter, unfold};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -72,7 +73,9 @@ fn detail(record: &TaskRecord) -> Value {
 }
 
 fn find(gateway: &Gateway, caller: &Caller, id: &str) -> Result<TaskSnapshot, Fault> {
-    gateway.tasks.find(caller.owner(), None, id, View::FULL)
+    let snapshot = gateway.tasks.find(caller.owner(), None, id, View::FULL)?;
+    caller.check(Access::Write, &snapshot.record.agent)?;
+    Ok(snapshot)
 }
 
 /// Finds an agent by its registry name or by the name on its card.

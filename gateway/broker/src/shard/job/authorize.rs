@@ -16,13 +16,15 @@ use crate::types::name::Name;
 use crate::types::principal::{Principal, ReadScope};
 use crate::types::request::{JobChange, JobRequest, JobWatch};
 
-/// Checks every queue, job, schedule and worker that the request names or would change.
+/// Checks every queue, job, schedule and worker that the request names or would change. `is_locked`
+/// returns whether a queue is exclusive to another connection.
 pub(crate) fn authorize(
     state: &State,
     workers: &WorkerRegistry,
     vhost: &Name,
     request: &JobRequest,
     principal: &Principal,
+    is_locked: impl Fn(&Name) -> bool,
 ) -> Result<(), BrokerError> {
     let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
     let check_stored = |access, queue: &Name| principal.check_indirect(access, queue, vhost);
@@ -135,7 +137,10 @@ pub(crate) fn authorize(
         | JobRequest::SetCare(queue, _)
         | JobRequest::RetryDead { queue, .. }
         | JobRequest::RetryCompleted { queue, .. }
-        | JobRequest::PurgeDead { queue, .. } => check_queue(Access::Configure, queue),
+        | JobRequest::PurgeDead { queue, .. } => {
+            check_queue(Access::Configure, queue)?;
+            if is_locked(queue) { Err(BrokerError::exclusive_queue(queue)) } else { Ok(()) }
+        }
         JobRequest::ClearLog { id, .. } | JobRequest::Change(id, ..) | JobRequest::FreeKeyOf(id) => {
             check_job(Access::Write, id)
         }

@@ -74,12 +74,26 @@ pub(super) struct LoginTerms {
     has_publisher_identity: bool,
     #[serde(default)]
     account: u64,
+    /// The rights without those on public topics, if there are any.
+    #[serde(default)]
+    own_rights: Option<Principal>,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
     validator: Option<Arc<AssertUnwindSafe<DropGuard<dyn LoginValidator>>>>,
 }
 
 impl Principal {
+    /// Sets the rights that the user has apart from reading public topics. Only they admit it to consumer groups.
+    #[must_use]
+    pub fn with_own_rights(mut self, own: Self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.own_rights = Some(own);
+        self
+    }
+
+    pub(crate) fn own_rights(&self) -> &Self {
+        self.inner.terms.own_rights.as_ref().unwrap_or(self)
+    }
+
     /// Sets the time, in ms since the Unix epoch, at which this login's connections are closed.
     #[must_use]
     pub fn with_expiry_ms(mut self, at: u64) -> Self {
@@ -273,7 +287,10 @@ impl Principal {
                 None => ours.allows(Access::Write, None) && ours.allows(Access::Read, None),
             })
         };
+        let keeps_groups = earlier.is_anonymous_reader()
+            || self.inner.terms.own_rights.as_ref().is_none_or(|own| own.covers(earlier.own_rights(), vhost));
         keeps_objects
+            && keeps_groups
             && (self.inner.terms.has_topic_keys
                 || earlier.is_anonymous_reader()
                 || !earlier.needs_topic_keys(vhost))

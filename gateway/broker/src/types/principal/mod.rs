@@ -2,6 +2,7 @@
 
 mod encoding;
 mod grant;
+mod groups;
 mod key_rules;
 mod login;
 mod overlap;
@@ -11,6 +12,7 @@ mod visibility;
 use std::sync::Arc;
 
 pub use self::grant::{AccessRules, Grant, VhostGrant};
+pub use self::groups::PrivateGroups;
 use self::login::LoginTerms;
 pub use self::login::{LoginValidator, Revocation};
 use crate::types::error::{Access, BrokerError, Kind};

@@ -143,11 +143,14 @@ impl JwtLogins {
             let (scope, suppressed) = (scope.as_str(), (suppressed > 0).then_some(suppressed));
             tracing::warn!(user = user.as_str(), scope, suppressed, "JWT scope ignored: {problem}");
         }
+        let mut principal = scopes.principal(user.clone(), &vhosts).map_err(|detail| malformed(&detail))?;
+        if !public_topics.is_empty() {
+            let own = Scopes::of(&claims, section).and_then(|scopes| scopes.principal(user, &vhosts));
+            principal = principal.with_own_rights(own.map_err(|detail| malformed(&detail))?);
+        }
         let validator =
             Validator { logins: Arc::downgrade(self), rules_id: settings.rules_id, key, public_topics };
-        let principal = scopes
-            .principal(user, &vhosts)
-            .map_err(|detail| malformed(&detail))?
+        let principal = principal
             .with_expiry_ms(expires_at_ms)
             .with_display_name(claims.first_text(&section.name_claim).unwrap_or_default())
             .with_publisher_identity()

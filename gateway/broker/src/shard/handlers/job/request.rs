@@ -49,7 +49,9 @@ pub(crate) fn handle_request(
     blobs: &[Option<StoredBody>],
 ) {
     let (state, now) = (shard.log.logged(), shard.ctx.now);
-    let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal)
+    let owner = |name: &Name| shard.queues.get(find_queue(shard, vhost, name)?)?.owner();
+    let is_locked = |name: &Name| owner(name).is_some_and(|owner| owner != connection);
+    let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal, is_locked)
         .and_then(|()| authorize_new_data(shard, vhost, &request, principal));
     if let Err(error) = authorized.and_then(|()| validate::check_request(state, vhost, &request)) {
         return send_error(shard, to, error);
