@@ -89,19 +89,23 @@ export async function checkConsumers(context, transport) {
     await assert.rejects(s.server.admin("GET", `topics/${s.id}/groups/g`), /404/);
   });
 
-  await check("a job whose handler throws fails after its last attempt", async (s) => {
+  await check("a job whose handler rejects it fails after its last attempt", async (s) => {
     const { id } = await s.server.admin("POST", `job-queues/${s.id}/jobs`, { data: 1, attempts_max: 2 });
     const client = s.client();
-    const consumer = client.consume({ queue: s.id }, () => assert.fail("broken"));
+    let attempts = 0;
+    const consumer = client.consume({ queue: s.id }, (_, delivery) => {
+      attempts += 1;
+      return delivery.nack({ requeue: false });
+    });
     await until(async () => (await s.server.admin("GET", `jobs/${id}`)).state, "failed");
     consumer.close();
     await until(() => client.state, "idle");
-    assert.equal(s.errors.splice(0).length, 2);
+    assert.equal(attempts, 2);
   });
 
   await check("an exception discards no message that only resembles a job", async (s) => {
     const [queue, client, retried] = [await s.queue(), s.client(), []];
-    await s.admin.publish(queue, "attribute", { attributes: { jobid: "7" } });
+    await s.admin.publish(queue, "attribute", { attributes: { jobid: "7", replyto: "framegate.reply.job.7" } });
     await s.server.admin("POST", `job-queues/${s.id}-jobs/jobs`, { data: "relayed" });
     await s.server.admin("POST", "bindings", { exchange: "amq.direct", ...queue, key: s.id });
     await s.server.admin("POST", "routes", { from: `jobs:${s.id}-jobs`, to: "exchange:amq.direct", to_key: s.id });

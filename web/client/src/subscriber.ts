@@ -171,10 +171,7 @@ export class Subscriber implements Subscription {
       const delivery: Delivery = { ack: () => finish("ack"), nack: (details) => finish("nack", details) };
       const isHandled = await this.#run(() => this.#handler(event, delivery));
       clearInterval(extender);
-      // Only a rejection uses up a job's attempt, but it would discard any other event.
-      const isJob = this.source.queue && event.jobid && /^framegate\.reply\.job\./.test(event.replyto as string);
-      const retry = isJob ? { requeue: false } : { delay: this.#settings.retryDelay };
-      await (isHandled ? finish("ack") : finish("nack", retry)).catch((cause) => {
+      await (isHandled ? finish("ack") : finish("nack", { delay: this.#settings.retryDelay })).catch((cause) => {
         const error = asError(cause);
         const message = `event "${event.id}" may be delivered again: ${error.message}`;
         if (!this.isEnded) this.#settings.onError(this.#error(error.code, message, error));

@@ -521,9 +521,7 @@ fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
     let mut properties = Properties::parse(encoded).ok()?;
     let headers = properties.headers.unwrap_or_default();
     let other_user = properties.user_id.take_if(|id| user.is_some_and(|user| id.0 != user.as_bytes()));
-    // A job arrives as a plain message, and its reply address would make consumers take it for a job.
-    let is_local = |address: &[u8]| address == REPLY_TO || address.starts_with(b"framegate.reply.job.");
-    let reply_to = properties.reply_to.take_if(|address| is_local(address.0));
+    let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
     let new_name = |entry: &Entry<'_>| match entry.key {
         b"CC" if user.is_some() || !is_key_list(&entry.value) => Some("x-original-cc"),
         b"BCC" => Some("x-original-bcc"),
