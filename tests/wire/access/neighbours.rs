@@ -79,7 +79,7 @@ fn a_queue_scope_does_not_reveal_the_topic_of_the_same_name() {
 #[test]
 fn job_commands_do_not_empty_an_exclusive_queue() {
     let fixture = Fixture::empty();
-    let mut owner = fixture.messagex("alice");
+    let mut owner = fixture.messagex("root");
     owner.ok("QUEUE_DECLARE", json!({"name": "shared", "exclusive": true}));
     owner.publish("shared", &json!(1));
     for route in ["POST /queues/shared/drain", "POST /queues/shared/obliterate"] {

@@ -2,6 +2,7 @@
 
 mod amqp;
 mod dropped_children;
+mod group_attempts;
 mod stream_limits;
 mod undeliverable;
 

@@ -9,7 +9,7 @@ use framegate_adaptor_api::{Adaptors, Client, Egress, inventory};
 use framegate_broker::mirror::MemberFilterPlugin;
 use framegate_broker::{
     BrokerError, Define, Distribution, Envelope, Filter, GroupSpec, GroupStart, KeySource, Kind, Member,
-    Name, Offset, Origin, Query as BrokerQuery, Reply, Request,
+    Name, Offset, Origin, Query as BrokerQuery, Reply, Request, Retry,
 };
 use framegate_frame::Frame;
 
@@ -121,6 +121,8 @@ impl Membership {
         GroupSpec {
             start: self.start,
             distribution: self.distribution.clone().unwrap_or_default(),
+            // The group has no dead-letter topic, so a limit would discard events.
+            retry: Retry { attempts_max: 0, ..Retry::default() },
             lease_ms: u64::try_from(ACK_WAIT.as_millis()).ok(),
             ..GroupSpec::new(self.topic.clone(), self.group.clone())
         }
