@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use framegate_bridge::Bridges;
-use framegate_broker::{BrokerError, LockExt, QueueProperties, Request};
+use framegate_broker::lock::LockExt;
+use framegate_broker::{BrokerError, QueueProperties, Request};
 use framegate_engine::memory::MemoryEngine;
 use framegate_engine::{
     EngineError, Partition, ReadEvent, Record, SentFn, TopicEngine, TopicInfo, TopicReader,
