@@ -23,8 +23,13 @@ fn a_reader_cannot_join_the_private_group_of_a_subscription() {
         for route in [format!("GET /v1/sse?topic={topic}"), format!("GET /v1/topics/{topic}/events?wait=0")] {
             assert_eq!(status(&fixture, &reader, &format!("{route}&group={group}")), 403, "{route} {group}");
         }
-        let hook = json!({"url": fixture.receiver.url(), "consumerGroup": group, "topics": [topic]});
-        assert_eq!(fixture.open(&reader, "eventmesh-http", "POST /eventmesh/subscribe", &hook).status, 403);
+        let items = json!([{"topic": topic, "mode": "CLUSTERING", "type": "ASYNC"}]);
+        let hook = json!({"url": fixture.receiver.url(), "consumerGroup": group, "topic": items});
+        let response = fixture
+            .open(&reader, "eventmesh-http", "POST /eventmesh/subscribe/local", &hook)
+            .finish()
+            .expect("a response");
+        assert!(response.text().contains("configure"), "{}", response.text());
     }
     for user in ["alice", &reader] {
         assert_eq!(status(&fixture, user, "GET /v1/sse?topic=alice.topic&group=webhook-senders"), 200);
