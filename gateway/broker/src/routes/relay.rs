@@ -15,7 +15,7 @@ pub use super::cycle::check_relays;
 use super::error::RouteError;
 pub use super::status::Progress;
 use super::url::RemoteUrl;
-use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER};
+use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_QUEUE_PREFIX, RELAY_USER};
 use crate::types::name::Name;
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
@@ -27,6 +27,9 @@ pub const LISTENER: &str = "(route)";
 /// setting. Further keys are not routed: they are the exchange and the routing keys that the message keeps.
 /// A publish to another exchange is refused as a whole if any of its queues rejects it.
 pub const USER: &str = RELAY_USER;
+
+/// Starts the name of the queue that a relay binds to a source exchange.
+pub const QUEUE_PREFIX: &str = RELAY_QUEUE_PREFIX;
 
 /// As the exchange that a message keeps, stands for the default exchange and lets a full queue drop its head.
 pub const AS_PUBLISHED: &str = RELAY_AS_PUBLISHED;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use framegate_broker::routes::RemoteUrl;
-use framegate_broker::routes::relay::{LISTENER, RelayPlugin};
+use framegate_broker::routes::relay::{LISTENER, QUEUE_PREFIX, RelayPlugin};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -313,6 +313,8 @@ impl Queue {
             Some("a stream cannot be drained")
         } else if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
+        } else if name.starts_with(QUEUE_PREFIX) {
+            Some("it belongs to a route")
         } else if listed["auto_delete"] == true {
             Some("an interruption would auto-delete it")
         } else {

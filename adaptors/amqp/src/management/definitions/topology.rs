@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use framegate_broker::policy::{Policy, PolicyKind};
+use framegate_broker::routes::relay;
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
     Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
@@ -118,6 +119,11 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// Returns whether a server or a relay chose the name. A copy of a relay's queue would fill without a consumer.
+fn is_generated(name: &str) -> bool {
+    name.starts_with(RESERVED_PREFIX) || name.starts_with(relay::QUEUE_PREFIX)
 }
 
 /// A queue or a stream, for comparing two declarations.
@@ -249,7 +255,7 @@ impl<'a> Planner<'a> {
     /// Reads the name of an exchange or a queue. Returns `None` for one that the server gives.
     fn name(&mut self, entry: Fields<'_>) -> Result<Option<Name>, String> {
         let name = entry.required_text("name")?;
-        if name.is_empty() || name.starts_with(RESERVED_PREFIX) {
+        if name.is_empty() || is_generated(name) {
             self.notes.push("skipped, because the name is reserved".to_owned());
             return Ok(None);
         }
@@ -387,7 +393,7 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         // Such objects belong to RabbitMQ's plugins or to its clients' connections.
-        if missing.starts_with(RESERVED_PREFIX) {
+        if is_generated(&missing) {
             self.notes.push(format!("skipped, because {kind} '{missing}' does not exist"));
             return Ok(());
         }

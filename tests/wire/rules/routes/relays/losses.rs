@@ -332,3 +332,14 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
         assert_eq!(get(&remote, "/queues")["queues"][0]["name"], queue, "delayed: {is_delayed}");
     }
 }
+
+#[test]
+fn an_import_leaves_the_queue_of_a_relay_in_its_source() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    fill(connect(&old, "/"), "framegate.route.1", &numbered(3));
+    admin(&old, "POST /bindings", json!({"exchange": "amq.topic", "queue": "framegate.route.1", "key": "#"}));
+    let (_, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert!(output.contains("it belongs to a route"), "{output}");
+    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
+    assert_eq!(get(&old, "/queues/framegate.route.1")["ready"], 3);
+}
