@@ -19,7 +19,7 @@ use crate::representation::Representation;
 
 /// The pseudo-queue for direct reply-to.
 pub(crate) const REPLY_TO: &[u8] = b"amq.rabbitmq.reply-to";
-/// The consumer argument with which a relay refuses a stream as its source.
+/// The argument with which a relay keeps a consumer or a passive declaration from resolving to a topic.
 pub(crate) const X_REFUSE_STREAM: &str = "x-refuse-stream";
 /// The [`WireRef`] field with the name of the channel's direct reply-to queue.
 pub(crate) const REPLY_QUEUE_FIELD: &str = "reply_queue";

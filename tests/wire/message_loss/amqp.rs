@@ -135,6 +135,31 @@ fn at_least_once_dead_letter_waits_for_a_full_target() {
 }
 
 #[test]
+fn an_implicit_topic_gets_a_copy_of_an_at_least_once_dead_letter_without_releasing_it() {
+    for exchange in ["", "amq.topic"] {
+        let gateway = Gateway::start();
+        let mut client = connect(&gateway);
+        let address = gateway.address("http");
+        let get = |path: &str| http::request(&address, "GET", &format!("/admin/v1/{path}"), &[], b"").json();
+        let event = json!({"specversion": "1.0", "id": "e1", "source": "/s", "type": "t"});
+        assert!(http::publish(&address, "target", &event).status < 300);
+        let events = || get("topics/target")["events"].as_u64().expect("a count");
+        let strategy = ("x-dead-letter-strategy", Field::Text("at-least-once"));
+        let exchange = ("x-dead-letter-exchange", Field::Text(exchange));
+        declare(&mut client, "q", &[QUORUM, strategy, REJECT_PUBLISH, exchange, dead_letter_key("target")]);
+        publish(&mut client, "q", NO_PROPERTIES, b"rejected");
+        reject_head(&mut client, "q");
+        wait_until("the copy", || (events() > 1).then_some(()));
+        assert_eq!(get("queues/q")["parked"], 1);
+
+        declare(&mut client, "target", &[]);
+        bind(&mut client, "target", "amq.topic", "target", &[]);
+        assert_eq!(next_body(&mut client, "target"), b"rejected");
+        assert_eq!(events(), 2);
+    }
+}
+
+#[test]
 fn at_least_once_takes_its_overflow_from_a_policy() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);

@@ -13,6 +13,10 @@ const NOT_FOUND: u16 = 404;
 const PRECONDITION_FAILED: u16 = 406;
 
 pub(super) fn declare(queue: &Name, passive: bool) -> Method<'_> {
+    declare_with(queue, passive, Table::default())
+}
+
+fn declare_with<'a>(queue: &'a Name, passive: bool, arguments: Table<'a>) -> Method<'a> {
     Method::QueueDeclare {
         reserved_1: 0,
         queue: Short::text(queue),
@@ -21,18 +25,35 @@ pub(super) fn declare(queue: &Name, passive: bool) -> Method<'_> {
         exclusive: false,
         auto_delete: false,
         nowait: false,
-        arguments: Table::default(),
+        arguments,
     }
 }
 
 /// Declares a durable queue unless it exists, with whatever arguments. Returns `false` if the user may not
 /// inspect it, which need not prevent its use.
 async fn ensure_queue(connection: &mut Connection, queue: &Name) -> Result<bool, Closed> {
-    match connection.call(declare(queue, true)).await {
+    // Without this argument, which RabbitMQ ignores, framegate also reports an implicit topic as a queue.
+    let mut encoded = BytesMut::new();
+    let mut table = TableWriter::begin(&mut encoded);
+    table.flag(X_REFUSE_STREAM, true);
+    table.end();
+    let arguments = Table::parse(encoded.get(4..).unwrap_or_default()).unwrap_or_default();
+    match connection.call(declare_with(queue, true, arguments)).await {
         Err(Closed { code: ACCESS_REFUSED, .. }) => connection.open_channel().await.map(|()| false),
         Err(Closed { code: NOT_FOUND, .. }) => {
             connection.open_channel().await?;
-            connection.call(declare(queue, false)).await.map(|()| true)
+            match connection.call(declare(queue, false)).await {
+                // The name may be that of a declared stream. A limit on queues has the same code.
+                Err(refusal)
+                    if refusal.code == ACCESS_REFUSED
+                        || (refusal.code == PRECONDITION_FAILED
+                            && refusal.reason.contains("inequivalent arg")) =>
+                {
+                    connection.open_channel().await?;
+                    connection.call(declare(queue, true)).await.map(|()| true).map_err(|_| refusal)
+                }
+                result => result.map(|()| true),
+            }
         }
         result => result.map(|()| true),
     }

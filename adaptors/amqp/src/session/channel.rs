@@ -405,7 +405,10 @@ impl Channel {
                     self.put(&ok, out);
                 }
             }
-            Continuation::Declared { nowait, requested_name } => {
+            Continuation::Declared { refuses_stream: true, .. } if result.is_err() => {
+                result.map_err(|error| connection.failure(error, method))?;
+            }
+            Continuation::Declared { nowait, requested_name, .. } => {
                 self.declared(connection, method, nowait, &requested_name, result, out)?;
             }
             Continuation::Purged { nowait } => {

@@ -34,7 +34,7 @@ pub(super) enum Continuation {
     /// An operation whose only result is the reply `ok`, which is sent on success.
     Plain { ok: Option<Method<'static>>, ignore_not_found: bool },
     /// An active or passive `queue.declare`.
-    Declared { nowait: bool, requested_name: Box<str> },
+    Declared { nowait: bool, refuses_stream: bool, requested_name: Box<str> },
     /// An active or passive declaration of a stream.
     StreamDeclared { nowait: bool, name: Name },
     /// The stream lookup for `basic.consume`.

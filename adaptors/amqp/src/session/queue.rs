@@ -8,7 +8,7 @@ use super::connection::{ConnectionState, name};
 use super::content::resource_name;
 use super::exchange::default_exchange;
 use super::pending::{Continuation, LocalReply};
-use crate::adaptor::REPLY_TO;
+use crate::adaptor::{REPLY_TO, X_REFUSE_STREAM};
 use crate::arguments::{ArgumentReader, GENERATED_PREFIX, declare_queue, warn_once};
 use crate::codec::{Method, MethodId, Short, Table};
 use crate::failure::{Code, Failure};
@@ -73,7 +73,8 @@ impl Channel {
                 ..
             } => {
                 if passive {
-                    return self.declare_passive(connection, queue, nowait, id, out);
+                    let refuses_stream = arguments.get(X_REFUSE_STREAM).is_some();
+                    return self.declare_passive(connection, queue, nowait, refuses_stream, id, out);
                 }
                 let declare = Declare { queue, durable, exclusive, auto_delete, nowait, arguments };
                 return self.declare(connection, &declare, id, out).map(|()| true);
@@ -125,6 +126,7 @@ impl Channel {
         connection: &mut ConnectionState,
         queue: Short<'_>,
         nowait: bool,
+        refuses_stream: bool,
         id: MethodId,
         out: &mut Outbound,
     ) -> Result<bool, Failure> {
@@ -136,7 +138,8 @@ impl Channel {
         if connection.decode_context.is_route {
             self.last_queue = LastQueue::Named(name.clone());
         }
-        let continuation = Continuation::Declared { nowait, requested_name: name.as_str().into() };
+        let continuation =
+            Continuation::Declared { nowait, refuses_stream, requested_name: name.as_str().into() };
         self.request(connection, id, continuation, Request::Define(Define::QueuePassive(name)), out);
         Ok(true)
     }
@@ -161,7 +164,11 @@ impl Channel {
             return Ok(());
         }
         if is_reply_to(&name) {
-            let continuation = Continuation::Declared { nowait, requested_name: name.as_str().into() };
+            let continuation = Continuation::Declared {
+                nowait,
+                refuses_stream: false,
+                requested_name: name.as_str().into(),
+            };
             self.request(connection, id, continuation, Request::Define(Define::QueuePassive(name)), out);
             return Ok(());
         }
@@ -173,7 +180,9 @@ impl Channel {
         self.last_queue = if name.is_empty() { LastQueue::Awaited } else { LastQueue::Named(name.clone()) };
         let continuation = match define.declared_topic() {
             Some(_) => Continuation::StreamDeclared { nowait, name },
-            None => Continuation::Declared { nowait, requested_name: name.as_str().into() },
+            None => {
+                Continuation::Declared { nowait, refuses_stream: false, requested_name: name.as_str().into() }
+            }
         };
         self.request(connection, id, continuation, Request::Define(define), out);
         Ok(())

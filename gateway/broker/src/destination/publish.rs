@@ -208,8 +208,8 @@ fn find_targets(
     let property = |property| crate::types::headers::property(&publish.frame, property);
     let delayed = publish.delay_ms > 0;
     let existing;
-    let keys = if creates_queue(publish) && publish.exchange.is_empty() {
-        // A topic that was created on first use must not take the message. The shard creates the queue.
+    let keys = if publish.exchange.is_empty() && (creates_queue(publish) || internal::is_relay(principal)) {
+        // An implicit topic must not take the message. The shard or the relay creates the queue.
         let exists = |key: &&Name| {
             topology.queue(vhost, key).is_some() || shared.policies.declared_topic(vhost, key).is_some()
         };

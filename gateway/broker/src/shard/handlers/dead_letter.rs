@@ -14,7 +14,7 @@ use crate::state::{QueueState, is_group};
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, RETAINS_EXHAUSTED};
 use crate::types::definition::HeaderValue;
 use crate::types::headers;
-use crate::types::ids::{QueueId, Seq};
+use crate::types::ids::{QueueId, Seq, TopicId};
 use crate::types::message::DeathReason;
 use crate::types::properties::{Overflow, QueueProperties, RETAINING_DELIVERY_LIMIT};
 use crate::types::removal::RemovalReason;
@@ -222,15 +222,30 @@ fn send(
 }
 
 /// Stores a dead letter in the targets that lack it. Returns whether all of them now have it.
+///
+/// An implicit topic that a key names receives a copy, but cannot replace a missing target: any reader can
+/// create one.
 fn store_in_remaining(
     shard: &mut Shard,
     dead_letter: DeadLetter,
     mut targets: Targets,
     accepted: &mut AcceptedTargets,
 ) -> bool {
+    let is_implicit = |id: &TopicId| {
+        let topic = shard.log.logged().topic(*id);
+        topic.is_some_and(|topic| topic.is_implicit() && dead_letter.envelope.keys.contains(&topic.spec.name))
+    };
+    if targets.queues.is_empty() && targets.topics.iter().all(is_implicit) {
+        if !accepted.implicit_topics && !accepted.topics {
+            store(shard, dead_letter, &targets);
+        }
+        // A topic that is declared or bound later needs its own copy.
+        (accepted.implicit_topics, accepted.topics) = (true, false);
+        return false;
+    }
     targets.queues.retain(|queue| !accepted.queues.contains(queue));
-    if accepted.topics {
-        targets.topics.clear();
+    if accepted.topics || accepted.implicit_topics {
+        targets.topics.retain(|id| !accepted.topics && !is_implicit(id));
         targets.watches.clear();
         targets.sessions.clear();
     }

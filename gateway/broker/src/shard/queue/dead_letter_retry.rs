@@ -24,6 +24,8 @@ pub(crate) struct AcceptedTargets {
     pub(crate) queues: Vec<QueueId>,
     /// Topics never reject a message, so one flag covers all of them.
     pub(crate) topics: bool,
+    /// Whether implicit topics and subscribers received it while it had no other target.
+    pub(crate) implicit_topics: bool,
 }
 
 /// The dead letters of one queue that some target has not accepted yet.

@@ -1,5 +1,7 @@
 //! A relay loses nothing when its target refuses messages or either server is killed.
 
+use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
+use harness::peers::amqp::Field;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
@@ -102,4 +104,40 @@ fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
     let remote = remote.kill_and_restart_with(listening_at(&address));
     wait_until("the route to end", || (get(&gateway, "/routes")["routes"] == json!([])).then_some(()));
     assert_eq!(contents(connect(&remote, "/"), "to"), numbered(5));
+}
+
+#[test]
+fn an_implicit_topic_does_not_replace_the_target_queue_but_a_stream_does() {
+    for is_pull in [true, false] {
+        let (gateway, remote) = (Gateway::start(), Gateway::start());
+        let (source, target) = if is_pull { (&remote, &gateway) } else { (&gateway, &remote) };
+        let relay = |from: &str, to: &str| {
+            fill(connect(source, "/"), from, &numbered(2));
+            let mut route = json!({"from": format!("queue:{from}"), "to": format!("queue:{to}")});
+            route[if is_pull { "from_url" } else { "to_url" }] = json!(url(&remote));
+            add(&gateway, route);
+            wait_for(&gateway, "forwarded", 2);
+        };
+        let event = json!({"specversion": "1.0", "id": "e1", "source": "/s", "type": "t"});
+        assert!(harness::http::publish(&target.address("http"), "b", &event).status < 300);
+        relay("a", "b");
+        wait_for_ready(target, "b", 2);
+        if is_pull {
+            admin(target, "DELETE /queues/b", Value::Null);
+            publish(connect(source, "/"), "", "a", &numbered(3));
+            wait_for(&gateway, "forwarded", 5);
+            assert_eq!(contents(connect(target, "/"), "b"), numbered(3));
+            // Adding a route refuses a stream of its own vhost as a target queue.
+            continue;
+        }
+
+        let mut client = connect(target, "/");
+        let mut declare_stream = || {
+            client.send_declare(1, "log", DURABLE, &[("x-queue-type", Field::Text("stream"))]);
+            client.expect_method(QUEUE_DECLARE_OK).long_at(1 + "log".len())
+        };
+        assert_eq!(declare_stream(), 0);
+        relay("c", "log");
+        assert_eq!(declare_stream(), 2);
+    }
 }
