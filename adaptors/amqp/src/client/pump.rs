@@ -242,6 +242,9 @@ impl Pump {
     }
 
     fn acknowledge(&mut self) {
+        if self.relay.ack_holds.is_held() {
+            return;
+        }
         let leased = self.window.leased();
         let (Some(delivery_tag), Some(source)) = (self.window.take_confirmed(), &mut self.source.connection)
         else {
@@ -456,6 +459,8 @@ impl Pump {
     }
 
     fn tick(&mut self, elapsed: Duration) {
+        // A backup may have held back acknowledgements.
+        self.acknowledge();
         // A queue of this server keeps no copy of a message that it refuses.
         let delay_max = match self.relay.target.location {
             _ if self.has_local_queue() => Duration::ZERO,

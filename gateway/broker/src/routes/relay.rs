@@ -15,6 +15,8 @@ pub use super::cycle::check_relays;
 use super::error::RouteError;
 pub use super::status::Progress;
 use super::url::RemoteUrl;
+use crate::handle::Broker;
+pub use crate::shared::AckHolds;
 use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_QUEUE_PREFIX, RELAY_USER};
 use crate::types::name::Name;
 
@@ -95,12 +97,20 @@ pub struct Relay {
     pub until_empty: bool,
     pub only_existing: bool,
     pub dialer: Dialer,
+    /// Checked after the confirm of a message, and before its acknowledgement.
+    pub ack_holds: AckHolds,
     /// Becomes `true` when the relay should settle what it has sent, and return.
     pub stopping: watch::Receiver<bool>,
     pub progress: watch::Sender<Progress>,
     /// A message that the target has refused, in the plugin's format. Changes are stored, so that after a
     /// restart the relay can test the target with it before it takes messages from the source.
     pub probe: watch::Sender<Option<Vec<u8>>>,
+}
+
+/// Returns the holds on the relays that `broker` runs.
+#[must_use]
+pub fn ack_holds(broker: &Broker) -> AckHolds {
+    broker.shared().ack_holds.clone()
 }
 
 /// Runs relays. Register at most one with `inventory::submit!`.

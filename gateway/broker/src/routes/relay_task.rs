@@ -45,6 +45,7 @@ pub(super) fn spawn(
     let rebind = Box::pin(keep_bound(route.clone(), store.clone(), progress.clone()));
     let (probe, probes) = watch::channel(None);
     let save_probes = Box::pin(save_probes(route.clone(), store.clone(), probes));
+    let ack_holds = session.shared().ack_holds.clone();
     let run = async move {
         let dialer = dialer.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
         let Some(dialer) = dialer.filter(|_| !is_finished) else { return };
@@ -62,6 +63,7 @@ pub(super) fn spawn(
             until_empty: route.spec.until_empty || route.draining,
             only_existing: route.spec.only_existing,
             dialer,
+            ack_holds,
             stopping,
             progress: progress.clone(),
             probe,

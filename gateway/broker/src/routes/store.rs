@@ -77,6 +77,15 @@ impl StoredRoute {
         self.spec.copies() && self.spec.source().is_own
     }
 
+    /// Returns whether the route has a queue outside its vhost that collects exactly what `spec` would.
+    pub(super) fn collects_for(&self, spec: &RouteSpec) -> bool {
+        let (ours, theirs) = (self.spec.source(), spec.source());
+        self.bound_queue.is_some()
+            && spec.copies()
+            && (ours.url, ours.vhost) == (theirs.url, theirs.vhost)
+            && self.spec.binding() == spec.binding()
+    }
+
     /// Returns the queue that the route pulls from.
     pub(super) fn queue(&self) -> Name {
         if self.has_backlog() {

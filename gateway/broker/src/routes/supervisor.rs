@@ -109,7 +109,7 @@ impl Supervisor {
             filter_context,
             active: watch::Sender::default(),
         };
-        let mut removed = Vec::new();
+        let (mut removed, mut kept) = (Vec::new(), Vec::new());
         for mut route in supervisor.store.load().await? {
             supervisor.last_ids[usize::from(route.spec.is_relay())] = route.id;
             match configured.iter().position(|spec| spec.name == route.spec.name) {
@@ -126,6 +126,7 @@ impl Supervisor {
                 _ if obsolete == Obsolete::Keep => {
                     let name = route.spec.name();
                     tracing::info!(%vhost, route = name, "keeping a route that other nodes may have configured");
+                    kept.push(route.clone());
                     supervisor.resume(route).await?;
                 }
                 _ => {
@@ -134,12 +135,15 @@ impl Supervisor {
                 }
             }
         }
+        // The successor of a kept relay waits for `reconcile`, which passes the queue on.
+        let mut configured = pair_with_predecessors(configured, &mut removed);
+        configured.retain(|(spec, _)| !kept.iter().any(|route| route.collects_for(spec)));
         for route in removed {
             supervisor.drain(route).await?;
         }
-        for spec in configured {
+        for (spec, predecessor) in configured {
             let route = spec.name();
-            match supervisor.add(spec, RouteOrigin::Config).await {
+            match supervisor.add(spec, RouteOrigin::Config, predecessor.as_ref()).await {
                 // A route that was kept may have its name, or form a cycle with it.
                 Err(error) if obsolete == Obsolete::Keep => {
                     tracing::warn!(%vhost, route, %error, "cannot add a configured route yet");
@@ -157,7 +161,9 @@ impl Supervisor {
             while let Some(command) = commands.recv().await {
                 self.routes.retain(|_, route| !(route.stored.draining && route.forwarder.is_finished()));
                 match command {
-                    Command::Add(spec, reply) => drop(reply.send(self.add(*spec, RouteOrigin::Api).await)),
+                    Command::Add(spec, reply) => {
+                        drop(reply.send(self.add(*spec, RouteOrigin::Api, None).await))
+                    }
                     Command::Delete { principal, name, force, reply } => {
                         drop(reply.send(self.delete(&principal, name, force).await));
                     }
@@ -201,7 +207,7 @@ impl Supervisor {
     ///
     /// An old backlog stays bound until its replacement is, so an event may be forwarded twice but is never
     /// missed. If a route cannot be added, the old routes that have no replacement go on.
-    async fn reconcile(&mut self, configured: Vec<RouteSpec>) -> Result<(), RouteError> {
+    async fn reconcile(&mut self, mut configured: Vec<RouteSpec>) -> Result<(), RouteError> {
         let is_obsolete = |route: &StoredRoute| {
             let is_named = configured.iter().any(|spec| spec.name == route.spec.name);
             !route.draining
@@ -216,8 +222,10 @@ impl Supervisor {
             stopped.push(stored);
         }
         let mut result = Ok(());
-        for spec in configured {
-            result = result.and(self.add(spec, RouteOrigin::Config).await.map(drop));
+        configured.retain(|spec| !self.active.borrow().contains(spec));
+        for (spec, predecessor) in pair_with_predecessors(configured, &mut stopped) {
+            result = result.and(self.add(spec, RouteOrigin::Config, predecessor.as_ref()).await.map(drop));
+            stopped.extend(predecessor.filter(|route| !self.routes.contains_key(&route.id)));
         }
         for route in stopped {
             let is_replaced = self.active.borrow().iter().any(|spec| spec.name == route.spec.name);
@@ -243,7 +251,13 @@ impl Supervisor {
         Ok(())
     }
 
-    async fn add(&mut self, spec: RouteSpec, origin: RouteOrigin) -> Result<RouteInfo, RouteError> {
+    /// Adds a route. It takes the id and the bound queue of a stopped `predecessor`, so one write replaces that.
+    async fn add(
+        &mut self,
+        spec: RouteSpec,
+        origin: RouteOrigin,
+        predecessor: Option<&StoredRoute>,
+    ) -> Result<RouteInfo, RouteError> {
         match self.routes.values().find(|route| !route.stored.draining && route.stored.spec.name == spec.name)
         {
             Some(route) if route.stored.spec == spec => return self.describe(route).await,
@@ -259,12 +273,16 @@ impl Supervisor {
         let running = self.routes.values().filter(|route| !route.stored.draining && !route.is_finished());
         check_relays(running.map(|route| &route.stored.spec).collect(), &spec)?;
         self.create_endpoints(&mut session, &spec).await?;
-        let last_id = &mut self.last_ids[usize::from(spec.is_relay())];
-        *last_id += 1;
-        // The name is random, because several servers may copy from one exchange.
-        let bound_queue = (spec.copies() && !spec.source().is_own)
-            .then(|| format!("{RELAY_QUEUE_PREFIX}{:032x}", rand::random::<u128>()));
-        let id = *last_id;
+        let (id, bound_queue) = if let Some(route) = predecessor {
+            (route.id, route.bound_queue.clone())
+        } else {
+            let last_id = &mut self.last_ids[usize::from(spec.is_relay())];
+            *last_id += 1;
+            // The name is random, because several servers may copy from one exchange.
+            let bound_queue = (spec.copies() && !spec.source().is_own)
+                .then(|| format!("{RELAY_QUEUE_PREFIX}{:032x}", rand::random::<u128>()));
+            (*last_id, bound_queue)
+        };
         let route = StoredRoute { id, spec, origin, draining: false, bound_queue, finished: None };
         self.store.save(&route).await?;
         match self.store.bind_backlog(&route).await {
@@ -390,6 +408,24 @@ impl Supervisor {
             pending,
         })
     }
+}
+
+/// Pairs each new route with the obsolete relay whose bound queue it can continue, preferably one of its name.
+fn pair_with_predecessors(
+    specs: Vec<RouteSpec>,
+    obsolete: &mut Vec<StoredRoute>,
+) -> Vec<(RouteSpec, Option<StoredRoute>)> {
+    let mut pairs: Vec<(RouteSpec, Option<StoredRoute>)> =
+        specs.into_iter().map(|spec| (spec, None)).collect();
+    for any_name in [false, true] {
+        for (spec, predecessor) in pairs.iter_mut().filter(|(_, predecessor)| predecessor.is_none()) {
+            let index = obsolete
+                .iter()
+                .position(|route| route.collects_for(spec) && (any_name || route.spec.name == spec.name));
+            *predecessor = index.map(|index| obsolete.remove(index));
+        }
+    }
+    pairs
 }
 
 fn log_removal(StoredRoute { spec, .. }: &StoredRoute) {

@@ -1,5 +1,6 @@
 //! State that the shard shares with client tasks: limits, metrics, the routing topology and health.
 
+mod ack_holds;
 mod admission;
 mod arguments;
 pub(crate) mod mailbox;
@@ -43,6 +44,7 @@ use crate::types::principal::Principal;
 use crate::types::refusals::LimitRefusals;
 use crate::types::removal::MessageCounters;
 
+pub use ack_holds::AckHolds;
 pub(crate) use admission::{Admission, Permit};
 pub(crate) use arguments::{ArgumentRecord, ArgumentRecords};
 pub(crate) use meter::{KeyHint, Meter, Path, Tally};
@@ -105,6 +107,7 @@ pub(crate) struct Shared {
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
     pub(crate) route_links: RouteLinks,
+    pub(crate) ack_holds: AckHolds,
     pub(crate) arguments: ArgumentRecords,
     /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
     pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
@@ -167,6 +170,7 @@ impl Shared {
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
             route_links: RouteLinks::default(),
+            ack_holds: AckHolds::default(),
             arguments: ArgumentRecords::default(),
             login_restorer: AssertUnwindSafe(OnceLock::new()),
             clock_offset_ms: AtomicI64::new(0),

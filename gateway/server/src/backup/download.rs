@@ -1,7 +1,7 @@
 //! `framegate backup`: downloads every shard to a temporary file, verifies it and renames it.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, ErrorKind, Read, Write as _};
+use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -34,12 +34,30 @@ pub(crate) fn backup(args: &BackupArgs) -> Result<Exit, FatalError> {
         FatalError::failed(format!("cannot back up {} to {}: {error}", api.display_url(), path.display()))
     };
 
-    let (mut shard, mut shards) = (0, None);
-    while shards.is_none_or(|shards| shard < shards) {
-        let response = api.open(&format!("/admin/v1/shards/{shard}/backup"))?;
-        shards =
-            Some(download(response.into_body().into_reader(), &partial.file, shard, shards).map_err(failed)?);
-        shard += 1;
+    let set = jiff::Timestamp::now().as_microsecond();
+    let request = |shard: u16| {
+        let response = api.open(&format!("/admin/v1/shards/{shard}/backup?set={set}"));
+        response.map(|response| response.into_body().into_reader())
+    };
+    let first = open_section(request(0)?, &partial.file).map_err(failed)?;
+    let shards = first.header().shards;
+    // Relays wait until the last shard is requested, so the downloads run concurrently.
+    let mut others = Vec::new();
+    for shard in 1..shards {
+        let response = request(shard)?;
+        // Dropping the `PartialFile` unlinks it, so a killed command does not leave it behind.
+        let file = PartialFile::create(&partial.path).and_then(|spool| spool.file.try_clone());
+        let mut file = file.map_err(|error| unusable(path, error))?;
+        others.push(std::thread::spawn(move || -> Result<File, BackupError> {
+            open_section(response, &file)?.skip(&mut |_| {})?;
+            file.rewind()?;
+            Ok(file)
+        }));
+    }
+    download(first, 0, shards).map_err(failed)?;
+    for (shard, other) in (1..shards).zip(others) {
+        let file = other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        file.and_then(|file| download(open_section(file, &partial.file)?, shard, shards)).map_err(failed)?;
     }
     partial.file.sync_all().map_err(|error| failed(error.into()))?;
     let reports = verify(&partial.path).map_err(failed)?;
@@ -75,15 +93,19 @@ fn check_replaceable(path: &Path) -> Result<(), FatalError> {
     if MAGIC.starts_with(&start) { Ok(()) } else { Err(unusable(path, "it exists and is not a backup")) }
 }
 
-/// Appends the section of `shard` to `file`, and returns the server's number of shards.
-fn download(response: impl Read, file: &File, shard: u16, shards: Option<u16>) -> Result<u16, BackupError> {
-    let section =
-        SectionReader::open(BufReader::with_capacity(DOWNLOAD_BUFFER_BYTES, Tee { response, file }))?;
-    let header = section.header();
-    check_position(header, shard, shards)?;
+/// Opens a section, which is appended to `file` as it is read.
+fn open_section<R: Read>(
+    response: R,
+    file: &File,
+) -> Result<SectionReader<BufReader<Tee<'_, R>>>, BackupError> {
+    SectionReader::open(BufReader::with_capacity(DOWNLOAD_BUFFER_BYTES, Tee { response, file }))
+}
+
+/// Reads the rest of the section of `shard`.
+fn download(section: SectionReader<impl Read>, shard: u16, shards: u16) -> Result<(), BackupError> {
+    check_position(section.header(), shard, Some(shards))?;
     let mut bar = CopyProgress::new(shard);
-    section.skip(&mut |progress| bar.update(progress))?;
-    Ok(header.shards)
+    section.skip(&mut |progress| bar.update(progress))
 }
 
 fn verify(path: &Path) -> Result<Vec<ShardReport>, BackupError> {
@@ -125,7 +147,7 @@ impl PartialFile {
         // A process id would repeat in a container, where a killed run may have left its file.
         path.push(format!(".{}.partial", jiff::Timestamp::now().as_microsecond()));
         // A backup holds password hashes and webhook secrets.
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         Ok(Self { path: path.into(), file })
     }
 

@@ -4,6 +4,7 @@
 
 mod archive;
 mod download;
+mod relays;
 mod restore;
 mod route;
 

@@ -4,12 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use bytes::Bytes;
+use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::openapi::{Document, Operation, number};
 use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::BrokerError;
@@ -19,6 +20,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+use super::relays::RelayAcks;
 use crate::config::SHARDS_MAX;
 use crate::shutdown::{blocking, signalled};
 
@@ -40,6 +42,11 @@ fn describe(document: &mut Document) {
     let operation = Operation::new("backUpShard", "Download a consistent backup of one shard")
         .description("Needs the tag `administrator`. `framegate backup` downloads and verifies all shards.")
         .path("shard", "The index of the shard", number(0, u64::from(SHARDS_MAX) - 1))
+        .query(
+            "set",
+            "A unique number for the requests of one backup, from shard 0 to the last",
+            json!({ "type": "integer", "minimum": 0 }),
+        )
         .response(200, "The backup", [(MEDIA_TYPE, json!({ "type": "string", "format": "binary" }))])
         .error_responses("Problem", &[400, 401, 403, 404, 429, 503]);
     document.add("get", "/admin/v1/shards/{shard}/backup", operation);
@@ -49,6 +56,7 @@ async fn serve(
     State(stopping): State<watch::Receiver<bool>>,
     Extension(caller): Extension<Caller>,
     Path(requested): Path<String>,
+    RawQuery(query): RawQuery,
 ) -> Result<Response, Error> {
     caller.require(Role::Administrator)?;
     let management = caller.management();
@@ -59,6 +67,13 @@ async fn serve(
         return Err(Error::not_found(format!(
             "unknown shard {requested:?}: expected an integer from 0 to {last}"
         )));
+    }
+    let set = Query::parse(query.as_deref()).get("set").map(str::parse::<u64>).transpose();
+    let set =
+        set.map_err(|_| Error::new(400, "invalid", "invalid set: expected an unsigned integer".to_owned()))?;
+    let set = set.filter(|_| shards > 1);
+    if let Some(id) = set.filter(|_| shard == 0) {
+        RelayAcks::Hold(id).apply(management.shards()).await?;
     }
     let writer = match timeout(START_TIMEOUT, SectionWriter::start(management.broker(), shard, shards)).await
     {
@@ -73,6 +88,9 @@ async fn serve(
             )));
         }
     };
+    if let Some(id) = set.filter(|_| shard == shards - 1) {
+        RelayAcks::Release(id).apply(management.shards()).await?;
+    }
     caller.audit("back up", None, &format!("shard {shard}"));
 
     let (sender, mut receiver) = mpsc::channel(1);
