@@ -75,6 +75,10 @@ impl Reader {
         }
         while let Ok(has_changed) = self.discovery.catalog.has_changed() {
             if self.reader.is_closed() {
+                #[allow(
+                    clippy::disallowed_methods,
+                    reason = "the reader has its own thread, and may panic again"
+                )]
                 std::thread::sleep(RETRY_DELAY_MAX);
                 if let Err(error) = self.replace_reader() {
                     self.context.stats.on_read_error(None, &error);

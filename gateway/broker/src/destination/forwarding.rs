@@ -62,7 +62,7 @@ impl Forwarding<'_> {
         let mut queues = BTreeSet::<&Name>::new();
         match request {
             JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
-                queues.extend(jobs.iter().map(|job| &job.queue))
+                queues.extend(jobs.iter().map(|job| &job.queue));
             }
             JobRequest::Restore(jobs) => queues.extend(jobs.iter().map(|restored| &restored.job.queue)),
             JobRequest::Schedule { what, .. } => _ = queues.insert(&what.queue),

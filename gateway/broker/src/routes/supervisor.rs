@@ -162,7 +162,7 @@ impl Supervisor {
                 self.routes.retain(|_, route| !(route.stored.draining && route.forwarder.is_finished()));
                 match command {
                     Command::Add(spec, reply) => {
-                        drop(reply.send(self.add(*spec, RouteOrigin::Api, None).await))
+                        drop(reply.send(self.add(*spec, RouteOrigin::Api, None).await));
                     }
                     Command::Delete { principal, name, force, reply } => {
                         drop(reply.send(self.delete(&principal, name, force).await));
