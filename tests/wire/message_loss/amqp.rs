@@ -135,8 +135,8 @@ fn at_least_once_dead_letter_waits_for_a_full_target() {
 }
 
 #[test]
-fn an_implicit_topic_gets_a_copy_of_an_at_least_once_dead_letter_without_releasing_it() {
-    for exchange in ["", "amq.topic"] {
+fn an_implicit_topic_releases_an_at_least_once_dead_letter_only_through_amq_topic() {
+    for (exchange, is_kept) in [("", true), ("amq.topic", false)] {
         let gateway = Gateway::start();
         let mut client = connect(&gateway);
         let address = gateway.address("http");
@@ -150,11 +150,11 @@ fn an_implicit_topic_gets_a_copy_of_an_at_least_once_dead_letter_without_releasi
         publish(&mut client, "q", NO_PROPERTIES, b"rejected");
         reject_head(&mut client, "q");
         wait_until("the copy", || (events() > 1).then_some(()));
-        assert_eq!(get("queues/q")["parked"], 1);
-
-        declare(&mut client, "target", &[]);
-        bind(&mut client, "target", "amq.topic", "target", &[]);
-        assert_eq!(next_body(&mut client, "target"), b"rejected");
+        assert_eq!(get("queues/q")["parked"], u64::from(is_kept));
+        if is_kept {
+            declare(&mut client, "target", &[]);
+            assert_eq!(next_body(&mut client, "target"), b"rejected");
+        }
         assert_eq!(events(), 2);
     }
 }

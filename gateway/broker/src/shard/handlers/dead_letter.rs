@@ -10,7 +10,7 @@ use crate::record::SeqSet;
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
 use crate::shard::queue::{AcceptedTargets, DeadLetter};
-use crate::state::{QueueState, is_group};
+use crate::state::{QueueState, TopicState, is_group};
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, RETAINS_EXHAUSTED};
 use crate::types::definition::HeaderValue;
 use crate::types::headers;
@@ -223,8 +223,8 @@ fn send(
 
 /// Stores a dead letter in the targets that lack it. Returns whether all of them now have it.
 ///
-/// An implicit topic that a key names receives a copy, but cannot replace a missing target: any reader can
-/// create one.
+/// An implicit topic that the default exchange falls back to receives a copy, but cannot replace the missing
+/// queue: any reader can create one.
 fn store_in_remaining(
     shard: &mut Shard,
     dead_letter: DeadLetter,
@@ -233,7 +233,7 @@ fn store_in_remaining(
 ) -> bool {
     let is_implicit = |id: &TopicId| {
         let topic = shard.log.logged().topic(*id);
-        topic.is_some_and(|topic| topic.is_implicit() && dead_letter.envelope.keys.contains(&topic.spec.name))
+        dead_letter.envelope.exchange.is_empty() && topic.is_some_and(TopicState::is_implicit)
     };
     if targets.queues.is_empty() && targets.topics.iter().all(is_implicit) {
         if !accepted.implicit_topics && !accepted.topics {
