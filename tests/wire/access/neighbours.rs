@@ -1,6 +1,7 @@
 //! A right on a name does not reach what another user, or a wider login of the same user, has set up there.
 
 use harness::Gateway;
+use harness::peers::mqtt;
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, all_access, jwt, scopes_of};
@@ -45,6 +46,16 @@ fn a_public_topic_does_not_open_its_groups() {
         ["alice", &worker, &visitor].map(|user| status(&fixture, user, "GET /v1/sse?topic=shared&group=g"));
     assert_eq!(joined, [200, 200, 403]);
     assert_eq!(status(&fixture, &visitor, "GET /v1/sse?topic=shared"), 200);
+
+    let device = |id, token: &str| mqtt::v5(id).with_login("", token).open(&fixture.gateway);
+    let (mut member, mut visitor) = (device("member", "alice"), device("visitor", &visitor));
+    member.subscribe("$share/g/#", 1);
+    visitor.subscribe("$share/g/#", 1);
+    let mut publisher = device("publisher", "alice");
+    for _ in 0..4 {
+        publisher.publish(&mqtt::message("shared", "x"));
+        assert_eq!(member.take().topic, "shared");
+    }
 }
 
 #[test]
@@ -79,6 +90,11 @@ fn a_queue_scope_does_not_reveal_the_topic_of_the_same_name() {
         202
     );
     assert_eq!(client.ok("QUEUE_GET", json!({"name": "alice.topic"}))["messageCount"], 0);
+
+    client.ok("QUEUE_DECLARE", json!({"name": "alice.device", "exclusive": true}));
+    let mut device = mqtt::v5("d").with_login("", "alice").open(&fixture.gateway);
+    device.publish(&mqtt::message("alice/device", "x").with_text(mqtt::CORRELATION_DATA, "c"));
+    assert_eq!(client.ok("QUEUE_GET", json!({"name": "alice.device"}))["messageCount"], 0);
 }
 
 #[test]

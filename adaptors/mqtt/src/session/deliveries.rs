@@ -102,6 +102,7 @@ impl MqttSession {
             };
         let retained_for = envelope.retained_for();
         let sent_qos = self.stored_qos(*consumer, delivery.origin.seq);
+        let restrictions = self.restrictions(![AUTO_ACK, MANUAL_ACK].contains(consumer));
         let mut omission = Omission::Excluded;
         // A message of another protocol can have several keys.
         for key in envelope.keys.iter().take(if retained_for.is_some() { 1 } else { usize::MAX }) {
@@ -118,7 +119,7 @@ impl MqttSession {
             let qos = if *consumer == AUTO_ACK { 0 } else { sent_qos.unwrap_or(qos).min(published_qos) };
             if !topic::has_name(key) {
                 omission = Omission::Skipped(Skipped::Unnamed, 0);
-            } else if self.restricted.as_ref().is_some_and(|user| !user.may_receive(key, &self.vhost)) {
+            } else if restrictions.is_some_and(|user| !user.may_receive(key, &self.vhost)) {
                 omission = Omission::Skipped(Skipped::Forbidden, qos);
             } else if published_qos > 0 || !redelivered || retained_for.is_some() {
                 // A crash also marks unsent messages as redelivered, and a retained one has no other chance.

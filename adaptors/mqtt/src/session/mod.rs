@@ -312,7 +312,7 @@ impl Session for MqttSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         self.vhost = result.map_err(|error| self.fail(error.into(), out))?.vhost;
-        self.restricted.take_if(|principal| principal.may_receive_all(&self.vhost));
+        self.restricted.take_if(|principal| principal.own_rights().may_receive_all(&self.vhost));
         self.open_session(out);
         Ok(())
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{
-    BrokerError, Consume, ConsumerId, Name, Reply, Request, RequestId, SessionRequest, SessionSubscription,
+    BrokerError, Consume, ConsumerId, Name, Principal, Reply, Request, RequestId, SessionRequest,
+    SessionSubscription,
 };
 
 use super::inflight::POOL;
@@ -117,9 +118,15 @@ impl MqttSession {
         Ok(())
     }
 
+    /// Returns the rights of a user who may not read everything. A topic's being public does not open its shared
+    /// subscriptions, whose members take messages from each other.
+    pub(super) fn restrictions(&self, is_shared: bool) -> Option<&Principal> {
+        self.restricted.as_ref().map(|user| if is_shared { user.own_rights() } else { user })
+    }
+
     /// The broker checks this too, but it would refuse all filters of the packet.
     fn authorize(&self, filter: Filter, text: &str) -> Result<Filter, Fault> {
-        match &self.restricted {
+        match self.restrictions(!filter.group.is_empty()) {
             Some(user) if !user.may_subscribe(&filter.pattern, &self.vhost) => {
                 let problem = format!("is refused for user '{}': no read permission", user.name());
                 Err(Fault::invalid(reason::NOT_AUTHORIZED, "topic filter", text, &problem))

@@ -249,6 +249,7 @@ fn find_targets(
     {
         targets.queues.push(queue);
         targets.has_reply_candidate = names_topic(principal, publish);
+        targets.is_from_session = principal.has_client_id();
         // A durable queue may share its name with a topic by chance, so the topic still retains the event.
         publish.create_topic &= queue.0 & VOLATILE_BIT == 0;
     }

@@ -31,7 +31,8 @@ pub(crate) fn authorize_session(
             for subscription in subscriptions {
                 check_text("pattern", &subscription.pattern)?;
                 check_text("group", &subscription.group)?;
-                if !principal.may_subscribe(&subscription.pattern, vhost) {
+                let rights = if subscription.group.is_empty() { principal } else { principal.own_rights() };
+                if !rights.may_subscribe(&subscription.pattern, vhost) {
                     return Err(principal.forbidden(Access::Read, Kind::Topic, &subscription.pattern, vhost));
                 }
             }

@@ -202,7 +202,7 @@ pub(super) fn resolve_reply_candidate(shard: &Shard, targets: &mut Targets) {
     let is_for_topic =
         queue.spec.properties.is_job_queue() || topic.is_some_and(|topic| !topic.is_implicit());
     // Only a transient queue keeps the publish from creating the topic.
-    let is_event = is_durable || topic.is_some();
+    let is_event = is_durable || topic.is_some() || targets.is_from_session;
     if (is_durable && is_for_topic) || (is_event && restrictions::applies(shard, queue.id, NO_TOPIC_EVENTS)) {
         targets.queues.pop();
     }

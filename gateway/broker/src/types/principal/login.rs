@@ -90,7 +90,9 @@ impl Principal {
         self
     }
 
-    pub(crate) fn own_rights(&self) -> &Self {
+    /// Returns the user without its right to read public topics.
+    #[must_use]
+    pub fn own_rights(&self) -> &Self {
         self.inner.terms.own_rights.as_ref().unwrap_or(self)
     }
 
