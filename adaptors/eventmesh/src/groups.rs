@@ -1,5 +1,6 @@
 //! EventMesh's consumer group policy: a 30 s ack timeout and six attempts, followed by dead-lettering.
 
+use framegate_adaptor_api::Client;
 use framegate_broker::{BrokerError, GroupSpec, Name, PrivateGroups};
 
 use crate::limits::ACK_TIMEOUT_MS;
@@ -12,11 +13,11 @@ pub(crate) const HOOK_PREFIX: &str = "eventmesh.hook.";
 /// Precedes `USER.CLIENT` in the group name of a broadcast or multicast subscription.
 pub(crate) const CLIENT_PREFIX: &str = "eventmesh.client.";
 
-inventory::submit! { PrivateGroups::new(excludes) }
+inventory::submit! { PrivateGroups::new(|group| group.starts_with(HOOK_PREFIX) || group.starts_with(CLIENT_PREFIX)) }
 
-fn excludes(group: &str, user: &str) -> bool {
-    let is_own = |rest: &str| rest.strip_prefix(user).is_some_and(|client| client.starts_with('.'));
-    group.starts_with(HOOK_PREFIX) || group.strip_prefix(CLIENT_PREFIX).is_some_and(|rest| !is_own(rest))
+/// Lets a client join the groups of its stored subscriptions, whose names were checked when it subscribed.
+pub(crate) fn as_subscriber(client: &Client) -> Client {
+    Client { principal: client.principal.clone().with_private_groups(), ..client.clone() }
 }
 
 /// Returns the definition of a load-balanced group. Fails if the dead-letter topic's name is too long.

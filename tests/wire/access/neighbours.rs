@@ -121,4 +121,17 @@ fn dotted_names_do_not_share_a_private_group() {
         },
     );
     assert_eq!(statuses, [200, 409, 200, 200]);
+
+    let (reader, group) = (jwt("ann", "read:topic:t", 3600.0), "eventmesh.client.jwt:ann.lee.other");
+    assert_eq!(status(&fixture, &reader, &format!("GET /v1/sse?topic=t&group={group}")), 403);
+    let shared = json!({"clientId": "c", "topic": "t", "mode": "LOAD_BALANCE", "group": group});
+    assert_eq!(fixture.open(&reader, "eventmesh-http", "POST /events/subscribe", &shared).status, 403);
+    fixture.ok("root", "http", "POST /v1/topics/t/events", json!(1));
+    let own = fixture.ok(
+        &reader,
+        "eventmesh-http",
+        "GET /events/poll?clientId=lee.app&timeoutMs=20000",
+        Value::Null,
+    );
+    assert!(own[0]["deliveryId"].is_string(), "{own}");
 }

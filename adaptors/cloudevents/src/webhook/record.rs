@@ -47,7 +47,7 @@ const GROUP_PREFIX: &str = "webhook-";
 
 inventory::submit! { PrivateGroups::new(is_webhook_group) }
 
-fn is_webhook_group(group: &str, _user: &str) -> bool {
+fn is_webhook_group(group: &str) -> bool {
     group
         .strip_prefix(GROUP_PREFIX)
         .is_some_and(|id| uuid::Uuid::try_parse(id).is_ok_and(|id| id.get_version_num() == 7))

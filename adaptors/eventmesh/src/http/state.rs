@@ -116,6 +116,9 @@ impl HttpState {
         }
         let group = subscription.group(start)?;
         client.principal.check(Access::Read, Kind::Topic, &group.topic, &client.vhost)?;
+        if !subscription.is_exclusive() {
+            client.principal.check_group(&group.topic, &group.name, &client.vhost)?;
+        }
         self.claim(client, &subscription.client_key.client).await?;
         if self.mailboxes.is_group_taken(&subscription) {
             let detail =

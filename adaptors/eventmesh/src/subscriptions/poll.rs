@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::mailbox::Mailbox;
 use super::subscription::Subscription;
+use crate::groups::as_subscriber;
 use crate::limits::ACK_TIMEOUT_MS;
 
 /// The least time between two fetches of a subscription that found nothing.
@@ -82,7 +83,7 @@ async fn pull(
         lease_ms: Some(ACK_TIMEOUT_MS),
         tokens: true,
     };
-    match client.call(Request::FetchGroup(fetch, subscription.member(converter)?)).await {
+    match as_subscriber(client).call(Request::FetchGroup(fetch, subscription.member(converter)?)).await {
         Ok(Reply::Fetched { messages, .. }) => Ok(messages),
         // The group or the topic was deleted, so recreate it.
         Err(BrokerError::NotFound { .. }) => {

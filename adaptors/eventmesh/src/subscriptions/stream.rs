@@ -19,6 +19,7 @@ use super::mailbox::Mailbox;
 use super::replies::ReplyRoutes;
 use super::subscription::Subscription;
 use crate::convert::Converter;
+use crate::groups::as_subscriber;
 use crate::limits::ACK_TIMEOUT_MS;
 use crate::metrics::Counters;
 
@@ -108,7 +109,7 @@ impl Stream {
         window: u32,
     ) -> Result<Self, BrokerError> {
         let (connection, outbox) =
-            client.connect(&format!("eventmesh stream {}", mailbox.client_key.client))?;
+            as_subscriber(client).connect(&format!("eventmesh stream {}", mailbox.client_key.client))?;
         let mut subscriptions = mailbox.watch();
         subscriptions.mark_changed();
         let members = HashMap::new();

@@ -4,25 +4,31 @@ use super::Principal;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 
-/// Recognizes the consumer groups that a plugin keeps for one subscriber. Other users need `configure` on the
-/// topic to join one. Register it with `inventory::submit!`.
+/// Recognizes the consumer groups that a plugin keeps for one subscriber. A client needs `configure` on the
+/// topic to join one by name. Register it with `inventory::submit!`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct PrivateGroups {
-    excludes: fn(&str, &str) -> bool,
+    contains: fn(&str) -> bool,
 }
 
 inventory::collect!(PrivateGroups);
 
 impl PrivateGroups {
-    /// `excludes` gets the names of a group and a user, and returns whether the group is closed to that user.
+    /// `contains` returns whether the group of that name is private.
     #[must_use]
-    pub const fn new(excludes: fn(&str, &str) -> bool) -> Self {
-        Self { excludes }
+    pub const fn new(contains: fn(&str) -> bool) -> Self {
+        Self { contains }
     }
 }
 
 impl Principal {
+    /// Admits the user to [private groups](PrivateGroups), for a plugin that has checked their owner.
+    #[must_use]
+    pub fn with_private_groups(self) -> Self {
+        Self { joins_private_groups: true, ..self }
+    }
+
     /// Checks that the user may be a member of a consumer group.
     ///
     /// # Errors
@@ -33,7 +39,8 @@ impl Principal {
         if self.is_anonymous_reader() || !self.own_rights().allows(Access::Read, Kind::Topic, topic, vhost) {
             return Err(self.forbidden(Access::Read, Kind::Group, topic, vhost));
         }
-        if inventory::iter::<PrivateGroups>.into_iter().any(|private| (private.excludes)(group, self.name()))
+        if !self.joins_private_groups
+            && inventory::iter::<PrivateGroups>.into_iter().any(|private| (private.contains)(group))
         {
             self.check(Access::Configure, Kind::Topic, topic, vhost)?;
         }

@@ -41,6 +41,7 @@ pub struct Principal {
     is_internal: bool,
     protocol: Option<&'static str>,
     has_client_id: bool,
+    joins_private_groups: bool,
     /// The topic permission on `amq.topic` for this client, if it differs from the user's.
     client_keys: Option<Arc<AccessRules>>,
 }
@@ -88,6 +89,7 @@ impl Principal {
             is_internal: false,
             protocol: None,
             has_client_id: false,
+            joins_private_groups: false,
             client_keys: None,
         }
     }
