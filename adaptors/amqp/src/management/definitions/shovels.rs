@@ -151,7 +151,11 @@ fn convert(
         _ => return Err("it has neither src-queue nor src-exchange".to_owned()),
     };
     let (to, to_key) = match (text("dest-queue")?, text("dest-exchange")?, text("dest-exchange-key")?) {
-        // A shovel publishes through the default exchange, and the queue may dead-letter by that key.
+        // The protocol `local` enqueues directly, so a message keeps its exchange and key.
+        (Some(queue), ..) if text("dest-protocol")? == Some("local") => {
+            (Endpoint::Queue(declared(queue)?), None)
+        }
+        // Any other shovel publishes through the default exchange, and the queue may dead-letter by that key.
         (Some(queue), ..) | (None, Some(""), Some(queue)) => (Endpoint::Queue(declared(queue)?), Some(queue)),
         (None, Some(exchange), key) if !exchange.is_empty() => (Endpoint::Exchange(declared(exchange)?), key),
         // Without a destination, a message goes to the exchange that it was published to.

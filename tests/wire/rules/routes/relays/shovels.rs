@@ -86,3 +86,17 @@ fn retries_leave_no_copies_in_the_other_queues_of_a_local_exchange() {
     assert_eq!(bodies(&gateway), ["0", "1"]);
     assert_eq!(get(&gateway, "/queues/other")["ready"], 2);
 }
+
+#[test]
+fn a_local_shovel_keeps_the_routing_key() {
+    let gateway = Gateway::start();
+    fill(connect(&gateway, "/"), "from", &numbered(1));
+    let mut local = shovel("r", "from", "to", "never");
+    for key in ["src-protocol", "dest-protocol"] {
+        local["value"][key] = "local".into();
+    }
+    assert_eq!(import(&gateway, &[local]), json!([]));
+    wait_for(&gateway, "forwarded", 1);
+    let (delivery, _) = connect(&gateway, "/").get("to").expect("a message");
+    assert_eq!(delivery.text_at(10), "from");
+}
