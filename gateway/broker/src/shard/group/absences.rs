@@ -10,7 +10,9 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 
 use super::sticky;
+use crate::shard::consumer::Consumers;
 use crate::shard::context::Context;
+use crate::shard::ids::ConsumerKey;
 use crate::shard::timers::Timer;
 use crate::types::callback::contain;
 use crate::types::group::Filter;
@@ -33,6 +35,17 @@ struct Absence {
     filter_bytes: usize,
     /// The monotonic time at which it ends. Set by the first held event.
     until_ms: Option<u64>,
+    /// The member, while it may still hold the leases of its last pull.
+    worker: Option<ConsumerKey>,
+}
+
+impl Absence {
+    /// Starts a period of grace. Another follows it if the member is still working.
+    fn wait(&mut self, group: QueueId, consumers: &Consumers, ctx: &mut Context) {
+        self.worker.take_if(|key| consumers.lease_count(*key) == 0);
+        let until_ms = *self.until_ms.insert(ctx.now.mono_ms + GRACE_MS);
+        ctx.timers.add(until_ms, Timer::Retry(group));
+    }
 }
 
 #[derive(Default)]
@@ -48,9 +61,10 @@ impl Absences {
         self.entries.push_back(Absence::default());
     }
 
-    pub(super) fn on_leave(&mut self, filter: Option<Arc<dyn Filter>>) {
+    pub(super) fn on_leave(&mut self, key: ConsumerKey, filter: Option<Arc<dyn Filter>>) {
         let Some((identity, bytes)) = identify(filter.as_deref()) else { return };
-        if self.position(identity).is_some() {
+        if let Some(index) = self.position(identity) {
+            self.entries[index].worker = Some(key);
             return;
         }
         if self.entries.len() == ABSENCES_MAX {
@@ -59,7 +73,13 @@ impl Absences {
         let used: usize = self.entries.iter().map(|absence| absence.filter_bytes).sum();
         let (filter, filter_bytes) =
             if used + bytes <= FILTER_BYTES_MAX { (filter, bytes) } else { (None, 0) };
-        self.entries.push_back(Absence { identity: Some(identity), filter, filter_bytes, until_ms: None });
+        self.entries.push_back(Absence {
+            identity: Some(identity),
+            filter,
+            filter_bytes,
+            until_ms: None,
+            worker: Some(key),
+        });
     }
 
     /// Ends a member's absence, and returns the offsets to assign again.
@@ -79,6 +99,7 @@ impl Absences {
         offset: u64,
         envelope: &Envelope,
         frame: &Frame,
+        consumers: &Consumers,
         ctx: &mut Context,
     ) -> bool {
         let mut is_wanted = false;
@@ -88,15 +109,25 @@ impl Absences {
             }
             is_wanted = true;
             if absence.until_ms.is_none() {
-                let until_ms = *absence.until_ms.insert(ctx.now.mono_ms + GRACE_MS);
-                ctx.timers.add(until_ms, Timer::Retry(group));
+                absence.wait(group, consumers, ctx);
             }
         }
         is_wanted && self.held.insert(offset)
     }
 
     /// Ends the absences that are due, and returns the offsets to assign again.
-    pub(super) fn expire(&mut self, now_ms: u64) -> BTreeSet<u64> {
+    pub(super) fn expire(
+        &mut self,
+        group: QueueId,
+        consumers: &Consumers,
+        ctx: &mut Context,
+    ) -> BTreeSet<u64> {
+        let now_ms = ctx.now.mono_ms;
+        for absence in &mut self.entries {
+            if absence.worker.is_some() && absence.until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
+                absence.wait(group, consumers, ctx);
+            }
+        }
         let before = self.entries.len();
         self.entries.retain(|absence| absence.until_ms.is_none_or(|until_ms| until_ms > now_ms));
         let is_waiting = self.entries.iter().any(|absence| absence.until_ms.is_some());

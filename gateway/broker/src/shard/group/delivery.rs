@@ -116,7 +116,7 @@ impl Group {
         let Some(member) = self.members.remove(key) else { return };
         self.requeued.extend(member.assigned);
         if self.is_filtered {
-            self.absences.on_leave(member.filter);
+            self.absences.on_leave(key, member.filter);
         }
     }
 
@@ -128,8 +128,8 @@ impl Group {
     }
 
     /// Stops waiting for members that have not returned. Returns whether dispatch is needed.
-    pub(crate) fn expire_absences(&mut self, now: Now) -> bool {
-        let released = self.absences.expire(now.mono_ms);
+    pub(crate) fn expire_absences(&mut self, consumers: &Consumers, ctx: &mut Context) -> bool {
+        let released = self.absences.expire(self.id, consumers, ctx);
         self.requeued.extend(&released);
         !released.is_empty()
     }
@@ -190,7 +190,7 @@ impl Group {
             Assignment::Assigned
         } else if self.refusals.park(offset) {
             Assignment::Parked
-        } else if self.absences.hold(self.id, offset, &envelope, frame, ctx) {
+        } else if self.absences.hold(self.id, offset, &envelope, frame, consumers, ctx) {
             Assignment::Held
         } else {
             Assignment::Unmatched

@@ -209,3 +209,23 @@ fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
     assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a2"]);
     assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 4);
 }
+
+#[test]
+fn filtered_group_waits_for_a_member_that_still_holds_a_lease() {
+    let mut rig = Rig::new();
+    let (mut a, mut b) = (rig.connect(), rig.connect());
+    declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
+    join_with_prefix(&mut rig, &mut a, 1, "a");
+    join_with_prefix(&mut rig, &mut b, 1, "b");
+    publish(&mut rig, &mut a, &["b1"]);
+    assert_eq!(texts(&take(&mut rig, &mut b, 1)), ["b1"]);
+    rig.call(&mut b, Request::Cancel(ConsumerId(1))).expect("cancel failed");
+    for _ in 0..3 {
+        publish(&mut rig, &mut a, &["b2", "a"]);
+        assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a"]);
+        rig.wait(30_000);
+    }
+    assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 0);
+    join_with_prefix(&mut rig, &mut b, 2, "b");
+    assert_eq!(texts(&take(&mut rig, &mut b, 3)), ["b2"; 3]);
+}
