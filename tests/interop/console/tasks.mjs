@@ -53,6 +53,7 @@ export async function checkStuckConsumer(ui, clients, queueCount) {
     assert.match(String(await stuck.closed), /stuck since noon/);
     await ui.expectValue("Ready", "250");
     await ui.expectText("No consumers");
+    await ui.expectText("A worker that polls is not a consumer");
   });
 }
 

@@ -155,7 +155,7 @@ async function followRecipes(guide, reader, consoleUrl) {
     const [ann, bob] = await openNext("chat.html");
     for (const page of [ann, bob]) await page.getByText(/^Online: (ann, bob|bob, ann)$/).waitFor();
     await submit(bob, "Message", "<i>hello</i>");
-    await hasItems(ann, ["jwt:bob: <i>hello</i>"]);
+    await hasItems(ann, ["bob: <i>hello</i>"]);
     await bob.close();
     await hasText(ann.locator("#online"), ["Online: ann"]);
   });

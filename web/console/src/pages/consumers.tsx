@@ -66,6 +66,7 @@ export const CONSUMER_LIST: ListProps<Consumer> = {
   path: "consumers",
   defaultSort: "-oldest_unacked_ms",
   columns: COLUMNS,
+  emptyHint: "A worker that polls is not a consumer. The flow shows it while it waits.",
   rowKey: ({ connection, id, queue, group }) => JSON.stringify([connection, id, queue, group]),
 };
 

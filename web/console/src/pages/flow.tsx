@@ -166,7 +166,8 @@ function Footnote({ flow }: { flow: Flow }): JSX.Element {
   const hidden = flow.omitted.nodes + flow.nodes.filter((node) => !isLinked(flow, node)).length;
   return (
     <p class="pager muted">
-      Objects show their rates as in → out. Dashed lines are idle or not measured.
+      Objects show their rates as in → out. Dashed lines are idle or not measured. Clients are grouped by protocol, and
+      publishers appear while they publish.
       {hidden > 0 && ` Not shown: ${plural(hidden, "quieter or unconnected object")}.`}
     </p>
   );
