@@ -35,6 +35,14 @@ pub(crate) fn check_name(topic: &str) -> Result<(), Fault> {
 
 /// Returns the key of a checked topic name.
 pub(crate) fn to_key(topic: &str) -> Result<Name, Fault> {
+    if topic.contains(is_disallowed) {
+        return Err(Fault::invalid(
+            reason::TOPIC_NAME_INVALID,
+            "topic name",
+            topic,
+            "has a control character or noncharacter",
+        ));
+    }
     let too_long =
         |_| Fault::invalid(reason::TOPIC_NAME_INVALID, "topic name", topic, "is longer than 255 bytes");
     Name::new(&swapped(topic)).map_err(too_long)
@@ -42,7 +50,12 @@ pub(crate) fn to_key(topic: &str) -> Result<Name, Fault> {
 
 /// Returns whether a key is that of a valid topic name.
 pub(crate) fn has_name(key: &str) -> bool {
-    !key.is_empty() && !key.bytes().any(|byte| matches!(byte, b'*' | b'#' | 0))
+    !key.is_empty() && !key.contains(|c| matches!(c, '*' | '#') || is_disallowed(c))
+}
+
+/// A subscriber may disconnect at these code points (MQTT 5.0, section 5.4.9), and would do so at every redelivery.
+fn is_disallowed(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe
 }
 
 /// A topic filter, as a pattern of keys.

@@ -127,3 +127,12 @@ fn wrong_acknowledgement_is_a_protocol_error() {
     client.ack(PUBACK, id);
     assert_eq!(client.closed().code, PROTOCOL_ERROR);
 }
+
+#[test]
+fn topic_that_could_disconnect_a_subscriber_is_refused() {
+    let gateway = start("");
+    for topic in ["a\r", "a\u{85}", "a\u{fdd0}", "a\u{1ffff}"] {
+        assert!(v5("").open(&gateway).try_publish(&message(topic, "x")).is_err(), "{topic:?}");
+    }
+    v5("").open(&gateway).publish(&message("é\u{fffd}", "x"));
+}
