@@ -208,6 +208,12 @@ fn locate(
     };
     let uri = uri.and_then(Value::as_str).ok_or_else(|| format!("it has no {end}-uri"))?;
     Ok(match local_vhost(uri) {
+        // RabbitMQ runs such a shovel with that user's permissions, which a local route would exceed.
+        Some(_) if uri.split('/').nth(2).is_some_and(|authority| authority.contains('@')) => {
+            return Err(format!(
+                "its {end}-uri names a user but no host; add this server's host, or remove the user"
+            ));
+        }
         Some(vhost) => (None, Some(vhost).filter(|vhost| own != vhost.as_str())),
         None => (Some(RemoteUrl::new(uri)), None),
     })

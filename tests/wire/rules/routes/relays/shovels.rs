@@ -100,3 +100,14 @@ fn a_local_shovel_keeps_the_routing_key() {
     let (delivery, _) = connect(&gateway, "/").get("to").expect("a message");
     assert_eq!(delivery.text_at(10), "from");
 }
+
+#[test]
+fn a_shovel_does_not_gain_the_permissions_of_the_importer() {
+    let (gateway, mut confined) = (Gateway::start(), shovel("r", "secret", "mine", "never"));
+    confined["value"]["src-uri"] = "amqp://app:password@/%2F".into();
+    let warnings = import(&gateway, &[confined]).to_string();
+    assert!(
+        warnings.contains("skipped: its src-uri names a user") && !warnings.contains("password"),
+        "{warnings}"
+    );
+}
