@@ -110,7 +110,7 @@ export async function checkConsumers(context, transport) {
     await s.server.admin("POST", "bindings", { exchange: "amq.direct", ...queue, key: s.id });
     await s.server.admin("POST", "routes", { from: `jobs:${s.id}-jobs`, to: "exchange:amq.direct", to_key: s.id });
     const handler = ({ data, framegateattempt }) => (framegateattempt > 1 ? retried.push(data) : assert.fail("once"));
-    const consumer = client.consume(queue, handler, { retryDelay: 1 });
+    const consumer = client.consume(queue, handler, { retryDelay: 1.5 });
     await until(() => retried.toSorted(), ["attribute", "relayed"]);
     consumer.close();
     await until(() => client.state, "idle");

@@ -162,8 +162,9 @@ export class Subscriber implements Subscription {
         else settle("extend").catch(() => {});
       }, EXTEND_EVERY_MS);
       let outcome: Promise<void> | undefined;
-      const finish = (op: "ack" | "nack", details?: object) => {
-        outcome ??= settle(op, details).then(() => {});
+      const finish = (op: "ack" | "nack", details?: { delay?: number }) => {
+        // The server takes whole milliseconds.
+        outcome ??= settle(op, { ...details, delay: details?.delay && Math.ceil(details.delay) }).then(() => {});
         // The handler need not await it: a failure is reported below.
         outcome.catch(() => {});
         return outcome;

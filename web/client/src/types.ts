@@ -94,7 +94,7 @@ export type ConsumeSource =
 export interface ConsumeOptions {
   /** The number of events that are handled at once: 1 by default and at most 1,000. */
   concurrency?: number;
-  /** The delay before an event whose handler threw is delivered again. Default 1,000. A job has its own backoff. */
+  /** The delay before an event whose handler threw is delivered again. Default 1,000. */
   retryDelay?: number;
   onError?: (error: FramegateError) => void;
 }
