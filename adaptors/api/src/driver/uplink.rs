@@ -9,7 +9,7 @@ use framegate_broker::{
 };
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use futures_util::stream::StreamExt as _;
+use futures_util::stream::{Fuse, StreamExt as _};
 use tokio::time::Instant;
 
 use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
@@ -44,7 +44,8 @@ pub(super) enum LoginKind {
 
 struct Authenticated<L> {
     connection: L,
-    effects: Effects,
+    /// Fused, because filling the backlog may reach the end before the session is told of it.
+    effects: Fuse<Effects>,
     principal: Principal,
     vhost: Name,
 }
@@ -417,7 +418,7 @@ impl<P: Port> Uplink<P> {
             self.registration.set_broker_connection(connection.id());
             let user = principal.name().clone();
             let welcome = Welcome { connection: connection.id(), user, vhost: vhost.clone() };
-            self.current = Some(Authenticated { connection, effects, principal, vhost });
+            self.current = Some(Authenticated { connection, effects: effects.fuse(), principal, vhost });
             Ok((welcome, keeps_access))
         });
         // Sessions probe for anonymous access before the client has sent any credentials.

@@ -119,6 +119,19 @@ async fn stopped_broker_drains_the_session() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn broker_that_stops_behind_blocked_output_drains_the_session() {
+    let mut fixture = Fixture::new(256, 1 << 20, FakeSession::default());
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    let body = "x".repeat(1000);
+    fixture.broker.emit(vec![delivery(&body)]);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fixture.broker.stop();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fixture.expect_end(&format!("{body}\ndraining\n")).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_reader_is_closed() {
     let mut fixture = Fixture::new(256, 1 << 20, FakeSession::default());
     fixture.send("echo up\n").await;
