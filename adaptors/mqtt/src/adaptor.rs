@@ -20,11 +20,12 @@ use framegate_adaptor_api::metadata::{EventHeaders, header_text, visit_headers};
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef};
 
 use crate::codec::property::{self, Value};
-use crate::codec::{Fault, Properties, PublishPacket, Reader, Version, put_text};
+use crate::codec::{Fault, Properties, PublishPacket, Reader, Version, is_disallowed, put_text};
 use crate::{NAME, topic};
 
 const LAYOUT: u8 = 0x40;
 const RETAIN: u8 = 0x04;
+const STRING_BYTES_MAX: usize = u16::MAX as usize;
 
 /// The parts of a message besides its topic and payload.
 pub(crate) struct Head<'a> {
@@ -54,7 +55,9 @@ impl<'a> Head<'a> {
     /// Writes the head with the properties that `keep` accepts.
     fn put(&self, out: &mut BytesMut, keep: impl Fn(u8, Value<'_>) -> bool) {
         Self::put_start(out, self.qos, self.retain, self.publisher);
-        put_properties(out, self.properties, keep);
+        for property in self.properties.iter().filter(|property| keep(property.id, property.value)) {
+            out.put_slice(property.encoded);
+        }
     }
 }
 
@@ -139,7 +142,7 @@ impl FrameAdaptor for Mqtt {
             }
             put_attribute(out, property::CONTENT_TYPE, message.frame.attr(names::DATACONTENTTYPE));
             match head {
-                Some(head) => put_properties(out, head.properties, |id, _| !is_derived(id)),
+                Some(head) => put_own_properties(out, head.properties),
                 None => put_foreign_properties(out, message),
             }
         }
@@ -175,9 +178,15 @@ fn build_frame(head: &Head<'_>, body: &[u8]) -> Result<Frame, AdaptError> {
     Ok(builder.finish()?)
 }
 
-fn put_properties(out: &mut BytesMut, properties: Properties<'_>, keep: impl Fn(u8, Value<'_>) -> bool) {
-    for property in properties.iter().filter(|property| keep(property.id, property.value)) {
-        out.put_slice(property.encoded);
+/// Forwards the properties of an MQTT publisher, who may have used characters that a subscriber refuses.
+fn put_own_properties(out: &mut BytesMut, properties: Properties<'_>) {
+    for property in properties.iter().filter(|property| !is_derived(property.id)) {
+        match property.value {
+            Value::Pair(name, value) => put_pair(out, name, value),
+            // A changed Response Topic would be another topic.
+            Value::Text(topic) if topic.contains(is_disallowed) => {}
+            _ => out.put_slice(property.encoded),
+        }
     }
 }
 
@@ -187,7 +196,11 @@ fn put_foreign_properties(out: &mut BytesMut, Egress { frame, headers, .. }: Egr
     }
     let reply_to = frame.attr(names::REPLYTO).filter(|key| topic::has_name(key)).map(topic::swapped);
     put_attribute(out, property::RESPONSE_TOPIC, reply_to.as_deref());
-    put_attribute(out, property::CORRELATION_DATA, frame.attr(names::EMCORRELATIONID));
+    // Correlation Data is binary, so it may have any character.
+    if let Some(id) = frame.attr(names::EMCORRELATIONID).filter(|id| id.len() <= STRING_BYTES_MAX) {
+        out.put_u8(property::CORRELATION_DATA);
+        put_text(out, id);
+    }
     for name in names::CONTEXT.into_iter().filter(|name| *name != names::DATACONTENTTYPE) {
         if let Some(value) = frame.attr(name) {
             put_pair(out, name, value);
@@ -202,23 +215,28 @@ fn put_foreign_properties(out: &mut BytesMut, Egress { frame, headers, .. }: Egr
     });
 }
 
-fn is_string(text: &str) -> bool {
-    text.len() <= usize::from(u16::MAX) && !text.contains('\0')
+/// Replaces the characters at which a subscriber may disconnect. Returns `None` if the result is too long.
+fn to_string_field(text: &str) -> Option<Cow<'_, str>> {
+    let text = match text.contains(is_disallowed) {
+        true => Cow::Owned(text.replace(is_disallowed, "\u{fffd}")),
+        false => Cow::Borrowed(text),
+    };
+    (text.len() <= STRING_BYTES_MAX).then_some(text)
 }
 
 fn put_attribute(out: &mut BytesMut, id: u8, value: Option<&str>) {
-    if let Some(value) = value.filter(|value| is_string(value)) {
+    if let Some(value) = value.and_then(to_string_field) {
         out.put_u8(id);
-        put_text(out, value);
+        put_text(out, &value);
     }
 }
 
-/// Appends a user property, unless MQTT cannot represent it.
+/// Appends a user property, unless it is too long.
 fn put_pair(out: &mut BytesMut, name: &str, value: &str) {
-    if is_string(name) && is_string(value) {
+    if let Some((name, value)) = to_string_field(name).zip(to_string_field(value)) {
         out.put_u8(property::USER);
-        put_text(out, name);
-        put_text(out, value);
+        put_text(out, &name);
+        put_text(out, &value);
     }
 }
 

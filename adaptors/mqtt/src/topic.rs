@@ -2,7 +2,7 @@
 
 use framegate_adaptor_api::broker::Name;
 
-use crate::codec::{Fault, reason};
+use crate::codec::{Fault, is_disallowed, reason};
 
 /// Maps a byte of a topic to that of its key, and back.
 pub(crate) fn swap(byte: u8) -> u8 {
@@ -51,11 +51,6 @@ pub(crate) fn to_key(topic: &str) -> Result<Name, Fault> {
 /// Returns whether a key is that of a valid topic name.
 pub(crate) fn has_name(key: &str) -> bool {
     !key.is_empty() && !key.contains(|c| matches!(c, '*' | '#') || is_disallowed(c))
-}
-
-/// A subscriber may disconnect at these code points (MQTT 5.0, section 5.4.9), and would do so at every redelivery.
-fn is_disallowed(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe
 }
 
 /// A topic filter, as a pattern of keys.

@@ -2,11 +2,11 @@
 
 use std::thread;
 
-use harness::amqp_spec::property::{CORRELATION_ID, REPLY_TO};
+use harness::amqp_spec::property::{self, CORRELATION_ID, REPLY_TO};
 use harness::amqp_spec::{NO_PROPERTIES, PERSISTENT};
 use harness::eventmesh::{EventMesh, Generation, user_agent};
 use harness::messagex::MessageX;
-use harness::peers::amqp::{Amqp, args};
+use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::mqtt::*;
 use harness::peers::stomp::Stomp;
 use harness::sse::Sse;
@@ -113,6 +113,43 @@ fn attributes_and_headers_become_properties() {
     let received = client.take();
     assert_eq!(received.pair("Unit-Name"), Some("K"), "{received:?}");
     assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=600]), "{received:?}");
+}
+
+#[test]
+fn subscriber_receives_no_character_at_which_it_may_disconnect() {
+    let gateway = start("");
+    let mut client = subscriber(&gateway, &v5(""), "t", 1);
+    let mut amqp = Amqp::connect(&gateway.address("amqp"));
+    for text in ["a\nb", "a\tb", "a\u{7f}b", "a\u{85}b", "a\u{fdd0}b", "a\u{ffff}b", "a\0b"] {
+        let properties = args().short(property::CONTENT_TYPE | property::HEADERS | CORRELATION_ID | REPLY_TO);
+        let headers = [("name", Field::Text(text)), (text, Field::Text("value"))];
+        amqp.publish(
+            1,
+            "amq.topic",
+            "t",
+            0,
+            &properties.text(text).table(&headers).text(text).text(text).0,
+            b"",
+        );
+        let mut received = vec![client.take()];
+        // MQTT does not accept NUL.
+        if !text.contains('\0') {
+            let own = message("t", "").with_pair("name", text).with_pair(text, "value");
+            let ids = [CONTENT_TYPE, CORRELATION_DATA, RESPONSE_TOPIC];
+            client.publish(&ids.into_iter().fold(own, |own, id| own.with_text(id, text)));
+            received.push(client.take());
+        }
+        for packet in received {
+            let replaced = "a\u{fffd}b";
+            assert_eq!(
+                [packet.pair("name"), packet.pair(replaced)],
+                [replaced, "value"].map(Some),
+                "{packet:?}"
+            );
+            let texts = [CONTENT_TYPE, CORRELATION_DATA, RESPONSE_TOPIC].map(|id| packet.text(id));
+            assert_eq!(texts, [Some(replaced), Some(text), None], "{packet:?}");
+        }
+    }
 }
 
 #[test]

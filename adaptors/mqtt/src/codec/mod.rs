@@ -15,7 +15,7 @@ use std::fmt;
 pub(crate) use self::packet::{Connect, Header, LastWill, Packet, PublishPacket};
 pub(crate) use self::property::Properties;
 pub(crate) use self::reader::Reader;
-pub(crate) use self::writer::{Writer, put_header, put_text, put_varint, varint_len};
+pub(crate) use self::writer::{Writer, is_disallowed, put_header, put_text, put_varint, varint_len};
 
 /// The largest remaining length.
 pub(crate) const LENGTH_MAX: usize = 268_435_455;

@@ -27,7 +27,7 @@ impl Writer {
 
     /// Writes a packet. Its reason string is left out if it would exceed the client's limit.
     fn put(self, out: &mut Outbound, first: u8, head: &[u8], properties: &[u8], reason: &str, tail: &[u8]) {
-        let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].replace(char::is_control, " ");
+        let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].replace(is_disallowed, " ");
         let length = |properties: usize| {
             head.len() + tail.len() + if self.is_v5() { varint_len(properties) + properties } else { 0 }
         };
@@ -131,4 +131,9 @@ pub(crate) fn varint_len(value: usize) -> usize {
 pub(crate) fn put_text(out: &mut BytesMut, text: &str) {
     out.put_u16(text.len() as u16);
     out.put_slice(text.as_bytes());
+}
+
+/// A subscriber may disconnect at these code points (MQTT 5.0, section 5.4.9), and would do so at every redelivery.
+pub(crate) fn is_disallowed(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{fdd0}'..='\u{fdef}') || u32::from(c) & 0xfffe == 0xfffe
 }
