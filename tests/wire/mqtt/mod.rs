@@ -14,6 +14,7 @@ mod permissions;
 mod pressure;
 mod restarts;
 mod retained;
+mod routing;
 mod sessions;
 mod shared;
 mod stream;

@@ -2,9 +2,10 @@
 
 use harness::amqp_spec::CONNECTION_OPEN_OK;
 use harness::amqp_spec::property::CORRELATION_ID;
+use harness::matrix::with_optional_listeners;
 use harness::peers::amqp::{Amqp, args};
 use harness::peers::mqtt::*;
-use harness::wait_until;
+use harness::{Gateway, Options, wait_until};
 
 use super::{NONE, numbers, start, subscriber};
 
@@ -81,4 +82,42 @@ fn reply_to_a_session_needs_the_permission_on_its_topic() {
         responder.publish(1, "", key, 0, &args().short(CORRELATION_ID).text("c1").0, key.as_bytes());
     }
     assert_eq!(requester.take().body(), "allowed");
+}
+
+fn restart_with_limit(gateway: Gateway, max: u32) -> Gateway {
+    let config = format!("protocols.mqtt.queued_messages_max = {max}");
+    gateway.kill_and_restart_with(with_optional_listeners(Options::default().config(&config)))
+}
+
+#[test]
+fn changed_queue_limit_applies_once_the_backlog_fits() {
+    for filter in ["t", "$share/g/t"] {
+        let (gateway, connect) = (start(""), v5("c").stored().with_number(RECEIVE_MAX, 1));
+        let publish = |gateway: &Gateway, range| {
+            let mut publisher = v5("").open(gateway);
+            numbers(range).iter().for_each(|body| publisher.publish(&message("t", body)));
+        };
+        let take = |client: &mut Mqtt, range| {
+            numbers(range).iter().for_each(|body| assert_eq!(client.take().body(), *body, "{filter}"));
+        };
+        subscriber(&gateway, &connect, filter, 1).disconnect();
+        publish(&gateway, 0..10);
+
+        let gateway = restart_with_limit(gateway, 3);
+        let mut client = connect.resume(&gateway);
+        publish(&gateway, 10..12);
+        take(&mut client, 0..12);
+        client.disconnect();
+        connect.resume(&gateway).disconnect();
+        publish(&gateway, 12..20);
+        let mut client = connect.resume(&gateway);
+        take(&mut client, 17..20);
+        client.disconnect();
+        connect.resume(&gateway).disconnect();
+
+        let gateway = restart_with_limit(gateway, 8);
+        connect.resume(&gateway).disconnect();
+        publish(&gateway, 20..28);
+        take(&mut connect.resume(&gateway), 20..28);
+    }
 }

@@ -176,8 +176,7 @@ impl<'t> Traversal<'t, '_> {
         while let Some(exchange) = self.pending.get(next).copied() {
             next += 1;
             if !visit(self, exchange)
-                && let Some(alternate) =
-                    exchange.spec.alternate.as_ref().or(exchange.policy_alternate.as_ref())
+                && let Some(alternate) = exchange.alternate()
             {
                 self.follow(alternate);
             }
@@ -198,6 +197,7 @@ impl<'t> Traversal<'t, '_> {
                 keys.iter().for_each(|key| reached |= self.vhost.route_by_name(key, self.out));
             }
             Table::AmqTopic(trie) => {
+                let mut has_sessions = false;
                 for key in keys {
                     if !self.input.from_engine && self.vhost.route_to_engine(key, self.out) {
                         reached = true;
@@ -207,7 +207,12 @@ impl<'t> Traversal<'t, '_> {
                     trie.find(key, &mut matches);
                     reached |= self.vhost.route_to_topic(key, self.out);
                     reached |= self.vhost.route_to_watches(key, self.out);
-                    reached |= self.vhost.route_to_sessions(key, self.out);
+                    has_sessions |= self.vhost.route_to_sessions(key, self.out);
+                }
+                // Permissions are slow to evaluate, and only an alternate exchange depends on the result.
+                if has_sessions && !reached && matches.entries.is_empty() {
+                    reached = exchange.alternate().is_none()
+                        || self.vhost.has_session_receiver(keys, &self.out.sessions);
                 }
             }
             Table::Direct(direct) => keys.iter().for_each(|key| direct.find(key, &mut matches)),

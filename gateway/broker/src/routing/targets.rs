@@ -87,10 +87,13 @@ pub(crate) struct Targets {
 
 impl Targets {
     pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty_without_sessions() && self.sessions.is_empty()
+    }
+
+    pub(crate) fn is_empty_without_sessions(&self) -> bool {
         self.queues.is_empty()
             && self.topics.is_empty()
             && self.watches.is_empty()
-            && self.sessions.is_empty()
             && self.delayed_exchanges.is_empty()
     }
 

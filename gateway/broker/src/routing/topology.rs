@@ -3,7 +3,7 @@
 //! Publishers route against a snapshot without locking, and `TopologyEditor` builds the next one. Snapshots
 //! share their name maps, exchanges and binding tables, so a change copies only a few kilobytes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use foldhash::HashMap;
 
@@ -13,6 +13,7 @@ use super::entries::Entry;
 use super::fanout::Fanout;
 use super::headers::Headers;
 use super::literal;
+use super::sessions::Audience;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
 use crate::shared_map::SharedMap;
@@ -22,6 +23,7 @@ use crate::types::event::AMQ_EVENT;
 use crate::types::external::ExternalTopics;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
+use crate::types::read_filter::FilterCache;
 
 /// The name, type and `internal` flag of the durable exchanges in every vhost.
 pub(super) const PREDECLARED: [(&str, ExchangeKind, bool); 8] = [
@@ -63,6 +65,10 @@ pub(super) struct Vhost {
     pub(super) watches: Trie,
     /// The patterns of stored sessions, which `amq.topic` matches too.
     pub(super) sessions: Trie,
+    /// Who receives from the queues of those patterns. A queue without an entry takes every message.
+    pub(super) audiences: SharedMap<QueueId, Audience>,
+    /// Shared by all snapshots. Only a message whose fate depends on a restricted session takes the lock.
+    pub(super) filter_cache: Arc<Mutex<FilterCache>>,
     /// The engines that store topics of this vhost, each with its index among the broker's engines.
     pub(super) engines: Vec<(usize, Arc<ExternalTopics>)>,
 }
@@ -171,6 +177,10 @@ impl Exchange {
             (ExchangeKind::Direct | ExchangeKind::Delayed(_), _) => Table::Direct(Direct::default()),
         };
         Self { spec, table, policy_alternate: None }
+    }
+
+    pub(super) fn alternate(&self) -> Option<&Name> {
+        self.spec.alternate.as_ref().or(self.policy_alternate.as_ref())
     }
 }
 

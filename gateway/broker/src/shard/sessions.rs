@@ -12,7 +12,7 @@ use framegate_storage::Lsn;
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
-use crate::routing::session_matches;
+use crate::routing::{ORDER_STEP, order_flags, session_matches};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
@@ -35,6 +35,8 @@ pub(crate) struct Session {
     pub(crate) connection: Option<ConnectionId>,
     /// The most unacknowledged messages of the last connection.
     pub(crate) window: u16,
+    /// The length limit that the last connection asked for, unless the broker has restarted since.
+    pub(crate) messages_max: Option<u64>,
     /// The broker time at which the last connection ended.
     pub(crate) offline_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
@@ -116,6 +118,7 @@ impl Session {
             user,
             account: 0,
             window: DEFAULT_WINDOW,
+            messages_max: None,
             expiry_ms,
             connection,
             offline_since_ms,
@@ -291,6 +294,11 @@ impl Sessions {
         Some(session)
     }
 
+    #[inline]
+    pub(crate) fn has_filters(&self) -> bool {
+        !self.filters.is_empty()
+    }
+
     pub(crate) fn filter(&self, queue: QueueId) -> Option<&ReadFilter> {
         self.filters.get(&queue)
     }
@@ -335,10 +343,10 @@ impl Sessions {
         Some(queue)
     }
 
-    /// Returns a new number for a pattern in the routing table.
-    pub(crate) fn next_order(&mut self, is_no_local: bool) -> u64 {
-        self.last_order += 2;
-        self.last_order + u64::from(is_no_local)
+    /// Returns a new number in the routing table, for a pattern with these options.
+    pub(crate) fn next_order(&mut self, options: u64) -> u64 {
+        self.last_order += ORDER_STEP;
+        self.last_order + order_flags(options)
     }
 
     /// Adds a subscription, or replaces the one with its group and pattern.

@@ -23,19 +23,19 @@ impl ReadFilter {
         serde_json::from_str(&self.0).unwrap_or_default()
     }
 
-    /// Returns the estimated memory, including the copy in the definition of the session's queue.
+    /// Returns the estimated memory, including the routing entry and the copy in the definition of the session's queue.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        64 + 2 * self.0.len() as u64
+        128 + 2 * self.0.len() as u64
     }
 }
 
 /// Evaluates filters, and caches their compiled patterns.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct FilterCache(HashMap<ReadFilter, Vec<Vec<Option<NamePattern>>>>);
 
 impl FilterCache {
     /// Returns whether a filter allows any of `keys`. What cannot be compiled allows every key, because a filter
-    /// only decides what a full queue discards first.
+    /// only decides what counts as a route and what a full queue discards first. Each delivery is checked separately.
     pub(crate) fn allows(&mut self, filter: &ReadFilter, keys: &[impl AsRef<str>]) -> bool {
         if self.0.len() >= COMPILED_MAX && !self.0.contains_key(filter) {
             self.0.clear();

@@ -7,7 +7,8 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, settle, undeliverable,
+    Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, session, settle,
+    undeliverable,
 };
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
@@ -82,6 +83,10 @@ fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
         if !can_receive(shard, entry.waiter) {
             continue;
         }
+        if session::audience::hide_if_forbidden(shard, queue, Seq(seq), entry.waiter) {
+            shard.consumers.push_front(queue, entry);
+            return deliver_selectively(shard, queue, kind);
+        }
         if !memory::admit_delivery(shard, queue, seq) {
             return shard.consumers.push_front(queue, entry);
         }
@@ -118,6 +123,11 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             unserved.push(entry);
             continue;
         };
+        if session::audience::hide_if_forbidden(shard, id, Seq(seq), entry.waiter) {
+            shard.consumers.push_front(id, entry);
+            served += 1;
+            continue;
+        }
         if !job::may_deliver(shard, id) || !memory::admit_delivery(shard, id, seq) {
             unserved.push(entry);
             break;

@@ -171,6 +171,7 @@ pub(super) fn apply(
     }
     if !targets.sessions.is_empty() {
         session::unwanted::skip_publisher(shard, connection, vhost, &publish.keys, targets);
+        session::audience::skip_if_unreceivable(shard, to, vhost, publish, targets);
     }
     let mut outcome = distribute(shard, vhost, envelope, &publish.frame, body, targets);
     outcome.add_receipt(receipt.as_ref());

@@ -4,6 +4,7 @@
 //! with its connection has a volatile queue, and stores only its will.
 
 pub(super) mod admission;
+pub(super) mod audience;
 mod recovery;
 pub(super) mod replay;
 pub(super) mod retained;
@@ -28,6 +29,7 @@ use crate::shard::queue::Queue;
 use crate::shard::queue::death_history::hide_moves;
 use crate::shard::sessions::{Session, Subscription};
 use crate::shard::timers::Timer;
+use crate::state::QueueState;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, RequestId};
@@ -86,7 +88,7 @@ pub(super) fn handle(
         (SessionRequest::SetExpiry(expiry_ms), Some(queue)) => {
             if let Some(session) = shard.sessions.get_mut(queue).filter(|session| session.expiry_ms > 0) {
                 session.expiry_ms = expiry_ms;
-                save(shard, queue, None);
+                save(shard, queue);
             }
             Ok(Reply::Done)
         }
@@ -130,9 +132,14 @@ fn open(
         }
     };
     shard.sessions.attach(queue, connection);
-    if let Some(session) = shard.sessions.get_mut(queue).filter(|_| resumed.is_some()) {
+    audience::update(shard, queue);
+    if let Some(session) = shard.sessions.get_mut(queue) {
         (session.expiry_ms, session.window) = (spec.expiry_ms, spec.window);
-        save(shard, queue, Some(spec.messages_max));
+        session.messages_max = Some(spec.messages_max);
+    }
+    if resumed.is_some() {
+        save(shard, queue);
+        subscriptions::update_shared_limits(shard, queue);
         will::cancel(shard, queue);
     }
     if let Some(will) = new_will {
@@ -179,15 +186,19 @@ fn delete_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     shard.log.delete_queue(queue, reason);
 }
 
-/// Logs the expiry and the offline time of a durable session, and optionally a new length limit.
-fn save(shard: &mut Shard, id: QueueId, messages_max: Option<u64>) {
+/// Returns the length limit that a queue gets. A lower one waits until the stored messages fit it.
+fn length_limit(state: &QueueState, wanted: Option<u64>) -> Option<u64> {
+    wanted.filter(|max| state.count <= *max).or(state.spec.properties.length_max.max(wanted))
+}
+
+/// Logs the expiry, the offline time and the length limit of a durable session.
+fn save(shard: &mut Shard, id: QueueId) {
     let Some((session, state)) = shard.sessions.get(id).zip(shard.log.queue(id)) else { return };
-    let length_max = messages_max.or(state.spec.properties.length_max);
+    let length_max = length_limit(state, session.messages_max);
     let mut spec = stored::session_spec(session, shard.sessions.filter(id), true, length_max);
     if !is_volatile(id) && spec != state.spec {
         stored::share_names(shard, &mut spec);
         shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });
-        shard.queues.check_overflow(id, &shard.log);
     }
 }
 
@@ -198,8 +209,10 @@ pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
     if shard.log.is_writable() {
         run_due(shard, queue);
         mark_sent(shard, queue);
-        save(shard, queue, None);
+        save(shard, queue);
+        subscriptions::update_shared_limits(shard, queue);
     }
+    audience::update(shard, queue);
 }
 
 /// Logs what a closed connection has sent, because a restart knows only the window of an open one.
@@ -245,6 +258,7 @@ fn end(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     }
     will::publish(shard, queue);
     if let Some(session) = shard.sessions.remove(queue) {
+        shard.topology.restrict_session(&session.key.vhost, queue, None, false);
         stored::delete_keys(shard, &session.key);
         delete_queue(shard, queue, reason);
     }

@@ -2,7 +2,7 @@
 
 use super::super::Shard;
 use super::stored::{self, QueueOwner, SessionKey};
-use super::{create, retained, save, subscriptions};
+use super::{audience, create, retained, save, subscriptions};
 use crate::record::Record;
 use crate::shard::sessions::Session;
 use crate::types::internal::SESSION_QUEUE;
@@ -31,7 +31,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
                     shard.log.append(Record::Delivered { queue, upto });
                 }
                 if has_changed {
-                    save(shard, queue, None);
+                    save(shard, queue);
                 }
             }
             None => {
@@ -50,6 +50,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
         subscriptions::remove_group_if_empty(shard, &key);
     }
     for queue in shard.sessions.iter().map(|(queue, _)| queue).collect::<Vec<_>>() {
+        audience::update(shard, queue);
         shard.sessions.schedule(queue, &mut shard.ctx);
     }
     if shift_ms > 0 {

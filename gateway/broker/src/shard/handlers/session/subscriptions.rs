@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::super::{Shard, kv, memory, not_found, session_store};
-use super::{create_queue, delete_queue, replay, stored};
+use super::{create_queue, delete_queue, length_limit, replay, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
+use crate::record::Record;
+use crate::routing::order_flags;
 use crate::shard::ids::is_volatile;
 use crate::shard::sessions::{Group, Subscription};
 use crate::types::error::{BrokerError, Kind};
@@ -78,26 +80,27 @@ pub(super) fn add(
     options: u64,
 ) -> Result<(), BrokerError> {
     let Some(session) = shard.sessions.get(queue) else { return Ok(()) };
-    let owner = session.key.clone();
-    let is_no_local = |options: u64| options & SessionSubscription::NO_LOCAL != 0;
+    let (owner, messages_max) = (session.key.clone(), session.messages_max);
     let order = match session.subscription(group, pattern).map(|earlier| (earlier.order, earlier.options)) {
-        Some((order, earlier)) if group.is_empty() && is_no_local(earlier) != is_no_local(options) => {
+        Some((order, earlier)) if group.is_empty() && order_flags(earlier) != order_flags(options) => {
             shard.topology.remove_session_pattern(&owner.vhost, pattern, order);
-            route(shard, &owner.vhost, pattern, queue, is_no_local(options))
+            route(shard, &owner.vhost, pattern, queue, options)
         }
         Some((order, _)) => order,
-        None if group.is_empty() => route(shard, &owner.vhost, pattern, queue, is_no_local(options)),
+        None if group.is_empty() => route(shard, &owner.vhost, pattern, queue, options),
         None => {
             let key = stored::group_key(&owner, group, pattern);
             if !shard.sessions.groups.contains_key(&key) {
-                let length_max = shard.log.properties(queue).and_then(|properties| properties.length_max);
+                let length_max = messages_max.or(shard.log.properties(queue).and_then(|own| own.length_max));
                 let shared = create_queue(shard, &key.vhost, stored::group_spec(&key, length_max))?;
                 add_group(shard, key.clone(), shared);
             }
             if let Some(group) = shard.sessions.groups.get_mut(&key) {
                 group.members.insert(queue);
                 shard.sessions.scans.remove(&group.queue);
+                shard.topology.add_shared_member(&key.vhost, group.queue, queue);
             }
+            update_shared_limit(shard, &key, messages_max);
             0
         }
     };
@@ -106,15 +109,38 @@ pub(super) fn add(
     Ok(())
 }
 
-fn route(shard: &mut Shard, vhost: &Name, pattern: &str, queue: QueueId, is_no_local: bool) -> u64 {
-    let order = shard.sessions.next_order(is_no_local);
+/// Applies the length limit of a session to its shared subscriptions.
+pub(super) fn update_shared_limits(shard: &mut Shard, queue: QueueId) {
+    let Some(session) = shard.sessions.get(queue) else { return };
+    let shared = session.subscriptions().iter().filter(|subscription| !subscription.group.is_empty());
+    let keys = shared.map(|shared| stored::group_key(&session.key, &shared.group, &shared.pattern));
+    let messages_max = session.messages_max;
+    for key in keys.collect::<Vec<_>>() {
+        update_shared_limit(shard, &key, messages_max);
+    }
+}
+
+fn update_shared_limit(shard: &mut Shard, key: &ScopedKey, messages_max: Option<u64>) {
+    let Some(state) = shard.sessions.groups.get(key).and_then(|group| shard.log.queue(group.queue)) else {
+        return;
+    };
+    let (id, length_max) = (state.id, length_limit(state, messages_max));
+    if length_max != state.spec.properties.length_max {
+        let mut spec = stored::group_spec(key, length_max);
+        stored::share_names(shard, &mut spec);
+        shard.log.append(Record::UpdateQueue { id, spec: Box::new(spec) });
+    }
+}
+
+fn route(shard: &mut Shard, vhost: &Name, pattern: &str, queue: QueueId, options: u64) -> u64 {
+    let order = shard.sessions.next_order(options);
     shard.topology.add_session_pattern(vhost, pattern, queue, order);
     order
 }
 
 /// Routes a shared subscription that has no members yet.
 pub(super) fn add_group(shard: &mut Shard, key: ScopedKey, queue: QueueId) {
-    let order = route(shard, &key.vhost, stored::group_pattern(&key), queue, false);
+    let order = route(shard, &key.vhost, stored::group_pattern(&key), queue, 0);
     shard.sessions.groups.insert(key, Group { queue, order, members: BTreeSet::new() });
 }
 
@@ -132,6 +158,7 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &
     if let Some(group) = shard.sessions.groups.get_mut(&key) {
         group.members.remove(&queue);
         shard.sessions.scans.remove(&group.queue);
+        shard.topology.remove_shared_member(&key.vhost, group.queue, queue);
     }
     remove_group_if_empty(shard, &key);
 }

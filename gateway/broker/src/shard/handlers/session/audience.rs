@@ -1,0 +1,69 @@
+//! Passes over the sessions that cannot receive a message.
+//!
+//! They do not count as its route, so it goes to the alternate exchange or is reported to its publisher as
+//! unroutable. In a shared subscription, it goes to another member.
+
+use super::super::Shard;
+use crate::record::SeqSet;
+use crate::routing::Targets;
+use crate::shard::consumer::Waiter;
+use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::types::ids::{QueueId, Seq};
+use crate::types::internal::SESSION_QUEUE;
+use crate::types::name::Name;
+use crate::types::request::{Answer, Publish};
+use crate::types::session::SessionSubscription;
+
+/// Tells routing what a session receives, after it has gained or lost a connection.
+pub(super) fn update(shard: &mut Shard, queue: QueueId) {
+    let Some(session) = shard.sessions.get(queue) else { return };
+    let mut own = session.subscriptions().iter().filter(|subscription| subscription.group.is_empty());
+    let skips_live_only = session.connection.is_none()
+        && own.any(|subscription| subscription.options & SessionSubscription::LIVE_ONLY != 0);
+    let filter = shard.sessions.filter(queue).cloned();
+    shard.topology.restrict_session(&session.key.vhost, queue, filter, skips_live_only);
+}
+
+/// Removes the sessions from `targets` if they are the only ones, and none can receive the message. Permissions
+/// are slow to evaluate, so this applies only if the publisher learns whether the message was routed.
+pub(crate) fn skip_if_unreceivable(
+    shard: &Shard,
+    to: AnswerTo,
+    vhost: &Name,
+    publish: &Publish,
+    targets: &mut Targets,
+) {
+    if (publish.mandatory || publish.answer == Answer::Reply || matches!(to, AnswerTo::Call(_)))
+        && targets.is_empty_without_sessions()
+        && !shard.topology.current().has_session_receiver(vhost, &publish.keys, &targets.sessions)
+    {
+        targets.sessions.clear();
+    }
+}
+
+/// Hides the next message of a shared subscription from a member that may not read it, and returns whether it did.
+/// If the member had to refuse it, later messages would overtake it.
+#[inline]
+pub(crate) fn hide_if_forbidden(shard: &mut Shard, queue: QueueId, seq: Seq, waiter: Waiter) -> bool {
+    match waiter {
+        Waiter::Consumer(key) if shard.sessions.has_filters() => hide_from_member(shard, queue, seq, key),
+        Waiter::Consumer(_) | Waiter::Pull(_) => false,
+    }
+}
+
+fn hide_from_member(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
+    let member = shard.sessions.of_connection(key.0).filter(|own| *own != id);
+    if let Some(filter) = member.and_then(|own| shard.sessions.filter(own)).cloned()
+        && let Some(state) = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE)
+        && let Some(envelope) = state.envelope(seq)
+        && !shard.sessions.filter_cache.allows(&filter, &envelope.keys[..])
+        && let Some(queue) = shard.queues.get_mut(id)
+    {
+        let seqs = SeqSet::one(seq);
+        queue.take(seq.0, state.delivery_attrs(seq));
+        queue.refuse(state, &seqs, shard.consumers.recipient(key));
+        shard.queues.requeue_skipped(id, &seqs, &shard.log);
+        return true;
+    }
+    false
+}
