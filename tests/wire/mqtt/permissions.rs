@@ -2,6 +2,7 @@
 
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::*;
+use harness::peers::stomp::Stomp;
 use harness::{Gateway, Options};
 use serde_json::json;
 
@@ -93,9 +94,30 @@ fn username_with_a_dot_is_one_level() {
 }
 
 #[test]
-fn username_with_a_slash_is_written_as_it_is() {
-    let (gateway, connect) = (start(&USERS.replace("'ann'", "'t/1'")), v5("c").with_login("t/1", "t/1"));
-    assert_confined(&gateway, &connect, "users/t/1/a", "users/t.1/a");
+fn similar_usernames_have_separate_topics_on_every_protocol() {
+    // Each name with its word in a key.
+    let users = [("a", "a"), ("a.b", "a/b"), ("a/b", "a~2Fb"), ("a~2Fb", "a~7E2Fb"), ("#", "~23")];
+    let section = |(name, _)| {
+        format!(
+            "[[auth.users]]\nname = '{name}'\npassword = 'p'\n\
+             permissions = [{{ vhost = '/', write = '.*' }}]\n\
+             topic_permissions = [{{ write = '{{username}}\\..*' }}]\n"
+        )
+    };
+    let gateway = start(&users.map(section).concat());
+    for (name, own) in users {
+        let mut mqtt = v5("").with_login(name, "p").open(&gateway);
+        // The last key is where `a.b` would be as two words.
+        for (word, rest) in users.map(|(_, word)| (word, "t")).into_iter().chain([("a", "b.t")]) {
+            let (key, mut stomp) = (format!("{word}.{rest}"), Stomp::open(&gateway.address("stomp")));
+            stomp.send("CONNECT", &[("accept-version", "1.2"), ("login", name), ("passcode", "p")], b"");
+            stomp.expect("CONNECTED");
+            stomp.send("SEND", &[("destination", &format!("/topic/{key}")), ("receipt", "1")], b"");
+            stomp.expect(if word == own { "RECEIPT" } else { "ERROR" });
+            let topic = format!("{}/{}", word.replace('/', "."), topic_of(rest));
+            assert_eq!(mqtt.try_publish(&message(&topic, "x")).is_ok(), word == own, "{name} {key}");
+        }
+    }
 }
 
 #[test]
@@ -146,6 +168,21 @@ fn restricted_member_does_not_consume_what_it_may_not_read() {
     root.subscribe("$share/g/users/#", 1);
     assert_eq!(root.take().topic, "users/bob/a");
     assert!(!gateway.log().contains("cannot carry"));
+}
+
+#[test]
+fn restricted_member_does_not_reorder_the_messages_of_another() {
+    let gateway = start(USERS);
+    let mut ann = subscriber(&gateway, &v5("").with_login("ann", "ann"), "$share/g/#", 1);
+    let mut names = subscriber(&gateway, &v5("").with_login("names", "names"), "$share/g/#", 1);
+    let mut publisher = root().open(&gateway);
+    for id in 1..=300 {
+        let topic = if id <= 150 { "users/ann/t" } else { "own/t" };
+        publisher.send(&message(topic, id.to_string()).with_id(id));
+    }
+    for (member, range) in [(&mut ann, 1..151), (&mut names, 151..301)] {
+        assert_eq!((0..150).map(|_| member.take().body()).collect::<Vec<_>>(), numbers(range));
+    }
 }
 
 fn put_user(gateway: &Gateway, pattern: &str) {

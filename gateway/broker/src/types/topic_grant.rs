@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use regex_lite::Regex;
 
+use crate::AMQ_TOPIC;
 use crate::lock::LockExt as _;
 use crate::types::error::Access;
 use crate::types::name::Name;
@@ -20,7 +21,8 @@ const EXPANSIONS_MAX: usize = 64;
 /// permission on the exchange itself. A restriction of `amq.topic` also applies to the names of topics.
 ///
 /// In a pattern, `{username}` and `{vhost}` match exactly the name of the user and of the vhost. On `amq.topic`,
-/// `{client_id}` matches the [id of a session](crate::Principal::with_client_id).
+/// `{client_id}` matches the [id of a session](crate::Principal::with_client_id), and `{username}` is always one
+/// word: each `.` of the name becomes `/`, and `/`, `*`, `#` and `~` become `~` and their hexadecimal code.
 #[derive(Debug, Clone)]
 pub struct TopicGrant {
     pub(super) vhost: Name,
@@ -75,28 +77,19 @@ impl TopicGrant {
     /// Returns the patterns for one client, or `None` if they are the same as for the user's other logins.
     pub(super) fn for_client(&self, user: &str, vhost: &str, client_id: &str) -> Option<AccessRules> {
         let patterns = [Access::Write, Access::Read].map(|access| self.keys.pattern(access));
-        let uses =
-            |variable: &str| patterns.iter().flatten().any(|pattern| pattern.as_str().contains(variable));
-        if !(uses(CLIENT_ID) || (user.contains(['.', '/']) && uses(USERNAME))) {
+        if !patterns.iter().flatten().any(|pattern| pattern.as_str().contains(CLIENT_ID)) {
             return None;
         }
-        // As two words, `ann.lee` would reach into the keys of `ann`. Swapping keeps it apart from `ann/lee`.
-        let swap = |c| match c {
-            '.' => '/',
-            '/' => '.',
-            other => other,
-        };
-        let user = &user.chars().map(swap).collect::<String>();
         let [write, read] = patterns.map(|pattern| {
             let text = pattern?.as_str().replace(CLIENT_ID, &escape(client_id));
-            NamePattern::new(&substitute(&text, user, vhost)).ok()
+            NamePattern::new(&self.substitute(&text, user, vhost)).ok()
         });
         Some(AccessRules::new(None, write, read))
     }
 
     /// Returns the text of the read pattern, with the variables expanded for a user and vhost.
     pub(super) fn read_pattern(&self, user: &str, vhost: &str) -> Option<String> {
-        self.keys.pattern(Access::Read).map(|pattern| substitute(pattern.as_str(), user, vhost))
+        self.keys.pattern(Access::Read).map(|pattern| self.substitute(pattern.as_str(), user, vhost))
     }
 
     /// Like `allows`, with the variables expanded for a user and vhost.
@@ -106,7 +99,7 @@ impl TopicGrant {
         let keys = match expansions.iter().find(|known| *known.user == *user && *known.vhost == *vhost) {
             Some(known) => known.keys.clone(),
             None => {
-                let expand = |access| expand(self.keys.pattern(access)?, user, vhost);
+                let expand = |access| self.expand(self.keys.pattern(access)?, user, vhost);
                 let keys = AccessRules::new(None, expand(Access::Write), expand(Access::Read));
                 if expansions.len() == EXPANSIONS_MAX {
                     expansions.remove(0);
@@ -117,6 +110,20 @@ impl TopicGrant {
         };
         drop(expansions);
         allows(&keys, access, key)
+    }
+
+    /// Substitutes the variables. Returns `None`, which allows no key, if the result does not compile.
+    fn expand(&self, pattern: &NamePattern, user: &str, vhost: &str) -> Option<NamePattern> {
+        if !has_variables(pattern) {
+            return Some(pattern.clone());
+        }
+        NamePattern::new(&self.substitute(pattern.as_str(), user, vhost)).ok()
+    }
+
+    fn substitute(&self, pattern: &str, user: &str, vhost: &str) -> String {
+        // Escaping also keeps a user whose name contains `{vhost}` from being substituted again.
+        let user = if self.exchange == AMQ_TOPIC { escape(&to_word(user)) } else { escape(user) };
+        pattern.replace(USERNAME, &user).replace(VHOST, &escape(vhost))
     }
 }
 
@@ -129,17 +136,15 @@ fn has_variables(pattern: &NamePattern) -> bool {
     pattern.as_str().contains(USERNAME) || pattern.as_str().contains(VHOST)
 }
 
-/// Substitutes the variables. Returns `None`, which allows no key, if the result does not compile.
-fn expand(pattern: &NamePattern, user: &str, vhost: &str) -> Option<NamePattern> {
-    if !has_variables(pattern) {
-        return Some(pattern.clone());
-    }
-    NamePattern::new(&substitute(pattern.as_str(), user, vhost)).ok()
-}
-
-fn substitute(pattern: &str, user: &str, vhost: &str) -> String {
-    // Escaping also keeps a user whose name contains `{vhost}` from being substituted again.
-    pattern.replace(USERNAME, &escape(user)).replace(VHOST, &escape(vhost))
+/// Returns a user's name as one word of a key, which no other name shares. As two words, `ann.lee` would lie
+/// within the topics of `ann`. MQTT swaps `/` and `.`, so its clients write such a name unchanged.
+fn to_word(user: &str) -> String {
+    let encode = |c: char| match c {
+        '.' => "/".to_owned(),
+        '/' | '*' | '#' | '~' => format!("~{:02X}", u32::from(c)),
+        other => other.to_string(),
+    };
+    user.chars().map(encode).collect()
 }
 
 /// Returns a pattern that matches `literal`, also inside a character class and in verbose mode.
@@ -156,7 +161,7 @@ mod tests {
     use super::*;
 
     fn allows(pattern: &str, user: &str, vhost: &str, key: &str) -> bool {
-        let (any, exchange) = (Name::from_static("*"), Name::from_static("amq.topic"));
+        let (any, exchange) = (Name::from_static("*"), Name::from_static("logs"));
         let grant = TopicGrant::with_patterns(any, exchange, NamePattern::new(pattern).ok(), None);
         // Another user's expansion must not be reused.
         grant.allows_user("other", "other", Access::Write, Some(key));

@@ -173,7 +173,7 @@ fn variables_are_expanded_for_configured_and_stored_users() {
         !is_refused(&server.amqp("a.n", |client| client.publish(1, "amq.topic", key, 0, NO_PROPERTIES, b"")))
     };
     for (pattern, allowed, refused) in
-        [(r"^{vhost}{username}\.", "/a.n.x", "/ann.x"), (r"^(?!{username}\.)", "ann.x", "a.n.x")]
+        [(r"^{vhost}{username}\.", "/a/n.x", "/a.n.x"), (r"^(?!{username}\.)", "ann.x", "a/n.x")]
     {
         server.admin("PUT /users/a.n/topic-permissions/amq.topic", json!({"write": pattern, "read": ""}));
         assert_eq!([allowed, refused].map(is_allowed), [true, false], "{pattern}");

@@ -11,9 +11,8 @@ use crate::types::read_filter::ReadFilter;
 impl Principal {
     /// Marks the login of a client that has a stored session in `vhost`, and uses no other vhost.
     ///
-    /// `{client_id}` in its topic permission on `amq.topic` then matches exactly `client_id`, and `{username}`
-    /// has its dots and slashes swapped. Its permission to write a topic also covers that key of
-    /// `amq.topic`.
+    /// `{client_id}` in its topic permission on `amq.topic` then matches exactly `client_id`. Its permission
+    /// to write a topic also covers that key of `amq.topic`.
     #[must_use]
     pub fn with_client_id(mut self, client_id: &str, vhost: &str) -> Self {
         let grant = self.topic_grant(vhost, AMQ_TOPIC);
