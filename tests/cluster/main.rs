@@ -22,6 +22,7 @@ mod relays;
 mod rolling;
 mod spreading;
 mod standby;
+mod stops;
 mod storage_faults;
 #[allow(dead_code, reason = "the wire tests use the rest")]
 #[path = "../wire/tls_authority.rs"]

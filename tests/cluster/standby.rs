@@ -105,8 +105,8 @@ fn http2_streams_share_one_link() {
     let mut socket = send_raw(&standby, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
     let mut waiting = vec![1, 3, 5];
     for stream in &waiting {
-        // The standby would serve a subscription without a group itself.
-        let path = format!("/v1/sse?topic=t&group=g{stream}&from=earliest");
+        // The standby would serve a stream without explicit acks itself.
+        let path = format!("/v1/sse?topic=t&group=g{stream}&ack=explicit&from=earliest");
         let fields = [&[0x82, 0x86, 4, path.len() as u8], path.as_bytes(), b"\x01\x09localhost"].concat();
         socket
             .write_all(&[&[0, 0, fields.len() as u8, 1, 5, 0, 0, 0, *stream][..], &fields].concat())

@@ -9,6 +9,7 @@ pub mod bunqueue_compare;
 pub mod eventmesh;
 pub mod gateway;
 pub mod http;
+pub mod interrupted;
 pub mod lines;
 pub mod matrix;
 pub mod messagex;

@@ -12,6 +12,8 @@ use axum::http::{Method, Uri};
 use tokio::sync::watch;
 
 #[doc(hidden)]
+pub use crate::driver::auto_ack::Linger;
+#[doc(hidden)]
 pub use crate::driver::handshake::select_vhost_at;
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
 use crate::http::DirectRoute;

@@ -1,6 +1,7 @@
-//! A graceful stop runs no job twice.
+//! A graceful stop runs no job twice, and costs consumers no message.
 
 use harness::bunqueue::{Bunqueue, Value, map};
+use harness::interrupted::{Holder, SlowReaders};
 use harness::peers::amqp::Amqp;
 use harness::{Gateway, Options, wait_until};
 
@@ -85,4 +86,24 @@ fn stop_does_not_wait_for_a_consumer_beyond_half_of_the_grace_period() {
     assert!(gateway.log().contains("which will run again"), "{}", gateway.log());
     let gateway = gateway.kill_and_restart();
     assert_eq!(state(&mut worker(&gateway), &id), "waiting");
+}
+
+#[test]
+fn stop_keeps_durable_auto_delete_queues_and_counts_no_failed_delivery() {
+    let mut gateway = Gateway::start();
+    let holder = Holder::start(&gateway);
+    gateway.terminate();
+    holder.finish();
+    assert!(gateway.wait().success(), "{}", gateway.log());
+    Holder::assert_messages_are_on(&gateway.kill_and_restart());
+}
+
+#[test]
+fn stop_loses_nothing_of_slow_consumers_with_automatic_acks() {
+    let mut gateway = Gateway::start_with(Options::default().config("[shutdown]\ngrace_ms = 60000\n"));
+    let readers = SlowReaders::start(&gateway, &gateway);
+    gateway.terminate();
+    let received = readers.finish();
+    assert!(gateway.wait().success(), "{}", gateway.log());
+    received.assert_rest_is_on(&gateway.kill_and_restart());
 }

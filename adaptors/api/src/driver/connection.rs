@@ -9,6 +9,7 @@
 
 mod buffered;
 mod closing;
+mod effects;
 mod login;
 mod requests;
 mod signals;
@@ -20,7 +21,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
-use framegate_broker::Effect;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -77,7 +77,7 @@ pub(super) struct Connection<P: Port, W> {
     /// The number of logins that remain in a replayed handshake. Output is discarded until the session
     /// requests the last of them, because the client has already received it.
     replayed_logins: u32,
-    /// Completes at server shutdown. It is `None` once the session has been told to drain.
+    /// Completes at server shutdown, and then when the flush times out. `None` once the session drains.
     stop: Option<BoxFuture<'static, ()>>,
     /// Completes when the exhausted budget has space again.
     budget_wait: Option<BoxFuture<'static, ()>>,
@@ -256,6 +256,9 @@ where
             let written = self.transport.poll_write(cx);
             DriverMetrics::add(&self.metrics.bytes_out_total, written.bytes);
             self.uplink.registration.add_bytes_out(written.bytes);
+            if let Some(auto_ack) = &mut self.uplink.auto_ack {
+                auto_ack.linger.add(written.bytes, now);
+            }
             match written.status {
                 Poll::Ready(Ok(())) => busy = true,
                 Poll::Ready(Err(error)) => self.on_socket_lost(CloseReason::Failed(error), now),
@@ -356,15 +359,6 @@ where
         self.apply_output(result.map(drop), now);
     }
 
-    fn poll_stop(&mut self, cx: &mut Context<'_>) {
-        if self.is_live() && self.stop.as_mut().is_some_and(|stop| stop.poll_unpin(cx).is_ready()) {
-            self.stop = None;
-            let now = Instant::now();
-            self.tick_at = Some(now);
-            self.drain(now);
-        }
-    }
-
     fn poll_uplink(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         if !self.is_live() {
             return false;
@@ -373,51 +367,13 @@ where
             Poll::Pending => return false,
             Poll::Ready(Event::Submitted) if self.reservation.bytes() > 0 => self.charge_input(),
             Poll::Ready(Event::Submitted) => {}
-            Poll::Ready(Event::Failed(error)) => self.on_broker_stopped(Some(error), now),
+            Poll::Ready(Event::Failed(error)) => self.on_submit_failed(cx, error, now),
             Poll::Ready(Event::LoggedIn { result, user, keeps_access }) => {
                 self.on_logged_in(result, &user, keeps_access, now);
             }
             Poll::Ready(Event::Renewed { result, user }) => self.on_login_renewed(result, &user, now),
         }
         true
-    }
-
-    fn poll_effects(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        if !self.is_live() || self.transport.unwritten() > 0 {
-            return false;
-        }
-        let mut busy = false;
-        while self.out.len() < OUTPUT_BYTES_MAX
-            && self.uplink.accepts_effects(self.out.request_count())
-            && self.out.close.is_none()
-        {
-            match self.uplink.poll_effects(cx) {
-                Poll::Pending => break,
-                Poll::Ready(None) => {
-                    self.on_broker_stopped(None, now);
-                    return true;
-                }
-                Poll::Ready(Some(effects)) => {
-                    busy = true;
-                    for effect in effects {
-                        self.uplink.on_effect(&effect);
-                        // A session may acknowledge what it has written.
-                        if self.socket_lost.is_some() && matches!(effect, Effect::Delivery(_)) {
-                            continue;
-                        }
-                        if let Err(error) = self.session.effect(effect, &mut self.out) {
-                            self.apply_output(Err(error), now);
-                            return true;
-                        }
-                    }
-                }
-            }
-        }
-        if busy {
-            self.retry_input = true;
-            self.apply_output(Ok(()), now);
-        }
-        busy
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
@@ -459,6 +415,7 @@ where
     fn accepts_input(&mut self, cx: &mut Context<'_>) -> bool {
         let unwritten = self.transport.unwritten();
         self.uplink.idle()
+            && !self.uplink.is_flushing()
             && unwritten <= OUTPUT_WHILE_READING_BYTES
             && (unwritten == 0 || !self.uplink.is_backlog_full(cx))
     }

@@ -10,9 +10,11 @@
 //! - Reading also pauses for about a millisecond between the small writes of a fast, pipelining client.
 //! - The output of one round is one vectored write. Blocked output pauses effects and eventually reading, and
 //!   closes the connection after 30 s.
+//! - At a stop, the deliveries that the broker has already acknowledged are written before the session drains.
 //! - The connection is in the [registry](crate::connections) from its start until it begins to close.
 //! - A panic in a session closes only its own connection.
 
+pub(crate) mod auto_ack;
 mod connection;
 mod deflate;
 mod deps;

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{Fuse, StreamExt as _};
 use tokio::time::Instant;
 
+use super::auto_ack::{AutoAck, Stage};
 use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
@@ -88,6 +89,8 @@ pub(super) struct Uplink<P: Port> {
     replies: PendingReplies,
     /// Created by the first request, so that a connection that only subscribes stays small.
     batching: Option<Box<ReadBatching>>,
+    /// Created by the first request for deliveries with automatic acks.
+    pub(super) auto_ack: Option<Box<AutoAck>>,
     /// The kind of the latest login.
     kind: LoginKind,
     /// The stage of the latest login.
@@ -115,6 +118,7 @@ impl<P: Port> Uplink<P> {
             unwritten_bytes: 0,
             replies: PendingReplies::default(),
             batching: None,
+            auto_ack: None,
             kind: LoginKind::New,
             stage: LoginStage::Final,
             port,
@@ -135,6 +139,9 @@ impl<P: Port> Uplink<P> {
             bytes += message_bytes(request);
             self.replies.on_request(*id, request);
             batching.on_request(*id, request);
+            if self.auto_ack.is_none() {
+                self.auto_ack = AutoAck::for_request(request);
+            }
         }
         self.message_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if self.queued.is_empty() {
@@ -367,6 +374,19 @@ impl<P: Port> Uplink<P> {
         } else if let Some(FailedLogin { vhost, user, error }) = self.failed_login.as_deref() {
             self.port.report_failed_login(vhost, &self.label, user, error);
         }
+    }
+
+    /// Tells the broker that the server is stopping. Returns whether acknowledged deliveries may be on their way.
+    pub(super) fn begin_flush(&mut self) -> bool {
+        let Some(current) = &self.current else { return false };
+        current.connection.report(ConnectionEvent::Draining);
+        let Some(auto_ack) = &mut self.auto_ack else { return false };
+        auto_ack.stage = Stage::Flushing;
+        true
+    }
+
+    pub(super) fn is_flushing(&self) -> bool {
+        self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.stage == Stage::Flushing)
     }
 
     pub(super) fn cancel_login(&mut self) {

@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret};
-use framegate_broker::{BrokerError, Connection, Effect, JobInfo, JobReply, Outbox, Reply};
+use framegate_broker::{BrokerError, Connection, ConnectionEvent, Effect, JobInfo, JobReply, Outbox, Reply};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -150,6 +150,7 @@ impl WsSession {
                 }
             }
         }
+        self.connection.report(ConnectionEvent::Draining);
         let close = CloseFrame { code: 1001, reason: "the server is stopping".into() };
         let _ = timeout(SEND_TIMEOUT, socket.send(Message::Close(Some(close)))).await;
         Ok(())

@@ -47,7 +47,8 @@ framegate_adaptor_api::submit_bundled! {
     .with_mirrored(is_mirrored)
 }
 
-/// Returns whether a gateway of a cluster serves a request itself: a WebSocket, or a stream of topics.
+/// Returns whether a gateway of a cluster serves a request itself: a WebSocket, or a stream without explicit
+/// acks. The owner would acknowledge the events of a forwarded stream before they have reached the client's socket.
 fn is_mirrored(method: &Method, uri: &Uri) -> bool {
     if uri.path() == crate::ws::PATH {
         return true;
@@ -55,7 +56,7 @@ fn is_mirrored(method: &Method, uri: &Uri) -> bool {
     let resource = Resource::find_named(RESOURCES, uri.path().trim_end_matches('/'));
     resource.is_some_and(|(resource, _)| resource.action(method) == Some(Action::Stream)) && {
         let query = Query::parse(uri.query());
-        query.get("queue").is_none() && query.get("group").is_none()
+        (query.get("queue").is_none() && query.get("group").is_none()) || query.get("ack") != Some("explicit")
     }
 }
 

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use framegate_adaptor_api::connections::{Connections, ControlledBody, RenewalError, Tracked};
+use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
 use framegate_broker::Subscribe;
 use framegate_broker::feed::From as Start;
@@ -81,12 +83,17 @@ pub(crate) async fn open(
             )
         }
         Source::Leased(leased) => {
-            let source = QueueSource::start(&client, leased, request.credit, request.format, codec).await?;
+            let stopping = client_stopping(&context.http.stopping);
+            let source =
+                QueueSource::start(&client, leased, request.credit, request.format, codec, stopping).await?;
             tracked.set_broker_connection(source.connection_id());
             (Box::new(StreamBody::new(source, &client.principal, options(None))), "exact")
         }
     };
     let mut response = response(Body::empty(), Some(resumed));
+    if matches!(request.source, Source::Leased(_)) && request.credit.is_none() {
+        response.extensions_mut().insert(AcksOnWrite);
+    }
     // By the missing id, a page that has lost its cookie notices that it now sees only public topics.
     if let Ok(id) = HeaderValue::from_str(&id)
         && !client.principal.is_anonymous_reader()

@@ -10,10 +10,11 @@ use std::task::{Context, Poll, ready};
 use framegate_adaptor_api::Client;
 use framegate_broker::{
     BrokerError, Connection, ConnectionEvent, ConnectionId, Consume, ConsumerId, Delivery, Effect, Lease,
-    Outcome, Position, Principal, Request, RequestId, Seq, Settle,
+    Outbox, Outcome, Position, Principal, Reply, Request, RequestId, Seq, Settle,
 };
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use tokio::sync::watch;
 
 use super::body::{EventSource, Step};
 use super::encode::{Format, Output};
@@ -23,7 +24,8 @@ use crate::limits::{ACK_WAIT, DELAY_MAX, STREAM_PREFETCH};
 use crate::source::Leased;
 
 const CONSUMER: ConsumerId = ConsumerId(1);
-const CONSUME: RequestId = RequestId(1);
+/// The id of the requests that start the consumer, which are sent one at a time.
+const START: RequestId = RequestId(1);
 
 pub(super) struct QueueSource {
     /// Declared first, so that it is dropped before its connection.
@@ -39,6 +41,30 @@ pub(super) struct QueueSource {
     /// Flow-control bytes to release once the output has been taken.
     window_bytes: usize,
     auto_ack: bool,
+    /// Set if the stream ends because a gateway stops.
+    stopping: watch::Receiver<bool>,
+}
+
+/// Sends a request and waits for its reply. Other effects are added to `early`.
+async fn call(
+    connection: &Connection,
+    outbox: &mut Outbox,
+    request: Request,
+    early: &mut Vec<Effect>,
+) -> Result<Reply, BrokerError> {
+    connection.submit(vec![(START, request)]).await?;
+    let mut reply = None;
+    loop {
+        for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {
+            match effect {
+                Effect::Reply(START, result) => reply = Some(result),
+                effect => early.push(effect),
+            }
+        }
+        if let Some(result) = reply {
+            return result;
+        }
+    }
 }
 
 impl QueueSource {
@@ -49,9 +75,17 @@ impl QueueSource {
         credit: Option<u32>,
         format: Format,
         codec: Arc<Codec>,
+        stopping: watch::Receiver<bool>,
     ) -> Result<Self, BrokerError> {
-        source.ensure(client).await?;
         let (connection, mut outbox) = client.connect(&format!("cloudevents sse {}", source.name()))?;
+        let mut first = Vec::new();
+        // On the connection, because a mirror passes no other request to the shard's owner.
+        if let Leased::Group(membership) = source {
+            let found = call(&connection, &mut outbox, membership.lookup(), &mut first).await;
+            if let Some(define) = membership.define_if_missing(found)? {
+                call(&connection, &mut outbox, define, &mut first).await?;
+            }
+        }
         let lease = match (credit, source) {
             (Some(_), _) => Some(ACK_WAIT),
             // The group's default lease is too short for a slow reader.
@@ -64,32 +98,23 @@ impl QueueSource {
             tokens: credit.is_some(),
             ..Consume::new(CONSUMER, source.name().clone())
         };
-        let mut requests = vec![(CONSUME, source.start(consume, &codec))];
         if credit.is_none() {
-            requests.insert(0, (RequestId(0), Request::Report(ConnectionEvent::AcksOnWrite)));
+            connection.report(ConnectionEvent::AcksOnWrite);
         }
-        connection.submit(requests).await?;
-        let (mut first, mut has_started) = (Vec::new(), false);
-        while !has_started {
-            for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {
-                match effect {
-                    Effect::Reply(CONSUME, result) => has_started = result.map(|_| true)?,
-                    effect => first.push(effect),
-                }
-            }
-        }
+        call(&connection, &mut outbox, source.start(consume, &codec), &mut first).await?;
         let later = stream::unfold(outbox, |mut outbox| async move { Some((outbox.recv().await?, outbox)) });
         Ok(Self {
             settling: None,
             connection,
             effects: stream::iter([first]).chain(later).boxed(),
-            last_request: CONSUME,
+            last_request: START,
             format,
             codec,
             unacked: Vec::new(),
             undeliverable: Vec::new(),
             window_bytes: 0,
             auto_ack: credit.is_none(),
+            stopping,
         })
     }
 
@@ -133,6 +158,14 @@ impl QueueSource {
             self.undeliverable.push(seq);
         } else if self.auto_ack {
             self.unacked.push(seq);
+        }
+    }
+}
+
+impl Drop for QueueSource {
+    fn drop(&mut self) {
+        if *self.stopping.borrow() {
+            self.connection.report(ConnectionEvent::Draining);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Broker event types, and the connection details that protocols report for them.
 
+use crate::types::ids::RequestId;
 use crate::types::name::Name;
 
 /// The predeclared exchange for broker events. Clients may bind to it but not publish to it.
@@ -87,7 +88,7 @@ impl EventKind {
     }
 }
 
-/// A protocol-level event that a session reports to the broker. Reports get no reply.
+/// A protocol-level event that a session reports to the broker. Only `Draining` gets a reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectionEvent {
@@ -125,6 +126,15 @@ pub enum ConnectionEvent {
     /// The server acknowledges this connection's deliveries as it writes them. One that is still leased when
     /// the connection closes was never sent, so it does not count against a delivery limit.
     AcksOnWrite,
+    /// The server is about to close the connection because it stops. The connection gets no further delivery, and a
+    /// reply to [`DRAINED`](Self::DRAINED) follows the last one. Its end then deletes no durable auto-delete queue,
+    /// counts against no delivery limit, and leaves pulled jobs with their workers.
+    Draining,
+}
+
+impl ConnectionEvent {
+    /// The id of the reply to [`Draining`](Self::Draining). No request may use it.
+    pub const DRAINED: RequestId = RequestId(u64::MAX);
 }
 
 /// Protocol-level details of a settlement, reported in broker events.

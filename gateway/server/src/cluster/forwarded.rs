@@ -6,7 +6,9 @@ use std::time::Duration;
 use framegate_adaptor_api::task;
 use futures_util::future::join;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
+use crate::link::FLUSH_TIMEOUT;
 use crate::node::{LocalShard, Node};
 use crate::shutdown::signalled;
 
@@ -17,7 +19,7 @@ const ABSENCE_MIN: Duration = Duration::from_secs(1);
 pub(super) struct ClientSignals {
     /// Set when the shard drains or the standby stops.
     pub(super) stopping: watch::Receiver<bool>,
-    /// Set when the standby has had no heartbeat link for one lease.
+    /// Set when the standby has had no heartbeat link for one lease, and a stopped client has had time to read.
     pub(super) abandoned: watch::Receiver<bool>,
 }
 
@@ -38,6 +40,10 @@ pub(super) fn watch_standby(node: &Node, shard: &LocalShard, standby: String) ->
         };
         let abandon = async {
             absent.await;
+            // The heartbeats end when either node stops, and the client may still be reading.
+            if *stopping.borrow() {
+                sleep(FLUSH_TIMEOUT).await;
+            }
             abandoned.send_replace(true);
         };
         tokio::select! {

@@ -58,7 +58,9 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     };
     let is_edge = preamble.is_from_edge();
     let result = match preamble.purpose {
-        Purpose::Client(client) => shard.track(Box::pin(serve_client(node, &shard, stream, client))).await,
+        Purpose::Client(client) => {
+            shard.track_connection(Box::pin(serve_client(node, &shard, stream, client))).await
+        }
         Purpose::Heartbeat { standby, is_stopping: true } => {
             shard.standbys().announce_departure(standby);
             stream.write_u8(DEPARTURE_ACCEPTED).await?;

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
+use framegate_adaptor_api::http::sse::AcksOnWrite;
 use framegate_broker::lock::LockExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -204,14 +206,20 @@ impl Shared {
         let (responder, service_work) = (Arc::new(self.service(endpoint, slot, None)), work.clone());
         let refused = Arc::new(Notify::new());
         let service_refused = Arc::clone(&refused);
+        // hyper buffers events that are then acknowledged, so their reader gets the whole grace period.
+        let has_consumer = Arc::new(AtomicBool::new(false));
+        let service_has_consumer = Arc::clone(&has_consumer);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let responder = Arc::clone(&responder);
             let (guard, work) = (service_work.begin(), service_work.clone());
-            let refused = Arc::clone(&service_refused);
+            let (refused, has_consumer) = (Arc::clone(&service_refused), Arc::clone(&service_has_consumer));
             async move {
                 let request = request.map(|body| Body::new(Http2Body(body)));
                 let mut response = responder.respond(request).await;
                 drop(guard);
+                if response.extensions().get::<AcksOnWrite>().is_some() {
+                    has_consumer.store(true, Ordering::Relaxed);
+                }
                 if response.extensions().get::<RefusedConnection>().is_some() {
                     response.headers_mut().remove(CONNECTION);
                     refused.notify_one();
@@ -227,9 +235,10 @@ impl Shared {
             () = refused.notified() => {}
         }
         connection.as_mut().graceful_shutdown();
+        let may_cut = || work.is_done() && !(has_consumer.load(Ordering::Relaxed) && *stopping.borrow());
         tokio::select! {
             served = connection => served,
-            () = peer_stalled(&output, || work.is_done()) => Ok(()),
+            () = peer_stalled(&output, may_cut) => Ok(()),
         }
     }
 }

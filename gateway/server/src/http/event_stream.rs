@@ -20,6 +20,7 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::response::Parts;
 use axum::http::{Response, header};
 use framegate_adaptor_api::connections::{ConnectionHandle, Tracked};
+use framegate_adaptor_api::http::sse::AcksOnWrite;
 pub(super) use framegate_adaptor_api::http::sse::is_event_stream;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
@@ -47,6 +48,10 @@ pub(super) struct EventStream<S> {
     socket: S,
     /// `None` once the body has ended.
     body: Option<Body>,
+    /// Whether the body must not be polled before its last chunk is written.
+    acks_on_write: bool,
+    /// The body's error, which waits for the output before it.
+    failure: Option<io::Error>,
     /// Output that the socket has not accepted yet.
     pending: VecDeque<Bytes>,
     /// The shutdown signal. The body cannot react to it while a full socket keeps it from being polled.
@@ -64,7 +69,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
         let (mut parts, body) = response.into_parts();
         let connection = parts.extensions.remove();
         let pending = VecDeque::from([Bytes::from(head(&parts))]);
-        Self { socket, body: Some(body), pending, stopping, connection, close_timer: None, stall_timer: None }
+        let acks_on_write = parts.extensions.get::<AcksOnWrite>().is_some();
+        Self {
+            socket,
+            body: Some(body),
+            acks_on_write,
+            failure: None,
+            pending,
+            stopping,
+            connection,
+            close_timer: None,
+            stall_timer: None,
+        }
     }
 
     /// Writes until the body ends, the peer disconnects, or the peer stalls during shutdown.
@@ -98,7 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
             }
             self.stall_timer = None;
             if self.body.is_none() {
-                return Poll::Ready(Ok(()));
+                return Poll::Ready(self.failure.take().map_or(Ok(()), Err));
             }
             let is_idle = GATHERED.with_borrow_mut(|gathered| {
                 gathered.clear();
@@ -121,7 +137,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
                     self.body = None;
                     gathered.extend_from_slice(b"0\r\n\r\n");
                 }
-                Poll::Ready(Some(Err(error))) => return Err(io::Error::other(error)),
+                Poll::Ready(Some(Err(error))) => {
+                    (self.body, self.failure) = (None, Some(io::Error::other(error)))
+                }
                 Poll::Ready(Some(Ok(frame))) => {
                     let Ok(data) = frame.into_data() else { continue };
                     if data.is_empty() {
@@ -136,7 +154,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
                         gathered.clear();
                     }
                     gathered.extend_from_slice(b"\r\n");
-                    if gathered.len() >= GATHERED_BYTES_MAX || !self.pending.is_empty() {
+                    if gathered.len() >= GATHERED_BYTES_MAX || !self.pending.is_empty() || self.acks_on_write
+                    {
                         return Ok(true);
                     }
                 }
@@ -173,6 +192,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
             }
         }
         self.pending = VecDeque::new();
+        if self.acks_on_write {
+            // What is left in the buffer of a TLS socket would be lost with the connection.
+            ready!(Pin::new(&mut self.socket).poll_flush(context))?;
+        }
         Poll::Ready(Ok(()))
     }
 

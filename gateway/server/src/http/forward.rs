@@ -59,7 +59,8 @@ pub(super) struct Forwarder {
 /// An HTTP connection over a link.
 struct Channel {
     sender: Sender,
-    executor: LinkExecutor,
+    /// Set when the shard's epoch changes. The link then takes no further request.
+    replaced: watch::Receiver<bool>,
     /// A channel that closes when the connection's task ends.
     ended: watch::Receiver<bool>,
 }
@@ -74,7 +75,7 @@ type PendingResponse =
 
 impl Channel {
     async fn is_open(&mut self) -> bool {
-        let is_replaced = *self.executor.0.borrow();
+        let is_replaced = *self.replaced.borrow();
         !is_replaced
             && match &mut self.sender {
                 Sender::Http1(sender) => sender.ready().await.is_ok(),
@@ -133,13 +134,11 @@ impl Forwarder {
                 };
                 *slot = match connect(node, shard, &Purpose::Client(client)).await? {
                     Upstream::Local(shard) => return Ok(Forwarded::Local(shard, request)),
-                    Upstream::Remote(link, replaced) => {
-                        self.open(node, shard, link, LinkExecutor(replaced)).await.ok()
-                    }
+                    Upstream::Remote(link, replaced) => self.open(node, shard, link, replaced).await.ok(),
                 };
             }
             let Some(channel) = &mut *slot else { continue };
-            let (mut pending, executor) = (channel.send(request), channel.executor.clone());
+            let mut pending = channel.send(request);
             let mut ended = channel.ended.clone();
             drop(slot);
             let result = match until_signalled(&mut ended, &mut pending).await {
@@ -159,7 +158,7 @@ impl Forwarder {
                         upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
                     {
                         let owner = hyper::upgrade::on(&mut response);
-                        self.spawn_tunnel(client, owner, node.input_ended(shard), &executor);
+                        self.spawn_tunnel(client, owner, node.input_ended(shard));
                     }
                     return Ok(Forwarded::Response(response.map(Body::new)));
                 }
@@ -188,10 +187,10 @@ impl Forwarder {
         node: &Node,
         shard: u16,
         link: Link,
-        executor: LinkExecutor,
+        replaced: watch::Receiver<bool>,
     ) -> hyper::Result<Channel> {
         let io = TokioIo::new(LinkIo {
-            link,
+            link: link.drained_after(replaced.clone()),
             shard,
             client: self.half_close.clone(),
             unsent: self.unsent.clone(),
@@ -202,31 +201,25 @@ impl Forwarder {
         let sender = if self.half_close.is_some() {
             let (sender, connection) =
                 http1::Builder::new().max_headers(section.headers_max.max(256) * 2).handshake(io).await?;
-            executor.execute(async move { (connection.with_upgrades().await, running) });
+            LinkExecutor.execute(async move { (connection.with_upgrades().await, running) });
             Sender::Http1(sender)
         } else {
-            let (sender, connection) = http2::Builder::new(executor.clone())
+            let (sender, connection) = http2::Builder::new(LinkExecutor)
                 .max_header_list_size(u32::try_from(section.head_bytes_max * 2).unwrap_or(u32::MAX))
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 // Streams that the client does not read must not block the others.
                 .initial_connection_window_size(STREAM_WINDOW_BYTES * HTTP2_STREAMS_MAX)
                 .handshake(io)
                 .await?;
-            executor.execute(async move { (connection.await, running) });
+            LinkExecutor.execute(async move { (connection.await, running) });
             Sender::Http2(sender)
         };
-        Ok(Channel { sender, executor, ended })
+        Ok(Channel { sender, replaced, ended })
     }
 
-    fn spawn_tunnel(
-        &self,
-        client: OnUpgrade,
-        owner: OnUpgrade,
-        stopping: watch::Receiver<bool>,
-        executor: &LinkExecutor,
-    ) {
+    fn spawn_tunnel(&self, client: OnUpgrade, owner: OnUpgrade, stopping: watch::Receiver<bool>) {
         let guard = self.unsent.begin();
-        executor.execute(async move {
+        task::spawn(async move {
             if let Ok((client, owner)) = tokio::try_join!(client, owner) {
                 tunnel(TokioIo::new(client), TokioIo::new(owner), stopping).await;
             }
@@ -235,15 +228,14 @@ impl Forwarder {
     }
 }
 
-/// Spawns tasks that are cancelled when the shard's epoch changes.
+/// Spawns the tasks of a link, which end with it.
 #[derive(Clone)]
-struct LinkExecutor(watch::Receiver<bool>);
+struct LinkExecutor;
 
 impl<F: Future + Send + 'static> Executor<F> for LinkExecutor {
     fn execute(&self, task: F) {
-        let (mut replaced, task) = (self.0.clone(), Box::pin(task));
         task::spawn(async move {
-            until_signalled(&mut replaced, task).await;
+            task.await;
         });
     }
 }

@@ -6,6 +6,7 @@ mod departure;
 mod fingerprint;
 mod handshake;
 mod peers;
+mod replaced;
 mod tls;
 mod tunnel;
 
@@ -36,6 +37,8 @@ use crate::listeners::{AcceptedStream, CLUSTER, Io, ListenerPlan, set_options};
 
 /// The time to connect and authenticate.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client may go on reading its output after its shard has moved, or its standby has begun to stop.
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The management calls that a node may have open to other nodes. Further calls wait.
 const CALLS_MAX: usize = 256;
 

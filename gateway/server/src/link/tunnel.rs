@@ -4,9 +4,10 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
+use framegate_adaptor_api::sharding::Linger;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, sink, split};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::listeners::Io;
 use crate::shutdown::until_signalled;
@@ -16,8 +17,6 @@ const BUFFER_BYTES_MIN: usize = 2 * 1024;
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// How long a write to the client may block. Meanwhile, the tunnel cannot notice that the link has closed.
 const CLIENT_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to discard input after the last output, because closing with unread input sends a reset.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs until the owner closes the link. At `stopping`, the owner sees the end of the client's input, so it
 /// sends its outstanding replies and closes.
@@ -25,26 +24,29 @@ pub(crate) async fn tunnel(client: impl Io, link: impl Io, mut stopping: watch::
     let ((mut from_client, mut to_client), (mut from_owner, mut to_owner)) = (split(client), split(link));
     let input = async {
         // No write timeout: under flow control, the owner may stop reading from a publisher indefinitely.
-        until_signalled(&mut stopping, pin!(copy(&mut from_client, &mut to_owner, Duration::MAX))).await;
+        until_signalled(&mut stopping, pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, None)))
+            .await;
         let _ = to_owner.shutdown().await;
         std::future::pending::<()>().await;
     };
+    let mut linger = Linger::new(Instant::now());
     tokio::select! {
-        _ = copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT) => {}
+        _ = copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, Some(&mut linger)) => {}
         () = input => {}
     }
-    let linger = async {
+    let discard_input = async {
         to_client.shutdown().await?;
         to_owner.shutdown().await.ok();
         tokio::io::copy(&mut from_client, &mut sink()).await
     };
-    let _ = timeout(LINGER_TIMEOUT, linger).await;
+    let _ = timeout_at(linger.deadline(Instant::now()), discard_input).await;
 }
 
 async fn copy(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
     write_timeout: Duration,
+    mut linger: Option<&mut Linger>,
 ) -> io::Result<()> {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES_MIN);
     while from.read_buf(&mut buffer).await? > 0 {
@@ -53,6 +55,9 @@ async fn copy(
             to.flush().await
         };
         timeout(write_timeout, write).await??;
+        if let Some(linger) = &mut linger {
+            linger.add(buffer.len(), Instant::now());
+        }
         if buffer.len() == buffer.capacity() && buffer.len() < BUFFER_BYTES_MAX {
             buffer = Vec::with_capacity(2 * buffer.len());
         }
@@ -64,7 +69,6 @@ async fn copy(
 #[cfg(test)]
 mod tests {
     use tokio::io::duplex;
-    use tokio::time::Instant;
 
     use super::*;
 
@@ -75,7 +79,7 @@ mod tests {
         owner.write_all(&[0; 64]).await.unwrap();
         let start = Instant::now();
         tunnel(client_side, link, stopping).await;
-        assert_eq!(start.elapsed().as_secs(), (CLIENT_WRITE_TIMEOUT + LINGER_TIMEOUT).as_secs());
+        assert_eq!(start.elapsed().as_secs(), CLIENT_WRITE_TIMEOUT.as_secs() + 1);
     }
 
     #[tokio::test]

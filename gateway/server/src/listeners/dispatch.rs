@@ -82,17 +82,19 @@ impl StreamDispatcher {
                 if let Some(Service::Stream(server)) = shard.service(listener)
                     && shard.admits_clients(node.owner_timeout()).await
                 {
-                    shard.track(Box::pin(server.serve(stream, peer, certificate_name, handshake))).await;
+                    shard
+                        .track_connection(Box::pin(server.serve(stream, peer, certificate_name, handshake)))
+                        .await;
                 }
             }
-            Ok(Upstream::Remote(mut link, mut replaced)) => {
-                let forward = async {
-                    if write_frame(&mut link.io, &handshake.input).await.is_ok() {
-                        drop(handshake);
-                        tunnel(stream, &mut link.io, node.input_ended(index)).await;
-                    }
-                };
-                until_signalled(&mut replaced, Box::pin(forward)).await;
+            Ok(Upstream::Remote(link, mut replaced)) => {
+                let mut link = link.drained_after(replaced.clone());
+                let replay = Box::pin(write_frame(&mut link.io, &handshake.input));
+                if !matches!(until_signalled(&mut replaced, replay).await, Some(Ok(()))) {
+                    return;
+                }
+                drop(handshake);
+                Box::pin(tunnel(stream, &mut link.io, node.input_ended(index))).await;
             }
             Err(reason) => tracing::debug!(listener, %peer, "connection closed: {reason}"),
         }

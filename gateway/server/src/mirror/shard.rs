@@ -164,8 +164,9 @@ impl MirrorShard {
 
     /// Asks the clients to close.
     pub(super) fn drain(&self) {
-        self.draining.send_replace(true);
+        // The broker comes first, so that the owner knows why the connections end.
         self.broker().refuse_publishes();
+        self.draining.send_replace(true);
     }
 
     pub(super) async fn stop(&self) {

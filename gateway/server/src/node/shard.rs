@@ -22,6 +22,7 @@ use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
 use crate::http::{Routes, ShardFence, build_routes};
+use crate::link::FLUSH_TIMEOUT;
 use crate::listeners::{ListenerKind, StreamServer};
 use crate::rolling::start_routes;
 use crate::shutdown::{blocking, until_signalled};
@@ -190,6 +191,14 @@ impl LocalShard {
         }
     }
 
+    /// Like [`Self::track`], but leaves time for the client to read the deliveries that are already acknowledged.
+    pub(crate) async fn track_connection<F: Future + Unpin>(&self, mut connection: F) -> Option<F::Output> {
+        match self.track(&mut connection).await {
+            None => Box::pin(timeout(FLUSH_TIMEOUT, connection)).await.ok(),
+            output => output,
+        }
+    }
+
     /// Runs a connection or request, unless [`Self::abort`] cancels it.
     pub(crate) async fn track<F: Future + Unpin>(&self, work: F) -> Option<F::Output> {
         until_signalled(&mut self.abort.subscribe(), work).await
@@ -207,8 +216,9 @@ impl LocalShard {
 
     /// Refuses further publishes, and asks connections and background tasks to finish.
     pub(crate) fn drain(&self) {
-        self.draining.send_replace(true);
+        // The broker comes first, so that it knows why the connections end.
         self.broker.refuse_publishes();
+        self.draining.send_replace(true);
     }
 
     /// Stops delivering jobs, and gives consumers until `deadline` to settle the ones that they hold.

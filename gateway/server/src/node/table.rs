@@ -51,7 +51,7 @@ impl RemoteShard {
         self.replaced.subscribe()
     }
 
-    /// Stops forwarding the input of clients, because this node is stopping.
+    /// Stops forwarding the input of clients, because this node is stopping or the owner was replaced.
     pub(crate) fn end_input(&self) {
         self.input_ended.send_replace(true);
     }
@@ -168,6 +168,8 @@ impl ShardTable {
             entry.takeovers.fetch_add(1, Ordering::Relaxed);
         }
         if let Location::Remote(previous, _) = entry.location.send_replace(location) {
+            // If the owner has closed a link, more input would reset it and discard the rest of its output.
+            previous.end_input();
             previous.replaced.send_replace(true);
         }
     }

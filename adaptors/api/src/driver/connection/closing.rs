@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
+use crate::driver::auto_ack::Stage;
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
     CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT,
@@ -66,7 +67,9 @@ where
         if self.transport.unwritten() > 0 {
             return false;
         }
-        self.phase = Phase::Lingering { close: close.clone(), until: now + LINGER_TIMEOUT };
+        let flushed = self.uplink.auto_ack.as_ref().filter(|auto_ack| auto_ack.stage != Stage::Running);
+        let until = flushed.map_or(now + LINGER_TIMEOUT, |auto_ack| auto_ack.linger.deadline(now));
+        self.phase = Phase::Lingering { close: close.clone(), until };
         true
     }
 
@@ -86,6 +89,10 @@ where
 
     /// Tells the session that the server or its broker is stopping.
     pub(super) fn drain(&mut self, now: Instant) {
+        (self.stop, self.tick_at) = (None, Some(now));
+        if let Some(auto_ack) = &mut self.uplink.auto_ack {
+            auto_ack.stage = Stage::Flushed;
+        }
         self.feeds.report_positions(&mut *self.session, &mut self.out);
         if let Some(notice) = self.uplink.port().storage_failure() {
             self.session.closing(&notice, &mut self.out);

@@ -16,4 +16,6 @@ mod response;
 
 pub use encode::{Event, put_retry};
 pub use parse::{EventTooLarge, ParsedEvent, Parser};
+#[doc(hidden)]
+pub use response::AcksOnWrite;
 pub use response::{is_event_stream, keep_alive, response, unbuffered_response};

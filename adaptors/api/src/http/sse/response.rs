@@ -11,6 +11,10 @@ use futures_util::stream::{self, Stream, StreamExt as _};
 use crate::http::clocks::{Clocks, Tick};
 use crate::payload::has_media_prefix;
 
+/// The extension of a response whose body acknowledges the events of a chunk when it is polled for the next.
+#[derive(Debug, Clone, Copy)]
+pub struct AcksOnWrite;
+
 /// Builds a `text/event-stream` response with the given `Cache-Control` header.
 #[must_use]
 pub fn response(body: Body, cache_control: &'static str) -> Response<Body> {

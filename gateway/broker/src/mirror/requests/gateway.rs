@@ -23,7 +23,7 @@ use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Answer, CancelReason, Effect, Request};
+use crate::types::request::{Answer, CancelReason, Effect, Reply, Request};
 
 /// Makes the owner lease every delivery until the session has encoded it. An automatic ack at the owner would lose
 /// the deliveries that a broken link, a closed fence or a revocation keeps from the client.
@@ -53,6 +53,8 @@ struct Client {
     outbox: Option<mailbox::Sender<Vec<Effect>>>,
     /// Whether the session settles the deliveries that are leased despite automatic acks.
     settles_leases: bool,
+    /// Whether the session has reported [`ConnectionEvent::AcksOnWrite`].
+    acks_on_write: bool,
     /// The connection's id on the owner, if it is open there.
     owner_id: Option<ConnectionId>,
     /// Whether an owner may have opened a connection, which must then be closed.
@@ -162,6 +164,23 @@ impl Client {
         }
     }
 
+    /// Tells the owner how the session settles its deliveries. Unlike other reports, these must not be dropped.
+    fn send_lease_modes(&self, id: ConnectionId, link: &Link) {
+        if self.settles_leases {
+            link.send(id, &ToOwner::Report(LEASE_ALL));
+        }
+        if self.acks_on_write {
+            link.send(id, &ToOwner::Report(ConnectionEvent::AcksOnWrite));
+        }
+    }
+
+    /// Tells the owner that this gateway, and not the client, ends the connection.
+    fn send_draining(&self, id: ConnectionId, link: &Link) {
+        if self.session.is_some() {
+            link.send(id, &ToOwner::Report(ConnectionEvent::Draining));
+        }
+    }
+
     /// Returns the session, after telling the owner of the current principal if it does not have it.
     fn log_in(&mut self, id: ConnectionId, link: &Link) -> &mut Session {
         self.is_announced = true;
@@ -170,9 +189,7 @@ impl Client {
             let principal = serde_json::to_string(&*current).unwrap_or_default();
             let (protocol, reference) = (current.protocol(), current.login_reference());
             link.send(id, &ToOwner::Login { peer: self.peer.clone(), principal, protocol, reference });
-            if self.settles_leases {
-                link.send(id, &ToOwner::Report(LEASE_ALL));
-            }
+            self.send_lease_modes(id, link);
         }
         let session = self.session.get_or_insert_with(|| {
             Box::new(Session {
@@ -360,6 +377,7 @@ impl RemoteShard for Requests {
             principal,
             outbox: Some(outbox),
             settles_leases: false,
+            acks_on_write: false,
             owner_id: None,
             is_announced,
             session: None,
@@ -399,18 +417,26 @@ impl RemoteShard for Requests {
 
     fn report(&self, id: ConnectionId, event: ConnectionEvent) {
         self.with_client(id, |client, link| {
-            if let ConnectionEvent::SafeDeliverySize { .. } = event {
-                client.settles_leases = true;
-                if client.session.is_some() {
-                    link.send(id, &ToOwner::Report(LEASE_ALL));
+            match event {
+                ConnectionEvent::SafeDeliverySize { .. } => client.settles_leases = true,
+                ConnectionEvent::AcksOnWrite => client.acks_on_write = true,
+                ConnectionEvent::Draining => {
+                    client.send_draining(id, link);
+                    // The deliveries that are on their way are leased, so the session need not wait for them.
+                    return client.push(vec![Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done))]);
                 }
-                return;
+                event => {
+                    if client.session.is_none() && client.owner_id.is_none() {
+                        // The owner, or its interest in broker events, may be newer than the connection.
+                        client.is_announced |= link.report(id, &ToOwner::Announce(client.peer.clone()));
+                    }
+                    link.report(id, &ToOwner::Report(event));
+                    return;
+                }
             }
-            if client.session.is_none() && client.owner_id.is_none() {
-                // The owner, or its interest in broker events, may be newer than the connection.
-                client.is_announced |= link.report(id, &ToOwner::Announce(client.peer.clone()));
+            if client.session.is_some() {
+                client.send_lease_modes(id, link);
             }
-            link.report(id, &ToOwner::Report(event));
         });
     }
 
@@ -453,7 +479,10 @@ impl RemoteShard for Requests {
     }
 
     fn stop_waiting(&self) {
-        self.state.locked().is_stopping = true;
+        let State { link, clients, is_stopping, .. } = &mut *self.state.locked();
+        if !mem::replace(is_stopping, true) {
+            clients.iter().for_each(|(id, client)| client.send_draining(*id, link));
+        }
         self.changed.notify_waiters();
     }
 }

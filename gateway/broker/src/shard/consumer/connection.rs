@@ -94,6 +94,8 @@ pub(super) struct ConnectionConsumers {
     pub(super) safe_size: Option<SafeSize>,
     /// Whether every lease is [provisional](LeaseEntry::is_provisional).
     pub(super) acks_on_write: bool,
+    /// Whether the server is about to close the connection, which therefore gets no further delivery.
+    pub(super) is_draining: bool,
     /// Whether the connection has ever refused a message, for example one that it could not encode. Queues
     /// record refusals to avoid offering the message again, and a disconnect must clear those records.
     pub(super) has_refused: bool,
@@ -109,6 +111,7 @@ impl ConnectionConsumers {
             window,
             safe_size: None,
             acks_on_write: false,
+            is_draining: false,
             has_refused: false,
             pools: IdMap::default(),
             paused: BTreeSet::new(),
@@ -167,7 +170,7 @@ impl ConnectionConsumers {
         let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| consumer.is_active) else {
             return false;
         };
-        if consumer.has_credit(&self.pools) {
+        if !self.is_draining && consumer.has_credit(&self.pools) {
             if self.window.has_space() {
                 return true;
             }

@@ -6,6 +6,7 @@
 
 mod connection;
 mod delivery;
+mod draining;
 mod lease;
 mod single_active;
 mod status;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use framegate_storage::Lsn;
+
 use super::{Shard, consume, define, job, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::command::{NewConnection, Peer};
@@ -13,6 +15,7 @@ use crate::types::event::{ConnectionEvent, EventKind};
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
+use crate::types::request::{Effect, Reply};
 
 pub(super) fn open(shard: &mut Shard, NewConnection { id, peer, outbox, window }: NewConnection) {
     if !shard.ctx.shared.served_vhosts.contains(&peer.vhost) {
@@ -70,6 +73,11 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         }
         ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
         ConnectionEvent::AcksOnWrite => shard.consumers.set_acks_on_write(id),
+        ConnectionEvent::Draining => {
+            shard.consumers.set_draining(id);
+            let drained = Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done));
+            shard.outboxes.push_ordered(id, Lsn(0), drained, &shard.log);
+        }
     }
 }
 
@@ -88,10 +96,11 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
     let mut by_queue = BTreeMap::<QueueId, Leases>::new();
     for key in shard.consumers.keys(id) {
         let Some((queue, leases)) = shard.consumers.take_leases(key) else { continue };
-        by_queue.entry(queue).or_default().extend(job::detach_leases(shard, queue, leases));
+        by_queue.entry(queue).or_default().extend(job::detach_leases(shard, id, queue, leases));
         consume::cancel(shard, key);
     }
-    for (queue, leases) in by_queue {
+    for (queue, mut leases) in by_queue {
+        settle::excuse_if_ended_by_server(shard, id, &mut leases);
         requeue_leases(shard, queue, leases);
     }
     for queue in shard.queues.take_exclusive(id) {

@@ -113,7 +113,12 @@ pub(super) fn cancel(shard: &mut Shard, key: ConsumerKey) {
     if !has_pending_pulls {
         group::leave(shard, queue, key.0, key.1);
     }
-    if shard.log.queue(queue).is_some_and(|state| state.spec.auto_delete)
+    // A durable queue waits for the consumer that a stop has ended.
+    let may_return = shard.consumers.is_ended_by_server(key.0, &shard.ctx);
+    if shard
+        .log
+        .queue(queue)
+        .is_some_and(|state| state.spec.auto_delete && !(state.spec.durable && may_return))
         && shard.consumers.active_count(queue) == 0
     {
         return define::remove_queue(shard, queue, RemovalReason::QueueAutoDeleted);

@@ -121,9 +121,11 @@ pub(super) fn finish(shard: &mut Shard, key: ConsumerKey) {
     }
 }
 
-/// Returns whether a pull can be served now. Ends it if its caller is gone.
+/// Returns whether a pull can be served now. Ends it if its caller is gone or its connection is draining.
 pub(super) fn is_waiting(shard: &mut Shard, id: PullId) -> bool {
-    let is_waiting = shard.consumers.pull(id).is_some_and(|pull| shard.outboxes.is_caller_waiting(pull.to));
+    let is_waiting = shard.consumers.pull(id).is_some_and(|pull| {
+        shard.outboxes.is_caller_waiting(pull.to) && !shard.consumers.is_draining(pull.key.0)
+    });
     if !is_waiting {
         reply_empty(shard, id);
     }

@@ -125,6 +125,13 @@ pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     shard.queues.requeue(queue, &seqs, &shard.log);
 }
 
+/// Makes leases provisional if a stop ends their connection, because that is no failure of the consumer.
+pub(super) fn excuse_if_ended_by_server(shard: &Shard, connection: ConnectionId, leases: &mut Leases) {
+    if shard.consumers.is_ended_by_server(connection, &shard.ctx) {
+        leases.values_mut().for_each(|lease| lease.is_provisional = true);
+    }
+}
+
 /// Requeues the messages of leases that ended unsettled. A provisional lease counts no failed delivery.
 pub(super) fn requeue_abandoned(shard: &mut Shard, queue: QueueId, leases: &Leases) {
     let (mut unsent, mut failed) = (SeqSet::default(), SeqSet::default());
@@ -196,7 +203,8 @@ pub(super) fn recover(
             by_queue.entry(queue).or_default().extend(leases);
         }
     }
-    for (queue, leases) in by_queue {
+    for (queue, mut leases) in by_queue {
+        excuse_if_ended_by_server(shard, connection, &mut leases);
         requeue_abandoned(shard, queue, &leases);
     }
     for key in keys {

@@ -259,11 +259,12 @@ impl Attempts {
         Some(Renewal { attempt: *attempt, lease_ms: attempt.lock_ms.filter(|_| renews_lock) })
     }
 
-    /// Whether the job stays active when its worker disconnects. During a stop, the server is what closes the
-    /// connection, so the worker is still running the job.
-    pub(crate) fn outlives_connection(&self, location: Location) -> bool {
+    /// Whether the job stays active when its worker disconnects. During a stop, or if the connection
+    /// `is_draining`, the server is what closes it, so the worker is still running the job.
+    pub(crate) fn outlives_connection(&self, location: Location, is_draining: bool) -> bool {
+        let is_stopping = self.is_stopping || is_draining;
         let outlives =
-            |attempt: &Attempt| attempt.outlives_connection || (self.is_stopping && attempt.is_resumable());
+            |attempt: &Attempt| attempt.outlives_connection || (is_stopping && attempt.is_resumable());
         self.active.get(&location).is_some_and(outlives)
     }
 

@@ -21,7 +21,7 @@ use crate::shard::ids::ConsumerKey;
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::log::ShardLog;
 use crate::state::JobEntry;
-use crate::types::ids::{ConsumerId, QueueId, Seq};
+use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
 use crate::types::job::JobLock;
 use crate::types::name::Name;
 use crate::types::request::{JobExtend, JobReply};
@@ -150,10 +150,19 @@ pub(crate) fn on_returned(shard: &mut Shard, queue: QueueId, seqs: impl Iterator
 
 /// Moves the leases that outlive a closing connection to the `DETACHED` pseudo-connection. Returns the other
 /// leases.
-pub(crate) fn detach_leases(shard: &mut Shard, queue: QueueId, mut leases: Leases) -> Leases {
+pub(crate) fn detach_leases(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    queue: QueueId,
+    mut leases: Leases,
+) -> Leases {
+    let is_draining = shard.consumers.is_draining(connection);
     let attempts = &mut shard.jobs.attempts;
-    let seqs: Vec<u64> =
-        leases.keys().copied().filter(|seq| attempts.outlives_connection((queue, Seq(*seq)))).collect();
+    let seqs: Vec<u64> = leases
+        .keys()
+        .copied()
+        .filter(|seq| attempts.outlives_connection((queue, Seq(*seq)), is_draining))
+        .collect();
     if !seqs.is_empty() {
         let detached = seqs.iter().filter_map(|seq| leases.remove_entry(seq)).collect();
         let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);

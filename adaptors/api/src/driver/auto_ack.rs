@@ -1,0 +1,84 @@
+//! Keeps a stop from losing the deliveries that the broker acknowledged when it sent them.
+
+use std::time::Duration;
+
+use framegate_broker::Request;
+use tokio::time::Instant;
+
+use super::limits::{LINGER_TIMEOUT, WRITE_TIMEOUT};
+
+/// The rate that [`Linger`] assumes for a slow peer.
+const SLOW_BYTES_PER_SECOND: u32 = 32 * 1024;
+
+/// Estimates how long a socket must stay open after its last output. Once it is closed, the kernel answers any
+/// input, such as a heartbeat, with a reset, and discards the output that the peer has not received.
+#[derive(Debug, Clone, Copy)]
+pub struct Linger {
+    /// When a slow peer has read everything.
+    read_at: Instant,
+}
+
+impl Linger {
+    /// Starts without output.
+    #[must_use]
+    pub fn new(now: Instant) -> Self {
+        Self { read_at: now }
+    }
+
+    /// Accounts for output that the socket has accepted.
+    pub fn add(&mut self, bytes: usize, now: Instant) {
+        let duration = Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_SECOND;
+        self.read_at = (self.read_at.max(now) + duration).min(now + WRITE_TIMEOUT);
+    }
+
+    /// Returns when to stop waiting for the peer to close its side: after 1 to 30 s.
+    #[must_use]
+    pub fn deadline(&self, now: Instant) -> Instant {
+        self.read_at.max(now + LINGER_TIMEOUT)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Running,
+    /// The server is stopping, and deliveries may still be on their way from the broker.
+    Flushing,
+    /// The session has been told to drain.
+    Flushed,
+}
+
+/// The state of a connection that has asked for deliveries with automatic acks.
+pub(super) struct AutoAck {
+    pub(super) stage: Stage,
+    pub(super) linger: Linger,
+}
+
+impl AutoAck {
+    /// Returns `None` unless the broker acknowledges what it delivers for `request`.
+    pub(super) fn for_request(request: &Request) -> Option<Box<Self>> {
+        let is_auto_ack = match request {
+            Request::Consume(consume) | Request::ConsumeGroup(consume, _) => consume.auto_ack,
+            Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack,
+            Request::Mailbox { .. } => true,
+            _ => false,
+        };
+        is_auto_ack.then(|| Box::new(Self { stage: Stage::Running, linger: Linger::new(Instant::now()) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn linger_grows_with_recent_output_up_to_a_limit() {
+        let start = Instant::now();
+        let mut linger = Linger::new(start);
+        assert_eq!(linger.deadline(start), start + LINGER_TIMEOUT);
+        linger.add(320 * 1024, start);
+        assert_eq!(linger.deadline(start), start + Duration::from_secs(10));
+        linger.add(1 << 30, start);
+        assert_eq!(linger.deadline(start), start + WRITE_TIMEOUT);
+        assert_eq!(linger.deadline(start + WRITE_TIMEOUT), start + WRITE_TIMEOUT + LINGER_TIMEOUT);
+    }
+}

@@ -1,0 +1,84 @@
+//! Passes the broker's effects to the session.
+//!
+//! A draining session discards deliveries, which loses those with automatic acks. At a stop, such a connection is
+//! therefore *flushed* first: the broker stops delivering, and the session gets what was already on its way.
+
+use std::task::{Context, Poll};
+
+use framegate_broker::{BrokerError, ConnectionEvent, Effect};
+use futures_util::FutureExt as _;
+use tokio::time::{Instant, sleep};
+
+use super::Connection;
+use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX};
+use crate::driver::port::Port;
+use crate::driver::transport::Transport;
+
+impl<P: Port, W: Transport> Connection<P, W>
+where
+    P::Feed: 'static,
+{
+    pub(super) fn poll_stop(&mut self, cx: &mut Context<'_>) {
+        while self.is_live() && self.stop.as_mut().is_some_and(|stop| stop.poll_unpin(cx).is_ready()) {
+            if !self.uplink.is_flushing() && self.uplink.begin_flush() {
+                self.stop = Some(sleep(CLOSING_TIMEOUT).boxed());
+            } else {
+                self.drain(Instant::now());
+            }
+        }
+    }
+
+    pub(super) fn on_submit_failed(&mut self, cx: &mut Context<'_>, error: BrokerError, now: Instant) {
+        while self.uplink.is_flushing() && self.poll_effects(cx, now) {}
+        if self.is_live() {
+            self.on_broker_stopped(Some(error), now);
+        }
+    }
+
+    pub(super) fn poll_effects(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        // A flush does not wait for the socket, because the delivery window limits its size.
+        if !self.is_live() || (self.transport.unwritten() > 0 && !self.uplink.is_flushing()) {
+            return false;
+        }
+        let (mut busy, mut is_flushed) = (false, false);
+        while self.out.len() < OUTPUT_BYTES_MAX
+            && self.uplink.accepts_effects(self.out.request_count())
+            && self.out.close.is_none()
+            && !is_flushed
+        {
+            match self.uplink.poll_effects(cx) {
+                Poll::Pending => break,
+                Poll::Ready(None) => {
+                    self.on_broker_stopped(None, now);
+                    return true;
+                }
+                Poll::Ready(Some(effects)) => {
+                    busy = true;
+                    for effect in effects {
+                        if matches!(effect, Effect::Reply(ConnectionEvent::DRAINED, _)) {
+                            is_flushed = self.uplink.is_flushing();
+                            continue;
+                        }
+                        self.uplink.on_effect(&effect);
+                        // A session may acknowledge what it has written.
+                        if self.socket_lost.is_some() && matches!(effect, Effect::Delivery(_)) {
+                            continue;
+                        }
+                        if let Err(error) = self.session.effect(effect, &mut self.out) {
+                            self.apply_output(Err(error), now);
+                            return true;
+                        }
+                    }
+                }
+            }
+        }
+        if busy {
+            self.retry_input = true;
+            self.apply_output(Ok(()), now);
+        }
+        if is_flushed && self.is_live() {
+            self.drain(now);
+        }
+        busy
+    }
+}

@@ -1,0 +1,26 @@
+//! Marks the connections that the server is about to close because it stops.
+
+use std::sync::atomic::Ordering;
+
+use super::Consumers;
+use crate::shard::context::Context;
+use crate::shard::ids::DETACHED;
+use crate::types::ids::ConnectionId;
+
+impl Consumers {
+    /// Stops all deliveries to a connection.
+    pub(crate) fn set_draining(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
+            connection.is_draining = true;
+        }
+    }
+
+    pub(crate) fn is_draining(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|connection| connection.is_draining)
+    }
+
+    /// Returns whether the connection ends because this broker stops, or the gateway that serves its client.
+    pub(crate) fn is_ended_by_server(&self, id: ConnectionId, ctx: &Context) -> bool {
+        ctx.shared.stopping.load(Ordering::Acquire) || self.is_draining(id)
+    }
+}

@@ -1,0 +1,90 @@
+//! A handover, or the stop of any gateway, costs consumers no message.
+
+use harness::Gateway;
+use harness::bunqueue::{Bunqueue, map};
+use harness::interrupted::{Holder, SlowReaders};
+
+use crate::gateways::{hand_over, options, start, wait_for_owner};
+use crate::nats::Nats;
+
+const CONFIG: &str = "shutdown.grace_ms = 60000\n";
+
+/// Starts the owner `g0`, the standby `g1` and an edge.
+fn cluster(nats: &Nats) -> [Gateway; 3] {
+    let [owner, standby] = start(nats, CONFIG);
+    [owner, standby, Gateway::start_with(options(nats, "e0", CONFIG).env("FRAMEGATE_CLUSTER__EDGE", "true"))]
+}
+
+/// Hands the shard over while the gateway at `index` has consumers.
+fn check_handover(index: usize) {
+    let nats = Nats::single();
+    let nodes = cluster(&nats);
+    let (holder, readers) = (Holder::start(&nodes[index]), SlowReaders::start(&nodes[index], &nodes[0]));
+    hand_over(&nodes[1], "0", "g1").expect("handed over");
+    holder.finish();
+    readers.finish().assert_rest_is_on(&nodes[1]);
+    Holder::assert_messages_are_on(&nodes[1]);
+}
+
+#[test]
+fn a_handover_loses_nothing_of_the_owners_consumers() {
+    check_handover(0);
+}
+
+#[test]
+fn a_handover_loses_nothing_of_the_successors_consumers() {
+    check_handover(1);
+}
+
+#[test]
+fn a_stopping_owner_loses_nothing_of_an_edges_consumers() {
+    let nats = Nats::single();
+    let [mut owner, standby, edge] = cluster(&nats);
+    let (holder, readers) = (Holder::start(&edge), SlowReaders::start(&edge, &owner));
+    owner.terminate();
+    holder.finish();
+    wait_for_owner(&standby, 0, "g1");
+    readers.finish().assert_rest_is_on(&standby);
+    Holder::assert_messages_are_on(&standby);
+    assert!(owner.wait().success(), "{}", owner.log());
+}
+
+#[test]
+fn a_stopping_edge_loses_nothing_of_its_consumers() {
+    let nats = Nats::single();
+    let [owner, _standby, mut edge] = cluster(&nats);
+    let (holder, readers) = (Holder::start(&edge), SlowReaders::start(&edge, &owner));
+    edge.terminate();
+    holder.finish();
+    let received = readers.finish();
+    assert!(edge.wait().success(), "{}", edge.log());
+    received.assert_rest_is_on(&owner);
+    Holder::assert_messages_are_on(&owner);
+}
+
+#[test]
+fn broken_links_lose_no_event_of_a_stream() {
+    let nats = Nats::single();
+    let [owner, _standby, mut edge] = cluster(&nats);
+    let readers = SlowReaders::start(&edge, &owner);
+    assert!(owner.metric("framegate_queue_consumers") > 0.0);
+    edge.kill();
+    let received = readers.finish_streams();
+    harness::wait_until("the requeue", || (owner.metric("framegate_queue_consumers") == 0.0).then_some(()));
+    received.assert_rest_is_on(&owner);
+}
+
+#[test]
+fn a_worker_keeps_its_job_when_its_edge_stops() {
+    let nats = Nats::single();
+    let [owner, _standby, mut edge] = cluster(&nats);
+    let mut worker = Bunqueue::connect(&edge.address("bunqueue"));
+    let id = worker.ok("PUSH", [("queue", "q".into()), ("data", map([]))]).get("id").clone();
+    let pulled =
+        worker.ok("PULL", [("queue", "q".into()), ("owner", "w".into()), ("lockTtl", 600_000.into())]);
+    edge.terminate();
+    assert!(edge.wait().success(), "{}", edge.log());
+    let mut worker = Bunqueue::connect(&owner.address("bunqueue"));
+    assert_eq!(worker.ok("GetState", [("id", id.clone())]).get("state").text(), "active");
+    worker.ok("ACK", [("id", id), ("token", pulled.get("token").clone())]);
+}
