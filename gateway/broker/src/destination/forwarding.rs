@@ -1,7 +1,8 @@
-//! Applies topic permissions to the keys with which the broker will later dead-letter a message.
+//! Applies topic permissions to the keys with which the broker will later route a message.
 //!
-//! A queue that has a dead-letter exchange but no dead-letter key *forwards* the keys of its messages. A stored
-//! message has no principal, so a key is checked when a user chooses it, or opens a way into such a queue.
+//! A queue that has a dead-letter exchange but no dead-letter key *forwards* the keys of its messages. So do
+//! a delayed exchange, and a relay without a key of its own. A stored message has no principal, so a key is checked
+//! when a user chooses it, or opens a way into such a queue.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -29,7 +30,11 @@ enum KeySet<'a> {
     },
 }
 
+/// A vhost, and the name of an exchange in it.
+type Exchange = (Name, Name);
+
 /// The checks of one user in one vhost.
+#[derive(Clone, Copy)]
 pub(crate) struct Forwarding<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) topology: &'a Topology,
@@ -47,6 +52,12 @@ impl Forwarding<'_> {
         let mut exchanges = Vec::new();
         self.add_exchanges(queues, &mut exchanges);
         self.follow(KeySet::Known(keys), exchanges)
+    }
+
+    /// Checks the keys of a publish against what the delayed exchanges that hold it are bound to now.
+    #[cold]
+    pub(super) fn check_delayed(&self, keys: &[Name], exchanges: &[Name]) -> Result<(), BrokerError> {
+        exchanges.iter().try_for_each(|exchange| self.follow_exchange(KeySet::Known(keys), exchange))
     }
 
     /// Like `check_publish`, for a queue that may not exist yet.
@@ -83,7 +94,7 @@ impl Forwarding<'_> {
         match target {
             Endpoint::Queue(name) | Endpoint::Jobs(name) => self.follow_queue(keys, name),
             Endpoint::Topic(name) => self.check_fixed_key(Some(&Name::from_static(AMQ_TOPIC)), name),
-            Endpoint::Exchange(name) => self.follow(keys, vec![name.clone()]),
+            Endpoint::Exchange(name) => self.follow_exchange(keys, name),
         }
     }
 
@@ -112,7 +123,7 @@ impl Forwarding<'_> {
     pub(crate) fn check_policy(&self, policy: &Policy) -> Result<(), BrokerError> {
         let name = |key: &str| Name::new(policy.definition().get(key)?.as_str()?).ok();
         if let Some(alternate) = name("alternate-exchange") {
-            self.follow(KeySet::Any { source: None }, vec![alternate])?;
+            self.follow_exchange(KeySet::Any { source: None }, &alternate)?;
         }
         match (name("dead-letter-exchange"), name("dead-letter-routing-key")) {
             // A topic of that name may be created at any time.
@@ -123,14 +134,14 @@ impl Forwarding<'_> {
                 self.check_key(AMQ_TOPIC, Some(&key))
             }
             (exchange, Some(key)) => self.check_fixed_key(exchange.as_ref(), &key),
-            (Some(exchange), None) => self.follow(KeySet::Any { source: None }, vec![exchange]),
+            (Some(exchange), None) => self.follow_exchange(KeySet::Any { source: None }, &exchange),
             (None, None) => Ok(()),
         }
     }
 
     fn check_fixed_key(&self, exchange: Option<&Name>, key: &Name) -> Result<(), BrokerError> {
         match exchange {
-            Some(exchange) => self.follow(KeySet::Known(slice::from_ref(key)), vec![exchange.clone()]),
+            Some(exchange) => self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange),
             // Arguments and policies combine, so the other of the two may name the exchange.
             None => self.check_key(AMQ_TOPIC, Some(key)),
         }
@@ -143,7 +154,9 @@ impl Forwarding<'_> {
         let mut exchanges = Vec::new();
         match self.topology.queue(self.vhost, name) {
             Some(queue) => self.add_exchanges(&[queue], &mut exchanges),
-            None => exchanges.extend(self.policy_exchange(name)),
+            None => {
+                exchanges.extend(self.policy_exchange(name).map(|exchange| (self.vhost.clone(), exchange)))
+            }
         }
         self.follow(keys, exchanges)
     }
@@ -164,48 +177,59 @@ impl Forwarding<'_> {
         properties.dead_letter_exchange.filter(|_| properties.dead_letter_key.is_none())
     }
 
+    fn follow_exchange(&self, keys: KeySet<'_>, exchange: &Name) -> Result<(), BrokerError> {
+        self.follow(keys, vec![(self.vhost.clone(), exchange.clone())])
+    }
+
     /// Follows `keys` from `exchanges` through bindings, alternate exchanges, routes and queues that forward them.
-    fn follow(&self, keys: KeySet<'_>, mut exchanges: Vec<Name>) -> Result<(), BrokerError> {
-        let (topology, vhost, mut next) = (self.topology, self.vhost, 0);
-        if !self.principal.has_key_rules(vhost) {
+    /// Of a vhost on another shard, only the exchange that a relay names is known.
+    fn follow(&self, keys: KeySet<'_>, mut exchanges: Vec<Exchange>) -> Result<(), BrokerError> {
+        let (topology, mut next) = (self.topology, 0);
+        if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }
-        while let Some(exchange) = exchanges.get(next) {
+        while let Some((vhost, exchange)) = &exchanges.get(next).cloned() {
             next += 1;
             let (known, source) = match keys {
                 KeySet::Known(keys) => (Some(keys), None),
-                KeySet::Any { source } if source == Some(exchange.as_str()) => continue,
-                KeySet::Any { source } => (None, source),
+                // Another vhost has its own topic permissions.
+                KeySet::Any { source } => (None, source.filter(|_| vhost == self.vhost)),
             };
+            if source == Some(exchange.as_str()) {
+                continue;
+            }
+            let there = Forwarding { vhost, ..*self };
             let targets = topology.possible_targets(vhost, exchange, known);
             let is_topic =
                 |key: &Name| topology.queue(vhost, key).is_none() && topology.topic(vhost, key).is_some();
             let check = |key: Option<&Name>| {
-                self.check_key(exchange, key)?;
+                there.check_key(exchange, key)?;
                 let reaches_topic = match exchange.is_empty() {
                     true => key.is_none_or(is_topic),
                     false => {
                         source != Some(AMQ_TOPIC) && (targets.via_amq_topic || !targets.external.is_empty())
                     }
                 };
-                if reaches_topic { self.check_key(AMQ_TOPIC, key) } else { Ok(()) }
+                if reaches_topic { there.check_key(AMQ_TOPIC, key) } else { Ok(()) }
             };
             match known {
                 Some(keys) => keys.iter().map(Some).try_for_each(check)?,
                 None => check(None)?,
             }
-            self.add_exchanges(&targets.queues, &mut exchanges);
+            there.add_exchanges(&targets.queues, &mut exchanges);
         }
         Ok(())
     }
 
-    fn add_exchanges(&self, queues: &[QueueId], exchanges: &mut Vec<Name>) {
-        let routed = self.shared.route_links.downstream_queues(self.topology, self.vhost, queues);
-        for queue in queues.iter().chain(&routed) {
-            if let Some(exchange) = self.topology.forwarding_exchange(self.vhost, *queue)
-                && !exchanges.contains(exchange)
-            {
-                exchanges.push(exchange.clone());
+    fn add_exchanges(&self, queues: &[QueueId], exchanges: &mut Vec<Exchange>) {
+        let routed = self.shared.route_links.downstream(self.topology, self.vhost, queues);
+        let own = queues.iter().map(|queue| (self.vhost, *queue));
+        let forwarding = own.chain(routed.queues.iter().map(|(vhost, queue)| (vhost, *queue))).filter_map(
+            |(vhost, queue)| Some((vhost.clone(), self.topology.forwarding_exchange(vhost, queue)?.clone())),
+        );
+        for exchange in forwarding.chain(routed.exchanges) {
+            if !exchanges.contains(&exchange) {
+                exchanges.push(exchange);
             }
         }
     }

@@ -226,6 +226,9 @@ fn find_targets(
     check_reached_topics(&topology, principal, vhost, publish, targets)?;
     let forwarding = Forwarding { shared, topology: &topology, principal, vhost };
     forwarding.check_publish(&publish.keys, &targets.queues)?;
+    if !targets.delayed_exchanges.is_empty() {
+        forwarding.check_delayed(&publish.keys, &targets.delayed_exchanges)?;
+    }
     if let Some(queue) = publish.keys.first().filter(|_| creates_queue(publish) && targets.is_empty()) {
         forwarding.check_named(queue, &publish.keys)?;
     }
@@ -246,6 +249,7 @@ fn find_targets(
         && let Some(queue) = reply_queue(&topology, principal, vhost, publish)
         && !targets.queues.contains(&queue)
         && !shared.route_links.lead_to(&topology, vhost, &targets.queues, &publish.keys[0])
+        && forwarding.check_publish(&publish.keys, &[queue]).is_ok()
     {
         targets.queues.push(queue);
         targets.has_reply_candidate = names_topic(principal, publish);

@@ -21,6 +21,7 @@ use super::status::{Progress, RouteInfo, RouteOrigin, RouteState};
 use super::store::{RELAY_ID_BASE, RouteStore, StoredRoute};
 use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
+use crate::shared::RouteLink;
 use crate::types::error::BrokerError;
 use crate::types::internal::RELAY_QUEUE_PREFIX;
 use crate::types::name::Name;
@@ -368,11 +369,10 @@ impl Supervisor {
         self.publish_active();
     }
 
-    /// Sends the current list of non-draining routes to the forwarders, and to the routing of replies.
+    /// Sends the current list of non-draining routes to the forwarders, and to the checks of publishes.
     fn publish_active(&self) {
         let active = self.routes.values().filter(|route| !route.stored.draining);
-        let local = active.clone().filter(|route| route.stored.spec.own_endpoints() == [true; 2]);
-        let links = local.map(|route| (route.stored.queue(), route.stored.spec.to.clone())).collect();
+        let links = active.clone().filter_map(|route| link_of(&route.stored)).collect();
         self.broker.shared().route_links.set(&self.vhost, links);
         self.active.send_replace(active.map(|route| route.stored.spec.clone()).collect());
     }
@@ -430,4 +430,19 @@ fn pair_with_predecessors(
 
 fn log_removal(StoredRoute { spec, .. }: &StoredRoute) {
     tracing::info!(vhost = %spec.vhost(), route = spec.name(), "route removed or replaced by config");
+}
+
+/// Returns what a route connects, unless it has finished or one of its ends is in another broker.
+fn link_of(route: &StoredRoute) -> Option<RouteLink> {
+    let (source, target) = (route.spec.source(), route.spec.target());
+    if source.url.is_some() || target.url.is_some() || route.finished.is_some() {
+        return None;
+    }
+    Some(RouteLink {
+        from_vhost: Name::new(source.vhost).ok()?,
+        from: route.bound_queue.as_deref().map_or_else(|| Ok(route.queue()), Name::new).ok()?,
+        to_vhost: Name::new(target.vhost).ok()?,
+        to: target.endpoint.clone(),
+        has_own_key: target.key.is_some(),
+    })
 }

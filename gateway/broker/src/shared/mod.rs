@@ -24,6 +24,7 @@ use arc_swap::ArcSwap;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
+pub(crate) use self::route_links::RouteLink;
 use self::route_links::RouteLinks;
 use self::space::Space;
 use self::vhosts::ServedVhosts;

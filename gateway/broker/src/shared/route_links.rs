@@ -1,4 +1,4 @@
-//! The queues and topics to which the routes of each vhost forward.
+//! The queues, topics and exchanges of this server to which the routes of a shard forward.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,44 +10,83 @@ use crate::types::name::Name;
 use crate::types::route::Endpoint;
 
 /// The queue that a route pulls from, and its target.
-type Link = (Name, Endpoint);
+pub(crate) struct RouteLink {
+    pub(crate) from_vhost: Name,
+    pub(crate) from: Name,
+    pub(crate) to_vhost: Name,
+    pub(crate) to: Endpoint,
+    /// Whether the route replaces the keys of its messages.
+    pub(crate) has_own_key: bool,
+}
 
+/// The links that leave one vhost, by the vhost that defines their routes.
+type LinksByOwner = BTreeMap<Name, Vec<Arc<RouteLink>>>;
+
+/// The places that messages reach with their own keys, each with its vhost.
 #[derive(Default)]
-pub(crate) struct RouteLinks(Mutex<BTreeMap<Name, Arc<[Link]>>>);
+pub(crate) struct Downstream {
+    pub(crate) queues: Vec<(Name, QueueId)>,
+    pub(crate) exchanges: Vec<(Name, Name)>,
+}
+
+/// The links of all routes, by the vhost of their source.
+#[derive(Default)]
+pub(crate) struct RouteLinks(Mutex<BTreeMap<Name, Arc<LinksByOwner>>>);
 
 impl RouteLinks {
-    pub(crate) fn set(&self, vhost: &Name, links: Vec<Link>) {
+    /// Replaces the links of the routes that the vhost `owner` defines.
+    pub(crate) fn set(&self, owner: &Name, links: Vec<RouteLink>) {
         let mut vhosts = self.0.locked();
-        if links.is_empty() {
-            vhosts.remove(vhost);
-        } else {
-            vhosts.insert(vhost.clone(), links.into());
+        vhosts.retain(|_, by_owner| {
+            if by_owner.contains_key(owner) {
+                Arc::make_mut(by_owner).remove(owner);
+            }
+            !by_owner.is_empty()
+        });
+        for link in links {
+            let by_owner = Arc::make_mut(vhosts.entry(link.from_vhost.clone()).or_default());
+            by_owner.entry(owner.clone()).or_default().push(Arc::new(link));
         }
     }
 
-    /// Returns the queues into which routes move the messages of `sources` with their keys, whatever the filters.
-    pub(crate) fn downstream_queues(
-        &self,
-        topology: &Topology,
-        vhost: &Name,
-        sources: &[QueueId],
-    ) -> Vec<QueueId> {
-        let links = if sources.is_empty() { None } else { self.0.locked().get(vhost).cloned() };
-        let Some(links) = links else { return Vec::new() };
-        let mut unused: Vec<_> = links
-            .iter()
-            .filter(|(_, to)| matches!(to, Endpoint::Queue(_) | Endpoint::Jobs(_)))
-            .filter_map(|(from, to)| topology.queue(vhost, from).zip(topology.queue(vhost, to.name())))
-            .collect();
-        let (mut reached, mut next) = (sources.to_vec(), 0);
-        while let Some(&queue) = reached.get(next) {
-            next += 1;
-            reached.extend(unused.extract_if(.., |(from, _)| *from == queue).map(|(_, to)| to));
-        }
-        reached.split_off(sources.len())
+    fn leaving(&self, vhost: &Name) -> Option<Arc<LinksByOwner>> {
+        self.0.locked().get(vhost).cloned()
     }
 
-    /// Returns whether routes lead from one of `sources` to the queue `target`, whatever their filters.
+    /// Returns where routes move the messages of `sources` with their keys, whatever the filters.
+    pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, sources: &[QueueId]) -> Downstream {
+        let mut found = Downstream::default();
+        if sources.is_empty() || self.leaving(vhost).is_none() {
+            return found;
+        }
+        let (mut entered, mut unused) = (Vec::new(), Vec::new());
+        let mut pending: Vec<_> = sources.iter().map(|queue| (vhost.clone(), *queue)).collect();
+        while let Some((vhost, queue)) = pending.pop() {
+            if !entered.contains(&vhost) {
+                let by_owner = self.leaving(&vhost).unwrap_or_default();
+                for link in by_owner.values().flatten().filter(|link| !link.has_own_key) {
+                    unused.extend(topology.queue(&vhost, &link.from).map(|from| (from, Arc::clone(link))));
+                }
+                entered.push(vhost);
+            }
+            for (_, link) in unused.extract_if(.., |(from, _)| *from == queue) {
+                match &link.to {
+                    Endpoint::Queue(name) | Endpoint::Jobs(name) => {
+                        let to = topology.queue(&link.to_vhost, name).map(|id| (link.to_vhost.clone(), id));
+                        found.queues.extend(to.clone());
+                        pending.extend(to);
+                    }
+                    Endpoint::Exchange(name) => found.exchanges.push((link.to_vhost.clone(), name.clone())),
+                    // The topic's name replaces the keys.
+                    Endpoint::Topic(_) => {}
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns whether routes within the vhost lead from one of `sources` to the queue `target`, whatever their
+    /// filters.
     pub(crate) fn lead_to(
         &self,
         topology: &Topology,
@@ -60,12 +99,13 @@ impl RouteLinks {
         if sources.is_empty() {
             return false;
         }
-        let links = self.0.locked().get(vhost).cloned();
-        let Some(links) = links.filter(|links| links.iter().any(|(_, to)| is_target(to))) else {
+        let Some(by_owner) = self.leaving(vhost) else { return false };
+        let links = by_owner.values().flatten().filter(|link| link.to_vhost == *vhost);
+        if !links.clone().any(|link| is_target(&link.to)) {
             return false;
-        };
+        }
         let mut unused: Vec<_> =
-            links.iter().filter_map(|(from, to)| Some((topology.queue(vhost, from)?, to))).collect();
+            links.filter_map(|link| Some((topology.queue(vhost, &link.from)?, &link.to))).collect();
         let mut reached = sources.to_vec();
         while let Some(queue) = reached.pop() {
             for (_, to) in unused.extract_if(.., |(from, _)| *from == queue) {

@@ -79,3 +79,52 @@ fn routes_are_checked_and_followed() {
     assert_eq!(add_route(&server, "root", "queue:second", "queue:work"), 201);
     assert_eq!(publish_statuses(&server), [403, 202]);
 }
+
+#[test]
+fn relays_that_keep_keys_are_followed() {
+    let server = start("amq.topic");
+    bind_new_queue(&server, "first");
+    server.admin("POST /queues", json!({"name": "work"}));
+    server.admin("PUT /vhosts/other", json!({}));
+    server.admin("POST /queues?vhost=other", json!({"name": "work"}));
+    let policy = json!({"pattern": "work", "definition": {"dead-letter-exchange": "amq.topic"}});
+    server.admin("PUT /policies/p?vhost=other", policy);
+    server.admin("POST /bindings", json!({"exchange": "amq.headers", "queue": "work"}));
+    for (vhost, mut relay, status) in [
+        ("%2F", json!({"to": "exchange:amq.topic"}), 403),
+        ("%2F", json!({"to": "exchange:amq.headers"}), 403),
+        ("%2F", json!({"to": "queue:work", "to_vhost": "other"}), 403),
+        ("other", json!({"to": "queue:work", "from_vhost": "/"}), 403),
+        ("%2F", json!({"to": "exchange:amq.topic", "to_key": "pay.fixed"}), 202),
+        ("%2F", json!({"to": "queue:work", "to_key": "work"}), 202),
+        ("%2F", json!({"to": "exchange:amq.direct"}), 202),
+    ] {
+        (relay["name"], relay["from"]) = (json!("r"), json!("queue:first"));
+        server.admin(&format!("POST /routes?vhost={vhost}"), relay.clone());
+        assert_eq!(publish_statuses(&server), [status, 202], "{relay}");
+        server.admin(&format!("DELETE /routes/r?vhost={vhost}"), Value::Null);
+        assert_eq!(publish_statuses(&server), [202, 202], "{relay}");
+    }
+}
+
+#[test]
+fn a_delayed_publish_is_checked_like_an_immediate_one() {
+    let server = start("amq.topic");
+    server.admin("POST /queues", json!({"name": "work"}));
+    let properties = args().short(property::HEADERS).table(&[("x-delay", Field::Int(60_000))]).0;
+    for (name, mut binding) in [("a", json!({"queue": "work"})), ("b", json!({"to_exchange": "amq.topic"}))] {
+        let arguments = json!({"x-delayed-type": "fanout"});
+        server.admin(
+            "POST /exchanges",
+            json!({"name": name, "kind": "x-delayed-message", "arguments": arguments}),
+        );
+        let is_refused = |key: &str| {
+            let summary = server.amqp("ann", |client| client.publish(1, name, key, 0, &properties, b""));
+            summary.contains("ACCESS_REFUSED")
+        };
+        assert!(!is_refused("pay.x"));
+        binding["exchange"] = json!(name);
+        server.admin("POST /bindings", binding);
+        assert_eq!(["pay.x", "news.x"].map(is_refused), [true, false], "{name}");
+    }
+}
