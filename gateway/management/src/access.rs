@@ -94,6 +94,8 @@ impl Caller {
         let mut changes =
             vec![Change::PutVhost { name: name.to_owned(), description, tags, default_queue_type }];
         if let Some(user) = directory.user(self.principal().name())
+            // A token may have the name of a user.
+            && self.principal().is_owner(&user.name, Some(0))
             && matches!(user.source, Source::Stored)
             && directory.vhost(name).is_none()
             && user.permission(name).is_none()

@@ -140,23 +140,22 @@ impl Caller {
     ) -> Result<Vec<Connection>, Error> {
         self.require(Role::Viewer)?;
         let (shard, sees_all) = (self.management(), self.has_role(Role::Monitor));
-        let is_listed = |user: &Name, account, vhost: &Name| {
-            (sees_all || self.principal().is_owner(user, account)) && select(vhost)
-        };
+        let is_own = |user: &Principal| self.principal().is_owner(user.name(), Some(user.account()));
         let mut infos = broker_connections(shard).await?;
         let is_selected = |client: &ConnectionStatus| {
             let login = client.principal.as_ref().zip(client.vhost.as_ref());
             id.is_none_or(|id| Connection::has_id(client, id))
-                && login.is_some_and(|(user, vhost)| is_listed(user.name(), Some(user.account()), vhost))
+                && login.is_some_and(|(user, vhost)| (sees_all || is_own(user)) && select(vhost))
         };
         let mut connections = Vec::new();
         for client in shard.state().get::<Connections>().list(is_selected).await {
             let info = infos.remove(&Connection::id_of(&client));
             connections.extend(Connection::of_client(client, info));
         }
+        // The remaining connections belong to the server, whatever their user name is.
         let internal = infos
             .into_values()
-            .filter(|info| id.is_none_or(|id| id == info.id.0) && is_listed(&info.user, None, &info.vhost));
+            .filter(|info| sees_all && id.is_none_or(|id| id == info.id.0) && select(&info.vhost));
         connections.extend(internal.map(Connection::of_broker));
         for connection in connections.iter_mut().filter(|connection| connection.node.is_empty()) {
             shard.shards().node_name().clone_into(&mut connection.node);

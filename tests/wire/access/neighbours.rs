@@ -1,7 +1,7 @@
 //! A right on a name does not reach what another user, or a wider login of the same user, has set up there.
 
-use harness::Gateway;
 use harness::peers::mqtt;
+use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, all_access, jwt, scopes_of};
@@ -70,6 +70,132 @@ fn a_narrower_token_cannot_use_the_tasks_and_webhooks_of_its_user() {
         assert_eq!(status(&fixture, &narrow, route), 403, "{route}");
     }
     assert_eq!([&reads[0], &changes[1]].map(|route| status(&fixture, &wide, route)), [200, 200]);
+}
+
+/// Returns a token of `jwt:ann` that may manage job webhooks, but has no right on alice's objects.
+fn narrow_token() -> String {
+    jwt("ann", &["queue", "topic"].map(|kind| all_access(kind, "framegate/webhooks/jobs")).concat(), 3600.0)
+}
+
+fn text(fixture: &Fixture, user: &str, listener: &str, route: &str, body: &Value) -> String {
+    fixture.open(user, listener, route, body).finish().expect(route).text()
+}
+
+#[test]
+fn a_narrower_token_neither_lists_nor_deletes_the_objects_of_its_user() {
+    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), narrow_token());
+    let fixture = Fixture::populated_by(&wide);
+    let [subscription, webhook, session] =
+        ["$subscription", "$webhook", "$session"].map(|name| id(&fixture, name));
+    let (get, mut failures) = (format!("GET /v1/subscriptions/{subscription}"), Vec::new());
+    for (listener, route, expected) in [
+        ("http", "GET /v1/subscriptions", subscription),
+        ("http", get.as_str(), "classified"),
+        ("http", "GET /a2a/tasks", "alice.context"),
+        ("http", "GET /a2a/tasks", r#""total":1"#),
+        ("bunqueue-http", "GET /webhooks", webhook),
+        ("bunqueue-http", "GET /workers", "alice.worker"),
+    ] {
+        let sees = [&narrow, &wide]
+            .map(|user| text(&fixture, user, listener, route, &Value::Null).contains(expected));
+        if sees != [false, true] {
+            failures.push(format!("{route} {expected}: {sees:?}"));
+        }
+    }
+    let hook = json!({"url": fixture.receiver.url(), "consumerGroup": "g"});
+    for (listener, route, body) in [
+        ("http", format!("DELETE /v1/subscriptions/{subscription}"), json!({})),
+        ("bunqueue-http", format!("DELETE /webhooks/{webhook}"), json!({})),
+        ("bunqueue-http", "DELETE /workers/alice.worker".to_owned(), json!({})),
+        ("eventmesh-http", "POST /eventmesh/unsubscribe".to_owned(), hook),
+        ("eventmesh-http", "POST /events/unsubscribe".to_owned(), json!({"clientId": "client"})),
+        ("eventmesh-http", format!("POST /session/close/{session}"), json!({})),
+    ] {
+        let deletes = [&narrow, &wide].map(|user| {
+            let response = fixture.open(user, listener, &route, &body).finish().expect("a response");
+            let reply: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+            response.status < 300
+                && reply["ok"] != false
+                && reply["removed"] != false
+                && reply["removed"] != 0
+        });
+        if deletes != [false, true] {
+            failures.push(format!("{route}: {deletes:?}"));
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn the_task_list_merges_the_agents_that_the_token_may_call() {
+    let (fixture, wide) = (Fixture::empty(), jwt("ann", "write:queue:a2a/*", 3600.0));
+    for agent in ["a", "b", "c"] {
+        fixture.ok("root", "http", &format!("PUT /a2a/agents/{agent}/card"), json!({}));
+    }
+    for agent in ["a", "b", "c", "a", "b", "c"] {
+        fixture.ok(&wide, "http", "POST /a2a/tasks", json!({"targetAgent": agent, "message": "hi"}));
+    }
+    let list =
+        |user: &str, query: &str| fixture.ok(user, "http", &format!("GET /a2a/tasks?{query}"), Value::Null);
+    let mut expected = list(&wide, "limit=9")["tasks"].as_array().expect("tasks").clone();
+    assert!(expected.iter().rev().map(|task| task["createdAt"].as_u64()).is_sorted());
+    expected.retain(|task| task["targetAgent"] != "b");
+    let page = list(
+        &jwt("ann", "write:queue:a2a/agents/a/* write:queue:a2a/agents/c/*", 3600.0),
+        "offset=1&limit=2",
+    );
+    assert_eq!((&page["tasks"], &page["total"]), (&json!(expected[1..3]), &json!(4)));
+}
+
+#[test]
+fn a_narrower_token_does_not_poll_the_events_that_a_wider_one_has_fetched() {
+    let (fixture, wide) = (Fixture::empty(), jwt("ann", &all_access("topic", "*"), 3600.0));
+    for topic in ["a", "b"] {
+        let subscription = json!({"clientId": "c", "topic": topic, "mode": "BROADCAST"});
+        fixture.ok(&wide, "eventmesh-http", "POST /events/subscribe", subscription);
+        fixture.ok(&wide, "http", &format!("POST /v1/topics/{topic}/events"), json!("classified"));
+    }
+    let poll = |user: &str| {
+        let route = "GET /events/poll?clientId=c&max=1&timeoutMs=20000";
+        text(&fixture, user, "eventmesh-http", route, &Value::Null).contains("classified")
+    };
+    // The first poll fetches from both topics, and returns one event.
+    assert!(poll(&wide));
+    wait_until("both fetches", || {
+        let metrics = fixture.ok("root", "eventmesh-admin", "GET /admin/metrics", Value::Null);
+        (metrics["pendingDeliveries"] == 2).then_some(())
+    });
+    assert_eq!([poll(&narrow_token()), poll(&wide)], [false, true]);
+}
+
+#[test]
+fn a_narrower_token_does_not_receive_the_job_events_of_its_user() {
+    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", &scopes_of("bob"), 3600.0));
+    let fixture = Fixture::populated_by(&wide);
+    let mut events = fixture.dashboard_events(&narrow);
+    fixture.ok(&wide, "bunqueue-http", "DELETE /crons/alice.cron", json!({}));
+    let cron = json!({"name": "bob.cron", "queue": "bob.jobs", "data": 1, "repeatEvery": 86_400_000});
+    fixture.ok(&narrow, "bunqueue-http", "POST /crons", cron);
+    fixture.ok(&narrow, "bunqueue-http", "DELETE /crons/bob.cron", json!({}));
+    let deleted = std::iter::repeat_with(|| events.next_event()).find(|event| event.name == "cron:deleted");
+    assert!(deleted.is_some_and(|event| event.data.contains("bob.cron")));
+}
+
+#[test]
+fn an_agent_that_the_gateway_calls_needs_read_permission() {
+    let fixture = Fixture::empty();
+    let url = fixture.receiver.url();
+    let hook = format!("?hook={}", url.replace('?', "%3F").replace('=', "%3D"));
+    let register = |scopes: &str| {
+        [(hook.as_str(), json!({})), ("", json!({"url": url})), ("?via=queue", json!({"url": url}))].map(
+            |(query, card)| {
+                let route = format!("PUT /a2a/agents/a/card{query}");
+                fixture.open(&jwt("ann", scopes, 3600.0), "http", &route, &card).status
+            },
+        )
+    };
+    assert_eq!(register("configure:queue:a2a/*"), [403, 403, 200]);
+    assert_eq!(register("configure:queue:a2a/* read:queue:a2a/*"), [200; 3]);
 }
 
 #[test]

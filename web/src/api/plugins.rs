@@ -41,7 +41,10 @@ async fn webhooks(admin: Admin) -> ApiResult {
             (webhook.pending, webhook.failed) = (Some(group.lag), Some(group.failed));
             webhook.delivered.get_or_insert(group.counts.acked);
         }
-        if !admin.caller.principal().may_manage(webhook.owner.as_deref().unwrap_or_default()) {
+        let (user, account) = (admin.caller.principal(), webhook.account.take());
+        if !user.may_manage_owned(webhook.owner.as_deref().unwrap_or_default(), account)
+            || user.has_partial_rights()
+        {
             webhook.hide_path();
         }
     }

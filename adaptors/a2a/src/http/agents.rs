@@ -181,6 +181,8 @@ pub(super) async fn register(
     let hook = query.get("hook").and_then(Value::as_str).map(str::to_owned);
     let url = jsonrpc_url(&parsed).filter(|_| !via_queue && hook.is_none());
     if let Some(url) = url.as_ref().or(hook.as_ref()) {
+        // The gateway will consume the queue on the caller's behalf.
+        caller.check(Access::Read, name)?;
         gateway.settings.sink(url).map_err(|reason| Fault::field("url", format!("{url}: {reason}")))?;
     }
     if query.contains_key("via") && (!via_queue || hook.is_some()) {

@@ -125,20 +125,21 @@ impl Gateway {
         self.ready.send_replace(true);
     }
 
-    /// Follows whether the user who supplied a URL still has `access` to the agent.
+    /// Follows whether the user who supplied a URL still has all of `permissions` on the agent.
     pub(super) fn owner_access(
         &self,
         owner: &str,
         account: Option<u64>,
-        access: Access,
+        permissions: &'static [Access],
         agent: &str,
     ) -> OwnerAccess {
         let (queue, vhost, name) = (request_queue(agent), self.http.vhost.clone(), owner.to_owned());
         OwnerAccess::new(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
+            let Ok(queue) = &queue else { return false };
             principal.is_owner(&name, account)
-                && queue
-                    .as_ref()
-                    .is_ok_and(|queue| principal.check(access, Kind::Queue, queue, &vhost).is_ok())
+                && permissions
+                    .iter()
+                    .all(|access| principal.check(*access, Kind::Queue, queue, &vhost).is_ok())
         })
     }
 
@@ -151,7 +152,12 @@ impl Gateway {
             });
             Some(Forwarder {
                 sink: sink.ok()?,
-                access: self.owner_access(&agent.owner, agent.account, Access::Configure, name),
+                access: self.owner_access(
+                    &agent.owner,
+                    agent.account,
+                    &[Access::Configure, Access::Read],
+                    name,
+                ),
                 agent,
                 agents: Arc::clone(&self.agents),
                 http: self.http.clone(),

@@ -24,8 +24,12 @@ pub(super) fn spawn(gateway: &Arc<Gateway>, key: String, name: String) {
     let mut stopping = gateway.http.stopping.clone();
     task::spawn(async move {
         let Some(task) = gateway.tasks.snapshot(&key, View::SUMMARY) else { return };
-        let access =
-            gateway.owner_access(&task.record.owner, task.record.account, Access::Write, &task.record.agent);
+        let access = gateway.owner_access(
+            &task.record.owner,
+            task.record.account,
+            &[Access::Write],
+            &task.record.agent,
+        );
         drop(task);
         let removed = async {
             while gateway.tasks.push_config(&key, &name).is_some() || access.is_granted() {

@@ -1,6 +1,6 @@
 //! Sorted indexes that serve a page of tasks, and its total count, without scanning the table.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, iter};
@@ -63,24 +63,27 @@ impl Page<PageToken> {
     }
 }
 
-/// The name and account id in a record.
-type OwnerKey = (Arc<str>, Option<u64>);
+/// The owner's name and account id, and the agent. Access to tasks depends on all three.
+type AccessKey = (Arc<str>, Option<u64>, Arc<str>);
+
+/// A sorted deque. Unlike a tree, it yields counts and offsets by binary search, and tasks mostly enter at one
+/// end and leave at the other.
+type Index = VecDeque<PageToken>;
 
 /// A combination of filters. Each has its own index.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Scope {
     /// For `ListTasks`, ordered by status change.
-    Changed { owner: OwnerKey, agent: Arc<str>, context: Option<Arc<str>>, state: Option<State> },
+    Changed { context: Option<Arc<str>>, state: Option<State> },
     /// For EventMesh's task list, ordered by creation.
-    Created { owner: OwnerKey, state: Option<&'static str> },
+    Created { state: Option<&'static str> },
 }
 
 /// The values under which a task is currently indexed.
 #[derive(Debug)]
 pub(super) struct Listing {
     key: Arc<str>,
-    owner: OwnerKey,
-    agent: Arc<str>,
+    access: AccessKey,
     context: Arc<str>,
     state: State,
     created_ms: u64,
@@ -91,8 +94,7 @@ impl Listing {
     fn new(record: &TaskRecord) -> Self {
         Self {
             key: record.key.as_str().into(),
-            owner: (record.owner.as_str().into(), record.account),
-            agent: record.agent.as_str().into(),
+            access: (record.owner.as_str().into(), record.account, record.agent.as_str().into()),
             context: record.context().into(),
             state: record.state(),
             created_ms: record.created_ms,
@@ -109,10 +111,9 @@ impl Listing {
     fn entries(&self) -> [(Scope, PageToken); 6] {
         let token = |time_ms| PageToken { time_ms, key: Arc::clone(&self.key) };
         let changed = |context: Option<&Arc<str>>, state| {
-            let (owner, agent) = (self.owner.clone(), Arc::clone(&self.agent));
-            (Scope::Changed { owner, agent, context: context.cloned(), state }, token(self.changed_ms))
+            (Scope::Changed { context: context.cloned(), state }, token(self.changed_ms))
         };
-        let created = |state| (Scope::Created { owner: self.owner.clone(), state }, token(self.created_ms));
+        let created = |state| (Scope::Created { state }, token(self.created_ms));
         [
             changed(None, None),
             changed(None, Some(self.state)),
@@ -124,12 +125,9 @@ impl Listing {
     }
 }
 
-/// The indexes of all scopes.
-///
-/// Each index is a sorted deque. Unlike a tree, it yields counts and offsets by binary search, and tasks
-/// mostly enter at one end and leave at the other.
+/// The indexes of all scopes, for each owner and agent.
 #[derive(Debug, Default)]
-pub(super) struct ListIndex(HashMap<Scope, VecDeque<PageToken>>);
+pub(super) struct ListIndex(BTreeMap<AccessKey, HashMap<Scope, Index>>);
 
 impl ListIndex {
     /// Updates a task's entries in the indexes. If the agent responded with a message instead of a task, the
@@ -140,76 +138,103 @@ impl ListIndex {
         }
         self.remove(listing);
         if record.answer.is_none() {
-            for (scope, token) in listing.insert(Listing::new(record)).entries() {
-                let index = self.0.entry(scope).or_default();
+            let listing = listing.insert(Listing::new(record));
+            let scopes = self.0.entry(listing.access.clone()).or_default();
+            for (scope, token) in listing.entries() {
+                let index = scopes.entry(scope).or_default();
                 index.insert(index.partition_point(|other| *other < token), token);
             }
         }
     }
 
     pub(super) fn remove(&mut self, listing: &mut Option<Listing>) {
-        for (scope, token) in listing.take().iter().flat_map(Listing::entries) {
-            let Some(index) = self.0.get_mut(&scope) else { continue };
+        let Some(listing) = listing.take() else { return };
+        let Some(scopes) = self.0.get_mut(&listing.access) else { return };
+        for (scope, token) in listing.entries() {
+            let Some(index) = scopes.get_mut(&scope) else { continue };
             if let Ok(position) = index.binary_search(&token) {
                 index.remove(position);
             }
             if index.is_empty() {
-                self.0.remove(&scope);
+                scopes.remove(&scope);
             } else if index.len() < index.capacity() / 4 {
                 index.shrink_to(2 * index.len());
             }
+        }
+        if scopes.is_empty() {
+            self.0.remove(&listing.access);
+        } else if scopes.len() < scopes.capacity() / 4 {
+            scopes.shrink_to(2 * scopes.len());
         }
     }
 
     /// Returns a page of the owner's tasks that match `filter`, most recently changed first.
     pub(super) fn by_change(&self, owner: Owner<'_>, filter: &Filter) -> Page<PageToken> {
-        let scope = |owner| Scope::Changed {
-            owner,
-            agent: filter.agent.as_str().into(),
-            context: filter.context.as_deref().map(Arc::from),
-            state: filter.state,
-        };
-        let range = |index: &VecDeque<PageToken>| {
+        let scope = Scope::Changed { context: filter.context.as_deref().map(Arc::from), state: filter.state };
+        let range = |index: &Index| {
             let start = index.partition_point(|token| token.time_ms < filter.since_ms.unwrap_or(0));
             let end = index.partition_point(|token| filter.after.as_ref().is_none_or(|after| token < after));
             start..end.max(start)
         };
-        self.page(owner, scope, range, 0, filter.size)
+        self.page(owner, &|agent| agent == filter.agent, &scope, &range, 0, filter.size)
     }
 
-    /// Returns a page of the owner's tasks, most recently created first. `state` is an EventMesh state name,
-    /// in any case.
+    /// Returns a page of the owner's tasks of the selected agents, most recently created first. `state` is an
+    /// EventMesh state name, in any case.
     pub(super) fn by_creation(
         &self,
         owner: Owner<'_>,
+        is_selected: &dyn Fn(&str) -> bool,
         state: Option<&str>,
         offset: usize,
         limit: usize,
     ) -> Page<PageToken> {
         // An unknown state name maps to a scope without an index, so the page is empty.
         let state = state.map(|name| State::parse_eventmesh(name).map_or("", State::eventmesh_name));
-        self.page(owner, |owner| Scope::Created { owner, state }, |index| 0..index.len(), offset, limit)
+        self.page(owner, is_selected, &Scope::Created { state }, &|index| 0..index.len(), offset, limit)
     }
 
-    /// Merges a range of each of the owner's indexes in reverse order, and returns `size` entries after `offset`.
+    /// Merges a range of the owner's index for each selected agent in reverse order, and returns `size` entries
+    /// after `offset`.
     fn page(
         &self,
         owner: Owner<'_>,
-        scope: impl Fn(OwnerKey) -> Scope,
-        range: impl Fn(&VecDeque<PageToken>) -> Range<usize>,
+        is_selected: &dyn Fn(&str) -> bool,
+        scope: &Scope,
+        range: &dyn Fn(&Index) -> Range<usize>,
         offset: usize,
         size: usize,
     ) -> Page<PageToken> {
-        let (empty, mut total) = (VecDeque::new(), 0);
-        let [mut first, mut second] = owner.accounts().map(|account| {
-            let index = self.0.get(&scope((owner.name.into(), account))).unwrap_or(&empty);
-            let range = range(index);
-            total += index.len() - range.start;
-            index.range(range).rev().peekable()
+        let (mut total, mut in_range) = (0_usize, 0_usize);
+        let (mut sources, mut heads) = (Vec::new(), BinaryHeap::new());
+        for account in owner.accounts() {
+            let first: AccessKey = (owner.name.into(), account, "".into());
+            for ((name, id, agent), scopes) in self.0.range(first..) {
+                if (&**name, *id) != (owner.name, account) {
+                    break;
+                }
+                if !is_selected(agent) {
+                    continue;
+                }
+                let Some(index) = scopes.get(scope) else { continue };
+                let range = range(index);
+                total += index.len() - range.start;
+                in_range += range.len();
+                let mut tokens = index.range(range);
+                if let Some(newest) = tokens.next_back() {
+                    heads.push((newest, sources.len()));
+                    sources.push(tokens);
+                }
+            }
+        }
+        let has_more = in_range.saturating_sub(offset) > size;
+        let merged = iter::from_fn(|| {
+            let (token, source) = heads.pop()?;
+            if let Some(next) = sources[source].next_back() {
+                heads.push((next, source));
+            }
+            Some(token)
         });
-        let has_more = (first.len() + second.len()).saturating_sub(offset) > size;
-        let merged =
-            iter::from_fn(|| if first.peek() > second.peek() { first.next() } else { second.next() });
         let items: Vec<_> = merged.skip(offset).take(size).cloned().collect();
         let next = items.last().filter(|_| has_more).cloned();
         Page { items, next, total }
@@ -262,8 +287,8 @@ mod tests {
             keys(&index.by_change(USER, &Filter { context: Some("c1".to_owned()), ..filter() })),
             "531"
         );
-        assert_eq!(keys(&index.by_creation(USER, Some("submitted"), 2, 2)), "43");
-        assert_eq!(index.by_creation(USER, Some("unknown"), 0, 9).total, 0);
+        assert_eq!(keys(&index.by_creation(USER, &|_| true, Some("submitted"), 2, 2)), "43");
+        assert_eq!(index.by_creation(USER, &|_| true, Some("unknown"), 0, 9).total, 0);
         assert_eq!(index.by_change(Owner { name: "other", ..USER }, &filter()).total, 0);
         assert_eq!(keys(&index.by_change(Owner { account: 2, ..USER }, &filter())), "630");
         assert_eq!(PageToken::parse("x"), None);

@@ -229,10 +229,12 @@ impl TaskTable {
         lists.by_change(owner, filter).resolve(|key| Some(entries.get_mut(key)?.task.render(filter.view)))
     }
 
-    /// Lists the owner's tasks, most recently created first. `state` is an EventMesh state name.
+    /// Lists the owner's tasks of the agents that pass `may_call`, most recently created first. `state` is an
+    /// EventMesh state name.
     pub(crate) fn newest<T>(
         &self,
         owner: Owner<'_>,
+        may_call: &dyn Fn(&str) -> bool,
         state: Option<&str>,
         offset: usize,
         limit: usize,
@@ -240,7 +242,7 @@ impl TaskTable {
     ) -> Page<T> {
         let Inner { lists, entries, .. } = &*self.lock();
         lists
-            .by_creation(owner, state, offset, limit)
+            .by_creation(owner, may_call, state, offset, limit)
             .resolve(|key| Some(render(entries.get(key)?.task.record())))
     }
 

@@ -38,7 +38,11 @@ pub(super) async fn put(call: Call) -> ApiResult {
     let mut changes = vec![parse_vhost(name, Fields(&body))?];
     let directory = call.directory()?;
     // The permissions of a user in the configuration file cannot be changed.
-    let creator = directory.user(call.caller.principal().name()).filter(|user| user.source == Source::Stored);
+    // A token may have the name of a user.
+    let login = call.caller.principal();
+    let creator = directory
+        .user(login.name())
+        .filter(|user| user.source == Source::Stored && login.is_owner(&user.name, Some(0)));
     if let Some(creator) = creator.filter(|_| directory.vhost(name).is_none()) {
         changes
             .push(Change::PutPermission { user: creator.name.clone(), permission: Permission::full(name) });

@@ -48,6 +48,7 @@ pub(super) struct RemoteClient {
     pub(super) connected_at_ms: u64,
     pub(super) vhost: String,
     pub(super) user: String,
+    pub(super) account: u64,
     pub(super) tags: Vec<String>,
     pub(super) connections_max: Option<u32>,
     pub(super) is_anonymous_reader: bool,

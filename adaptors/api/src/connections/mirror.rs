@@ -113,6 +113,7 @@ impl Unreported {
             connected_at_ms: entry.connected_at_ms,
             vhost: vhost.to_string(),
             user: principal.name().to_string(),
+            account: principal.account(),
             tags: principal.tags().iter().map(Name::to_string).collect(),
             connections_max: principal.connections_max(),
             is_anonymous_reader: principal.is_anonymous_reader(),

@@ -271,7 +271,10 @@ impl Table {
             room => room.err(),
         };
         self.release(&mut state);
-        self.users.add(principal.name());
+        // The server's own connections do not count against a user who has their name.
+        if !principal.is_internal() {
+            self.users.add(principal.name());
+        }
         if stage != LoginStage::Provisional {
             self.vhosts.add(vhost);
             state.is_counted_in_vhost = true;
@@ -291,7 +294,9 @@ impl Table {
 
     fn release(&mut self, state: &mut State) {
         let Some((principal, vhost)) = state.login.take() else { return };
-        self.users.remove(principal.name());
+        if !principal.is_internal() {
+            self.users.remove(principal.name());
+        }
         if std::mem::take(&mut state.is_counted_in_vhost) {
             self.vhosts.remove(&vhost);
         }

@@ -229,7 +229,8 @@ impl Link<'_> {
 
     fn join(&self, client: &RemoteClient) -> Result<(), BrokerError> {
         // The gateway authorizes and revokes its clients, so this principal needs no permissions.
-        let mut principal = Principal::new(Name::new(&client.user)?, names(&client.tags)?, Vec::new());
+        let mut principal = Principal::new(Name::new(&client.user)?, names(&client.tags)?, Vec::new())
+            .with_account(client.account);
         if let Some(max) = client.connections_max {
             principal = principal.with_connections_max(max);
         }

@@ -13,6 +13,9 @@ pub struct WebhookStatus {
     pub id: String,
     /// The user who registered it.
     pub owner: Option<String>,
+    /// The owner's [account id](framegate_broker::Principal::account), which the admin API does not show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<u64>,
     /// The receiver, without the credentials and the query, which may be secret.
     pub url: String,
     /// The topic or queue, or `None` for all job queues.

@@ -24,8 +24,9 @@ impl Audience {
             Self::Actor(actor) => {
                 // An empty read pattern covers every queue.
                 let covers = |pattern: &str| pattern.is_empty() || Some(pattern) == actor.read_pattern(vhost);
-                principal.may_manage_owned(actor.name(), Some(actor.account()))
-                    || principal.read_pattern(vhost).is_some_and(covers)
+                principal.read_pattern(vhost).is_some_and(covers)
+                    || (principal.may_manage_owned(actor.name(), Some(actor.account()))
+                        && (!principal.has_partial_rights() || principal.covers(actor, vhost)))
             }
             Self::Webhook(webhook) => webhook.is_managed_by(principal, vhost),
         }

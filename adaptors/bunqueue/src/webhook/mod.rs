@@ -54,14 +54,24 @@ pub(crate) struct Owner {
 impl Webhook {
     /// Whether the user may list, change and remove this webhook.
     pub(crate) fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
-        match (&self.owner, &self.queue) {
-            (Some(owner), _) => principal.may_manage_owned(&owner.user, owner.account),
-            // A webhook without a recorded owner belongs to the users who can read all the events that it
-            // sends.
-            _ if principal.has_tag("administrator") || principal.read_pattern(vhost) == Some("") => true,
-            (None, Some(queue)) => Name::job_queue(queue)
+        match &self.owner {
+            Some(owner) => {
+                principal.may_manage_owned(&owner.user, owner.account)
+                    && (!principal.has_partial_rights() || self.is_readable_by(principal, vhost))
+            }
+            None => principal.has_tag("administrator") || self.is_readable_by(principal, vhost),
+        }
+    }
+
+    /// Whether the user can certainly read all the events that this webhook sends.
+    fn is_readable_by(&self, principal: &Principal, vhost: &Name) -> bool {
+        match (principal.read_pattern(vhost), &self.queue) {
+            (Some(""), _) => true,
+            (_, Some(queue)) => Name::job_queue(queue)
                 .is_ok_and(|queue| principal.check(Access::Read, Kind::Queue, &queue, vhost).is_ok()),
-            (None, None) => false,
+            (pattern, None) => {
+                self.owner.as_ref().is_some_and(|owner| pattern == Some(owner.read_pattern.as_str()))
+            }
         }
     }
 

@@ -93,6 +93,7 @@ async fn status_rows(sender: Option<mpsc::Sender<Call>>) -> Vec<Value> {
     let rows = webhooks.into_iter().map(|(webhook, stats)| {
         let state = if webhook.enabled { "active" } else { "paused" };
         let mut status = WebhookStatus::new(ADAPTOR, &webhook.id, &webhook.url, state);
+        status.account = webhook.owner.as_ref().and_then(|owner| owner.account);
         status.owner = webhook.owner.map(|owner| owner.user);
         status.source = webhook.queue;
         (status.delivered, status.failed) = (Some(stats.successes), Some(stats.failures));

@@ -143,7 +143,8 @@ impl Dispatcher {
             let linger = Duration::from_millis(spec.batch_wait_ms);
             worker = worker.batching(Batching::new(spec.batch_max, WEBHOOK_BATCH_BYTES, linger, combine));
         }
-        let principal = Principal::unrestricted(Name::new(&record.owner)?);
+        let principal =
+            Principal::unrestricted(Name::new(&record.owner)?).with_account(record.account.unwrap_or(0));
         let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
         let (cancel, cancelled) = watch::channel(false);
         task::spawn(worker.run(client, label, cancelled, http.stopping.clone()));

@@ -85,7 +85,7 @@ impl Routes {
             _ => Value::Null,
         };
         let record = || self.find(&client, params.first().copied().unwrap_or_default());
-        // Unlike an administrator, an owner's login may have fewer rights than the one that subscribed.
+        // An owner who has lost a permission may only read and delete the subscription.
         if matches!(
             action,
             Action::Deliveries | Action::Test | Action::Pause | Action::Enable | Action::Replay
@@ -116,11 +116,11 @@ impl Routes {
     /// Looks up a subscription. Another user's is reported as missing, so that its existence is not revealed.
     fn find(&self, client: &Client, id: &str) -> Result<Arc<Record>, Problem> {
         let record = self.webhooks.get(id)?;
-        if client.principal.may_manage_owned(&record.owner, record.account) {
-            Ok(record)
-        } else {
-            Err(not_found())
+        if !client.principal.may_manage_owned(&record.owner, record.account) {
+            return Err(not_found());
         }
+        check_partial_rights(client, &record)?;
+        Ok(record)
     }
 
     fn view(&self, record: &Record, revealed: Option<&Secret>) -> Value {
@@ -143,6 +143,7 @@ impl Routes {
             .list()
             .iter()
             .filter(|record| client.principal.may_manage_owned(&record.owner, record.account))
+            .filter(|record| check_partial_rights(client, record).is_ok())
             .filter(|record| topic.as_deref().is_none_or(|topic| record.spec.config.topic == topic))
             .map(|record| self.view(record, None))
             .collect();
@@ -281,6 +282,14 @@ impl Routes {
         self.webhooks.apply(Change::Update(record)).await?;
         Ok(view)
     }
+}
+
+/// Keeps a login from the subscriptions that its owner has created with more rights.
+fn check_partial_rights(client: &Client, record: &Record) -> Result<(), Problem> {
+    if client.principal.has_partial_rights() {
+        record.spec.check_permissions(&client.principal, &client.vhost)?;
+    }
+    Ok(())
 }
 
 fn require_consent(record: &Record) -> Result<(), Problem> {

@@ -71,7 +71,7 @@ impl Webhooks {
         let is_suspended = record.status == Status::Active && !self.is_authorized(record);
         let state = if is_suspended { "suspended" } else { record.status.name() };
         let mut status = WebhookStatus::new(NAME, &record.id, &record.spec.sink, state);
-        status.owner = Some(record.owner.clone());
+        (status.owner, status.account) = (Some(record.owner.clone()), record.account);
         status.source = Some(record.spec.config.topic.clone());
         status.group = record.group(GroupStart::Earliest).ok().map(|group| group.name.to_string());
         let history = self.history(&record.id);

@@ -92,7 +92,7 @@ async fn handle(state: &HttpState, request: Request) -> HttpResult {
             let mut rejected = false;
             for subscription in state.mailboxes.all().await {
                 if subscription.client_key.client == client {
-                    rejected |= state.mailboxes.remove(&subscription.client_key, None).await;
+                    rejected |= state.mailboxes.remove_all(&subscription.client_key).await;
                 }
             }
             json!({"rejected": rejected})

@@ -127,7 +127,8 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
                 return Err(HttpError::bad_request("missing clientId"));
             }
             let may_use = |agent: &str| check_agent_topic(&client, Access::Write, agent).is_ok();
-            let opened = lock(&state.sessions.agents).open(client_key(&client, &client_id), model, may_use);
+            let (key, account) = (client_key(&client, &client_id), client.principal.account());
+            let opened = lock(&state.sessions.agents).open(key, account, model, may_use);
             let no_agent =
                 || HttpError::new(StatusCode::TOO_MANY_REQUESTS, "no READY agent fits this session");
             let id = opened.ok_or_else(no_agent)?;
@@ -135,10 +136,18 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             Ok(ok(&json!({"sessionId": id, "agentId": agent, "instanceUrl": instance})))
         }
         ["close", id] => {
-            Ok(status_response(lock(&state.sessions.agents).close(id, request.client.principal.name())))
+            let (client, mut agents) = (&request.client, lock(&state.sessions.agents));
+            let Some(session) = agents.session(id, &client.principal) else {
+                return Ok(status_response(false));
+            };
+            if client.principal.has_partial_rights() {
+                check_agent_topic(client, Access::Write, &session.agent)?;
+            }
+            agents.close(id);
+            Ok(status_response(true))
         }
         ["stream", id] => {
-            let session = lock(&state.sessions.agents).session(id, request.client.principal.name());
+            let session = lock(&state.sessions.agents).session(id, &request.client.principal);
             let unknown = || HttpError::new(StatusCode::NOT_FOUND, format!("unknown session: {id}"));
             let session = session.ok_or_else(unknown)?;
             let tracked = request.track(Transport::EventStream)?;

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Client, HttpContext, Inbound};
-use framegate_broker::{Access, BrokerError, Define, Kind, Name, Outcome, Request};
+use framegate_broker::{BrokerError, Define, Name, Outcome, Request};
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -115,10 +115,7 @@ impl HttpState {
             self.warn_ignored("group", "BROADCAST and MULTICAST subscribers have their own group");
         }
         let group = subscription.group(start)?;
-        client.principal.check(Access::Read, Kind::Topic, &group.topic, &client.vhost)?;
-        if !subscription.is_exclusive() {
-            client.principal.check_group(&group.topic, &group.name, &client.vhost)?;
-        }
+        subscription.check_permissions(client)?;
         self.claim(client, &subscription.client_key.client).await?;
         if self.mailboxes.is_group_taken(&subscription) {
             let detail =

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use framegate_broker::Principal;
 use serde::Deserialize;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -37,6 +38,8 @@ struct Agent {
 pub(crate) struct Session {
     pub(crate) agent: String,
     pub(crate) client_key: ClientKey,
+    /// The account id of the client's user.
+    account: u64,
     pub(crate) model: Option<String>,
     last_used: Instant,
 }
@@ -118,6 +121,7 @@ impl AgentPool {
     pub(crate) fn open(
         &mut self,
         client_key: ClientKey,
+        account: u64,
         model: Option<String>,
         may_use: impl Fn(&str) -> bool,
     ) -> Option<String> {
@@ -146,27 +150,35 @@ impl AgentPool {
         let id = format!("{agent}:{}", Uuid::new_v4().simple());
         let now = Instant::now();
         self.bindings.insert(client_key.clone(), (agent.clone(), now));
-        self.sessions.insert(id.clone(), Session { agent, client_key, model, last_used: now });
+        self.sessions.insert(id.clone(), Session { agent, client_key, account, model, last_used: now });
         Some(id)
     }
 
     /// Looks up a session of `user` and resets its idle timeout.
-    pub(crate) fn session(&mut self, id: &str, user: &str) -> Option<Session> {
+    pub(crate) fn session(&mut self, id: &str, user: &Principal) -> Option<Session> {
         self.expire();
-        let session = self.sessions.get_mut(id).filter(|session| session.client_key.user == user)?;
+        let session = self
+            .sessions
+            .get_mut(id)
+            .filter(|session| user.is_owner(&session.client_key.user, Some(session.account)))?;
         session.last_used = Instant::now();
         Some(session.clone())
     }
 
-    /// Closes a session of `user`. Returns `false` if it does not exist.
-    pub(crate) fn close(&mut self, id: &str, user: &str) -> bool {
-        self.session(id, user).is_some_and(|_| self.sessions.remove(id).is_some())
+    pub(crate) fn close(&mut self, id: &str) {
+        self.sessions.remove(id);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use framegate_broker::Name;
+
     use super::*;
+
+    fn user(name: &'static str) -> Principal {
+        Principal::unrestricted(Name::from_static(name))
+    }
 
     fn client_key(client: &str) -> ClientKey {
         ClientKey { user: "u".to_owned(), client: client.to_owned() }
@@ -193,7 +205,7 @@ mod tests {
             r#"{"agentId":"b","capacity":2}"#,
         ]);
         let mut open = |client: &str, model: &str| {
-            agent_of(agents.open(client_key(client), Some(model.to_owned()), |_| true))
+            agent_of(agents.open(client_key(client), 0, Some(model.to_owned()), |_| true))
         };
         assert_eq!(open("1", "other").as_deref(), Some("b"));
         assert_eq!(open("2", "m").as_deref(), Some("a"), "expected the least loaded agent");
@@ -205,12 +217,12 @@ mod tests {
     async fn unready_and_stale_agents_get_no_sessions() {
         let mut agents = agents(&[]);
         assert!(agents.register(AgentInfo { agent_id: "a".to_owned(), ..AgentInfo::default() }, "u", 0));
-        assert_eq!(agents.open(client_key("1"), None, |_| true), None);
+        assert_eq!(agents.open(client_key("1"), 0, None, |_| true), None);
         assert!(agents.ready("a") && !agents.ready("b"));
-        let id = agents.open(client_key("1"), None, |_| true).unwrap();
-        assert!(agents.session(&id, "u").is_some() && agents.session(&id, "other").is_none());
+        let id = agents.open(client_key("1"), 0, None, |_| true).unwrap();
+        assert!(agents.session(&id, &user("u")).is_some() && agents.session(&id, &user("other")).is_none());
         tokio::time::advance(Duration::from_secs(31)).await;
-        assert!(!agents.is_alive("a") && !agents.close(&id, "u"));
+        assert!(!agents.is_alive("a") && agents.session(&id, &user("u")).is_none());
         assert!(!agents.heartbeat(&AgentInfo { agent_id: "a".to_owned(), ..AgentInfo::default() }));
     }
 }

@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use framegate_adaptor_api::webhook::owner_is_authorized;
-use framegate_adaptor_api::{HttpContext, task};
+use framegate_adaptor_api::{Client, HttpContext, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
+use framegate_broker::{
+    Access, Broker, BrokerError, Define, Delivery, Kind, Name, Principal, Request, Token,
+};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -27,7 +29,8 @@ pub(crate) struct Mailbox {
     subscriptions: watch::Sender<Vec<Arc<Subscription>>>,
     /// The subscriptions that have a fetch in flight.
     pulling: Mutex<HashSet<String>>,
-    buffered: Mutex<VecDeque<(Instant, Delivery)>>,
+    /// The deliveries that wait for a poll, each with its arrival time and its topic.
+    buffered: Mutex<VecDeque<(Instant, Name, Delivery)>>,
     /// Notified when a fetch completes.
     pub(crate) arrived: Notify,
     last_seen: Mutex<Instant>,
@@ -71,20 +74,31 @@ impl Mailbox {
     }
 
     /// Buffers the result of a fetch for the next poll.
-    pub(crate) fn end_pull(&self, subscription: &str, deliveries: Vec<Delivery>) {
-        let now = Instant::now();
-        lock(&self.buffered).extend(deliveries.into_iter().map(|delivery| (now, delivery)));
-        lock(&self.pulling).remove(subscription);
+    pub(crate) fn end_pull(&self, subscription: &Subscription, deliveries: Vec<Delivery>) {
+        // The name was validated at the subscription.
+        let (now, topic) = (Instant::now(), Name::topic(&subscription.topic).unwrap_or_default());
+        lock(&self.buffered).extend(deliveries.into_iter().map(|delivery| (now, topic.clone(), delivery)));
+        lock(&self.pulling).remove(&subscription.id);
         self.arrived.notify_waiters();
     }
 
-    /// Takes buffered deliveries, dropping those whose lease has expired.
-    pub(crate) fn take(&self, max: usize) -> Vec<Delivery> {
+    /// Takes the buffered deliveries that the client may read, and drops those whose lease has expired. They may
+    /// have been fetched with more rights than the client has.
+    pub(crate) fn take(&self, client: &Client, max: usize) -> Vec<Delivery> {
         let mut buffered = lock(&self.buffered);
         let lease = Duration::from_millis(ACK_TIMEOUT_MS);
-        buffered.retain(|(since, _)| since.elapsed() < lease);
-        let count = buffered.len().min(max);
-        buffered.drain(..count).map(|(_, delivery)| delivery).collect()
+        buffered.retain(|(since, ..)| since.elapsed() < lease);
+        let (reader, mut taken, mut skipped) = (client.principal.own_rights(), Vec::new(), 0);
+        while taken.len() < max
+            && let Some((_, topic, _)) = buffered.get(skipped)
+        {
+            if reader.check(Access::Read, Kind::Topic, topic, &client.vhost).is_ok() {
+                taken.extend(buffered.remove(skipped).map(|(.., delivery)| delivery));
+            } else {
+                skipped += 1;
+            }
+        }
+        taken
     }
 
     /// The ID with which the client acknowledges a delivery.
@@ -202,7 +216,7 @@ impl Mailboxes {
         if owner_is_authorized(context, &key.user, |owner| mailbox.belongs_to(owner)) {
             return false;
         }
-        self.remove(key, None).await;
+        self.remove_all(key).await;
         let mut table = lock(&self.table);
         // A concurrent claim may have replaced the mailbox already.
         if table.by_number.remove(&mailbox.number).is_some() {
@@ -288,15 +302,36 @@ impl Mailboxes {
         Ok(id)
     }
 
-    /// Removes a client's subscription to `topic`, or all of them. Returns whether there were any.
-    pub(crate) async fn remove(&self, client_key: &ClientKey, topic: Option<&str>) -> bool {
+    /// Removes a client's subscription to `topic`, or all of them, except those that its owner has created
+    /// with more rights. Returns whether there were any.
+    pub(crate) async fn unsubscribe(
+        &self,
+        client: &Client,
+        client_key: &ClientKey,
+        topic: Option<&str>,
+    ) -> bool {
+        let is_match = |existing: &Subscription| {
+            topic.is_none_or(|topic| existing.topic == topic)
+                && (!client.principal.has_partial_rights() || existing.check_permissions(client).is_ok())
+        };
+        self.remove(client_key, &is_match).await
+    }
+
+    /// Removes all subscriptions of a client. Returns whether there were any.
+    pub(crate) async fn remove_all(&self, client_key: &ClientKey) -> bool {
+        self.remove(client_key, &|_| true).await
+    }
+
+    async fn remove(
+        &self,
+        client_key: &ClientKey,
+        is_match: &(dyn Fn(&Subscription) -> bool + Sync),
+    ) -> bool {
         self.store.loaded().await;
         let Some(mailbox) = lock(&self.table).by_client.get(client_key).cloned() else { return false };
         let mut removed = Vec::new();
         mailbox.subscriptions.send_modify(|list| {
-            let is_match =
-                |existing: &mut Arc<Subscription>| topic.is_none_or(|topic| existing.topic == topic);
-            removed.extend(list.extract_if(.., is_match));
+            removed.extend(list.extract_if(.., |existing| is_match(existing)));
         });
         self.store.delete(&removed).await;
         for subscription in &removed {
@@ -342,7 +377,7 @@ impl Mailboxes {
                 if !lock(&self.table).by_client.get(&client_key).is_some_and(is_idle) {
                     continue;
                 }
-                self.remove(&client_key, None).await;
+                self.remove_all(&client_key).await;
                 let mut table = lock(&self.table);
                 let is_empty =
                     |mailbox: &Arc<Mailbox>| is_idle(mailbox) && mailbox.subscriptions.borrow().is_empty();

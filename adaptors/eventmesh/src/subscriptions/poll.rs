@@ -37,14 +37,14 @@ pub(crate) async fn poll(
             }
             let (deliveries, failure) =
                 pulled.map_or_else(|error| (Vec::new(), Some(error)), |deliveries| (deliveries, None));
-            mailbox.end_pull(&subscription.id, deliveries);
+            mailbox.end_pull(&subscription, deliveries);
             failure
         })
     };
     let (mut subscriptions, mut pulls, mut is_first) = (mailbox.watch(), FuturesUnordered::new(), true);
     loop {
         let arrived = mailbox.arrived.notified();
-        let deliveries = mailbox.take(max as usize);
+        let deliveries = mailbox.take(client, max as usize);
         if !deliveries.is_empty() {
             return Ok(deliveries);
         }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::inventory;
 use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::{Client, inventory};
 use framegate_broker::{
-    BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, InternalQueue, KeySource, Member,
-    Name,
+    Access, BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, InternalQueue, KeySource,
+    Kind, Member, Name,
 };
 use framegate_frame::{Frame, names};
 use serde::de::IgnoredAny;
@@ -177,6 +177,16 @@ impl Subscription {
         };
         let group = groups::group(&Name::topic(&self.topic)?, Name::declared(&name)?)?;
         Ok(GroupSpec { start, distribution, ..group })
+    }
+
+    /// Checks the permissions that subscribing needs.
+    pub(crate) fn check_permissions(&self, client: &Client) -> Result<(), BrokerError> {
+        let group = self.group(GroupStart::Latest)?;
+        if self.is_exclusive() {
+            client.principal.check(Access::Read, Kind::Topic, &group.topic, &client.vhost)
+        } else {
+            client.principal.check_group(&group.topic, &group.name, &client.vhost)
+        }
     }
 
     pub(crate) fn has_ignored_group(&self) -> bool {

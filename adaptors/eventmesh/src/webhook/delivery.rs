@@ -58,7 +58,7 @@ pub(super) fn spawn(
         .owned_by(access.clone())
         .accept_existing_group();
     // The worker checks the owner's permission itself.
-    let principal = Principal::unrestricted(Name::new(&hook.user)?);
+    let principal = Principal::unrestricted(Name::new(&hook.user)?).with_account(hook.account.unwrap_or(0));
     let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
     let label = format!("eventmesh hook {}", hook.id);
     let task = task::spawn(worker.run(client, label, context.stopping.clone(), context.stopping.clone()));

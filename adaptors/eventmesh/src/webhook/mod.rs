@@ -97,6 +97,13 @@ impl Webhook {
         groups::group(&Name::topic(&self.topic)?, Name::declared(&name)?)
     }
 
+    /// Returns whether the client owns the subscription, and is not a login with too few rights for it.
+    fn is_managed_by(&self, Client { principal, vhost, .. }: &Client) -> bool {
+        let may_read = |topic: Name| principal.check(Access::Read, Kind::Topic, &topic, vhost).is_ok();
+        principal.is_owner(&self.user, self.account)
+            && (!principal.has_partial_rights() || Name::topic(&self.topic).is_ok_and(may_read))
+    }
+
     /// Returns whether this is the user's subscription with the target and topic of `new`.
     fn is_repeated_by(&self, new: &Self, user: &Principal) -> bool {
         user.is_owner(&self.user, self.account) && (&self.target, &self.topic) == (&new.target, &new.topic)
@@ -117,7 +124,7 @@ impl Running {
         let is_active = self.worker.as_ref().is_some_and(|(_, access)| access.is_granted());
         let (hook, state) = (&self.hook, if is_active { "active" } else { "suspended" });
         let mut status = WebhookStatus::new("eventmesh", &hook.id, &hook.target.url, state);
-        status.owner = Some(hook.user.clone());
+        (status.owner, status.account) = (Some(hook.user.clone()), hook.account);
         status.source = Some(hook.topic.clone());
         status.group = hook.group().ok().map(|group| group.name.to_string());
         status.error.clone_from(&lock(&self.last_error));
@@ -283,8 +290,8 @@ impl Webhooks {
         self.remove_where(|running| {
             let hook = &running.hook;
             let is_suspended = || running.worker.as_ref().is_none_or(|(_, access)| !access.is_granted());
-            let may_clean_up = is_suspended() && client.principal.may_manage_owned(&hook.user, hook.account);
-            (client.principal.is_owner(&hook.user, hook.account) || may_clean_up)
+            let may_clean_up = client.principal.has_tag("administrator") && is_suspended();
+            (hook.is_managed_by(client) || may_clean_up)
                 && hook.target == *target
                 && topics.is_none_or(|topics| topics.contains(&hook.topic))
         })
@@ -313,10 +320,7 @@ impl Webhooks {
         self.store.loaded().await;
         let renew = |running: &mut Running| {
             let hook = &running.hook;
-            if hook.target.url != url
-                || !client.principal.is_owner(&hook.user, hook.account)
-                || hook.format != BodyFormat::Form
-            {
+            if hook.target.url != url || !hook.is_managed_by(client) || hook.format != BodyFormat::Form {
                 return None;
             }
             running.last_seen = Instant::now();

@@ -129,7 +129,7 @@ impl Broker {
             self.ask(|reply| Command::Monitor(MonitorRequest::Consumers { vhosts, reply })).await?;
         consumers.retain(|consumer| {
             let kind = if consumer.group.is_some() { Kind::Topic } else { Kind::Queue };
-            (principal.may_monitor() || consumer.user == *principal.name())
+            (principal.may_monitor() || principal.is_owner(&consumer.user, Some(consumer.account)))
                 && principal.may_see(kind, &consumer.queue, &consumer.vhost)
         });
         consumers.shared_sort_by_key(|consumer| (consumer.connection, consumer.consumer));

@@ -149,6 +149,8 @@ pub struct ConsumerInfo {
     pub label: String,
     /// The user of the connection. Empty for requests without a connection.
     pub user: Name,
+    /// Tells users of one name apart.
+    pub(crate) account: u64,
     /// The queue or, for a member of a group, the topic.
     pub queue: Name,
     /// The consumer group.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::GUEST;
 use super::account::{TokenAccount, UserAccount};
+use super::directory::Directory;
 use super::limits::PASSWORD_BYTES_MAX;
 use super::password::with_digest;
 use super::service::Identity;
@@ -138,7 +139,7 @@ impl Identity {
                 .tokens_named(name)
                 .iter()
                 .find(|account| fingerprint(name, account.id(), &account.digest) == expected)
-                .map(|account| self.login_of_token(account)),
+                .map(|account| self.login_of_token(&directory, account)),
             _ => None,
         }
     }
@@ -191,13 +192,15 @@ impl Identity {
         // The time of a lookup by digest says nothing about the secret.
         let account = with_digest(secret, |digest| directory.token_with_digest(digest))
             .filter(|account| !account.is_expired(now_ms()))?;
-        Some(self.login_of_token(account))
+        Some(self.login_of_token(&directory, account))
     }
 
-    fn login_of_token(&self, account: &TokenAccount) -> Principal {
+    fn login_of_token(&self, directory: &Directory, account: &TokenAccount) -> Principal {
         let issue =
             || self.issue(account.principal().clone(), Basis::Token { digest: Arc::clone(&account.digest) });
-        account.login.get_or_init(issue).clone()
+        let login = account.login.get_or_init(issue).clone();
+        // The tokens of one name are one owner, but each has its own permissions.
+        if directory.tokens_named(login.name()).len() > 1 { login.with_partial_rights() } else { login }
     }
 
     fn issue(&self, principal: Principal, basis: Basis) -> Principal {

@@ -1,6 +1,7 @@
 //! Tests of users, tokens and reloading. `connections::access` covers closing every kind of client.
 
 mod jwt;
+mod namesakes;
 mod reload;
 mod stored;
 mod webhooks;

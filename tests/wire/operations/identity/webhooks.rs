@@ -4,7 +4,7 @@ use harness::receiver::{Reaction, Receiver};
 
 use super::*;
 
-const LOOPBACK_RECEIVERS: &str = "[protocols.bunqueue]\nwebhooks.allow_addresses = ['127.0.0.0/8']\n\
+pub(super) const LOOPBACK_RECEIVERS: &str = "[protocols.bunqueue]\nwebhooks.allow_addresses = ['127.0.0.0/8']\n\
     [protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n\
     [protocols.eventmesh]\nhook_addresses = ['127.0.0.0/8']\n\
     [protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
@@ -56,6 +56,25 @@ fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
         jobs.try_post()
     });
     assert_eq!(first.json()["queue"], "later");
+}
+
+#[test]
+fn owner_without_read_permission_gets_no_requests_but_can_delete_its_webhook() {
+    let (gateway, receiver, ann) = (start(LOOPBACK_RECEIVERS), Receiver::start(), basic("ann", "secret"));
+    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": full_access("/")}));
+    ok(&gateway, "http", &ann, "PUT /a2a/agents/bot/card", json!({"url": receiver.url()}));
+    let subscription = json!({"config": {"topic": "t"}, "sink": receiver.url()});
+    let id = send(&gateway, "http", &ann, "POST /v1/subscriptions", &subscription).json()["id"].take();
+
+    let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ""}]);
+    admin(&gateway, "PUT /users/ann", json!({"password": "secret", "permissions": permissions}));
+    wait_for_log(&gateway, "suspending A2A delivery");
+    ok(&gateway, "http", ROOT, "POST /a2a/tasks", json!({"targetAgent": "bot", "message": "kept"}));
+    let request =
+        send(&gateway, "http", ROOT, "GET /v1/queues/a2a%2Fagents%2Fbot%2Frequests/events", &Value::Null);
+    assert!(request.text().contains("kept") && receiver.try_post().is_none(), "{}", request.text());
+    let route = format!("DELETE /v1/subscriptions/{}", id.as_str().expect("an id"));
+    ok(&gateway, "http", &ann, &route, Value::Null);
 }
 
 #[test]

@@ -182,7 +182,8 @@ pub(super) fn list(
     offset: usize,
     limit: usize,
 ) -> Response<Body> {
-    let page = gateway.tasks.newest(caller.owner(), state, offset, limit, view);
+    let may_call = |agent: &str| caller.check(Access::Write, agent).is_ok();
+    let page = gateway.tasks.newest(caller.owner(), &may_call, state, offset, limit, view);
     let (tasks, total) = (page.items, page.total);
     let count = tasks.len();
     let body = json!({

@@ -117,7 +117,9 @@ async fn unsubscribe(state: &HttpState, request: RequestContext) -> HttpResult {
         return Err(HttpError::bad_request("missing clientId"));
     }
     let client_key = state.claim(&client, &body.client_id).await?;
-    Ok(ok(&json!({"removed": state.mailboxes.remove(&client_key, body.topic.as_deref()).await})))
+    Ok(ok(
+        &json!({"removed": state.mailboxes.unsubscribe(&client, &client_key, body.topic.as_deref()).await}),
+    ))
 }
 
 async fn settle(state: &HttpState, request: RequestContext, outcome: Outcome, status: &str) -> HttpResult {

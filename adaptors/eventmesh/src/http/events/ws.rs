@@ -160,7 +160,7 @@ async fn handle(
         ClientCommand::Unsubscribe { topic } => {
             json!({
                 "type": "unsubscribed",
-                "removed": state.mailboxes.remove(client_key, topic.as_deref()).await,
+                "removed": state.mailboxes.unsubscribe(client, client_key, topic.as_deref()).await,
             })
         }
     };

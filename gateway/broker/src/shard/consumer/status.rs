@@ -40,6 +40,7 @@ impl Consumers {
             consumer: key.1,
             label: peer.label.clone(),
             user: peer.user.clone(),
+            account: peer.account,
             queue: queue.clone(),
             group: log.logged().group(consumer.queue).map(|group| group.spec.name.clone()),
             prefetch: self.connections.get(&key.0)?.prefetch(consumer),

@@ -26,14 +26,16 @@ struct Registration {
 impl Registration {
     /// Whether the principal owns the worker or has `access` to all of its queues.
     fn allows(&self, access: Access, principal: &Principal, vhost: &Name) -> bool {
-        let has_access = |queue: &Arc<str>| {
+        let has_access = |access, queue: &str| {
             Name::stored(queue).is_ok_and(|queue| principal.check(access, Kind::Queue, &queue, vhost).is_ok())
         };
         let is_operator =
             principal.has_tag("administrator") || (access == Access::Read && principal.has_tag("monitoring"));
         let queues = &self.worker.queues;
-        principal.is_owner(&self.owner, Some(self.account))
-            || if queues.is_empty() { is_operator } else { queues.iter().all(has_access) }
+        let allows_all = |access| queues.iter().all(|queue| has_access(access, queue));
+        let is_owner = principal.is_owner(&self.owner, Some(self.account))
+            && (!principal.has_partial_rights() || allows_all(Access::Read));
+        is_owner || if queues.is_empty() { is_operator } else { allows_all(access) }
     }
 }
 

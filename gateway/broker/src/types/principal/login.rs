@@ -74,6 +74,8 @@ pub(super) struct LoginTerms {
     has_publisher_identity: bool,
     #[serde(default)]
     account: u64,
+    #[serde(default)]
+    has_partial_rights: bool,
     /// The rights without those on public topics, if there are any.
     #[serde(default)]
     own_rights: Option<Principal>,
@@ -199,6 +201,9 @@ impl Principal {
     /// The bit that is set in the [account id](Self::with_account) of a token, and clear in that of a user.
     pub const TOKEN_ACCOUNT: u64 = 1 << 52;
 
+    /// The account id of [internal](Self::internal) logins, whose names a user or token may have too.
+    pub(super) const INTERNAL_ACCOUNT: u64 = 1 << 53;
+
     /// Sets the id that distinguishes this user or token from earlier ones of the same name, whose stored
     /// sessions it must not inherit. The default is zero.
     #[must_use]
@@ -211,6 +216,22 @@ impl Principal {
     #[must_use]
     pub fn account(&self) -> u64 {
         self.inner.terms.account
+    }
+
+    /// Marks a login that shares its objects with other logins, which may have more rights. The JWTs of one
+    /// subject are an example.
+    #[must_use]
+    pub fn with_partial_rights(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.has_partial_rights = true;
+        self
+    }
+
+    /// Returns whether the login needs the permissions of an object that it owns even to see or delete it,
+    /// because it has [partial rights](Self::with_partial_rights) and is not an administrator. Other owners may
+    /// remove what they can no longer use.
+    #[must_use]
+    pub fn has_partial_rights(&self) -> bool {
+        self.inner.terms.has_partial_rights && !self.has_tag("administrator")
     }
 
     /// Returns whether this login has the name `user`, and the user or token with that name and `account` still

@@ -112,7 +112,7 @@ impl Principal {
     /// The gateway itself: unrestricted, and with access to [internal queues](crate::InternalQueue).
     #[must_use]
     pub fn internal(name: Name) -> Self {
-        Self { is_internal: true, ..Self::unrestricted(name) }
+        Self { is_internal: true, ..Self::unrestricted(name).with_account(Self::INTERNAL_ACCOUNT) }
     }
 
     /// Restores a stored [`read_pattern`](Self::read_pattern) as a read-only principal. An invalid pattern
@@ -123,7 +123,9 @@ impl Principal {
         Self::with_grants(name, Vec::new(), vec![VhostGrant::new(vhost, rules)])
     }
 
-    pub(crate) fn is_internal(&self) -> bool {
+    /// Returns whether this is [the gateway itself](Self::internal).
+    #[must_use]
+    pub fn is_internal(&self) -> bool {
         self.is_internal
     }
 
@@ -177,11 +179,13 @@ impl Principal {
 
     /// Whether this login owns an object that records the name `owner` and an [account id](Self::account).
     ///
-    /// A user and a token of one name are different owners, but one that replaces another of its kind inherits,
-    /// which is how a token is rotated. An object without an id belongs to every login of the name.
+    /// A user, a token and an internal login of one name are different owners, but one that replaces another of
+    /// its kind inherits, which is how a token is rotated. An object without an id belongs to every login of
+    /// the name.
     #[must_use]
     pub fn is_owner(&self, owner: &str, account: Option<u64>) -> bool {
-        let is_same_kind = |account: u64| (account ^ self.account()) & Self::TOKEN_ACCOUNT == 0;
+        let kinds = Self::TOKEN_ACCOUNT | Self::INTERNAL_ACCOUNT;
+        let is_same_kind = |account: u64| (account ^ self.account()) & kinds == 0;
         self.inner.name == owner && account.is_none_or(is_same_kind)
     }
 

@@ -154,6 +154,7 @@ impl JwtLogins {
             .with_expiry_ms(expires_at_ms)
             .with_display_name(claims.first_text(&section.name_claim).unwrap_or_default())
             .with_publisher_identity()
+            .with_partial_rights()
             .with_validator(Arc::new(validator));
         self.recent.insert(login_id, principal.clone(), now_ms());
         Ok((login_id, principal))
