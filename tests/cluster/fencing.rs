@@ -1,5 +1,6 @@
 //! A gateway that has lost its lease, its directory or its standby says nothing that is out of date.
 
+mod outages;
 pub(crate) mod partition;
 
 use std::io::{ErrorKind, Read as _, Write as _};

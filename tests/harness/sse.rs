@@ -2,8 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::time::{Duration, Instant};
 
 use crate::http::{self, Stream};
+
+/// The longest wait for an event. Heartbeats keep the socket's own timeout from ever ending it.
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A dispatched event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,10 +99,11 @@ impl Sse {
     /// Returns the next event, skipping `framegate` control events.
     ///
     /// # Panics
-    /// Panics if the stream ends.
+    /// Panics if the stream ends or no event arrives in time.
     pub fn next_event(&mut self) -> Event {
+        let deadline = Instant::now() + EVENT_WAIT_MAX;
         loop {
-            let event = self.try_next().expect("read succeeds").expect("stream is open");
+            let event = self.next_before(deadline).expect("read succeeds").expect("stream is open");
             if event.name != "framegate" {
                 return event;
             }
@@ -108,11 +113,21 @@ impl Sse {
     /// Returns the next event of any kind, or `None` at the end of the stream.
     ///
     /// # Errors
-    /// Fails if the connection breaks.
+    /// Fails if the connection breaks or no event arrives in time.
     pub fn try_next(&mut self) -> io::Result<Option<Event>> {
+        self.next_before(Instant::now() + EVENT_WAIT_MAX)
+    }
+
+    fn next_before(&mut self, deadline: Instant) -> io::Result<Option<Event>> {
         loop {
             if let Some(event) = self.pending.pop_front() {
                 return Ok(Some(event));
+            }
+            if Instant::now() >= deadline {
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    format!("no event for {EVENT_WAIT_MAX:?}"),
+                ));
             }
             let chunk = self.stream.next_piece()?;
             if chunk.is_empty() {

@@ -304,3 +304,15 @@ fn large_events_are_streamed_intact() {
         assert_eq!(stream.next_event().json()["data"], 2);
     }
 }
+
+#[test]
+fn the_attempt_of_a_job_counts_its_failures() {
+    let gateway = Gateway::start();
+    let mut client = harness::bunqueue::Bunqueue::connect(&gateway.address("bunqueue"));
+    client.ok("PUSH", [("queue", "q".into()), ("data", 1.into()), ("backoff", 1.into())]);
+    for attempt in 1..=3 {
+        let event = get(&gateway, "/v1/queues/q/events?wait=20")[0].take();
+        assert_eq!(event["framegateattempt"], attempt);
+        post_acks(&gateway, &json!({"nacks": [{"id": event["framegateackid"], "requeue": false}]}));
+    }
+}

@@ -76,6 +76,8 @@ pub(crate) struct MessagexSession {
     /// Whether input has arrived since the last tick.
     received_input: bool,
     last_input: Duration,
+    /// The time in which the broker could not serve this client, which ack timeouts do not count.
+    unserved: Duration,
 }
 
 impl MessagexSession {
@@ -94,6 +96,7 @@ impl MessagexSession {
             has_greeted: false,
             received_input: false,
             last_input: Duration::ZERO,
+            unserved: Duration::ZERO,
         }
     }
 
@@ -396,6 +399,14 @@ impl Session for MessagexSession {
         self.handler.topics.starting.is_some()
     }
 
+    fn unread(&mut self) {
+        self.received_input = true;
+    }
+
+    fn unserved(&mut self, duration: Duration) {
+        self.unserved += duration;
+    }
+
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         if std::mem::take(&mut self.received_input) {
             self.last_input = now;
@@ -426,7 +437,7 @@ impl Session for MessagexSession {
         let Settings { idle_close, ack_timeout } = self.settings;
         let mut wait = if idle_close.is_zero() { TICK_MAX } else { TICK_MAX.min(idle_close) };
         if self.handler.dialect == Dialect::Sdk && !ack_timeout.is_zero() {
-            self.handler.requeue_overdue(now, ack_timeout, out);
+            self.handler.requeue_overdue(now.saturating_sub(self.unserved), ack_timeout, out);
             wait = wait.min(ack_timeout / ACK_CHECKS_PER_TIMEOUT);
         }
         Ok(wait)

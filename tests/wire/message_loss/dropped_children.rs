@@ -51,3 +51,17 @@ fn a_dropped_child_counts_as_failed() {
         }
     }
 }
+
+#[test]
+fn a_job_fails_when_its_dependency_expires() {
+    let gateway = harness::Gateway::start();
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    let job = [("queue", "first".into()), ("data", 1.into()), ("ttl", 1.into()), ("delay", 60_000.into())];
+    let first = client.ok("PUSH", job).get("id").clone();
+    let job = [("queue", "second".into()), ("data", 2.into()), ("dependsOn", vec![first.clone()].into())];
+    let second = client.ok("PUSH", job).get("id").clone();
+    client.ok("Promote", [("id", first)]);
+    wait_until("the dependent job to fail", || {
+        (*client.ok("GetState", [("id", second.clone())]).get("state") == Value::from("failed")).then_some(())
+    });
+}

@@ -3,6 +3,7 @@
 mod amqp;
 mod dropped_children;
 mod group_attempts;
+mod outages;
 mod stream_limits;
 mod undeliverable;
 

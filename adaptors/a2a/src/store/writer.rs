@@ -17,7 +17,7 @@ use super::layout::{self, AGENT_PREFIX, LEGACY_QUEUE, TASK_PREFIX, TaskLoader};
 use super::slot::Slot;
 use super::{ObjectKey, Save};
 use crate::agents::AgentRegistry;
-use crate::clock::Clock;
+use crate::clock::{Clock, millis};
 use crate::convert::Converter;
 use crate::limits::{CHECKPOINT_REPLIES, DRAIN_POLL_INTERVAL, EXPIRY_INTERVAL, RETRY_DELAY};
 use crate::metrics::Counters;
@@ -64,6 +64,8 @@ pub(crate) struct Writer {
     converter: Converter,
     counters: Arc<Counters>,
     clock: Clock,
+    /// The broker's outage time at the last tick.
+    outage_ms: u64,
     /// The write state of each stored or changed object, which is an agent or a task.
     slots: HashMap<ObjectKey, Slot>,
     /// Objects to write at the next tick.
@@ -80,6 +82,7 @@ impl Writer {
             http: http.clone(),
             tables,
             clock,
+            outage_ms: millis(http.broker.outage_time()),
             slots: HashMap::new(),
             deferred: Vec::new(),
             is_loaded: false,
@@ -212,7 +215,12 @@ impl Writer {
     }
 
     async fn on_tick(&mut self, session: &mut Session) -> Result<(), BrokerError> {
-        for key in self.tables.tasks.expire(self.clock.now()).into_iter().map(ObjectKey::Task) {
+        let now = self.clock.now();
+        let earlier_ms = mem::replace(&mut self.outage_ms, millis(self.http.broker.outage_time()));
+        if self.outage_ms > earlier_ms {
+            self.tables.tasks.excuse(self.outage_ms - earlier_ms, now);
+        }
+        for key in self.tables.tasks.expire(now).into_iter().map(ObjectKey::Task) {
             self.slots.entry(key.clone()).or_default().request_write(None, None);
             self.deferred.push(key);
         }

@@ -347,6 +347,13 @@ impl TaskTable {
         (Some(key), outcome)
     }
 
+    /// Extends the idle timeouts by the length of an outage.
+    pub(crate) fn excuse(&self, unserved_ms: u64, now: Now) {
+        for entry in self.lock().entries.values_mut() {
+            entry.task.excuse(unserved_ms, now);
+        }
+    }
+
     /// Ends tasks that have timed out and removes old ones. Returns the keys that must be stored or deleted.
     pub(crate) fn expire(&self, now: Now) -> Vec<String> {
         let inner = &mut *self.lock();

@@ -223,6 +223,11 @@ impl Task {
         self.active_ms = now.steady_ms;
     }
 
+    /// Takes time in which the server could serve nobody out of the idle timeout.
+    pub(super) fn excuse(&mut self, unserved_ms: u64, now: Now) {
+        self.active_ms = self.active_ms.saturating_add(unserved_ms).min(now.steady_ms);
+    }
+
     /// Ends an open task that has timed out, and returns whether it did.
     pub(super) fn close_if_idle(&mut self, settings: &Settings, now: Now) -> bool {
         let (timeout, state, reason) = if self.record.state().is_settled() {

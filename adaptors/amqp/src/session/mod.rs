@@ -114,6 +114,8 @@ pub(crate) struct AmqpSession {
     last_requests: u16,
     now: Duration,
     last_ack_check: Duration,
+    /// The time in which the broker could not serve this client, which ack timeouts do not count.
+    unserved: Duration,
 }
 
 impl AmqpSession {
@@ -134,6 +136,7 @@ impl AmqpSession {
             last_requests: 0,
             now: Duration::ZERO,
             last_ack_check: Duration::ZERO,
+            unserved: Duration::ZERO,
         }
     }
 
@@ -460,6 +463,10 @@ impl Session for AmqpSession {
         self.heartbeat.received();
     }
 
+    fn unserved(&mut self, duration: Duration) {
+        self.unserved += duration;
+    }
+
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         self.now = now;
         // The client's heartbeats are not read while it is paused.
@@ -492,7 +499,7 @@ impl Session for AmqpSession {
                     let timeout = self.settings.ack_timeout;
                     if now >= self.last_ack_check + self.dispatcher.connection.ack_check_interval {
                         self.last_ack_check = now;
-                        self.dispatcher.check_acks(now, timeout, out);
+                        self.dispatcher.check_acks(now.saturating_sub(self.unserved), timeout, out);
                         self.dispatcher.connection.flush(out);
                     }
                     let next_check = self.last_ack_check + self.dispatcher.connection.ack_check_interval;

@@ -14,11 +14,13 @@ mod login;
 mod requests;
 mod signals;
 mod subscriber;
+mod ticks;
 
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_util::FutureExt as _;
@@ -30,7 +32,7 @@ use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{
     HALF_CLOSED_TIMEOUT, OUTPUT_BYTES_MAX, OUTPUT_WHILE_READING_BYTES, READ_BUFFER_BYTES, ROUNDS_MAX,
-    SCRATCH_BYTES_MAX, TICK_MIN, TIME_SLICE, UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
+    SCRATCH_BYTES_MAX, TIME_SLICE, UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
 };
 use super::metrics::DriverMetrics;
 use super::port::Port;
@@ -86,6 +88,8 @@ pub(super) struct Connection<P: Port, W> {
     metrics: Arc<DriverMetrics>,
     started: Instant,
     tick_at: Option<Instant>,
+    /// The broker's outage time at the last tick.
+    outage_time: Duration,
     /// When the unfinished message last grew.
     unfinished_since: Option<Instant>,
     /// Whether backpressure has paused reading, which suspends the timeout for unfinished messages.
@@ -122,6 +126,7 @@ where
         };
         let started = Instant::now();
         Self {
+            outage_time: port.outage_time(),
             uplink: Uplink::new(port, label, context.vhost.clone(), registration),
             feeds: Feeds::new(),
             session,
@@ -344,19 +349,6 @@ where
             self.tick(now);
         }
         true
-    }
-
-    fn tick(&mut self, now: Instant) {
-        let age = now.duration_since(self.started);
-        if self.paused || self.budget_wait.is_some() {
-            // The driver is not reading, so the session must not count the peer's silence as a timeout.
-            self.session.unread();
-        }
-        let result = self.session.tick(age, &mut self.out);
-        if let Ok(wait) = result {
-            self.tick_at = now.checked_add(wait.max(TICK_MIN));
-        }
-        self.apply_output(result.map(drop), now);
     }
 
     fn poll_uplink(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {

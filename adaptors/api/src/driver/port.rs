@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, Eviction, FeedItem, Name,
@@ -44,6 +45,10 @@ pub(super) trait Port: Send {
 
     fn storage_failure(&self) -> Option<CloseNotice> {
         None
+    }
+
+    fn outage_time(&self) -> Duration {
+        Duration::ZERO
     }
 }
 
@@ -166,6 +171,10 @@ impl Port for BrokerPort {
 
     fn storage_failure(&self) -> Option<CloseNotice> {
         CloseNotice::storage_failure(&self.broker)
+    }
+
+    fn outage_time(&self) -> Duration {
+        self.broker.outage_time()
     }
 }
 

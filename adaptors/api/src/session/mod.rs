@@ -302,9 +302,13 @@ pub trait Session: Send {
         Poll::Pending
     }
 
-    /// Called before `tick` while the driver has paused reading, so that the peer's silence is not counted as
-    /// a timeout.
+    /// Called before `tick` while the driver has paused reading, or after the process was frozen, so that the
+    /// peer's silence is not counted as a timeout.
     fn unread(&mut self) {}
+
+    /// Called before `tick` if the broker could not serve its clients for `duration` since the last tick.
+    /// Acknowledgement timeouts should not count that time.
+    fn unserved(&mut self, _duration: Duration) {}
 
     /// Handles heartbeats and timeouts. `now` is the age of the connection.
     ///

@@ -289,6 +289,10 @@ impl Session for EventMeshSession {
         })
     }
 
+    fn unread(&mut self) {
+        self.has_read = true;
+    }
+
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         if std::mem::take(&mut self.has_read) {
             self.last_read = now;

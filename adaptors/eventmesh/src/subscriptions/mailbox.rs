@@ -352,16 +352,23 @@ impl Mailboxes {
         let _ = self.broker.call(&principal, &self.vhost, request).await;
     }
 
-    /// Removes idle clients and their subscriptions.
+    /// Removes idle clients and their subscriptions. Outages do not count as idle time.
     async fn sweep(self: Arc<Self>, idle: Duration, mut stopping: watch::Receiver<bool>) {
+        let mut outage_time = self.broker.outage_time();
         loop {
             tokio::select! {
                 () = sleep(SWEEP_INTERVAL.min(idle)) => {}
                 _ = stopping.wait_for(|stopping| *stopping) => return,
             }
+            let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
+            let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
+            for mailbox in lock(&self.table).by_client.values() {
+                let mut last_seen = lock(&mailbox.last_seen);
+                *last_seen = now.min(*last_seen + unserved);
+            }
             let is_idle = |mailbox: &Arc<Mailbox>| {
                 // The table holds two references. An open stream or poll holds another.
-                Arc::strong_count(mailbox) <= 2 && lock(&mailbox.last_seen).elapsed() >= idle
+                Arc::strong_count(mailbox) <= 2 && now.duration_since(*lock(&mailbox.last_seen)) >= idle
             };
             let removed: Vec<ClientKey> = {
                 let table = lock(&self.table);

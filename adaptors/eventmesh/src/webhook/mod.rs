@@ -345,7 +345,9 @@ impl Webhooks {
     }
 
     /// Expires the subscriptions whose heartbeats have stopped, and removes those that were never resumed.
+    /// Outages do not count as idle time.
     async fn sweep(self: Arc<Self>, idle: Duration, mut stopping: watch::Receiver<bool>) {
+        let mut outage_time = self.broker.outage_time();
         let expire = |Running { hook, last_seen, .. }: &Running| {
             (hook.has_heartbeats && !hook.is_expired && last_seen.elapsed() >= idle)
                 .then(|| Webhook { is_expired: true, ..Webhook::clone(hook) })
@@ -356,6 +358,11 @@ impl Webhooks {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
             }
             let _changing = self.changes.write().await;
+            let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
+            let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
+            for running in lock(&self.running).values_mut() {
+                running.last_seen = now.min(running.last_seen + unserved);
+            }
             let expired = lock(&self.running).values().filter_map(expire).collect();
             if let Err(error) = self.put_all(expired).await {
                 tracing::warn!(%error, "failed to expire EventMesh webhooks");

@@ -391,6 +391,15 @@ impl Broker {
         &self.shared().fence
     }
 
+    /// Returns the total time in which this broker could not serve its clients, because its fence was closed,
+    /// its store made no progress or its process was frozen.
+    ///
+    /// A timeout for a client's inactivity should be extended by the growth of this value.
+    #[must_use]
+    pub fn outage_time(&self) -> std::time::Duration {
+        self.executor.outages.total()
+    }
+
     /// Returns the limits that the broker was started with.
     #[must_use]
     pub fn limits(&self) -> &Limits {

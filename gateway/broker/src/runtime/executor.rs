@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::batcher::{self, Batcher, Ticket, Urgency};
 use super::inbox::Inbox;
+use super::outages::{OutageMeter, Outages};
 use crate::clock::{Clock, Now};
 use crate::feed::{Watch, yield_now};
 use crate::limits::{INLINE_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX, PASS_REQUESTS_MAX};
@@ -42,13 +43,23 @@ pub(crate) struct ShardDriver {
     pub(super) shard: Shard,
     pub(super) inbox: Inbox,
     clock: Clock,
+    meter: OutageMeter,
+    /// Where the meter's result is published, once the shard is installed.
+    outages: Option<Arc<Outages>>,
     /// Whether the previous pass ran overtaking commands. The next one then does not, so that publishes advance.
     was_urgent: bool,
 }
 
 impl ShardDriver {
     pub(crate) fn new(shard: Shard, clock: Clock, commands: Receiver<Command>) -> Self {
-        Self { shard, inbox: Inbox::new(commands), clock, was_urgent: false }
+        Self {
+            shard,
+            inbox: Inbox::new(commands),
+            clock,
+            meter: OutageMeter::default(),
+            outages: None,
+            was_urgent: false,
+        }
     }
 
     fn is_idle(&mut self) -> bool {
@@ -57,6 +68,15 @@ impl ShardDriver {
 
     fn read_clock(&mut self) -> Now {
         let now = self.clock.read();
+        if self.meter.is_due(now.mono_ms) {
+            let log = self.shard.log();
+            let waits_at = (log.blocks_in_flight() > 0).then(|| log.durable_lsn());
+            let total_ms = self.meter.observe(now.mono_ms, self.shard.is_fenced(), waits_at);
+            self.shard.set_outage_time(now, total_ms);
+            if let Some(outages) = &self.outages {
+                outages.publish(now.mono_ms, total_ms);
+            }
+        }
         self.shard.set_clock_offset(now, self.clock.offset());
         now
     }
@@ -136,6 +156,7 @@ pub(crate) struct Executor {
     shared: Arc<Shared>,
     commands: CommandSender,
     batcher: Batcher,
+    pub(crate) outages: Arc<Outages>,
     /// `None` before startup and after shutdown.
     driver: Mutex<Option<ShardDriver>>,
     /// The monotonic time at which the shard thread wakes by itself. Zero if it is not parked.
@@ -147,7 +168,8 @@ pub(crate) struct Executor {
 impl Executor {
     pub(crate) fn new(shared: Arc<Shared>, commands: CommandSender, blob_bytes_min: usize) -> Self {
         let (batcher, wakes_at_ms) = (Batcher::new(commands.clone()), AtomicU64::new(0));
-        Self { shared, commands, batcher, driver: Mutex::new(None), wakes_at_ms, blob_bytes_min }
+        let outages = Arc::new(Outages::start());
+        Self { shared, commands, batcher, outages, driver: Mutex::new(None), wakes_at_ms, blob_bytes_min }
     }
 
     pub(crate) fn shared(&self) -> &Shared {
@@ -159,7 +181,8 @@ impl Executor {
     }
 
     /// Installs the shard and registers the thread to unpark when work arrives.
-    pub(crate) fn install(&self, driver: ShardDriver, thread: Thread) {
+    pub(crate) fn install(&self, mut driver: ShardDriver, thread: Thread) {
+        driver.outages = Some(Arc::clone(&self.outages));
         self.commands.register(thread);
         if let Ok(mut slot) = self.driver.lock() {
             *slot = Some(driver);

@@ -4,6 +4,7 @@ mod batcher;
 mod disk_monitor;
 pub(crate) mod executor;
 mod inbox;
+mod outages;
 mod thread;
 
 pub(crate) use executor::Executor;

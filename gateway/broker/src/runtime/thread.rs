@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::disk_monitor::DiskMonitor;
 use super::executor::{Executor, PassOutcome, ShardDriver};
+use super::outages::OBSERVATION_INTERVAL;
 use crate::shard::command::Command;
 
 /// Installs a shard in `executor`, and starts the shard thread and the disk monitor.
@@ -38,8 +39,9 @@ fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
     loop {
         match executor.run_pass()? {
             (PassOutcome::Again, _) => {}
-            (PassOutcome::Idle(Some(timeout)), _) => std::thread::park_timeout(timeout),
-            (PassOutcome::Idle(None), _) => std::thread::park(),
+            (PassOutcome::Idle(timeout), _) => {
+                std::thread::park_timeout(timeout.unwrap_or(Duration::MAX).min(OBSERVATION_INTERVAL));
+            }
             (PassOutcome::Stop(done), driver) => {
                 let (driver, timeout) =
                     (driver?, Duration::from_millis(executor.shared().limits.stop_full_ms));

@@ -37,6 +37,13 @@ impl Context {
         self.now = Now { wall_ms: now.wall_ms.max(self.now.wall_ms), mono_ms: now.mono_ms };
     }
 
+    /// Returns service time: both clocks without the outages of this run. Deadlines that measure a client's
+    /// inactivity use it, because a client cannot act during an outage.
+    pub(crate) fn served(&self) -> Now {
+        let outage_ms = self.timers.outage_ms;
+        Now { wall_ms: self.now.wall_ms.saturating_sub(outage_ms), mono_ms: self.now.mono_ms - outage_ms }
+    }
+
     pub(crate) fn clock_offset(&self) -> ClockOffset {
         ClockOffset(self.shared.clock_offset_ms.load(Ordering::Relaxed))
     }
@@ -47,7 +54,8 @@ impl Context {
     }
 
     pub(crate) fn schedule_after(&mut self, delay_ms: u64, timer: Timer) {
-        self.timers.add(self.now.mono_ms.saturating_add(delay_ms), timer);
+        let now = if timer.uses_service_time() { self.served() } else { self.now };
+        self.timers.add(now.mono_ms.saturating_add(delay_ms), timer);
     }
 
     /// Limits per-message warnings to one of each kind per second. The metrics have the exact counts.

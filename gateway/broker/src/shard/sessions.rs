@@ -39,6 +39,8 @@ pub(crate) struct Session {
     pub(crate) messages_max: Option<u64>,
     /// The broker time at which the last connection ended.
     pub(crate) offline_since_ms: u64,
+    /// The service time from which the expiry and the will delay run.
+    pub(crate) absent_since_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
     pub(crate) dropped: u64,
     /// Whether the queue may have messages of a subscription that has ended.
@@ -122,6 +124,7 @@ impl Session {
             expiry_ms,
             connection,
             offline_since_ms,
+            absent_since_ms: offline_since_ms,
             will,
             dropped: 0,
             may_have_leftovers: false,
@@ -165,15 +168,15 @@ impl Session {
         self.subscriptions.binary_search_by(|other| (&other.group, &other.pattern).cmp(&(group, pattern)))
     }
 
-    /// Returns when the session ends, unless it has a connection.
+    /// Returns the service time at which the session ends, unless it has a connection.
     pub(crate) fn expires_at_ms(&self) -> Option<u64> {
-        self.connection.is_none().then(|| self.offline_since_ms.saturating_add(self.expiry_ms))
+        self.connection.is_none().then(|| self.absent_since_ms.saturating_add(self.expiry_ms))
     }
 
-    /// Returns when the will is published, unless the session ends earlier.
+    /// Returns the service time at which the will is published, unless the session ends earlier.
     pub(crate) fn will_due_ms(&self) -> Option<u64> {
         let will = self.will.as_ref().filter(|_| self.connection.is_none())?;
-        Some(self.offline_since_ms.saturating_add(will.delay_ms))
+        Some(self.absent_since_ms.saturating_add(will.delay_ms))
     }
 }
 
@@ -336,10 +339,11 @@ impl Sessions {
     }
 
     /// Takes a session from its connection, and returns its queue.
-    pub(crate) fn detach(&mut self, connection: ConnectionId, now_ms: u64) -> Option<QueueId> {
+    pub(crate) fn detach(&mut self, connection: ConnectionId, ctx: &Context) -> Option<QueueId> {
         let queue = self.by_connection.remove(&connection)?;
         let session = self.get_mut(queue)?;
-        (session.connection, session.offline_since_ms) = (None, now_ms);
+        (session.connection, session.offline_since_ms) = (None, ctx.now.wall_ms);
+        session.absent_since_ms = ctx.served().wall_ms;
         Some(queue)
     }
 
@@ -429,8 +433,9 @@ impl Sessions {
 
     /// Takes at most `max` sessions whose will or end is due. The caller must end or schedule each.
     pub(crate) fn take_due(&mut self, max: usize, ctx: &mut Context) -> Vec<QueueId> {
-        self.timer.take_due(ctx.now.mono_ms);
-        let due = self.deadlines.iter().take_while(|(due_ms, _)| *due_ms <= ctx.now.wall_ms).take(max);
+        let now = ctx.served();
+        self.timer.take_due(now.mono_ms);
+        let due = self.deadlines.iter().take_while(|(due_ms, _)| *due_ms <= now.wall_ms).take(max);
         let queues: Vec<_> = due.map(|(_, queue)| *queue).collect();
         for _ in &queues {
             self.deadlines.pop_first();
@@ -442,7 +447,8 @@ impl Sessions {
     fn arm(&mut self, ctx: &mut Context) {
         if let Some((due_ms, _)) = self.deadlines.first() {
             // At least a millisecond ahead, so that each batch has a pass of its own.
-            let due_ms = ctx.to_monotonic(*due_ms).max(ctx.now.mono_ms + 1);
+            let now = ctx.served();
+            let due_ms = now.mono_ms.saturating_add(due_ms.saturating_sub(now.wall_ms).max(1));
             self.timer.arm(due_ms, Timer::Sessions, &mut ctx.timers);
         }
     }

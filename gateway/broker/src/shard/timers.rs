@@ -1,8 +1,9 @@
-//! The shard's timer heap. All times are monotonic milliseconds.
+//! The shard's timers. All times are monotonic milliseconds.
+//!
+//! Timers that wait for a client are set in service time, so they stand still during an outage.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 
 use super::ids::{IdMap, PullId};
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId};
@@ -40,6 +41,8 @@ pub(crate) enum Timer {
     DelayedExchange(QueueId, u64),
     /// A consumer group retries failed events.
     Retry(QueueId),
+    /// A consumer group stops waiting for an absent member.
+    Absence(QueueId),
     /// A failed body read is retried.
     Reload(QueueId),
     /// The publishers of a paced queue may continue.
@@ -70,11 +73,24 @@ enum Owner {
 }
 
 impl Timer {
+    pub(crate) fn uses_service_time(self) -> bool {
+        matches!(
+            self,
+            Self::Lease(..)
+                | Self::JobTimeout(..)
+                | Self::JobStall(..)
+                | Self::Unused(_)
+                | Self::Sessions
+                | Self::Absence(_)
+        )
+    }
+
     fn owner(self) -> Option<Owner> {
         match self {
             Self::Delayed(queue)
             | Self::DelayedExchange(queue, _)
             | Self::Retry(queue)
+            | Self::Absence(queue)
             | Self::Reload(queue)
             | Self::Pacing(queue)
             | Self::Unused(queue)
@@ -113,10 +129,13 @@ struct Registration {
     timers: usize,
 }
 
-/// A min-heap of timers. Cancelled timers are skipped, and dropped once they make up half of the heap.
+/// Cancelled timers are skipped, and dropped once they make up half of all timers.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    heap: BinaryHeap<Reverse<Entry>>,
+    /// The timers in monotonic time, and those in service time.
+    heaps: [BinaryHeap<Reverse<Entry>>; 2],
+    /// Monotonic time minus service time.
+    pub(super) outage_ms: u64,
     owners: IdMap<Owner, Registration>,
     last_generation: u64,
     stale: usize,
@@ -132,16 +151,28 @@ impl Timers {
             registration.timers += 1;
             registration.generation
         });
-        self.heap.push(Reverse(Entry { due_ms, timer, generation }));
+        self.heaps[usize::from(timer.uses_service_time())].push(Reverse(Entry { due_ms, timer, generation }));
+    }
+
+    /// Returns the earliest timer, with its monotonic time if no further outage occurs.
+    fn peek(&self) -> Option<(u64, Timer)> {
+        let first = |heap: &BinaryHeap<Reverse<Entry>>, lag_ms| {
+            heap.peek().map(|Reverse(entry)| (entry.due_ms.saturating_add(lag_ms), entry.timer))
+        };
+        match (first(&self.heaps[0], 0), first(&self.heaps[1], self.outage_ms)) {
+            (Some(monotonic), Some(service)) => Some(monotonic.min(service)),
+            (monotonic, service) => monotonic.or(service),
+        }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        self.heap.peek().map(|Reverse(entry)| entry.due_ms)
+        self.peek().map(|(due_ms, _)| due_ms)
     }
 
     pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<Timer> {
-        while let Some(entry) = self.heap.peek_mut().filter(|entry| entry.0.due_ms <= now_ms) {
-            let Reverse(Entry { timer, generation, .. }) = PeekMut::pop(entry);
+        while let Some((_, timer)) = self.peek().filter(|(due_ms, _)| *due_ms <= now_ms) {
+            let Reverse(Entry { generation, .. }) =
+                self.heaps[usize::from(timer.uses_service_time())].pop()?;
             let Some(owner) = timer.owner() else { return Some(timer) };
             let Some(registration) = self.owners.get_mut(&owner).filter(|r| r.generation == generation)
             else {
@@ -167,19 +198,20 @@ impl Timers {
 
     fn cancel(&mut self, owner: Owner) {
         self.stale += self.owners.remove(&owner).map_or(0, |registration| registration.timers);
-        if self.stale >= STALE_MIN && self.stale * 2 >= self.heap.len() {
-            self.heap.retain(|Reverse(entry)| {
-                let is_current =
-                    |owner| self.owners.get(&owner).is_some_and(|r| r.generation == entry.generation);
-                entry.timer.owner().is_none_or(is_current)
-            });
+        if self.stale >= STALE_MIN && self.stale * 2 >= self.len() {
+            for heap in &mut self.heaps {
+                heap.retain(|Reverse(entry)| {
+                    let is_current =
+                        |owner| self.owners.get(&owner).is_some_and(|r| r.generation == entry.generation);
+                    entry.timer.owner().is_none_or(is_current)
+                });
+            }
             self.stale = 0;
         }
     }
 
-    #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.heap.len()
+        self.heaps.iter().map(BinaryHeap::len).sum()
     }
 }
 

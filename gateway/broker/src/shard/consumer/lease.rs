@@ -14,7 +14,7 @@ use crate::types::ids::{Seq, Token};
 pub(crate) struct LeaseEntry {
     /// The monotonic time of the delivery, or of the restart that recovered the lease.
     pub(crate) since_ms: u64,
-    /// The monotonic time at which the message is requeued, or zero for never.
+    /// The service time at which the message is requeued, or zero for never.
     pub(crate) deadline_ms: u64,
     /// Allows any connection to settle the message.
     pub(crate) token: Option<Token>,
@@ -68,12 +68,13 @@ impl LeaseSet {
 
     /// Returns at most one batch of expired leases, and sets the timer for the rest.
     pub(super) fn expired(&mut self, key: ConsumerKey, ctx: &mut Context) -> Vec<Seq> {
-        if !self.deadline.take_due(ctx.now.mono_ms) {
+        let now_ms = ctx.served().mono_ms;
+        if !self.deadline.take_due(now_ms) {
             return Vec::new();
         }
         let (mut expired, mut next_ms) = (Vec::new(), u64::MAX);
         for (seq, lease) in self.leases.iter().filter(|(_, lease)| lease.deadline_ms != 0) {
-            if lease.deadline_ms <= ctx.now.mono_ms && expired.len() < WORK_BATCH_MAX {
+            if lease.deadline_ms <= now_ms && expired.len() < WORK_BATCH_MAX {
                 expired.push(Seq(*seq));
             } else {
                 next_ms = next_ms.min(lease.deadline_ms);
@@ -92,5 +93,5 @@ impl LeaseSet {
 
 /// Returns the deadline of a lease that starts now. It is never zero.
 pub(super) fn lease_deadline(lease_ms: u64, ctx: &Context) -> u64 {
-    ctx.now.mono_ms.saturating_add(lease_ms).max(1)
+    ctx.served().mono_ms.saturating_add(lease_ms).max(1)
 }

@@ -33,7 +33,7 @@ struct Absence {
     /// `None` matches every event.
     filter: Option<Arc<dyn Filter>>,
     filter_bytes: usize,
-    /// The monotonic time at which it ends. Set by the first held event.
+    /// The service time at which it ends. Set by the first held event.
     until_ms: Option<u64>,
     /// The member, while it may still hold the leases of its last pull.
     worker: Option<ConsumerKey>,
@@ -43,8 +43,8 @@ impl Absence {
     /// Starts a period of grace. Another follows it if the member is still working.
     fn wait(&mut self, group: QueueId, consumers: &Consumers, ctx: &mut Context) {
         self.worker.take_if(|key| consumers.lease_count(*key) == 0);
-        let until_ms = *self.until_ms.insert(ctx.now.mono_ms + GRACE_MS);
-        ctx.timers.add(until_ms, Timer::Retry(group));
+        let until_ms = *self.until_ms.insert(ctx.served().mono_ms + GRACE_MS);
+        ctx.timers.add(until_ms, Timer::Absence(group));
     }
 }
 
@@ -122,7 +122,7 @@ impl Absences {
         consumers: &Consumers,
         ctx: &mut Context,
     ) -> BTreeSet<u64> {
-        let now_ms = ctx.now.mono_ms;
+        let now_ms = ctx.served().mono_ms;
         for absence in &mut self.entries {
             if absence.worker.is_some() && absence.until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
                 absence.wait(group, consumers, ctx);

@@ -6,11 +6,24 @@ use super::{
     Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, publish, pull,
     removal, request, session, session_store, settle, storage, topic,
 };
+use crate::clock::Now;
 use crate::metrics::Metrics;
 use crate::shard::timers::Timer;
 use crate::shard::work::Work;
 
 const TIMERS_PER_PASS: usize = 1024;
+
+impl Shard {
+    pub(crate) fn is_fenced(&self) -> bool {
+        !self.ctx.shared.fence.is_open()
+    }
+
+    /// Sets the total length of the outages until `now`, which postpones the timers that wait for clients.
+    pub(crate) fn set_outage_time(&mut self, now: Now, total_ms: u64) {
+        self.ctx.advance(now);
+        self.ctx.timers.outage_ms = total_ms;
+    }
+}
 
 pub(super) fn run_timers(shard: &mut Shard) {
     let mut pulls = Vec::new();
@@ -29,7 +42,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
             Timer::Pull(id) => pulls.push(id),
             Timer::Delayed(queue) => shard.queues.on_delay_timer(queue, &shard.log, &mut shard.ctx),
             Timer::DelayedExchange(queue, seq) => shard.queues.mark_due(queue, seq),
-            Timer::Retry(id) => group::on_retry_timer(shard, id),
+            Timer::Retry(id) | Timer::Absence(id) => group::on_retry_timer(shard, id),
             Timer::Reload(queue) => bodies::resume(shard, queue),
             Timer::Pacing(queue) => {
                 let load = request::queue_load(shard, queue);

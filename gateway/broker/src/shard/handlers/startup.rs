@@ -59,7 +59,7 @@ pub(super) fn recover(
     arguments::recover(&shard);
     policy::recover(&mut shard)?;
     recover_queues(&mut shard);
-    session::recover(&mut shard, shift_ms);
+    session::recover(&mut shard, shift_ms, last_write_ms);
     external::register_engines(&mut shard);
     group::recover(&mut shard);
     job::start_retention(&mut shard);

@@ -8,7 +8,7 @@
 
 use super::Location;
 use super::recent::RecentSet;
-use crate::clock::Now;
+use crate::shard::context::Context;
 use crate::shard::ids::{ConsumerKey, DETACHED, IdMap};
 use crate::shard::queue::Queues;
 use crate::state::{JobEntry, State};
@@ -33,6 +33,10 @@ pub(crate) struct Attempt {
     /// The start, in broker time. Timers use it to distinguish the attempts of one job.
     pub(crate) started_ms: u64,
     pub(crate) heartbeat_ms: u64,
+    /// The service time from which the timeout and the grace period run.
+    pub(crate) timed_from_ms: u64,
+    /// The service time from which the next heartbeat is awaited.
+    silent_from_ms: u64,
     /// Whether missed heartbeats stall the job. This applies only to jobs pulled without a lock.
     may_stall: bool,
     /// Set once the lock has been renewed, or if the pull asked to detach.
@@ -41,7 +45,13 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     /// Creates the attempt that a delivery starts.
-    pub(crate) fn new(connection: ConnectionId, delivery: &Delivery, lock_ms: Option<u64>, now: Now) -> Self {
+    pub(crate) fn new(
+        connection: ConnectionId,
+        delivery: &Delivery,
+        lock_ms: Option<u64>,
+        ctx: &Context,
+    ) -> Self {
+        let (now, served) = (ctx.now, ctx.served());
         Self {
             holder: (connection, delivery.consumer),
             token: delivery.token,
@@ -49,13 +59,21 @@ impl Attempt {
             lock_ms,
             started_ms: now.wall_ms,
             heartbeat_ms: now.wall_ms,
+            timed_from_ms: served.wall_ms,
+            silent_from_ms: served.wall_ms,
             may_stall: false,
             outlives_connection: false,
         }
     }
 
-    /// Recreates an attempt from a stored lock. `consumer` belongs to the detached connection.
-    pub(crate) fn recovered(consumer: ConsumerId, lock: JobLock, group: Option<JobGroup>) -> Self {
+    /// Recreates an attempt from a stored lock. `consumer` belongs to the detached connection. The
+    /// attempt's deadlines run from `takeover_ms`, if that is set.
+    pub(crate) fn recovered(
+        consumer: ConsumerId,
+        lock: JobLock,
+        group: Option<JobGroup>,
+        takeover_ms: Option<u64>,
+    ) -> Self {
         let token = Self::stored_token(&lock);
         Self {
             holder: (DETACHED, consumer),
@@ -64,6 +82,8 @@ impl Attempt {
             lock_ms: token.map(|_| lock.lock_ms),
             started_ms: lock.started_ms,
             heartbeat_ms: lock.renewed_ms,
+            timed_from_ms: takeover_ms.unwrap_or(lock.started_ms),
+            silent_from_ms: takeover_ms.unwrap_or(lock.renewed_ms),
             may_stall: token.is_none(),
             outlives_connection: true,
         }
@@ -97,6 +117,10 @@ impl Attempt {
         })
     }
 
+    fn record_heartbeat(&mut self, ctx: &Context) {
+        (self.heartbeat_ms, self.silent_from_ms) = (ctx.now.wall_ms, ctx.served().wall_ms);
+    }
+
     /// Checks a client's token. An attempt without a token accepts any.
     pub(crate) fn check_token(&self, id: &JobId, token: Option<Token>) -> Result<(), JobError> {
         match (self.token, token) {
@@ -108,7 +132,7 @@ impl Attempt {
         }
     }
 
-    /// Returns the broker time at which the attempt stalls, or `None` if stall detection does not apply.
+    /// Returns the service time at which the attempt stalls, or `None` if stall detection does not apply.
     pub(crate) fn stall_deadline(&self, state: &State, (queue, seq): Location) -> Option<u64> {
         if !self.may_stall {
             return None;
@@ -116,8 +140,8 @@ impl Attempt {
         let entry = state.jobs.at(queue, seq.0)?;
         let policy = state.jobs.policy(entry.home);
         let interval_ms = entry.job.terms.stall_ms.unwrap_or(policy.silence_ms);
-        let heartbeat_due_ms = self.heartbeat_ms.saturating_add(interval_ms);
-        let grace_end_ms = self.started_ms.saturating_add(policy.grace_ms);
+        let heartbeat_due_ms = self.silent_from_ms.saturating_add(interval_ms);
+        let grace_end_ms = self.timed_from_ms.saturating_add(policy.grace_ms);
         policy.watches_silence.then(|| heartbeat_due_ms.max(grace_end_ms) + 1)
     }
 }
@@ -236,15 +260,20 @@ impl Attempts {
         Some(*attempt)
     }
 
-    pub(crate) fn heartbeat(&mut self, location: Location, now: Now) {
+    pub(crate) fn heartbeat(&mut self, location: Location, ctx: &Context) {
         if let Some(attempt) = self.active.get_mut(&location) {
-            attempt.heartbeat_ms = now.wall_ms;
+            attempt.record_heartbeat(ctx);
         }
     }
 
     /// Records a heartbeat, and renews the lock if the request refers to it. Returns `None` if the job is not
     /// active or the request does not match its lock.
-    pub(crate) fn renew(&mut self, location: Location, request: &JobExtend, now: Now) -> Option<Renewal> {
+    pub(crate) fn renew(
+        &mut self,
+        location: Location,
+        request: &JobExtend,
+        ctx: &Context,
+    ) -> Option<Renewal> {
         let attempt = self.active.get_mut(&location)?;
         let renews_lock = request.needs_lock || request.token.is_some();
         if renews_lock {
@@ -255,7 +284,7 @@ impl Attempts {
             attempt.outlives_connection = true;
             attempt.lock_ms = request.lock_ms.or(attempt.lock_ms);
         }
-        attempt.heartbeat_ms = now.wall_ms;
+        attempt.record_heartbeat(ctx);
         Some(Renewal { attempt: *attempt, lease_ms: attempt.lock_ms.filter(|_| renews_lock) })
     }
 

@@ -457,7 +457,7 @@ impl Queue {
     pub(super) fn touch(&mut self, ctx: &mut Context) {
         self.activity.start(ctx);
         if let Some(unused_ms) = self.unused_ms_max {
-            self.last_used_ms = ctx.now.mono_ms;
+            self.last_used_ms = ctx.served().mono_ms;
             let due_ms = self.last_used_ms.saturating_add(unused_ms);
             self.unused_deadline.arm(due_ms, Timer::Unused(self.id), &mut ctx.timers);
         }
@@ -469,10 +469,10 @@ impl Queue {
         let Some(unused_ms) = self.unused_ms_max else { return false };
         self.unused_deadline = Deadline::default();
         let due_ms = self.last_used_ms.saturating_add(unused_ms);
-        if due_ms > ctx.now.mono_ms {
+        if due_ms > ctx.served().mono_ms {
             self.unused_deadline.arm(due_ms, Timer::Unused(self.id), &mut ctx.timers);
         }
-        due_ms <= ctx.now.mono_ms
+        due_ms <= ctx.served().mono_ms
     }
 
     /// Counts an undeliverable attempt. Returns whether the message should be offered again.

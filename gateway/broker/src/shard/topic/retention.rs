@@ -84,7 +84,7 @@ impl Retention {
         {
             let Some(topic) = log.logged().topic(id) else { continue };
             let Some((_, oldest)) = topic.entries.at_or_after(0) else {
-                if self.is_idle(topic, &in_use, limits, now.mono_ms) {
+                if self.is_idle(topic, &in_use, limits, ctx.served().mono_ms) {
                     plan.delete.push(id);
                 }
                 continue;

@@ -139,8 +139,10 @@ impl Model {
                 message.delivered_envelope()
             ));
         }
-        if delivery.attempt != message.attempts + 1 {
-            return Err(format!("attempt {}, expected {}", delivery.attempt, message.attempts + 1));
+        let retried = self.job_of(message.uid).filter(|_| delivery.envelope.deliver_at_ms != 0);
+        let attempt = message.attempts + 1 + retried.map_or(0, |id| self.failed_attempts(&id));
+        if delivery.attempt != attempt {
+            return Err(format!("attempt {}, expected {attempt}", delivery.attempt));
         }
         let expected = match message.prior_delivery {
             _ if message.attempts > 0 => Some(true),

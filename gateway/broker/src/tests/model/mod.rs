@@ -330,7 +330,13 @@ impl Model {
     }
 
     /// Restarts from a log that ends at `last_lsn`.
-    pub(crate) fn restart(&mut self, last_lsn: u64, clean: bool, now: Now) -> Result<(), String> {
+    pub(crate) fn restart(
+        &mut self,
+        last_lsn: u64,
+        clean: bool,
+        is_takeover: bool,
+        now: Now,
+    ) -> Result<(), String> {
         let index = self
             .checkpoints
             .iter()
@@ -377,7 +383,7 @@ impl Model {
         self.job_events.clear();
         self.recent = jobs::RecentJobs::default();
         self.workers.clear();
-        self.restart_jobs(clean);
+        self.restart_jobs(clean, is_takeover);
         self.run_due_schedules(true);
         let queues = &self.state.queues;
         Rc::make_mut(&mut self.state.routing).restart(|name| queues.contains_key(name));

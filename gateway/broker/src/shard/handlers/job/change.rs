@@ -175,7 +175,7 @@ pub(super) fn set_progress(
     if state != JobState::Active {
         return Err(JobError::WrongState { id: JobId::clone(id), state }.into());
     }
-    shard.jobs.attempts.heartbeat(entry.location, shard.ctx.now);
+    shard.jobs.attempts.heartbeat(entry.location, &shard.ctx);
     update_job(&mut shard.log, &entry, |job| {
         job.progress = progress;
         job.progress_message = message.clone().or(job.progress_message.take());

@@ -59,9 +59,9 @@ pub(crate) fn on_rejected(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> Se
     })
 }
 
-/// Sets the timer of an attempt that times out at the monotonic time `due_ms`.
+/// Sets the timer of an attempt that times out at the service time `due_ms`.
 pub(super) fn arm_timeout(shard: &mut Shard, (queue, seq): Location, started_ms: u64, due_ms: u64) {
-    let due_ms = due_ms.min(shard.ctx.now.mono_ms.saturating_add(TIMEOUT_TIMER_MS_MAX));
+    let due_ms = due_ms.min(shard.ctx.served().mono_ms.saturating_add(TIMEOUT_TIMER_MS_MAX));
     shard.ctx.timers.add(due_ms, Timer::JobTimeout(queue, seq.0, started_ms));
 }
 
@@ -72,10 +72,11 @@ pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms
         return;
     };
     let long_timeout_ms = entry.job.terms.timeout_ms.filter(|ms| *ms > TIMEOUT_TIMER_MS_MAX);
+    let now = shard.ctx.served();
     let remaining_ms =
-        long_timeout_ms.map_or(0, |ms| started_ms.saturating_add(ms).saturating_sub(shard.ctx.now.wall_ms));
+        long_timeout_ms.map_or(0, |ms| attempt.timed_from_ms.saturating_add(ms).saturating_sub(now.wall_ms));
     if remaining_ms > 0 {
-        let due_ms = shard.ctx.now.mono_ms.saturating_add(remaining_ms);
+        let due_ms = now.mono_ms.saturating_add(remaining_ms);
         return arm_timeout(shard, entry.location, started_ms, due_ms);
     }
     shard.jobs.attempts.retire_token(Some(attempt));

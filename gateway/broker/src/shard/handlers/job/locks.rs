@@ -48,7 +48,7 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
     let (mut gate, mut count) = (Lsn(0), 0);
     for request in requests {
         let Some((location, _)) = shard.log.logged().jobs.find(vhost, &request.id) else { continue };
-        let Some(renewal) = shard.jobs.attempts.renew(location, request, shard.ctx.now) else { continue };
+        let Some(renewal) = shard.jobs.attempts.renew(location, request, &shard.ctx) else { continue };
         count += 1;
         if let Some(lease_ms) = renewal.lease_ms {
             shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
@@ -188,35 +188,45 @@ pub(crate) fn save_attempts(shard: &mut Shard) {
 }
 
 /// Turns stored locks into leases of the detached connection, which last until they are settled or expire.
+///
+/// After a takeover, their periods start again, because the log does not say when the outage began.
 pub(crate) fn recover_locks(shard: &mut Shard) {
     let now = shard.ctx.now;
+    let takeover_ms = shard.log.store().caps().shared.then_some(now.wall_ms);
     let locks: Vec<_> = shard.log.logged().jobs.locks().collect();
     for run in locks.chunk_by(|((a, _), _), ((b, _), _)| a == b) {
         let ((queue, _), _) = run[0];
         let leases = run.iter().map(|((_, seq), lock)| {
             let token = Attempt::stored_token(lock);
-            let deadline_ms = token.map_or(0, |_| monotonic_deadline(lock.renewed_ms, lock.lock_ms, now));
+            let renewed_ms = takeover_ms.unwrap_or(lock.renewed_ms);
+            let deadline_ms = token.map_or(0, |_| monotonic_deadline(renewed_ms, lock.lock_ms, now));
             (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token, is_provisional: false })
         });
         let consumer = shard.consumers.adopt_leases(queue, leases.collect(), &mut shard.ctx);
         for ((_, seq), lock) in run {
-            recover_attempt(shard, (queue, Seq(*seq)), *lock, consumer);
+            recover_attempt(shard, (queue, Seq(*seq)), *lock, consumer, takeover_ms);
         }
     }
 }
 
-fn recover_attempt(shard: &mut Shard, (id, seq): Location, lock: JobLock, consumer: ConsumerId) {
+fn recover_attempt(
+    shard: &mut Shard,
+    (id, seq): Location,
+    lock: JobLock,
+    consumer: ConsumerId,
+    takeover_ms: Option<u64>,
+) {
     let now = shard.ctx.now;
     if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) {
         queue.restore_lease(state, seq.0);
     }
-    let attempt = Attempt::recovered(consumer, lock, shard.log.delivery_attrs(id, seq).group);
+    let attempt = Attempt::recovered(consumer, lock, shard.log.delivery_attrs(id, seq).group, takeover_ms);
     shard.jobs.start_attempt((id, seq), attempt, now);
     arm_stall_timer(shard, (id, seq), &attempt);
     if let Some(timeout_ms) =
         shard.log.logged().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
     {
-        let due_ms = monotonic_deadline(attempt.started_ms, timeout_ms, now);
+        let due_ms = monotonic_deadline(attempt.timed_from_ms, timeout_ms, now);
         arm_timeout(shard, (id, seq), attempt.started_ms, due_ms);
     }
 }

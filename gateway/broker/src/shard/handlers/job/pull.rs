@@ -90,17 +90,23 @@ pub(crate) fn on_delivered(
     queue: QueueId,
     seq: Seq,
     connection: ConnectionId,
-    delivery: &Delivery,
+    delivery: &mut Delivery,
     lock_ms: Option<u64>,
 ) {
     let now = shard.ctx.now;
+    // A retried job is a new message, which always has a due time. Other jobs need no decoding.
+    if delivery.envelope.deliver_at_ms != 0
+        && let Some(entry) = shard.log.logged().jobs.at(queue, seq.0)
+    {
+        delivery.attempt = delivery.attempt.saturating_add(entry.job.attempts);
+    }
     if !shard.route_pulls.contains(connection) {
         shard.jobs.rate_limits.take_token(queue, now);
         start_attempt(shard, (queue, seq), connection, delivery, lock_ms);
     } else if shard.log.logged().jobs.is_job(queue, seq.0) {
         // A route may skip the job, so it is charged only for what it forwards. The attempt just records the
         // lease, for the requests that change or remove the job meanwhile.
-        let mut attempt = Attempt::new(connection, delivery, None, now);
+        let mut attempt = Attempt::new(connection, delivery, None, &shard.ctx);
         attempt.group = None;
         shard.jobs.start_attempt((queue, seq), attempt, now);
     }
@@ -115,7 +121,7 @@ fn start_attempt(
 ) {
     let (jobs, now) = (&shard.log.logged().jobs, shard.ctx.now);
     let Some(has_timeout) = jobs.has_timeout(queue, seq.0) else { return };
-    shard.jobs.start_attempt((queue, seq), Attempt::new(connection, delivery, lock_ms, now), now);
+    shard.jobs.start_attempt((queue, seq), Attempt::new(connection, delivery, lock_ms, &shard.ctx), now);
     let Origin { vhost, name, .. } = &delivery.origin;
     // Decoding the job is unnecessary in the common case.
     let needs_entry = has_timeout || shard.jobs.events.is_queue_watched(vhost, name, now);
@@ -124,7 +130,7 @@ fn start_attempt(
     if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.terms.timeout_ms)
         && !shard.outboxes.peer(connection).is_some_and(|peer| peer.is_relay)
     {
-        let due_ms = now.mono_ms.saturating_add(timeout_ms);
+        let due_ms = shard.ctx.served().mono_ms.saturating_add(timeout_ms);
         arm_timeout(shard, (queue, seq), now.wall_ms, due_ms);
     }
     emit_for_queue(shard, vhost, name, entry.as_ref().map(|entry| &entry.job.id), JobEventKind::Pulled, None);

@@ -20,7 +20,7 @@ use crate::types::request::{JobEventKind, JobNotification};
 /// Schedules the heartbeat check of an attempt, if stall detection applies to it.
 pub(super) fn arm_stall_timer(shard: &mut Shard, (queue, seq): Location, attempt: &Attempt) {
     let Some(deadline_ms) = attempt.stall_deadline(shard.log.logged(), (queue, seq)) else { return };
-    let now = shard.ctx.now;
+    let now = shard.ctx.served();
     let due_ms = now.mono_ms.saturating_add(deadline_ms.saturating_sub(now.wall_ms)).max(1);
     shard.ctx.timers.add(due_ms, Timer::JobStall(queue, seq.0, attempt.started_ms));
 }
@@ -30,7 +30,7 @@ pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, starte
     let location = (queue, Seq(seq));
     let Some(attempt) = shard.jobs.attempts.started_at(location, started_ms) else { return };
     let Some(deadline_ms) = attempt.stall_deadline(shard.log.logged(), location) else { return };
-    if deadline_ms > shard.ctx.now.wall_ms {
+    if deadline_ms > shard.ctx.served().wall_ms {
         return arm_stall_timer(shard, location, &attempt);
     }
     let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {

@@ -204,7 +204,7 @@ fn save(shard: &mut Shard, id: QueueId) {
 
 /// Starts the expiry and the will delay of a closed connection's session.
 pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
-    let Some(queue) = shard.sessions.detach(connection, shard.ctx.now.wall_ms) else { return };
+    let Some(queue) = shard.sessions.detach(connection, &shard.ctx) else { return };
     // Otherwise the next start does this.
     if shard.log.is_writable() {
         run_due(shard, queue);
@@ -240,7 +240,7 @@ pub(super) fn on_timer(shard: &mut Shard) {
 /// Ends a session or publishes its will if that is due, and schedules what remains.
 fn run_due(shard: &mut Shard, queue: QueueId) {
     let Some(session) = shard.sessions.get(queue) else { return };
-    let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= shard.ctx.now.wall_ms);
+    let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= shard.ctx.served().wall_ms);
     if is_due(session.expires_at_ms()) {
         return end(shard, queue, RemovalReason::QueueAutoDeleted);
     }

@@ -10,8 +10,12 @@ use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 
 /// Call this after the queues are registered. Stored times move forward by `shift_ms`.
-pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
+///
+/// After a takeover, the time since `last_write_ms` is an outage, which does not count towards an expiry.
+pub(crate) fn recover(shard: &mut Shard, shift_ms: u64, last_write_ms: u64) {
     let now_ms = shard.ctx.now.wall_ms;
+    let is_takeover = shard.log.store().caps().shared;
+    let outage_ms = if is_takeover { now_ms.saturating_sub(last_write_ms + shift_ms) } else { 0 };
     let queues = shard.log.queues().filter(|state| state.spec.name == SESSION_QUEUE);
     for (queue, owner) in queues.map(|state| (state.id, stored::parse_queue(state))).collect::<Vec<_>>() {
         match owner {
@@ -20,6 +24,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64) {
                 let (stored_ms, window) = (session.offline_since_ms, session.window);
                 // A connection that the last run did not close has ended now.
                 session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
+                session.absent_since_ms = now_ms.min(session.offline_since_ms + outage_ms);
                 let has_changed = session.offline_since_ms != stored_ms;
                 shard.sessions.insert(queue, session);
                 shard.sessions.set_filter(queue, filter);

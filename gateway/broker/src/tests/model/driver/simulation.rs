@@ -272,7 +272,7 @@ impl Simulation {
             return Err(format!("next LSN is {next}, expected the log to end at {last_lsn}"));
         }
         let last_lsn = next - 1;
-        self.model.restart(last_lsn, clean, now)?;
+        self.model.restart(last_lsn, clean, store.caps().shared, now)?;
         self.after_start()
     }
 

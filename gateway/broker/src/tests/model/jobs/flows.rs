@@ -313,14 +313,41 @@ impl Model {
     pub(crate) fn fail_dropped(&mut self) -> bool {
         let mut changed = false;
         for (id, queue, mut links, reason) in std::mem::take(&mut self.dropped_jobs) {
-            let Some((parent, _)) = &links.parent else { continue };
-            if self.links_of(parent).link_to(&id).is_some_and(|link| link.is_awaited && !link.is_resolved) {
+            if links.parent.as_ref().is_some_and(|(parent, _)| self.waits_for(parent, &id)) {
                 if links.failure_policy == ChildFailurePolicy::Unheard {
                     links.failure_policy = ChildFailurePolicy::FailsParent;
                 }
                 self.on_child_failed(&id, &queue, &links, Some(reason.as_str().into()));
                 changed = true;
             }
+            changed |= !self.state.jobs.all.contains_key(&id) && self.fail_dependents(&id, reason);
+        }
+        changed
+    }
+
+    fn waits_for(&self, id: &JobId, target: &JobId) -> bool {
+        self.links_of(id).link_to(target).is_some_and(|link| link.is_awaited && !link.is_resolved)
+    }
+
+    /// Fails the suspended jobs that wait for a dropped one, and returns whether there were any.
+    fn fail_dependents(&mut self, dropped: &JobId, reason: DeathReason) -> bool {
+        let (mut changed, now_ms) = (false, self.now.wall_ms);
+        let ids: std::collections::BTreeSet<_> = self.state.jobs.all.keys().cloned().collect();
+        for id in ids {
+            let Some(entry) = self.state.jobs.all.get(&id) else { continue };
+            if entry.job.phase != JobPhase::Dependent || !self.waits_for(&id, dropped) {
+                continue;
+            }
+            let (remove, queue) = (entry.job.terms.remove_on_fail, entry.job.queue.clone());
+            let error = format!("Dependency {dropped} failed: {}", reason.as_str());
+            let failure = Failure::new(JobReason::Discarded, &error);
+            if let Some(entry) = self.job_mut(&id) {
+                record_failure(&mut entry.job, &failure, None, false, now_ms);
+            }
+            self.fail_permanently(&id, None, remove);
+            let event = JobEventKind::Failed { error: failure.error, is_final: true };
+            self.expect_job_event(&queue, Some(&id), &event);
+            changed = true;
         }
         changed
     }

@@ -82,6 +82,8 @@ pub(crate) struct Attempt {
     pub(crate) token: Option<Token>,
     lock_ms: Option<u64>,
     started_ms: u64,
+    /// The start of the timeout.
+    timed_from_ms: u64,
     heartbeat_ms: u64,
     /// Whether the attempt continues after its worker disconnects.
     outlives_connection: bool,

@@ -43,6 +43,10 @@ impl Model {
         }
     }
 
+    pub(crate) fn failed_attempts(&self, id: &JobId) -> u32 {
+        self.state.jobs.all[id].job.attempts
+    }
+
     /// Starts an attempt if a delivered message is a job.
     pub(crate) fn start_attempt(&mut self, uid: u64, lease: &Lease, lock_ms: Option<u64>) {
         let Some(id) = self.job_of(uid) else { return };
@@ -50,8 +54,15 @@ impl Model {
         if let Some(entry) = self.job_mut(&id) {
             let (started_ms, heartbeat_ms) = (now_ms, now_ms);
             let (outlives_connection, may_stall) = (false, false);
-            entry.attempt =
-                Some(Attempt { token, lock_ms, started_ms, heartbeat_ms, outlives_connection, may_stall });
+            entry.attempt = Some(Attempt {
+                token,
+                lock_ms,
+                started_ms,
+                timed_from_ms: now_ms,
+                heartbeat_ms,
+                outlives_connection,
+                may_stall,
+            });
             let queue = entry.job.queue.clone();
             self.expect_job_event(&queue, Some(&id), &JobEventKind::Pulled);
         }

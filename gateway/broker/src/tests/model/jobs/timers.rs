@@ -67,7 +67,7 @@ impl Model {
                         lease.deadline_ms.map(|at_ms| (at_ms + now.wall_ms).saturating_sub(now.mono_ms));
                     add(lock, TimerKind::Lock, holder, order);
                     let Some(attempt) = &job.attempt else { continue };
-                    let timeout = job.job.terms.timeout_ms.map(|ms| attempt.started_ms + ms);
+                    let timeout = job.job.terms.timeout_ms.map(|ms| attempt.timed_from_ms + ms);
                     add(timeout, TimerKind::Timeout, no_holder, order);
                     let silence_ms = job.job.terms.stall_ms.unwrap_or(policy.silence_ms);
                     let stall_ms =
@@ -306,8 +306,8 @@ impl Model {
         Ok(JobReply::Done)
     }
 
-    /// Applies a restart. Locked jobs stay active.
-    pub(crate) fn restart_jobs(&mut self, clean: bool) {
+    /// Applies a restart. Locked jobs stay active, and a takeover starts their periods again.
+    pub(crate) fn restart_jobs(&mut self, clean: bool, is_takeover: bool) {
         self.restart_stats(clean);
         let now = self.now;
         let queues = &self.state.queues;
@@ -334,7 +334,9 @@ impl Model {
             if previous_queue.replace(instance_id) != Some(instance_id) {
                 self.last_detached_consumer += 1;
             }
-            let remaining_ms = (lock.renewed_ms + lock.lock_ms).saturating_sub(now.wall_ms).min(lock.lock_ms);
+            let from = |stored_ms| if is_takeover { now.wall_ms } else { stored_ms };
+            let remaining_ms =
+                (from(lock.renewed_ms) + lock.lock_ms).saturating_sub(now.wall_ms).min(lock.lock_ms);
             let lease = Lease {
                 connection: DETACHED,
                 consumer: ConsumerId(self.last_detached_consumer),
@@ -346,6 +348,7 @@ impl Model {
                 token: Some(lock.token),
                 lock_ms: Some(lock.lock_ms),
                 started_ms: lock.started_ms,
+                timed_from_ms: from(lock.started_ms),
                 heartbeat_ms: lock.renewed_ms,
                 outlives_connection: true,
                 may_stall: false,
