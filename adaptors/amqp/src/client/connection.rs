@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::tls;
 use super::url::{Address, Login};
+use super::{place, tls};
 use crate::codec::{
     BASIC, ContentHeader, FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameType, HEARTBEAT, Long, Method,
     PROTOCOL_HEADER, ParsedFrame, Short, Table, TableWriter, next_frame, put_frame, put_method,
@@ -54,8 +54,12 @@ pub(super) struct Connection {
     pub(super) frame_max: usize,
     /// The user that a remote broker knows this connection as. `None` for a vhost of this server.
     pub(super) user: Option<String>,
+    /// The token of the vhost, if the broker is a framegate.
+    pub(super) place: Option<String>,
     /// Why the broker has blocked publishers.
-    pub(super) blocked: Option<String>,
+    blocked: Option<String>,
+    /// Whether the broker has forbidden publishes with `channel.flow`.
+    pub(super) is_flow_stopped: bool,
     heartbeat: Duration,
     last_read: Instant,
     last_heartbeat: Instant,
@@ -88,7 +92,9 @@ impl Connection {
             needs_flush: false,
             frame_max: FRAME_BYTES_MAX as usize,
             user,
+            place: None,
             blocked: None,
+            is_flow_stopped: false,
             heartbeat: Duration::from_secs(login.heartbeat_s.into()),
             last_read: Instant::now(),
             last_heartbeat: Instant::now(),
@@ -108,6 +114,7 @@ impl Connection {
         {
             capabilities.flag(name, true);
         }
+        capabilities.flag(place::CAPABILITY, true);
         capabilities.end();
         table.text("connection_name", format!("route {name}").as_bytes());
         table.text("product", b"framegate");
@@ -139,11 +146,20 @@ impl Connection {
             0,
             &Method::ConnectionOpen { vhost, reserved_1: Short(&[]), reserved_2: false },
         );
-        self.reply().await.map(drop)
+        if let Ok(Method::ConnectionOpenOk { reserved_1 }) = Method::decode(&self.reply().await?) {
+            self.place = place::parse(reserved_1.0);
+        }
+        Ok(())
+    }
+
+    /// Returns why the broker takes no publishes.
+    pub(super) fn blocker(&self) -> Option<&str> {
+        self.blocked.as_deref().or(self.is_flow_stopped.then_some("channel.flow"))
     }
 
     /// Opens the channel, also after the broker has closed it.
     pub(super) async fn open_channel(&mut self) -> Result<(), Closed> {
+        self.is_flow_stopped = false;
         self.call(Method::ChannelOpen { reserved_1: Short(&[]) }).await
     }
 
@@ -280,6 +296,10 @@ impl Connection {
                     Ok(Method::ChannelClose { code, text: reason, .. }) => {
                         put_method(&mut self.output, CHANNEL, &Method::ChannelCloseOk {});
                         return Err(Closed { code, reason: text(reason) });
+                    }
+                    Ok(Method::ChannelFlow { active }) => {
+                        self.is_flow_stopped = !active;
+                        put_method(&mut self.output, CHANNEL, &Method::ChannelFlowOk { active });
                     }
                     Ok(Method::ConnectionBlocked { reason }) => self.blocked = Some(text(reason)),
                     Ok(Method::ConnectionUnblocked {}) => self.blocked = None,

@@ -1,11 +1,12 @@
 //! Opens the source and the target of a route, and declares the queues that they lack.
 
 use bytes::BytesMut;
-use framegate_broker::Name;
-use framegate_broker::routes::relay::{Dialer, Relay, Source};
+use framegate_broker::routes::relay::{Dialer, Location, Relay, Source};
+use framegate_broker::{Name, QueueType};
 
 use super::connection::{Closed, Connection};
 use crate::adaptor::X_REFUSE_STREAM;
+use crate::arguments::QUEUE_TYPE;
 use crate::codec::{Method, Short, Table, TableWriter};
 
 const ACCESS_REFUSED: u16 = 403;
@@ -30,8 +31,8 @@ fn declare_with<'a>(queue: &'a Name, passive: bool, arguments: Table<'a>) -> Met
 }
 
 /// Declares a durable queue unless it exists, with whatever arguments. Returns `false` if the user may not
-/// inspect it, which need not prevent its use.
-async fn ensure_queue(connection: &mut Connection, queue: &Name) -> Result<bool, Closed> {
+/// inspect it, which need not prevent its use. A new queue has the vhost's default type, unless `is_classic`.
+async fn ensure_queue(connection: &mut Connection, queue: &Name, is_classic: bool) -> Result<bool, Closed> {
     // Without this argument, which RabbitMQ ignores, framegate also reports an implicit topic as a queue.
     let mut encoded = BytesMut::new();
     let mut table = TableWriter::begin(&mut encoded);
@@ -42,7 +43,14 @@ async fn ensure_queue(connection: &mut Connection, queue: &Name) -> Result<bool,
         Err(Closed { code: ACCESS_REFUSED, .. }) => connection.open_channel().await.map(|()| false),
         Err(Closed { code: NOT_FOUND, .. }) => {
             connection.open_channel().await?;
-            match connection.call(declare(queue, false)).await {
+            let mut encoded = BytesMut::new();
+            let mut table = TableWriter::begin(&mut encoded);
+            if is_classic {
+                table.text(QUEUE_TYPE, QueueType::Classic.as_str().as_bytes());
+            }
+            table.end();
+            let arguments = Table::parse(encoded.get(4..).unwrap_or_default()).unwrap_or_default();
+            match connection.call(declare_with(queue, false, arguments)).await {
                 // The name may be that of a declared stream. A limit on queues has the same code.
                 Err(refusal)
                     if refusal.code == ACCESS_REFUSED
@@ -61,22 +69,34 @@ async fn ensure_queue(connection: &mut Connection, queue: &Name) -> Result<bool,
 
 /// Declares and binds the queue, without consuming. Also returns whether the queue may be inspected.
 pub(super) async fn open_source(relay: &Relay) -> Result<(Connection, bool), Closed> {
-    let Source { location, queue: name, binding } = &relay.source;
+    let Source { location, queue, binding, is_draining } = &relay.source;
     let mut connection = Connection::open(location, &relay.dialer, &relay.name).await?;
-    let may_inspect = if relay.until_empty {
+    let may_inspect = if relay.until_empty && binding.is_none() {
         // A misspelt queue must not pass for an empty one.
-        connection.call(declare(name, true)).await.map(|()| true)?
+        connection.call(declare(queue, true)).await.map(|()| true)?
     } else {
-        ensure_queue(&mut connection, name).await?
+        // The relay's own queue is classic, because RabbitMQ cannot delete other types only if they are empty.
+        ensure_queue(&mut connection, queue, binding.is_some()).await?
     };
-    let (queue, arguments) = (Short::text(name), Table::default());
-    if let Some((exchange, key)) = binding {
-        let (exchange, routing_key) = (Short::text(exchange), Short::text(key));
-        let bind =
-            Method::QueueBind { reserved_1: 0, queue, exchange, routing_key, nowait: false, arguments };
-        connection.call(bind).await?;
+    if let Some(method) = if *is_draining { unbind(&relay.source) } else { bind(&relay.source) } {
+        connection.call(method).await?;
     }
     Ok((connection, may_inspect))
+}
+
+pub(super) fn bind(source: &Source) -> Option<Method<'_>> {
+    let (exchange, key) = source.binding.as_ref()?;
+    let [queue, exchange, routing_key] =
+        [Short::text(&source.queue), Short::text(exchange), Short::text(key)];
+    let arguments = Table::default();
+    Some(Method::QueueBind { reserved_1: 0, queue, exchange, routing_key, nowait: false, arguments })
+}
+
+fn unbind(source: &Source) -> Option<Method<'_>> {
+    let (exchange, key) = source.binding.as_ref()?;
+    let [queue, exchange, routing_key] =
+        [Short::text(&source.queue), Short::text(exchange), Short::text(key)];
+    Some(Method::QueueUnbind { reserved_1: 0, queue, exchange, routing_key, arguments: Table::default() })
 }
 
 /// Returns the tag of the consumer with this prefetch.
@@ -120,7 +140,7 @@ pub(super) async fn open_target(relay: &Relay) -> Result<Connection, Closed> {
     let target = &relay.target;
     let mut connection = Connection::open(&target.location, &relay.dialer, &relay.name).await?;
     if let Some(queue) = target.key.as_ref().filter(|_| target.exchange.is_empty()) {
-        ensure_queue(&mut connection, queue).await?;
+        ensure_queue(&mut connection, queue, false).await?;
     }
     connection.call(Method::ConfirmSelect { nowait: false }).await?;
     Ok(connection)
@@ -129,18 +149,23 @@ pub(super) async fn open_target(relay: &Relay) -> Result<Connection, Closed> {
 /// Unbinds the queue of a deleted route, and deletes it if it is empty or `force` is set.
 pub(super) async fn release(source: Source, dialer: Dialer, force: bool) -> Result<(), String> {
     let release = async {
-        let mut connection = Connection::open(&source.location, &dialer, "cleanup").await?;
-        let (queue, arguments) = (Short::text(&source.queue), Table::default());
-        if let Some((exchange, key)) = &source.binding {
-            let (exchange, routing_key) = (Short::text(exchange), Short::text(key));
-            connection
-                .call(Method::QueueUnbind { reserved_1: 0, queue, exchange, routing_key, arguments })
-                .await?;
+        let is_local = matches!(source.location, Location::Vhost(_));
+        let mut connection = match Connection::open(&source.location, &dialer, "cleanup").await {
+            // The queue was deleted with its vhost.
+            Err(closed) if is_local && closed.reason.ends_with(" not found") => return Ok(()),
+            result => result?,
+        };
+        if let Some(unbind) = unbind(&source) {
+            connection.call(unbind).await?;
         }
+        let queue = Short::text(&source.queue);
         // `if_empty` overlooks the messages that are leased to a consumer whose connection has silently failed.
         let delete =
             Method::QueueDelete { reserved_1: 0, queue, if_unused: !force, if_empty: !force, nowait: false };
-        connection.call(delete).await?;
+        if let Err(refusal) = connection.call(delete).await {
+            connection.abandon();
+            return Err(refusal);
+        }
         connection.close().await;
         Ok(())
     };

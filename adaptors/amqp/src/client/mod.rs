@@ -2,10 +2,13 @@
 //!
 //! `url` and `tls` open a stream, `connection` speaks the protocol on it, and `endpoints` prepares a source
 //! or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
-//! `probe` tests a target that has refused a message.
+//! `probe` tests a target that has refused a message, `original` renames what it would refuse, and `place`
+//! recognizes a vhost behind different URLs.
 
 mod connection;
 mod endpoints;
+mod original;
+pub(crate) mod place;
 mod probe;
 mod pump;
 mod tls;

@@ -7,18 +7,16 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use framegate_broker::Name;
 use framegate_broker::routes::relay::{AS_PUBLISHED, Location, NO_PROBE, Relay, Task};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::connection::{Closed, Connection, Input};
-use super::endpoints::{consume, consumer_tag, declare, open_source, open_target, source_error};
+use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
+use super::original::adapt;
 use super::probe;
 use super::window::{Message, Window};
-use crate::adaptor::REPLY_TO;
-use crate::codec::{Entry, Method, Properties, Short, Table, TableWriter, properties_bytes_max};
-use crate::incoming::is_key_list;
+use crate::codec::{Method, Short, properties_bytes_max};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +28,7 @@ const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The same for a remote exchange, where each attempt leaves a copy in every queue that has space.
 const REMOTE_EXCHANGE_DELAY_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// How often the length of the source is read, unless the route waits for it to be empty.
+/// How often the source is bound again, and its length is read while the route has a consumer and runs for good.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a source with other consumers must be empty. One of them may be a lost connection of this route,
 /// whose messages return when the broker misses its heartbeats.
@@ -97,6 +95,7 @@ struct SourceState {
     may_inspect: bool,
     is_inspecting: bool,
     inspected: Option<Instant>,
+    bound: Option<Instant>,
     ready: u64,
     /// With `only_existing`, how many messages are left to acknowledge, once the queue's length is known.
     remaining: Option<usize>,
@@ -202,7 +201,7 @@ impl Pump {
     /// Stores the oldest message as the probe, from its first failure until the target confirms it.
     fn store(&mut self) {
         let has_failed = self.target.error.is_some()
-            || self.target.connection.as_ref().is_some_and(|target| target.blocked.is_some());
+            || self.target.connection.as_ref().is_some_and(|target| target.blocker().is_some());
         let probe = self.window.first().filter(|(id, _)| has_failed || self.stored == Stored::Probe(*id));
         let stored = match probe {
             Some((id, _)) => Stored::Probe(id),
@@ -233,7 +232,7 @@ impl Pump {
         if self.queue.prefetch == 0
             && (!self.relay.only_existing || self.queue.remaining.is_some())
             && self.window.is_empty()
-            && self.target.connection.as_ref().is_some_and(|target| target.blocked.is_none())
+            && self.target.connection.as_ref().is_some_and(|target| target.blocker().is_none())
             && let Some(source) = &mut self.source.connection
         {
             self.queue.prefetch = if self.cautious > 0 { 1 } else { self.relay.prefetch };
@@ -266,16 +265,26 @@ impl Pump {
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> bool {
-        let reads = !self.window.is_full() && !self.queue.is_stalled;
+        // A large probe fills the window, but without a consumer only replies arrive.
+        let reads = self.queue.prefetch == 0 || (!self.window.is_full() && !self.queue.is_stalled);
         let Poll::Ready(result) = self.source.poll(cx, reads) else { return false };
         if let Ok(Some(may_inspect)) = result {
             self.queue.may_inspect = may_inspect;
+            self.locate();
         }
         if let Err(closed) = result.and_then(|_| self.read_source()) {
             self.lose_source(closed);
         }
         self.acknowledge();
         true
+    }
+
+    /// Drops the target if the new connection of either end reveals a cycle.
+    fn locate(&mut self) {
+        let places = [&self.source, &self.target].map(|end| end.connection.as_ref()?.place.clone());
+        if let Err(reason) = (self.relay.locate)(places) {
+            self.lose_target(reason.into());
+        }
     }
 
     fn lose_source(&mut self, closed: Closed) {
@@ -354,7 +363,12 @@ impl Pump {
                 (Input::Method(Method::BasicConsumeOk { .. }), None) => {
                     (queue.is_consuming, self.source.error) = (true, None);
                 }
-                (Input::Method(Method::BasicQosOk {} | Method::BasicCancelOk { .. }), None) => {}
+                (
+                    Input::Method(
+                        Method::BasicQosOk {} | Method::QueueBindOk {} | Method::BasicCancelOk { .. },
+                    ),
+                    None,
+                ) => {}
                 (Input::Method(Method::BasicCancel { .. }), _) => {
                     return Err("the broker cancelled the consumer".to_owned().into());
                 }
@@ -376,7 +390,8 @@ impl Pump {
     fn publish(&mut self) {
         let is_local_queue = self.has_local_queue();
         let (Some(connection), target) = (&mut self.target.connection, &self.relay.target) else { return };
-        while connection.unsent_bytes() < OUTPUT_BYTES_MAX
+        while !connection.is_flow_stopped
+            && connection.unsent_bytes() < OUTPUT_BYTES_MAX
             && let Some(message) = self.window.send()
         {
             let adapted = adapt(&message.properties, connection.user.as_deref());
@@ -409,6 +424,9 @@ impl Pump {
 
     fn poll_target(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(result) = self.target.poll(cx, true) else { return false };
+        if let Ok(Some(_)) = result {
+            self.locate();
+        }
         if let Err(closed) = result.and_then(|_| self.read_target()) {
             self.lose_target(closed);
         }
@@ -479,21 +497,31 @@ impl Pump {
             self.lose_source(closed);
         }
         let queue = &mut self.queue;
-        let is_due = (self.relay.until_empty && self.window.is_empty())
+        // Without a consumer, only these declarations keep a queue with `x-expires` from being deleted.
+        let is_due = queue.prefetch == 0
+            || (self.relay.until_empty && self.window.is_empty())
             || queue.inspected.is_none_or(|at| at.elapsed() >= INSPECT_INTERVAL);
         if let Some(connection) = &mut self.source.connection
             && is_due
             && queue.may_inspect
             && !queue.is_inspecting
         {
-            (queue.is_inspecting, queue.inspected) = (true, Some(Instant::now()));
-            connection.send(&declare(&self.relay.source.queue, true));
+            let (source, now) = (&self.relay.source, Instant::now());
+            (queue.is_inspecting, queue.inspected) = (true, Some(now));
+            connection.send(&declare(&source.queue, true));
+            // The exchange may have been deleted and declared anew.
+            if queue.bound.get_or_insert(now).elapsed() >= INSPECT_INTERVAL
+                && let Some(bind) = bind(source).filter(|_| !source.is_draining)
+            {
+                queue.bound = Some(now);
+                connection.send(&bind);
+            }
         }
     }
 
     /// Publishes the counters and the current error, and logs a warning at most once a minute.
     fn report(&mut self) {
-        let blocked = self.target.connection.as_ref().and_then(|target| target.blocked.as_ref());
+        let blocked = self.target.connection.as_ref().and_then(Connection::blocker);
         let error = match (&self.target.error, blocked, &self.source.error) {
             (Some(error), ..) => Some(format!("target: {error}")),
             (_, Some(reason), _) => Some(format!("target: the broker blocks publishers: {reason}")),
@@ -512,50 +540,11 @@ impl Pump {
             progress.skipped += skipped;
             progress.pending = self.queue.ready + self.window.leased() as u64;
             progress.error = error;
+            progress.is_unbound &= self.source.connection.is_none();
         });
     }
 }
 
 fn is_name(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok_and(|text| Name::new(text).is_ok())
-}
-
-/// Moves what the target would refuse or act on to `x-original-` headers. `user` is the login at a remote
-/// broker. Returns `None` if the properties need no change.
-fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
-    let mut properties = Properties::parse(encoded).ok()?;
-    let headers = properties.headers.unwrap_or_default();
-    let other_user = properties.user_id.take_if(|id| user.is_some_and(|user| id.0 != user.as_bytes()));
-    let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
-    let new_name = |entry: &Entry<'_>| match entry.key {
-        b"CC" if user.is_some() || !is_key_list(&entry.value) => Some("x-original-cc"),
-        b"BCC" => Some("x-original-bcc"),
-        _ => None,
-    };
-    let moved = [("x-original-user-id", other_user), ("x-original-reply-to", reply_to)];
-    let mut added: Vec<&str> = headers.iter().filter_map(|entry| new_name(&entry)).collect();
-    added.extend(moved.iter().filter_map(|(name, value)| value.map(|_| *name)));
-    if added.is_empty() {
-        return None;
-    }
-    added.sort_unstable();
-    added.dedup();
-    let mut table = BytesMut::new();
-    let mut writer = TableWriter::begin(&mut table);
-    for (name, value) in moved {
-        if let Some(value) = value {
-            writer.text(name, value.0);
-        }
-    }
-    for entry in headers.iter() {
-        if let Some(name) = new_name(&entry) {
-            writer.copy_as(name, &entry);
-        } else if !added.iter().any(|name| name.as_bytes() == entry.key) {
-            writer.copy(&entry);
-        }
-    }
-    writer.end();
-    let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
-    Properties { headers, ..properties }.put(&mut out);
-    Some(out)
 }

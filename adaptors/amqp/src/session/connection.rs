@@ -32,6 +32,8 @@ pub(super) struct Capabilities {
     pub(super) authentication_failure_close: bool,
     pub(super) consumer_cancel_notify: bool,
     pub(super) connection_blocked: bool,
+    /// Whether the client is a relay that asks for the token of its vhost.
+    pub(super) place: bool,
 }
 
 #[derive(Debug)]

@@ -5,6 +5,7 @@ use framegate_adaptor_api::{LoginError, Outbound, SessionError, Welcome};
 use framegate_broker::BrokerError;
 
 use super::{AmqpSession, State, handshake};
+use crate::client::place;
 use crate::codec::{Method, MethodId, Short, put_method};
 use crate::failure::{Code, Failure};
 
@@ -85,9 +86,12 @@ impl AmqpSession {
         let connection = &mut self.dispatcher.connection;
         connection.decode_context.user = welcome.user;
         connection.vhost = welcome.vhost;
+        let place =
+            connection.capabilities.place.then(|| place::token(connection.state(), &connection.vhost));
+        let place = place.unwrap_or_default();
         self.heartbeat.set(self.heartbeat_s, self.now);
         self.state = State::Open;
-        put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(&[]) });
+        put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(place.as_bytes()) });
     }
 }
 

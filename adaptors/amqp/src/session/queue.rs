@@ -1,7 +1,9 @@
 //! Handles the methods of the `queue` class.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{BindTarget, BindingSpec, BrokerError, Define, Kind, Name, QueueSpec, Reply, Request};
+use framegate_broker::{
+    BindTarget, BindingSpec, BrokerError, Define, Kind, Name, QueueSpec, QueueType, Reply, Request,
+};
 
 use super::channel::{Channel, LastQueue};
 use super::connection::{ConnectionState, name};
@@ -174,7 +176,11 @@ impl Channel {
         }
         let reader = ArgumentReader { queue: &name, vhost: &connection.vhost, method: id };
         let spec = QueueSpec { name: name.clone(), durable, exclusive, auto_delete, ..QueueSpec::default() };
-        let default_type = connection.state().default_queue_type(&connection.vhost);
+        let default_type = match connection.state().default_queue_type(&connection.vhost) {
+            // A route cannot consume a stream, and creates none.
+            QueueType::Stream if connection.decode_context.is_route => QueueType::Classic,
+            default_type => default_type,
+        };
         let define =
             declare_queue(reader, spec, default_type, arguments, &mut warn_once(connection.state()))?;
         self.last_queue = if name.is_empty() { LastQueue::Awaited } else { LastQueue::Named(name.clone()) };

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use framegate_frame::Frame;
 
 use super::error::RouteError;
-use super::spec::RouteSpec;
+use super::spec::{End, RouteSpec};
 use crate::AMQ_TOPIC;
 use crate::limits::ROUTE_DEAD_LETTER_ROUNDS_MAX;
 use crate::routing::{RoutingInput, Targets, Topology, pattern_matches};
@@ -116,14 +116,27 @@ impl<'a> Graph<'a> {
 /// # Errors
 /// `Cycle`, with the path.
 pub fn check_relays(routes: Vec<&RouteSpec>, start: &RouteSpec) -> Result<(), RouteError> {
+    check_relays_with(routes, start, &|_, _| false)
+}
+
+/// Like [`check_relays`]. `is_alias` tells whether two ends with different locations are in the same vhost.
+pub(super) fn check_relays_with(
+    routes: Vec<&RouteSpec>,
+    start: &RouteSpec,
+    is_alias: &dyn Fn(&End<'_>, &End<'_>) -> bool,
+) -> Result<(), RouteError> {
+    let feeds = |route: &RouteSpec, next: &RouteSpec| {
+        let (target, source) = (route.target(), next.source());
+        target.feeds(&source) && (target.is_at(&source) || is_alias(&target, &source))
+    };
     let mut unvisited = routes;
     let mut pending = VecDeque::from([(start, start.source().to_string(), start.is_relay())]);
     while let Some((route, path, has_relay)) = pending.pop_front() {
         let path = format!("{path} -> {}", route.target());
-        if has_relay && route.target().feeds(&start.source()) {
+        if has_relay && feeds(route, start) {
             return Err(RouteError::Cycle(path));
         }
-        for next in unvisited.extract_if(.., |next| route.target().feeds(&next.source())) {
+        for next in unvisited.extract_if(.., |next| feeds(route, next)) {
             pending.push_back((next, path.clone(), has_relay || next.is_relay()));
         }
     }

@@ -11,6 +11,7 @@ mod cycle;
 mod error;
 mod filter;
 mod forwarder;
+mod places;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "internal to the workspace")]
 pub mod relay;
@@ -28,7 +29,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use self::relay_task::DialerSlot;
 use self::spec::End;
@@ -218,10 +219,28 @@ impl Routes {
 
     /// Adds a route and creates its endpoints, and returns once both are durable. This is idempotent.
     ///
+    /// A relay from a topic or exchange outside its vhost is given 5 seconds to bind its queue there. It is
+    /// [blocked](RouteState::Blocked) until it has.
+    ///
     /// # Errors
     /// Fails if the route is invalid, closes a cycle or reuses a name, or if `principal` may not read the
     /// source, write to the target and configure both. Only an administrator may name a remote broker.
     pub async fn add(&self, principal: &Principal, spec: RouteSpec) -> Result<RouteInfo, RouteError> {
+        let (mut route, progress) = self.add_unbound(principal, spec).await?;
+        if route.spec.copies() && !route.spec.source().is_own {
+            route.error = relay_task::wait_until_bound(progress).await.blocker();
+            route.state = if route.error.is_some() { RouteState::Blocked } else { RouteState::Running };
+        }
+        Ok(route)
+    }
+
+    /// Like [`Self::add`], but does not wait for a relay. During an import at startup, none can connect yet.
+    #[doc(hidden)]
+    pub async fn add_unbound(
+        &self,
+        principal: &Principal,
+        spec: RouteSpec,
+    ) -> Result<(RouteInfo, watch::Receiver<relay::Progress>), RouteError> {
         spec.authorize(principal)?;
         spec.check()?;
         if let Some((broker, _)) = &self.context {
@@ -233,7 +252,7 @@ impl Routes {
         .await
     }
 
-    /// Deletes a route. A route from a topic still forwards its backlog, unless `force` discards that.
+    /// Deletes a route. A route from a topic or exchange still forwards its backlog, unless `force` discards that.
     ///
     /// # Errors
     /// Fails if the route does not exist or is configured, or if `principal` could not have added it.

@@ -16,7 +16,7 @@ use super::error::RouteError;
 pub use super::status::Progress;
 use super::url::RemoteUrl;
 use crate::handle::Broker;
-pub use crate::shared::AckHolds;
+pub use crate::shared::{AckHolds, DefaultQueueType};
 use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_QUEUE_PREFIX, RELAY_USER};
 use crate::types::name::Name;
 
@@ -55,6 +55,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// every permission.
 pub type Dialer = Arc<dyn Fn(&Name) -> Task<Result<Box<dyn Stream>, String>> + Send + Sync>;
 
+/// Takes the tokens with which the brokers of the source and the target identify their vhosts, whenever an end has
+/// connected. After an error, the relay must not publish on its connection, because it would feed its own source.
+pub type Locator = Arc<dyn Fn([Option<String>; 2]) -> Result<(), String> + Send + Sync>;
+
 /// Where one end of a relay is.
 #[derive(Debug, Clone)]
 pub enum Location {
@@ -71,6 +75,8 @@ pub struct Source {
     pub queue: Name,
     /// The exchange and key to which the relay binds the queue.
     pub binding: Option<(Name, Name)>,
+    /// Whether the route was deleted, so that the relay removes the binding instead.
+    pub is_draining: bool,
 }
 
 /// Where a relay publishes.
@@ -97,6 +103,7 @@ pub struct Relay {
     pub until_empty: bool,
     pub only_existing: bool,
     pub dialer: Dialer,
+    pub locate: Locator,
     /// Checked after the confirm of a message, and before its acknowledgement.
     pub ack_holds: AckHolds,
     /// Becomes `true` when the relay should settle what it has sent, and return.
@@ -113,6 +120,11 @@ pub fn ack_holds(broker: &Broker) -> AckHolds {
     broker.shared().ack_holds.clone()
 }
 
+/// Supplies the type of the queues that the routes of a vhost create. Only the first call has an effect.
+pub fn set_default_queue_type(broker: &Broker, lookup: DefaultQueueType) {
+    let _ = broker.shared().default_queue_type.set(lookup);
+}
+
 /// Runs relays. Register at most one with `inventory::submit!`.
 #[derive(Debug)]
 pub struct RelayPlugin {
@@ -124,7 +136,7 @@ pub struct RelayPlugin {
     pub check: fn(&RemoteUrl) -> Result<(), String>,
     /// Forwards messages, retrying after every failure. Returns `true` if it has finished, and was not stopped.
     pub run: fn(Relay) -> Task<bool>,
-    /// Unbinds the source's queue, and deletes it if it is empty or the flag is set.
+    /// Unbinds the source's queue, and deletes it if it is empty or the flag is set. Fails if the queue may remain.
     pub release: fn(Source, Dialer, bool) -> Task<Result<(), String>>,
 }
 

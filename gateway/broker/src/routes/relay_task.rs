@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
+use super::places::Places;
 use super::relay::{Dialer, Location, NO_PROBE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task};
 use super::session::Session;
 use super::spec::End;
@@ -24,21 +25,28 @@ const PREFETCH_DEFAULT: u16 = 1000;
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long adding a relay waits for the binding of its queue.
+const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Holds the dialer, once the server can serve its streams.
 pub(super) type DialerSlot = watch::Sender<Option<Dialer>>;
 
+/// Starts a relay. A draining one leaves its queue bound until its `successors` have bound theirs.
 pub(super) fn spawn(
     mut route: StoredRoute,
     mut session: Session,
     store: RouteStore,
     dialer: &DialerSlot,
+    places: Places,
+    successors: Vec<watch::Receiver<Progress>>,
 ) -> Result<ForwarderHandle, RouteError> {
     let plugin = RelayPlugin::find_for("route", &route.spec.name())?;
     let (source, target) = (source_of(&route)?, target_of(&route)?);
     let vhost = Name::new(route.spec.vhost())?;
     let (forwarded, is_finished) = (route.finished.unwrap_or(0), route.finished.is_some());
-    let (progress, reported) = watch::channel(Progress { forwarded, is_finished, ..Progress::default() });
+    let is_unbound = route.bound_queue.is_some() && !route.draining;
+    let (progress, reported) =
+        watch::channel(Progress { forwarded, is_unbound, is_finished, ..Progress::default() });
     let (stop, stopped) = oneshot::channel();
     let (stop_relay, stopping) = watch::channel(false);
     let mut dialer = dialer.subscribe();
@@ -46,7 +54,15 @@ pub(super) fn spawn(
     let (probe, probes) = watch::channel(None);
     let save_probes = Box::pin(save_probes(route.clone(), store.clone(), probes));
     let ack_holds = session.shared().ack_holds.clone();
+    let (id, locate) = (route.id, places.locator(&route));
     let run = async move {
+        let mut stop = stopping.clone();
+        for mut successor in successors {
+            tokio::select! {
+                _ = successor.wait_for(|progress| !progress.is_unbound) => {}
+                _ = stop.wait_for(|is_stopping| *is_stopping) => return,
+            }
+        }
         let dialer = dialer.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
         let Some(dialer) = dialer.filter(|_| !is_finished) else { return };
         let stored = store.load_probe(&route).await.unwrap_or_else(|_| Some(NO_PROBE.to_vec()));
@@ -63,11 +79,22 @@ pub(super) fn spawn(
             until_empty: route.spec.until_empty || route.draining,
             only_existing: route.spec.only_existing,
             dialer,
+            locate,
             ack_holds,
             stopping,
             progress: progress.clone(),
             probe,
         };
+        if route.draining && route.bound_queue.is_some() {
+            while release_source(plugin, relay.source.clone(), relay.dialer.clone(), false).await.is_err() {
+                if !run_plugin(plugin, relay.clone()).await {
+                    return;
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+            let _ = store.delete(&route).await;
+            return;
+        }
         while run_plugin(plugin, relay.clone()).await {
             // A write fails only if the broker has stopped. The next start then finds the source empty again.
             if !route.draining {
@@ -98,6 +125,7 @@ pub(super) fn spawn(
                 let _ = timeout(STOP_TIMEOUT, run).await;
             }
         }
+        places.forget(id);
     });
     Ok(ForwarderHandle { stop, task, progress: reported })
 }
@@ -142,30 +170,33 @@ async fn keep_bound(route: StoredRoute, store: RouteStore, progress: watch::Send
     }
 }
 
-/// Removes the queue that a deleted route has bound in another vhost or broker, if that can be reached.
-pub(super) async fn release(route: &StoredRoute, dialer: &DialerSlot, force: bool) {
-    let (Some(queue), Ok(plugin), Ok(source)) = (&route.bound_queue, RelayPlugin::find(), source_of(route))
-    else {
-        return;
+/// Waits until a new relay has bound its queue or has failed to, and returns its progress.
+pub(super) async fn wait_until_bound(mut progress: watch::Receiver<Progress>) -> Progress {
+    // An error of the target says nothing about the source.
+    let has_tried = |progress: &Progress| {
+        !progress.is_unbound || progress.error.as_ref().is_some_and(|error| !error.starts_with("target:"))
     };
-    let mut slot = dialer.subscribe();
-    let is_ready = slot.borrow().is_some();
-    let (name, queue) = (route.spec.name(), queue.clone());
-    let release = async move {
-        let dialer = slot.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
-        let Some(dialer) = dialer else { return };
-        let result = timeout(RELEASE_TIMEOUT, contain_task(|| (plugin.release)(source, dialer, force))).await;
-        let result = result.unwrap_or_else(|_| Some(Err("timed out".to_owned())));
-        if let Err(reason) = result.unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned())) {
-            tracing::warn!(route = name, queue, reason, "the queue of a deleted route remains in its source");
-        }
-    };
-    // At startup, the dialer is set only after the routes have been recovered.
-    if is_ready {
-        release.await;
-    } else {
-        tokio::spawn(release);
-    }
+    let _ = timeout(BIND_TIMEOUT, progress.wait_for(has_tried)).await;
+    progress.borrow().clone()
+}
+
+/// Removes the queue that a deleted route has bound in another vhost or broker. Fails if the queue may remain.
+pub(super) async fn release(route: &StoredRoute, dialer: &DialerSlot, force: bool) -> Result<(), String> {
+    let plugin = RelayPlugin::find().map_err(|error| error.to_string())?;
+    let source = source_of(route).map_err(|error| error.to_string())?;
+    let dialer = dialer.borrow().clone().ok_or("the server is starting")?;
+    release_source(plugin, source, dialer, force).await
+}
+
+async fn release_source(
+    plugin: &RelayPlugin,
+    source: Source,
+    dialer: Dialer,
+    force: bool,
+) -> Result<(), String> {
+    let result = timeout(RELEASE_TIMEOUT, contain_task(|| (plugin.release)(source, dialer, force))).await;
+    let result = result.unwrap_or_else(|_| Some(Err("timed out".to_owned())));
+    result.unwrap_or_else(|| Err(PLUGIN_FAILED.to_owned()))
 }
 
 fn location(end: &End<'_>) -> Result<Location, RouteError> {
@@ -177,10 +208,11 @@ fn location(end: &End<'_>) -> Result<Location, RouteError> {
 
 fn source_of(route: &StoredRoute) -> Result<Source, RouteError> {
     let location = location(&route.spec.source())?;
-    Ok(match &route.bound_queue {
-        Some(queue) => Source { location, queue: Name::new(queue)?, binding: Some(route.spec.binding()) },
-        None => Source { location, queue: route.queue(), binding: None },
-    })
+    let (queue, binding) = match &route.bound_queue {
+        Some(queue) => (Name::new(queue)?, Some(route.spec.binding())),
+        None => (route.queue(), None),
+    };
+    Ok(Source { location, queue, binding, is_draining: route.draining })
 }
 
 fn target_of(route: &StoredRoute) -> Result<Target, RouteError> {

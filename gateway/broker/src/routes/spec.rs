@@ -81,18 +81,21 @@ pub(super) struct End<'a> {
 }
 
 impl End<'_> {
-    /// Returns whether what is sent to this target certainly reaches `source`.
+    /// Returns whether both ends have the same URL, or name the same vhost of this server.
+    pub(super) fn is_at(&self, other: &End<'_>) -> bool {
+        self.url == other.url && (self.url.is_some() || self.vhost == other.vhost)
+    }
+
+    /// Returns whether what is sent to this target certainly reaches `source`, if that is in the same vhost.
     pub(super) fn feeds(&self, source: &End<'_>) -> bool {
-        let is_same_place = self.url == source.url && (self.url.is_some() || self.vhost == source.vhost);
-        is_same_place
-            && match (self.exchange(), source.exchange()) {
-                (Some((to, Some(key))), Some((from, Some(pattern)))) => {
-                    to == from && (to == "amq.fanout" || pattern_matches(pattern, key))
-                }
-                (Some((to, _)), Some((from, _))) => to == from,
-                (None, None) => self.endpoint.name() == source.endpoint.name(),
-                _ => false,
+        match (self.exchange(), source.exchange()) {
+            (Some((to, Some(key))), Some((from, Some(pattern)))) => {
+                to == from && (to == "amq.fanout" || pattern_matches(pattern, key))
             }
+            (Some((to, _)), Some((from, _))) => to == from,
+            (None, None) => self.endpoint.name() == source.endpoint.name(),
+            _ => false,
+        }
     }
 
     /// Returns the exchange and key of an end that is not a queue. A topic is a key of `amq.topic`.

@@ -65,7 +65,17 @@ pub struct Progress {
     pub error: Option<String>,
     /// The messages that were last seen in a source outside the route's vhost.
     pub pending: u64,
+    /// Whether a relay has yet to bind its queue outside the route's vhost, since it was started.
+    pub is_unbound: bool,
     /// Why the backlog of a relay is not bound to its exchange.
     pub(super) bind_error: Option<String>,
     pub(super) is_finished: bool,
+}
+
+impl Progress {
+    /// Returns why the route is blocked.
+    pub(super) fn blocker(&self) -> Option<String> {
+        let unbound = || self.is_unbound.then(|| "source: not connected yet".to_owned());
+        self.bind_error.clone().or_else(|| self.error.clone()).or_else(unbound)
+    }
 }

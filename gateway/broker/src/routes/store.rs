@@ -41,6 +41,9 @@ pub(super) struct StoredRoute {
     /// The number of forwarded messages, once a relay has stopped at an empty source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) finished: Option<u64>,
+    /// Whether `bound_queue` was named since the broker started, so that no earlier run can have filled it.
+    #[serde(skip)]
+    pub(super) has_new_queue: bool,
 }
 
 /// A stored relay.
@@ -82,7 +85,8 @@ impl StoredRoute {
         let (ours, theirs) = (self.spec.source(), spec.source());
         self.bound_queue.is_some()
             && spec.copies()
-            && (ours.url, ours.vhost) == (theirs.url, theirs.vhost)
+            && ours.url.map(RemoteUrl::address) == theirs.url.map(RemoteUrl::address)
+            && ours.vhost == theirs.vhost
             && self.spec.binding() == spec.binding()
     }
 

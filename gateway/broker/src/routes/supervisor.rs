@@ -14,6 +14,7 @@ use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::filter;
 use super::forwarder::{Forwarder, ForwarderHandle};
+use super::places::Places;
 use super::relay_task::{self, DialerSlot};
 use super::session::Session;
 use super::spec::{RouteSpec, TOO_MANY_ROUTES};
@@ -31,7 +32,7 @@ pub(super) type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
 
 pub(super) enum Command {
     /// Adds a route that has been checked, authorized and normalized.
-    Add(Box<RouteSpec>, Responder<RouteInfo>),
+    Add(Box<RouteSpec>, Responder<(RouteInfo, watch::Receiver<Progress>)>),
     Delete {
         principal: Principal,
         name: String,
@@ -87,6 +88,7 @@ pub(super) struct Supervisor {
     filter_context: Arc<dyn Any + Send + Sync>,
     /// The routes that are not draining, for cycle detection.
     active: watch::Sender<Arc<[RouteSpec]>>,
+    places: Places,
 }
 
 impl Supervisor {
@@ -99,6 +101,7 @@ impl Supervisor {
         filter_context: Arc<dyn Any + Send + Sync>,
         dialer: &DialerSlot,
     ) -> Result<Self, RouteError> {
+        let (active, routes) = watch::channel(Arc::default());
         let mut supervisor = Self {
             broker: broker.clone(),
             vhost: vhost.clone(),
@@ -108,7 +111,8 @@ impl Supervisor {
             dialer: dialer.clone(),
             is_held,
             filter_context,
-            active: watch::Sender::default(),
+            active,
+            places: Places::new(routes),
         };
         let (mut removed, mut kept) = (Vec::new(), Vec::new());
         for mut route in supervisor.store.load().await? {
@@ -139,7 +143,7 @@ impl Supervisor {
         // The successor of a kept relay waits for `reconcile`, which passes the queue on.
         let mut configured = pair_with_predecessors(configured, &mut removed);
         configured.retain(|(spec, _)| !kept.iter().any(|route| route.collects_for(spec)));
-        for route in removed {
+        for route in removed.extract_if(.., |route| route.bound_queue.is_none()).collect::<Vec<_>>() {
             supervisor.drain(route).await?;
         }
         for (spec, predecessor) in configured {
@@ -149,8 +153,12 @@ impl Supervisor {
                 Err(error) if obsolete == Obsolete::Keep => {
                     tracing::warn!(%vhost, route, %error, "cannot add a configured route yet");
                 }
-                result => drop(result?),
+                result => result.map(drop)?,
             }
+        }
+        // The sources of these relays may have publishers already, so their successors start first.
+        for route in removed {
+            supervisor.drain(route).await?;
         }
         Ok(supervisor)
     }
@@ -162,9 +170,7 @@ impl Supervisor {
             while let Some(command) = commands.recv().await {
                 self.routes.retain(|_, route| !(route.stored.draining && route.forwarder.is_finished()));
                 match command {
-                    Command::Add(spec, reply) => {
-                        drop(reply.send(self.add(*spec, RouteOrigin::Api, None).await));
-                    }
+                    Command::Add(spec, reply) => drop(reply.send(self.add_at_run_time(*spec).await)),
                     Command::Delete { principal, name, force, reply } => {
                         drop(reply.send(self.delete(&principal, name, force).await));
                     }
@@ -188,14 +194,14 @@ impl Supervisor {
         if !std::mem::take(&mut self.is_held) {
             return Ok(());
         }
-        let held: Vec<_> = self.routes.values().map(|route| route.stored.clone()).collect();
-        for route in held {
-            if route.draining {
-                let session = Session::open(&self.broker, &route.spec)?;
-                self.start(route, session);
-            } else {
-                self.resume(route).await?;
-            }
+        let (draining, others): (Vec<_>, Vec<_>) =
+            self.routes.values().map(|route| route.stored.clone()).partition(|route| route.draining);
+        for route in others {
+            self.resume(route).await?;
+        }
+        for route in draining {
+            let session = Session::open(&self.broker, &route.spec)?;
+            self.start(route, session);
         }
         Ok(())
     }
@@ -252,16 +258,37 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Adds a route. It takes the id and the bound queue of a stopped `predecessor`, so one write replaces that.
+    async fn add_at_run_time(
+        &mut self,
+        spec: RouteSpec,
+    ) -> Result<(RouteInfo, watch::Receiver<Progress>), RouteError> {
+        let id = self.add(spec, RouteOrigin::Api, None).await?;
+        let route = &self.routes[&id];
+        Ok((self.describe(route).await?, route.forwarder.progress.clone()))
+    }
+
+    /// Stops and returns the draining relay of the same name whose queue `spec` can continue. That relay's own
+    /// password may no longer work.
+    async fn stop_predecessor(&mut self, spec: &RouteSpec) -> Option<StoredRoute> {
+        let is_predecessor =
+            |old: &StoredRoute| old.draining && old.spec.name == spec.name && old.collects_for(spec);
+        let id = self.routes.values().find(|route| is_predecessor(&route.stored))?.stored.id;
+        let RunningRoute { stored, forwarder } = self.routes.remove(&id)?;
+        forwarder.stop().await;
+        Some(stored)
+    }
+
+    /// Adds a route, and returns its id. It takes the id and the bound queue of a stopped `predecessor`, so one
+    /// write replaces that.
     async fn add(
         &mut self,
         spec: RouteSpec,
         origin: RouteOrigin,
         predecessor: Option<&StoredRoute>,
-    ) -> Result<RouteInfo, RouteError> {
+    ) -> Result<u64, RouteError> {
         match self.routes.values().find(|route| !route.stored.draining && route.stored.spec.name == spec.name)
         {
-            Some(route) if route.stored.spec == spec => return self.describe(route).await,
+            Some(route) if route.stored.spec == spec => return Ok(route.stored.id),
             Some(_) => return Err(RouteError::Exists(spec.name())),
             None if self.routes.len() >= ROUTES_MAX => return Err(TOO_MANY_ROUTES.into()),
             None => {}
@@ -273,7 +300,13 @@ impl Supervisor {
         Graph::new(&session.shared().topology.load(), &self.active.borrow()).check(&spec, None)?;
         let running = self.routes.values().filter(|route| !route.stored.draining && !route.is_finished());
         check_relays(running.map(|route| &route.stored.spec).collect(), &spec)?;
+        // A relay is checked when it has connected.
+        if !spec.is_relay() {
+            self.places.check(&spec)?;
+        }
         self.create_endpoints(&mut session, &spec).await?;
+        let draining = if predecessor.is_none() { self.stop_predecessor(&spec).await } else { None };
+        let predecessor = predecessor.or(draining.as_ref());
         let (id, bound_queue) = if let Some(route) = predecessor {
             (route.id, route.bound_queue.clone())
         } else {
@@ -284,7 +317,9 @@ impl Supervisor {
                 .then(|| format!("{RELAY_QUEUE_PREFIX}{:032x}", rand::random::<u128>()));
             (*last_id, bound_queue)
         };
-        let route = StoredRoute { id, spec, origin, draining: false, bound_queue, finished: None };
+        let has_new_queue = predecessor.is_none();
+        let route =
+            StoredRoute { id, spec, origin, draining: false, bound_queue, finished: None, has_new_queue };
         self.store.save(&route).await?;
         match self.store.bind_backlog(&route).await {
             // A configured route may be older than its exchange. It is blocked until that is declared.
@@ -296,7 +331,7 @@ impl Supervisor {
             Ok(()) => {}
         }
         self.start(route, session);
-        self.describe(&self.routes[&id]).await
+        Ok(id)
     }
 
     /// Deletes the route with this name. `force` discards its backlog, and those of draining routes of that
@@ -321,10 +356,27 @@ impl Supervisor {
         }
         for id in ids {
             let Some(RunningRoute { stored, forwarder }) = self.routes.remove(&id) else { continue };
+            let progress = forwarder.progress.clone();
             forwarder.stop().await;
             self.publish_active();
-            if force {
-                relay_task::release(&stored, &self.dialer, true).await;
+            let mut is_done = force;
+            if let Some(queue) = &stored.bound_queue {
+                // A relay that has never reached its source, for example with a misspelt URL, has no backlog.
+                is_done |= stored.has_new_queue && progress.borrow().is_unbound;
+                match relay_task::release(&stored, &self.dialer, force).await {
+                    Ok(()) => is_done = true,
+                    Err(reason) if is_done => {
+                        tracing::warn!(
+                            route = name,
+                            queue,
+                            reason,
+                            "the queue of a deleted route may remain"
+                        );
+                    }
+                    Err(_) => {}
+                }
+            }
+            if is_done {
                 self.store.delete(&stored).await?;
             } else {
                 self.drain(stored).await?;
@@ -333,22 +385,32 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Deletes a stopped route, or leaves that to a forwarder if it has a backlog of confirmed events.
+    /// Deletes a stopped route, or leaves that to a forwarder if it may have a backlog of confirmed events.
     async fn drain(&mut self, mut route: StoredRoute) -> Result<(), RouteError> {
+        let mut has_messages = route.bound_queue.is_some();
         if route.has_backlog() {
             self.store.unbind_backlog(&route).await?;
-            if !self.store.is_drained(&route).await? {
-                if !route.draining {
-                    route.draining = true;
-                    self.store.save(&route).await?;
-                }
-                let session = Session::open(&self.broker, &route.spec)?;
-                self.start(route, session);
-                return Ok(());
-            }
+            has_messages = !self.store.is_drained(&route).await?;
         }
-        relay_task::release(&route, &self.dialer, false).await;
-        Ok(self.store.delete(&route).await?)
+        if !has_messages {
+            return Ok(self.store.delete(&route).await?);
+        }
+        if !route.draining {
+            route.draining = true;
+            self.store.save(&route).await?;
+        }
+        let session = Session::open(&self.broker, &route.spec)?;
+        self.start(route, session);
+        Ok(())
+    }
+
+    /// Returns the progress of the routes that may replace a draining one: they have its name or its target.
+    fn successors(&self, old: &StoredRoute) -> Vec<watch::Receiver<Progress>> {
+        let is_replaceable = old.draining && old.bound_queue.is_some();
+        let is_successor =
+            |new: &RouteSpec| is_replaceable && (new.name == old.spec.name || new.to == old.spec.to);
+        let successors = self.routes.values().filter(|route| is_successor(&route.stored.spec));
+        successors.map(|route| route.forwarder.progress.clone()).collect()
     }
 
     /// A route that this build cannot run, for example without its plugin, is blocked and keeps its messages.
@@ -357,7 +419,14 @@ impl Supervisor {
         let forwarder = if self.is_held {
             Ok(ForwarderHandle::idle(None))
         } else if stored.spec.is_relay() {
-            relay_task::spawn(route, session, store, &self.dialer)
+            relay_task::spawn(
+                route,
+                session,
+                store,
+                &self.dialer,
+                self.places.clone(),
+                self.successors(&stored),
+            )
         } else {
             Forwarder::spawn(route, session, store, self.active.subscribe(), &*self.filter_context)
         };
@@ -387,8 +456,8 @@ impl Supervisor {
 
     async fn describe(&self, route: &RunningRoute) -> Result<RouteInfo, RouteError> {
         let (RunningRoute { stored, forwarder }, is_finished) = (route, route.is_finished());
-        let Progress { forwarded, skipped, error, mut pending, bind_error, .. } = forwarder.progress();
-        let error = bind_error.or(error);
+        let progress = forwarder.progress();
+        let (error, Progress { forwarded, skipped, mut pending, .. }) = (progress.blocker(), progress);
         if stored.spec.source().is_own {
             pending = self.store.queue_info(stored).await?.map_or(0, |queue| queue.ready + queue.unacked);
         }

@@ -22,6 +22,13 @@ impl RemoteUrl {
     pub fn expose(&self) -> &str {
         &self.0
     }
+
+    /// Returns the host, port and path, which remain when the login or a parameter changes.
+    pub(super) fn address(&self) -> &str {
+        let rest = self.0.split_once("://").map_or(self.0.as_str(), |(_, rest)| rest);
+        let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
+        rest.split_once('?').map_or(rest, |(address, _)| address)
+    }
 }
 
 impl fmt::Display for RemoteUrl {

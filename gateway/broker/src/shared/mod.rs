@@ -34,6 +34,7 @@ use crate::limits::{Limits, PACING_LATENCY_MS};
 use crate::metrics::Metrics;
 use crate::presence;
 use crate::routing::{Topology, TopologyEditor};
+use crate::types::arguments::QueueType;
 use crate::types::blocking::Gate;
 use crate::types::churn::ChurnCounter;
 use crate::types::error::BrokerError;
@@ -60,6 +61,9 @@ pub(crate) use window::Window;
 
 /// The largest write that may use the reserve of a quota while publishers are blocked.
 const RESERVE_WRITE_BYTES_MAX: usize = 16 * 1024;
+
+/// Returns the default queue type of a vhost, if it has one.
+pub type DefaultQueueType = Box<dyn Fn(&str) -> Option<QueueType> + Send + Sync>;
 
 type LoginRestorer = Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>;
 
@@ -108,6 +112,7 @@ pub(crate) struct Shared {
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
     pub(crate) route_links: RouteLinks,
+    pub(crate) default_queue_type: AssertUnwindSafe<OnceLock<DefaultQueueType>>,
     pub(crate) ack_holds: AckHolds,
     pub(crate) arguments: ArgumentRecords,
     /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
@@ -171,6 +176,7 @@ impl Shared {
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
             route_links: RouteLinks::default(),
+            default_queue_type: AssertUnwindSafe(OnceLock::new()),
             ack_holds: AckHolds::default(),
             arguments: ArgumentRecords::default(),
             login_restorer: AssertUnwindSafe(OnceLock::new()),

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use framegate_broker::routes::RemoteUrl;
-use framegate_broker::routes::relay::{LISTENER, QUEUE_PREFIX, RelayPlugin};
+use framegate_broker::routes::relay::{QUEUE_PREFIX, RelayPlugin};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::admin::{Admin, path, rows, without_nulls};
+use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
 use super::output::{Columns, counted, escape, items, table};
@@ -400,7 +400,7 @@ impl Queue {
             earlier => self.start(admin, url, earlier.as_ref())?,
         };
         let forwarded = route["forwarded"].as_u64().unwrap_or(0);
-        if self.moved == 0 && forwarded > 0 && self.is_own_source(admin)? {
+        if route["error"].as_str().is_some_and(|error| error.starts_with("target: the route forms a cycle")) {
             admin.delete(&route_path)?;
             self.result =
                 Some(Err("the broker's address leads to framegate itself; pass --broker-url".to_owned()));
@@ -415,12 +415,6 @@ impl Queue {
             self.result = Some(Ok("drained".to_owned()));
         }
         route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
-    }
-
-    /// Returns whether the route's connection to RabbitMQ has arrived at a listener of framegate.
-    fn is_own_source(&self, admin: &Admin) -> Result<bool, FatalError> {
-        let (name, connections) = (format!("route {}", self.route_name()), admin.get("connections")?);
-        Ok(rows(&connections).iter().any(|row| row["name"] == name && row["listener"] != LISTENER))
     }
 
     /// Takes back the result `drained` unless RabbitMQ's queue is empty.

@@ -17,11 +17,15 @@ const VOID: &str = "undefined";
 const BINARY_PREFIX: &str = "Not UTF-8, base64 is: ";
 /// Marks an exported binding whose floats and [`VOID`] strings mean what they say.
 const EXACT: &str = "framegate_exact_arguments";
+/// Marks an exported policy that applies to all topics. RabbitMQ knows only `streams`.
+const ALL_TOPICS: &str = "framegate_all_topics";
+const APPLY_TO: [&str; 2] = ["/apply-to", "/value/apply-to"];
 const PATTERNS: [&str; 5] = ["/pattern", "/value/pattern", "/configure", "/write", "/read"];
 const DELIVERY_LIMITS: [&str; 3] =
     ["/arguments/x-delivery-limit", "/definition/delivery-limit", "/value/definition/delivery-limit"];
 
-/// Rewrites the patterns and delivery limits of an entry to equivalents that release 0.1.1 can load too.
+/// Rewrites the patterns and delivery limits of an entry to equivalents that release 0.1.1 can load too, and
+/// undoes [`export_policy`].
 pub(super) fn normalize(original: &Value) -> Cow<'_, Value> {
     let mut entry = Cow::Borrowed(original);
     let mut replace = |pointer, value| {
@@ -37,6 +41,22 @@ pub(super) fn normalize(original: &Value) -> Cow<'_, Value> {
     for pointer in DELIVERY_LIMITS {
         if original.pointer(pointer).and_then(Value::as_i64).is_some_and(|limit| limit < -1) {
             replace(pointer, Value::from(-1));
+        }
+    }
+    for pointer in APPLY_TO {
+        if original[ALL_TOPICS] == true && original.pointer(pointer).is_some_and(|value| value == "streams") {
+            replace(pointer, Value::from("topics"));
+        }
+    }
+    entry
+}
+
+/// Rewrites a policy or an operator policy's parameter with `apply-to: topics`, which RabbitMQ refuses.
+pub(super) fn export_policy(mut entry: Value) -> Value {
+    for pointer in APPLY_TO {
+        if let Some(value) = entry.pointer_mut(pointer).filter(|value| **value == "topics") {
+            *value = "streams".into();
+            entry[ALL_TOPICS] = true.into();
         }
     }
     entry

@@ -174,8 +174,8 @@ impl VhostExport {
         });
         Ok(Self {
             name: vhost.to_string(),
-            parameters: policies.parameters(),
-            policies: policies.policies,
+            parameters: policies.parameters().into_iter().map(dialect::export_policy).collect(),
+            policies: policies.policies.into_iter().map(dialect::export_policy).collect(),
             queues,
             exchanges: exchanges.collect(),
             bindings: bindings.collect(),

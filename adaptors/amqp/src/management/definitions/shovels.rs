@@ -110,7 +110,7 @@ pub(super) async fn import(
                 if finished.remove(name) {
                     routes.delete(&principal, vhost, name, false).await?;
                 }
-                routes.add(&principal, spec).await?;
+                routes.add_unbound(&principal, spec).await?;
             }
             Ok(_) => {}
             Err(reason) => notes = vec![format!("skipped: {reason}")],

@@ -18,6 +18,7 @@ use crate::routing::Targets;
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::record_move;
+use crate::types::arguments::DeclarationRules;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
@@ -28,7 +29,7 @@ use crate::types::internal::is_route_backlog;
 use crate::types::message::{Delivery, Envelope, Origin};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
-use crate::types::request::{Browsed, JobError, Reply};
+use crate::types::request::{Browsed, Define, JobError, Reply};
 use crate::types::route::{Endpoint, ROUTE_CONSUMER, RouteAction, RouteTask};
 
 pub(super) fn handle(
@@ -104,12 +105,24 @@ fn find_or_create(
             job::ensure_queue(shard, connection, vhost, name).inspect(|id| shard.jobs.stats.mark_used(*id))
         }
         (Endpoint::Queue(_), None) => {
-            let spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
+            let spec = default_spec(shard, vhost, name);
             define::create_queue(shard, connection, vhost, spec)
         }
         (Endpoint::Queue(_), id) => define::check_access(shard, connection, vhost, name, id),
     };
     queue.map(Some)
+}
+
+/// Returns the queue that a client gets by declaring it without arguments. A route needs a queue, so it is classic
+/// if the vhost's default is a stream.
+fn default_spec(shard: &Shard, vhost: &Name, name: &Name) -> QueueSpec {
+    let spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
+    let default_type = shard.ctx.shared.default_queue_type.get().and_then(|lookup| lookup(vhost));
+    let rules = DeclarationRules::standard(default_type.unwrap_or_default());
+    match rules.parse(spec.clone(), serde_json::Map::new(), &mut |_, _| {}) {
+        Ok(Define::Queue(typed)) if typed.properties.is_quorum() => typed,
+        _ => spec,
+    }
 }
 
 /// Forwards, discards or skips each leased message. Returns the number of actions applied, and the LSN at

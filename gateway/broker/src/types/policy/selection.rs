@@ -112,6 +112,11 @@ impl Selection {
         self.regular.iter().chain(&self.operator)
     }
 
+    /// Returns only the operator policy, if there is one.
+    pub(crate) fn without_regular(self) -> Option<Self> {
+        self.operator.is_some().then_some(Self { regular: None, ..self })
+    }
+
     pub(crate) fn describe(&self) -> Applied {
         let name = |policy: &Option<Policy>| policy.as_ref().map(|policy| policy.name().clone());
         let member = |key: PolicyKey| Some((key.as_str().to_owned(), self.value(key)?.clone()));

@@ -95,3 +95,19 @@ fn an_export_keeps_what_policies_match_and_does_not_declare_their_limits() {
     admin(&copy, "DELETE /policies/t", Value::Null);
     assert_eq!(get(&copy, "/topics/t")["age_ms_max"], default_age);
 }
+
+#[test]
+fn a_policy_for_topics_is_exported_for_streams_and_imported_as_it_was() {
+    let (gateway, copy) = (Gateway::start(), Gateway::start());
+    let policy = json!({"pattern": "^t", "apply-to": "topics", "definition": {"max-length-bytes": 4096}});
+    for kind in ["policies", "operator-policies"] {
+        admin(&gateway, &format!("PUT /{kind}/p"), policy.clone());
+    }
+    let exported = get(&gateway, "/definitions");
+    assert_eq!(exported["policies"][0]["apply-to"], "streams");
+    assert_eq!(exported["parameters"][0]["value"]["apply-to"], "streams");
+    admin(&copy, "POST /definitions", exported);
+    for path in ["/policies/p", "/operator-policies/p"] {
+        assert_eq!(get(&copy, path), get(&gateway, path));
+    }
+}

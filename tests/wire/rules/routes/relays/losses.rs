@@ -289,9 +289,11 @@ fn a_move_fails_if_its_address_leads_to_the_target() {
     fill(connect(&gateway, "/"), "used", &numbered(2));
     let (code, output) = importer(&gateway, &old)(&["--move-messages", "--broker-url", &url(&gateway)]);
     assert_eq!(code, Some(1), "{output}");
-    for reason in ["failed: messages are left", "failed: the broker's address leads to framegate itself"] {
-        assert!(output.contains(reason), "{output}");
-    }
+    assert_eq!(
+        output.matches("failed: the broker's address leads to framegate itself").count(),
+        2,
+        "{output}"
+    );
     assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
 }
 

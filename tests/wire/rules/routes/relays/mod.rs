@@ -1,9 +1,11 @@
 //! Routes to and from exchanges, other vhosts and other brokers. A second framegate is the remote broker.
 
 mod access;
+mod backlogs;
 mod continuity;
 mod exports;
 mod failures;
+mod flow;
 mod import;
 mod losses;
 mod shovels;

@@ -1,10 +1,10 @@
 //! An imported shovel starts, overflows and finishes as RabbitMQ's does.
 
-use harness::Gateway;
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::waiting::{REFUSED, bodies, declare_full};
-use super::{admin, connect, fill, get, numbered, wait_for, wait_for_error, wait_for_ready};
+use super::{admin, connect, fill, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready};
 
 fn shovel(name: &str, from: &str, to: &str, delete_after: &str) -> Value {
     let target = if to.starts_with("amq.") { "dest-exchange" } else { "dest-queue" };
@@ -110,4 +110,44 @@ fn a_shovel_does_not_gain_the_permissions_of_the_importer() {
         warnings.contains("skipped: its src-uri names a user") && !warnings.contains("password"),
         "{warnings}"
     );
+}
+
+#[test]
+fn shovels_that_form_a_cycle_through_a_url_of_this_server_are_blocked() {
+    for back in [None, Some(shovel("back", "b", "a", "never"))] {
+        let gateway = Gateway::start();
+        fill(connect(&gateway, "/"), "a", &numbered(3));
+        let mut looping = shovel("r", "a", if back.is_some() { "b" } else { "a" }, "never");
+        looping["value"]["dest-uri"] = url(&gateway).into();
+        let shovels = Vec::from_iter(std::iter::once(looping).chain(back));
+        assert_eq!(import(&gateway, &shovels), json!([]));
+        let routes = wait_until("a blocked relay", || {
+            Some(get(&gateway, "/routes")).filter(|routes| routes.to_string().contains("forms a cycle"))
+        });
+        let routes = routes["routes"].as_array().expect("a list");
+        assert!(routes.iter().any(|route| route["state"] == "blocked" && route["forwarded"] == 0));
+    }
+}
+
+#[test]
+fn queues_that_routes_create_have_the_default_type_unless_that_is_a_stream() {
+    let routes = "[[routes]]\nfrom = 'topic:t'\nto = 'queue:configured'\n";
+    for (default_type, expected) in [("quorum", "quorum"), ("stream", "classic")] {
+        let gateway = Gateway::start();
+        let vhosts =
+            ["/", "shop"].map(|name| json!({"name": name, "metadata": {"default_queue_type": default_type}}));
+        let mut away = shovel("r", "from", "away", "never");
+        away["value"]["dest-uri"] = "amqp:///shop".into();
+        let parameters = [shovel("near", "a", "b", "never"), away];
+        admin(&gateway, "POST /definitions", json!({"vhosts": vhosts, "parameters": parameters}));
+        publish(connect(&gateway, "/"), "", "from", &numbered(1));
+        wait_for(&gateway, "forwarded", 1);
+        let gateway = gateway.kill_and_restart_with(Options::default().config(routes));
+        let exported = get(&gateway, "/definitions");
+        let queues = exported["queues"].as_array().expect("a list");
+        assert_eq!(queues.len(), 5);
+        for queue in queues {
+            assert_eq!(queue["arguments"]["x-queue-type"], expected, "{queue}");
+        }
+    }
 }

@@ -141,3 +141,19 @@ fn retries_slow_down_because_each_leaves_a_copy_in_the_other_queues_of_an_exchan
     wait_for(&gateway, "forwarded", 1);
     assert_eq!(bodies(&remote), ["0"]);
 }
+
+#[test]
+fn a_source_does_not_expire_while_its_relay_waits_for_the_target() {
+    let (gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let to_url = format!("amqp://{}", remote.address("fixed"));
+    remote.kill();
+    super::fill(connect(&gateway, "/"), "from", &numbered(3));
+    add(&gateway, json!({"from": "queue:from", "to": "queue:to", "to_url": to_url}));
+    wait_for(&gateway, "pending", 3);
+    admin(&gateway, "PUT /policies/unused", json!({"pattern": ".*", "definition": {"expires": 2500}}));
+    admin(&gateway, "POST /queues", json!({"name": "control"}));
+    wait_until("the other queue to expire", || {
+        (call(&gateway, "http", "GET /admin/v1/queues/control", &Value::Null).0 == 404).then_some(())
+    });
+    assert_untouched(&gateway, 3);
+}

@@ -1,0 +1,47 @@
+//! Keeps the values that a target would refuse or act on, as `x-original-` headers.
+
+use bytes::BytesMut;
+
+use crate::adaptor::REPLY_TO;
+use crate::codec::{Entry, Properties, Table, TableWriter};
+use crate::incoming::is_key_list;
+
+/// Moves what the target would refuse or act on to `x-original-` headers. `user` is the login at a remote
+/// broker. Returns `None` if the properties need no change.
+pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
+    let mut properties = Properties::parse(encoded).ok()?;
+    let headers = properties.headers.unwrap_or_default();
+    let other_user = properties.user_id.take_if(|id| user.is_some_and(|user| id.0 != user.as_bytes()));
+    let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
+    let new_name = |entry: &Entry<'_>| match entry.key {
+        b"CC" if user.is_some() || !is_key_list(&entry.value) => Some("x-original-cc"),
+        b"BCC" => Some("x-original-bcc"),
+        _ => None,
+    };
+    let moved = [("x-original-user-id", other_user), ("x-original-reply-to", reply_to)];
+    let mut added: Vec<&str> = headers.iter().filter_map(|entry| new_name(&entry)).collect();
+    added.extend(moved.iter().filter_map(|(name, value)| value.map(|_| *name)));
+    if added.is_empty() {
+        return None;
+    }
+    added.sort_unstable();
+    added.dedup();
+    let mut table = BytesMut::new();
+    let mut writer = TableWriter::begin(&mut table);
+    for (name, value) in moved {
+        if let Some(value) = value {
+            writer.text(name, value.0);
+        }
+    }
+    for entry in headers.iter() {
+        if let Some(name) = new_name(&entry) {
+            writer.copy_as(name, &entry);
+        } else if !added.iter().any(|name| name.as_bytes() == entry.key) {
+            writer.copy(&entry);
+        }
+    }
+    writer.end();
+    let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
+    Properties { headers, ..properties }.put(&mut out);
+    Some(out)
+}

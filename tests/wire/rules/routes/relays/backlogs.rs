@@ -1,0 +1,140 @@
+//! The queue that a relay binds outside its vhost misses no message, and keeps each until it is forwarded.
+
+use harness::sharding::TWO_SHARDS;
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
+
+use super::failures::listening_at;
+use super::{add, admin, connect, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready};
+
+fn wait_for_routes(gateway: &Gateway, count: usize) {
+    wait_until("the old route to end", || {
+        (get(gateway, "/routes")["routes"].as_array()?.len() == count).then_some(())
+    });
+}
+
+fn wait_for_binding(server: &Gateway, vhost: &str, exchange: &str) {
+    wait_until("the binding", || {
+        let bindings = get(server, &format!("/bindings?vhost={vhost}"));
+        bindings.to_string().contains(exchange).then_some(())
+    });
+}
+
+/// Returns a route whose target exchange does not exist yet.
+fn blocked_route(member: &str, source: &str) -> Value {
+    json!({"name": "r", "from": "exchange:amq.topic", member: source, "to": "exchange:later"})
+}
+
+/// Declares that exchange, which passes every message on to the queue `to` from its first moment.
+fn declare_target(gateway: &Gateway) {
+    admin(gateway, "POST /queues", json!({"name": "to"}));
+    admin(gateway, "POST /bindings", json!({"exchange": "amq.fanout", "queue": "to", "key": ""}));
+    let arguments = json!({"alternate-exchange": "amq.fanout"});
+    let exchange = json!({"vhost": "/", "name": "later", "type": "fanout", "arguments": arguments});
+    admin(gateway, "POST /definitions", json!({"exchanges": [exchange]}));
+}
+
+#[test]
+fn a_relay_is_running_only_once_its_queue_is_bound() {
+    let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
+    let route = json!({"from": "exchange:amq.topic", "from_vhost": "billing", "to": "queue:to"});
+    assert_eq!(admin(&gateway, "POST /routes", route)["state"], "running");
+    assert!(get(&gateway, "/bindings?vhost=billing").to_string().contains("framegate.route."));
+
+    let route = json!({"name": "r", "from": "exchange:missing", "from_vhost": "billing", "to": "queue:to"});
+    assert_eq!(admin(&gateway, "POST /routes", route)["state"], "blocked");
+}
+
+#[test]
+fn a_relay_binds_again_to_an_exchange_that_was_replaced() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let exchanges = json!({"exchanges": [{"vhost": "/", "name": "orders", "type": "fanout"}]});
+    admin(&remote, "POST /definitions", exchanges.clone());
+    add(&gateway, json!({"from": "exchange:orders", "from_url": url(&remote), "to": "queue:to"}));
+    wait_for_binding(&remote, "%2F", "orders");
+    admin(&remote, "DELETE /exchanges/orders", Value::Null);
+    admin(&remote, "POST /definitions", exchanges);
+    wait_for_binding(&remote, "%2F", "orders");
+}
+
+#[test]
+fn a_relay_whose_key_or_url_is_reconfigured_forwards_its_old_backlog() {
+    for changes_url in [false, true] {
+        let (old, new) = (Gateway::start(), Gateway::start());
+        let options = |source: &Gateway, key: &str| {
+            let source =
+                format!("from = 'exchange:amq.topic'\nfrom_url = '{}'\nfrom_key = '{key}'", url(source));
+            Options::default().config(&format!("[[routes]]\nname = 'r'\n{source}\nto = 'exchange:later'\n"))
+        };
+        let gateway = Gateway::start_with(options(&old, "a"));
+        wait_for_binding(&old, "%2F", "amq.topic");
+        publish(connect(&old, "/"), "amq.topic", "a", &numbered(5));
+        let (source, key) = if changes_url { (&new, "a") } else { (&old, "b") };
+        let gateway = gateway.kill_and_restart_with(options(source, key));
+        declare_target(&gateway);
+        wait_for_ready(&gateway, "to", 5);
+        wait_for_routes(&gateway, 1);
+        assert_eq!(get(&old, "/queues")["queues"].as_array().map(Vec::len), Some(usize::from(!changes_url)));
+        publish(connect(source, "/"), "amq.topic", key, &numbered(1));
+        wait_for_ready(&gateway, "to", 6);
+    }
+}
+
+#[test]
+fn a_deleted_relay_forwards_its_backlog_once_its_source_is_back() {
+    let (gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let address = remote.address("fixed");
+    add(&gateway, blocked_route("from_url", &format!("amqp://{address}")));
+    wait_for_binding(&remote, "%2F", "amq.topic");
+    publish(connect(&remote, "/"), "amq.topic", "a", &numbered(5));
+    remote.kill();
+    admin(&gateway, "DELETE /routes/r", Value::Null);
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(get(&gateway, "/routes/r")["state"], "draining");
+
+    let remote = remote.kill_and_restart_with(listening_at(&address));
+    declare_target(&gateway);
+    wait_for_ready(&gateway, "to", 5);
+    wait_for_routes(&gateway, 0);
+    assert_eq!(get(&remote, "/queues")["queues"], json!([]));
+}
+
+#[test]
+fn a_relay_that_is_added_again_with_another_login_continues_its_queue() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    add(&gateway, blocked_route("from_url", &url(&remote)));
+    wait_for_binding(&remote, "%2F", "amq.topic");
+    publish(connect(&remote, "/"), "amq.topic", "a", &numbered(5));
+    let from_url = format!("amqp://{}?heartbeat=5", remote.address("amqp"));
+    add(&gateway, json!({"from": "exchange:amq.topic", "from_url": from_url, "to": "queue:to"}));
+    wait_for_ready(&gateway, "to", 5);
+    wait_for_routes(&gateway, 1);
+}
+
+#[test]
+fn a_relay_whose_source_has_no_queue_is_deleted_at_once() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    add(&gateway, blocked_route("from_url", &format!("{}/misspelt", url(&remote))));
+    admin(&gateway, "DELETE /routes/r", Value::Null);
+    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+
+    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    add(&gateway, json!({"from": "topic:t", "from_vhost": "shop", "to": "queue:to"}));
+    admin(&gateway, "DELETE /vhosts/shop", Value::Null);
+    wait_for_error(&gateway, "source:");
+    admin(&gateway, "DELETE /routes/r", Value::Null);
+    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+}
+
+#[test]
+fn only_an_operator_policy_limits_the_queue_of_a_relay() {
+    let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
+    let limit = |max: u64| json!({"pattern": ".*", "definition": {"max-length": max}});
+    admin(&gateway, "PUT /policies/short?vhost=billing", limit(1));
+    add(&gateway, blocked_route("from_vhost", "billing"));
+    wait_for_binding(&gateway, "billing", "amq.topic");
+    publish(connect(&gateway, "billing"), "amq.topic", "a", &numbered(5));
+    assert_eq!(get(&gateway, "/queues?vhost=billing")["queues"][0]["ready"], 5);
+    admin(&gateway, "PUT /operator-policies/cap?vhost=billing", limit(3));
+    wait_for(&gateway, "pending", 3);
+}
