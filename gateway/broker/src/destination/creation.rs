@@ -40,17 +40,13 @@ impl Creator {
 /// Marks the ways in which a queue could later connect to a topic that its declarer's topic permission
 /// excludes. Such a topic may be created at any time, so a check at the declaration is not enough.
 pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut QueueSpec) {
-    let is_denied = |access, key: Option<&Name>| principal.check_key(access, AMQ_TOPIC, key, vhost).is_err();
     let properties = &mut spec.properties;
     if properties.dead_letter_exchange.as_ref().is_some_and(|exchange| exchange.is_empty())
-        && is_denied(Access::Write, properties.dead_letter_key.as_ref())
+        && principal.check_key(Access::Write, AMQ_TOPIC, properties.dead_letter_key.as_ref(), vhost).is_err()
     {
         properties.set_argument(DEAD_LETTERS_TO_QUEUE, String::new());
     }
-    // Scopes can grant a queue without the topic of its name.
-    let may_read = |kind| principal.allows(Access::Read, kind, &spec.name, vhost);
-    let is_queue_only = may_read(Kind::Queue) && !may_read(Kind::Topic);
-    if !spec.name.is_empty() && (is_queue_only || is_denied(Access::Read, Some(&spec.name))) {
+    if !spec.name.is_empty() && principal.is_barred_from_topic(&spec.name, vhost) {
         properties.set_argument(NO_TOPIC_EVENTS, String::new());
     }
 }

@@ -100,6 +100,7 @@ impl Connection {
                 account: principal.account(),
                 label,
                 is_relay: is_relay(principal),
+                principal: Some(Arc::clone(&outbox_principal)),
             };
             let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
             executor.send(Command::Connect(Box::new(new)));

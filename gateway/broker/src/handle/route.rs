@@ -58,6 +58,9 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
                 | Request::SettleAs(Settle { lease: Lease::Token(token), .. }, _) => {
                     Task::SettleToken(token, request, Box::new(principal.clone()))
                 }
+                Request::Fetch(_) | Request::Browse(_) if !principal.may_receive_all(vhost) => {
+                    Task::RestrictedRead(request, Box::new(principal.clone()))
+                }
                 _ => Task::Request(request),
             },
             Err(error) => Task::Refused(error),

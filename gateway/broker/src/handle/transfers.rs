@@ -87,7 +87,7 @@ impl Metered<'_> {
     /// Reports the path of a long poll while the result is held. Without a connection, the poll is in no
     /// list of consumers.
     pub(super) fn track_poll(self, task: &Task) -> Option<Arc<AtomicU64>> {
-        let Task::Request(request) = task else { return None };
+        let (Task::Request(request) | Task::RestrictedRead(request, _)) = task else { return None };
         let (Request::Fetch(fetch) | Request::FetchGroup(fetch, _)) = &**request else { return None };
         let protocol = self.principal.protocol().filter(|_| fetch.wait_ms > 0)?;
         let (source, connection) = (fetch.queue.clone(), self.connection);

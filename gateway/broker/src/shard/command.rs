@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use framegate_storage::{BodyRef, Report, StoreError, StoredBody};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -220,6 +221,8 @@ pub(crate) enum Task {
     Route(Authorized<RouteTask>),
     /// A settlement by token. Only the shard knows the token's queue, on which the principal needs a permission.
     SettleToken(Token, Authorized<Request>, Box<Principal>),
+    /// A pull or browse by a user who may not read every topic. Only the shard knows which messages are reply copies.
+    RestrictedRead(Authorized<Request>, Box<Principal>),
     Request(Authorized<Request>),
 }
 
@@ -232,6 +235,8 @@ pub(crate) struct Peer {
     /// The protocol and remote address, for operators.
     pub(crate) label: String,
     pub(crate) is_relay: bool,
+    /// The current login, which a client may renew.
+    pub(crate) principal: Option<Arc<ArcSwap<Principal>>>,
 }
 
 /// A connection to register with the shard.

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
+use std::sync::Arc;
 
 use framegate_storage::Lsn;
 use tokio::sync::oneshot;
@@ -21,6 +22,7 @@ use crate::types::error::BrokerError;
 use crate::types::external::Receipt;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::message::Delivery;
+use crate::types::principal::Principal;
 use crate::types::request::{Effect, Reply};
 
 /// Bounds the memory that a small batch wastes when it follows a large one.
@@ -113,6 +115,8 @@ pub(crate) struct Outboxes {
     /// Connections that have gated effects.
     gated: BTreeSet<ConnectionId>,
     calls: IdMap<u64, ReplyTo>,
+    /// The users of the pending calls that may read messages, but not every topic.
+    call_readers: IdMap<u64, Arc<Principal>>,
     last_call: u64,
     has_cancelled_calls: bool,
     gated_replies: VecDeque<GatedReply>,
@@ -279,8 +283,31 @@ impl Outboxes {
         AnswerTo::Call(self.last_call)
     }
 
+    /// Records the user of a call that may read messages. A connection has its own.
+    pub(crate) fn set_reader(&mut self, to: AnswerTo, principal: &Principal, vhost: &str) {
+        if let AnswerTo::Call(call) = to
+            && !principal.may_receive_all(vhost)
+        {
+            self.call_readers.insert(call, Arc::new(principal.clone()));
+        }
+    }
+
+    /// Returns the user who gets the messages in a reply, unless it is known to be unrestricted.
+    pub(crate) fn reader(&self, to: AnswerTo) -> Option<Arc<Principal>> {
+        match to {
+            AnswerTo::Request(connection, _) => self.connection_reader(connection),
+            AnswerTo::Call(call) => self.call_readers.get(&call).cloned(),
+            AnswerTo::Discard => None,
+        }
+    }
+
+    pub(crate) fn connection_reader(&self, id: ConnectionId) -> Option<Arc<Principal>> {
+        Some(self.peer(id)?.principal.as_ref()?.load_full())
+    }
+
     /// Replies to a call now. Returns the reply if the caller has stopped waiting.
     pub(crate) fn complete_call(&mut self, call: u64, result: Result<Reply, BrokerError>) -> Option<Reply> {
+        self.call_readers.remove(&call);
         self.calls.remove(&call)?.send(result).err()?.ok()
     }
 
@@ -364,6 +391,7 @@ impl Outboxes {
         for (_, reply) in self.calls.drain() {
             let _ = reply.send(Err(BrokerError::StorageFailed));
         }
+        self.call_readers.clear();
         self.gated_replies.clear();
     }
 

@@ -329,6 +329,7 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         routes: _,
         route_ids: _,
         envelopes: _,
+        has_reply_copies: _,
     } = state;
     let queue = *id;
     let mut at = from;

@@ -145,6 +145,8 @@ pub(crate) struct QueueState {
     pub(super) routes: Vec<(Name, Keys)>,
     pub(super) route_ids: HashMap<(Name, Keys), u16>,
     pub(super) envelopes: Envelopes,
+    /// Whether the queue has ever held a reply copy. Other queues need not look for one.
+    pub(super) has_reply_copies: bool,
 }
 
 impl QueueState {
@@ -162,6 +164,7 @@ impl QueueState {
             routes: Vec::new(),
             route_ids: HashMap::new(),
             envelopes: Envelopes::default(),
+            has_reply_copies: false,
         }
     }
 
@@ -241,8 +244,18 @@ impl QueueState {
             }
         }
         *flags |= FULL_ENVELOPE;
+        self.has_reply_copies |= envelope.deaths.iter().any(|death| death.reply_topic().is_some());
         self.envelopes.insert(seq.0, envelope, &self.spec.name);
         0
+    }
+
+    /// Returns the topic of a message that entered a queue only because it may be a reply.
+    #[inline]
+    pub(crate) fn reply_topic(&self, seq: Seq) -> Option<Name> {
+        if !self.has_reply_copies {
+            return None;
+        }
+        self.envelope(seq)?.deaths.iter().find_map(|death| death.reply_topic().cloned())
     }
 
     /// Rebuilds a message's envelope.

@@ -99,9 +99,14 @@ impl Death {
         deaths.iter().rev().filter(|death| !death.is_move_marker()).min_by_key(|death| death.time_ms)
     }
 
-    /// Returns whether this entry stands for an operator's move. No queue has an empty name.
+    /// Returns whether this entry stands for an operator's move or marks a reply copy. No queue has an empty name.
     pub(crate) fn is_move_marker(&self) -> bool {
         self.queue.is_empty()
+    }
+
+    /// Returns the topic if this entry marks a reply copy.
+    pub(crate) fn reply_topic(&self) -> Option<&Name> {
+        self.keys.first().filter(|_| self.queue.is_empty() && self.reason == DeathReason::Expired)
     }
 }
 

@@ -3,6 +3,7 @@
 mod creation;
 mod dead_letters;
 mod names;
+mod reply_queues;
 mod topic_permissions;
 
 use harness::amqp_spec::*;

@@ -9,6 +9,11 @@ use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::statistics::ConsumerInfo;
 
 impl Consumers {
+    /// Returns the connection of each consumer, pull and lease holder of a queue.
+    pub(crate) fn connections_of(&self, queue: QueueId) -> impl Iterator<Item = ConnectionId> {
+        self.wait_lists.get(queue).into_iter().flat_map(|list| &list.consumers).map(|key| key.0)
+    }
+
     /// Describes the consumers of the selected queues and groups, in arbitrary order.
     pub(crate) fn describe<'a>(
         &self,

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use framegate_storage::Lsn;
 
-use super::{Shard, external, kv, overflow, publish, reply, request, session, session_store};
+use super::{Shard, external, kv, overflow, publish, reply, reply_copy, request, session, session_store};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
@@ -28,7 +28,7 @@ pub(super) fn handle(
 ) {
     for task in &mut tasks {
         if let Task::Publish(routed) = task {
-            publish::resolve_reply_candidate(shard, &mut routed.targets);
+            reply_copy::resolve_candidate(shard, routed);
         }
     }
     if let Err(error) = validate(shard, connection, vhost, &tasks)
@@ -112,7 +112,9 @@ fn validate(
                 }
             }
             Task::KvWrite(write, _) => session_store::admit_write(shard, write, &mut growth)?,
-            Task::Atomic(_) | Task::Job(..) | Task::Route(_) => return Err(UNSUPPORTED),
+            Task::Atomic(_) | Task::Job(..) | Task::Route(_) | Task::RestrictedRead(..) => {
+                return Err(UNSUPPORTED);
+            }
         }
     }
     Ok(())

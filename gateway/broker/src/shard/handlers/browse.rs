@@ -1,6 +1,6 @@
 //! Lists the messages of a queue without consuming them.
 
-use super::{Shard, define, dispatch, job, reply};
+use super::{Shard, define, dispatch, job, reply, reply_copy};
 use crate::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use crate::shard::bodies::{BrowseItem, BrowseRead};
 use crate::shard::command::JobHead;
@@ -19,7 +19,7 @@ pub(super) fn handle(
 ) {
     match define::resolve_queue(shard, connection, vhost, &request.queue) {
         Ok(queue) => {
-            let (items, more) = select_page(shard, queue, request);
+            let (items, more) = select_page(shard, to, queue, request);
             read(shard, to, items, more, None);
         }
         Err(error) => reply::ungated(shard, to, Err(error)),
@@ -27,7 +27,7 @@ pub(super) fn handle(
 }
 
 /// Returns one page of messages, and whether more follow.
-fn select_page(shard: &Shard, id: QueueId, request: &Browse) -> (Vec<BrowseItem>, bool) {
+fn select_page(shard: &Shard, to: AnswerTo, id: QueueId, request: &Browse) -> (Vec<BrowseItem>, bool) {
     let mut items = Vec::new();
     let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get(id)) else {
         return (items, false);
@@ -47,7 +47,7 @@ fn select_page(shard: &Shard, id: QueueId, request: &Browse) -> (Vec<BrowseItem>
         if items.len() == max || (bytes > bytes_max && !items.is_empty()) {
             return (items, true);
         }
-        items.extend(select(shard, id, Seq(seq)).map(|item| BrowseItem {
+        items.extend(select(shard, to, id, Seq(seq)).map(|item| BrowseItem {
             held: !queue.ready().is_ready(seq, state.delivery_attrs(Seq(seq))),
             redelivered: queue.was_delivered(seq) || item.envelope.attempts > 0,
             ..item
@@ -65,15 +65,15 @@ pub(super) fn read_parked(shard: &mut Shard, to: AnswerTo, id: QueueId, first: S
             if bytes > BROWSE_BYTES_MAX && !items.is_empty() {
                 break;
             }
-            items.extend(select(shard, id, seq));
+            items.extend(select(shard, to, id, seq));
         }
     }
     read(shard, to, items, false, None);
 }
 
-/// Builds the `BrowseItem` for one message, with `held` and `redelivered` unset.
-pub(super) fn select(shard: &Shard, queue: QueueId, seq: Seq) -> Option<BrowseItem> {
-    let state = shard.log.queue(queue)?;
+/// Builds the `BrowseItem` for one message, with `held` and `redelivered` unset, if `to` may see it.
+pub(super) fn select(shard: &Shard, to: AnswerTo, queue: QueueId, seq: Seq) -> Option<BrowseItem> {
+    let state = shard.log.queue(queue).filter(|state| !reply_copy::is_hidden(shard, to, state, seq))?;
     let frame = match shard.bodies.frame(queue, seq.0) {
         Some(frame) => Ok(frame.clone()),
         None => Err(shard.log.body_location(queue, seq.0)?),

@@ -31,7 +31,14 @@ pub(super) fn open(shard: &mut Shard, NewConnection { id, peer, outbox, window }
 /// connection.
 pub(super) fn open_detached(shard: &mut Shard) {
     let vhost = shard.ctx.shared.vhosts.first().cloned().unwrap_or(Name::from_static("/"));
-    let peer = Peer { vhost, user: Name::default(), account: 0, label: "calls".to_owned(), is_relay: false };
+    let peer = Peer {
+        vhost,
+        user: Name::default(),
+        account: 0,
+        label: "calls".to_owned(),
+        is_relay: false,
+        principal: None,
+    };
     shard.outboxes.add_connection(DETACHED, peer, None);
     shard.consumers.add_connection(DETACHED, Arc::new(Window::new(usize::MAX / 2)));
 }

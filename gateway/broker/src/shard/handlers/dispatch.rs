@@ -7,8 +7,8 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, session, settle,
-    undeliverable,
+    Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, reply_copy, session,
+    settle, undeliverable,
 };
 use crate::invariant::Invariant as _;
 use crate::limits::WORK_BATCH_MAX;
@@ -87,6 +87,11 @@ fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
             shard.consumers.push_front(queue, entry);
             return deliver_selectively(shard, queue, kind);
         }
+        if reply_copy::skip_for(shard, entry.waiter, queue, Seq(seq)) {
+            // The queue now has a skipped message, so the next dispatch is selective.
+            shard.consumers.push_front(queue, entry);
+            break;
+        }
         if !memory::admit_delivery(shard, queue, seq) {
             return shard.consumers.push_front(queue, entry);
         }
@@ -124,6 +129,11 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             continue;
         };
         if session::audience::hide_if_forbidden(shard, id, Seq(seq), entry.waiter) {
+            shard.consumers.push_front(id, entry);
+            served += 1;
+            continue;
+        }
+        if reply_copy::skip_for(shard, entry.waiter, id, Seq(seq)) {
             shard.consumers.push_front(id, entry);
             served += 1;
             continue;

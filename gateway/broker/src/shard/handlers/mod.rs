@@ -31,6 +31,7 @@ mod pull;
 mod query;
 mod removal;
 mod reply;
+mod reply_copy;
 mod request;
 mod restrictions;
 mod route;

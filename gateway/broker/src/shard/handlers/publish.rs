@@ -8,7 +8,7 @@ use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
 use super::{
-    Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, restrictions, route, session,
+    Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, reply_copy, route, session,
     storage, topic,
 };
 use crate::destination::Creator;
@@ -16,10 +16,9 @@ use crate::metrics::{Metrics, add_in_pass};
 use crate::record::{Body, Record};
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
-use crate::shard::ids::{AnswerTo, IdMap, is_volatile};
+use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{hide_moves, is_cycle, record_move};
-use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
 use crate::types::headers;
@@ -105,9 +104,9 @@ pub(super) fn handle(
 /// An event has a deduplication key, or is published to a topic by a call. Any other message still reaches
 /// the queues that have space, as in RabbitMQ, unless it comes from a relay.
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
+    reply_copy::resolve_candidate(shard, routed);
     let RoutedPublish { publish, targets, relayed, .. } = routed;
     if let Some(relayed) = relayed {
-        resolve_reply_candidate(shard, targets);
         return overflow::require_space(shard, targets, &publish.frame, relayed.may_drop_head);
     }
     let is_new_event = match &publish.dedup {
@@ -117,7 +116,6 @@ fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> R
     if !is_new_event {
         return Ok(());
     }
-    resolve_reply_candidate(shard, targets);
     overflow::reserve(shard, targets, &publish.frame, &mut IdMap::default())
 }
 
@@ -129,7 +127,6 @@ pub(super) fn apply(
     vhost: &Name,
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
-    resolve_reply_candidate(shard, &mut routed.targets);
     let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, relayed, .. } = routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
@@ -188,25 +185,6 @@ pub(super) fn apply(
         shard.outboxes.push_ordered(connection, Lsn(0), effect, &shard.log);
     }
     Ok(outcome)
-}
-
-/// Decides whether a publish that looks like a reply goes to the queue that its routing key names. Routing
-/// adds that queue as the last target. This function removes it again if it is a job queue, or if a declared
-/// topic has the same name. An implicit topic does not count, because an earlier reply may have created it.
-/// A queue whose declarer may not read the topic receives none of its events.
-pub(super) fn resolve_reply_candidate(shard: &Shard, targets: &mut Targets) {
-    if !std::mem::take(&mut targets.has_reply_candidate) {
-        return;
-    }
-    let Some(queue) = targets.queues.last().and_then(|id| shard.log.queue(*id)) else { return };
-    let (topic, is_durable) = (topic::find(shard, &queue.vhost, &queue.spec.name), !is_volatile(queue.id));
-    let is_for_topic =
-        queue.spec.properties.is_job_queue() || topic.is_some_and(|topic| !topic.is_implicit());
-    // Only a transient queue keeps the publish from creating the topic.
-    let is_event = is_durable || topic.is_some() || targets.is_from_session;
-    if (is_durable && is_for_topic) || (is_event && restrictions::applies(shard, queue.id, NO_TOPIC_EVENTS)) {
-        targets.queues.pop();
-    }
 }
 
 #[inline]
@@ -291,11 +269,14 @@ pub(super) fn distribute(
     shard.topics.note_unretained(vhost, &envelope, targets, &mut shard.log);
     let mut outcome = PublishOutcome::default();
     for &queue in &targets.queues {
-        if !targets.has_space && overflow::rejects(shard, queue, &envelope, frame).is_some() {
+        let marked = reply_copy::envelope_for(shard, queue, &envelope, targets);
+        let envelope = marked.as_ref().unwrap_or(&envelope);
+        if !targets.has_space && overflow::rejects(shard, queue, envelope, frame).is_some() {
             outcome.rejected_by.push(queue);
         }
     }
     if outcome.rejected_by.is_empty()
+        && !targets.has_reply_candidate
         && let Some(queue) = targets.only_queue().filter(|queue| shard.queues.contains(*queue))
     {
         // The most common case needs no copy of the envelope.
@@ -311,7 +292,9 @@ pub(super) fn distribute(
         }
         outcome.published.routed = true;
         if !outcome.rejected_by.contains(&queue) {
-            let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut envelope.clone(), frame, body);
+            let mut copy = reply_copy::envelope_for(shard, queue, &envelope, targets)
+                .unwrap_or_else(|| envelope.clone());
+            let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, &mut copy, frame, body);
             (outcome.gate, body) = (outcome.gate.max(lsn), stored);
             outcome.published.queues += 1;
         }

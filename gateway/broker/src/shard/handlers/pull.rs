@@ -2,7 +2,7 @@
 
 use framegate_storage::Lsn;
 
-use super::{Shard, dispatch, group, job, memory, reply, settle};
+use super::{Shard, dispatch, group, job, memory, reply, reply_copy, settle};
 use crate::invariant::Invariant as _;
 use crate::shard::consumer::Pull;
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, PullId};
@@ -60,6 +60,7 @@ pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
         if shard.jobs.pulls.contains(id) { job::frame_for_worker } else { job::frame_for_consumer };
     while messages.len() < max
         && let Some(seq) = job::next_message(shard, queue, &selector)
+        && !shard.log.queue(queue).is_some_and(|state| reply_copy::is_hidden(shard, to, state, Seq(seq)))
         && let message_gate = shard.log.delivery_gate(queue, Seq(seq))
         && job::may_deliver(shard, queue)
         && (messages.is_empty() || memory::admit_delivery(shard, queue, seq))

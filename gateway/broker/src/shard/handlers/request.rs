@@ -160,6 +160,7 @@ pub(super) fn handle_task(
         Task::Refused(error) => reply::ungated(shard, to, Err(error)),
         Task::RefusedPublish(error) => reply::refuse_publish(shard, to, error),
         Task::Job(request, principal, blobs) => {
+            shard.outboxes.set_reader(to, &principal, vhost);
             job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
@@ -168,6 +169,10 @@ pub(super) fn handle_task(
                 Ok(()) => handle(shard, to, connection, vhost, request),
                 Err(error) => reply::ungated(shard, to, Err(error)),
             }
+        }
+        Task::RestrictedRead(request, principal) => {
+            shard.outboxes.set_reader(to, &principal, vhost);
+            handle(shard, to, connection, vhost, request);
         }
         Task::Request(request) => handle(shard, to, connection, vhost, request),
     }

@@ -5,11 +5,11 @@
 //! A message that stays is *skipped*: it is hidden from each *recipient* (a consumer, or the pulls of a
 //! connection) that refused it.
 
-use super::{Shard, dead_letter, group, job, settle};
+use super::{Shard, dead_letter, group, job, reply_copy, settle};
 use crate::record::SeqSet;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
-use crate::shard::queue::Recipient;
+use crate::shard::queue::{Queue, Recipient};
 use crate::state::is_group;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::internal::SESSION_QUEUE;
@@ -77,15 +77,20 @@ pub(super) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipi
 
 /// Puts the skipped messages that `waiter` may receive next into the delivery order.
 pub(super) fn reveal_for(shard: &mut Shard, id: QueueId, waiter: Waiter) {
-    let Some(queue) = shard.queues.get_mut(id).filter(|queue| queue.has_skipped()) else { return };
-    match waiter {
-        Waiter::Consumer(key) => queue.reveal_skipped(Some(shard.consumers.recipient(key)), 1),
+    let has_skipped = shard.queues.get(id).is_some_and(Queue::has_skipped);
+    let Some(state) = shard.log.queue(id).filter(|_| has_skipped) else { return };
+    let (recipient, count) = match waiter {
+        Waiter::Consumer(key) => (Some(shard.consumers.recipient(key)), 1),
         Waiter::Pull(pull_id) => {
             let Some(pull) = shard.consumers.pull(pull_id) else { return };
             // A job pull can carry any message.
-            let recipient =
-                (!shard.jobs.pulls.contains(pull_id)).then(|| shard.consumers.recipient(pull.key));
-            queue.reveal_skipped(recipient, pull.max);
+            ((!shard.jobs.pulls.contains(pull_id)).then(|| shard.consumers.recipient(pull.key)), pull.max)
         }
+    };
+    let reader = reply_copy::reader_of(shard, waiter);
+    let is_barred =
+        |topic: &Name| reader.as_ref().is_some_and(|reader| reader.is_barred_from_topic(topic, &state.vhost));
+    if let Some(queue) = shard.queues.get_mut(id) {
+        queue.reveal_skipped(recipient, &is_barred, count);
     }
 }

@@ -3,7 +3,8 @@
 //!
 //! A *death* is one entry of that history: the queue that dead-lettered the message, and the reason. An
 //! operator's move adds a *move marker*: a rejection by a queue without a name. It ends a cycle as any
-//! rejection does, needs no stored format of its own, and is hidden from clients.
+//! rejection does, needs no stored format of its own, and is hidden from clients. A *reply marker* is another
+//! entry without a queue name, which names the topic of a reply copy.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -40,7 +41,7 @@ pub(crate) fn visit_death_headers(deaths: &[Death], visit: &mut dyn FnMut(&str, 
 
 /// Chooses the entry to drop from an overfull history: the oldest one that is not needed.
 ///
-/// The first death and the latest rejection are needed. So is each queue whose name hashes lower than those
+/// The first death, the latest rejection and a reply marker are needed. So is each queue whose name hashes lower than those
 /// of all newer entries: the lowest queue of a cycle then stays until the message returns to it, however
 /// long the cycle is (Nivasch's stack algorithm).
 fn entry_to_evict(deaths: &[Death]) -> usize {
@@ -51,7 +52,8 @@ fn entry_to_evict(deaths: &[Death]) -> usize {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&death.queue);
         let is_redundant = hash >= lowest;
         lowest = lowest.min(hash);
-        (Some(death) != first && Some(index) != rejection).then_some((is_redundant, index))
+        (Some(death) != first && Some(index) != rejection && death.reply_topic().is_none())
+            .then_some((is_redundant, index))
     });
     candidates.max().map_or(DEATHS_MAX, |(_, index)| index)
 }
@@ -63,7 +65,24 @@ pub(crate) fn record_move(envelope: &mut Envelope, now_ms: u64) {
     }
 }
 
-/// Removes the move marker from an envelope that a client will see.
+/// Marks a topic event that enters the queue of its topic's name as a possible reply.
+pub(crate) fn mark_reply_copy(mut envelope: Envelope) -> Envelope {
+    // A count of zero keeps the marker out of the detection of dead-letter loops.
+    let marker = Death {
+        queue: Name::default(),
+        reason: DeathReason::Expired,
+        exchange: Name::default(),
+        keys: envelope.keys.iter().take(1).cloned().collect(),
+        count: 0,
+        time_ms: envelope.time_ms,
+        ttl_ms: None,
+    };
+    envelope.deaths.truncate(DEATHS_MAX - 1);
+    envelope.deaths.push(marker);
+    envelope
+}
+
+/// Removes the markers from an envelope that a client will see.
 pub(crate) fn hide_moves(envelope: &mut Envelope) {
     envelope.deaths.retain(|death| !death.is_move_marker());
 }

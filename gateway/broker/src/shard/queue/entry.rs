@@ -3,6 +3,7 @@
 //! A *skipped* message is ready, but hidden from each *recipient* (a consumer, or the pulls of a connection)
 //! whose protocol cannot carry it.
 
+mod reveal;
 mod sent;
 
 use std::collections::BTreeMap;
@@ -367,7 +368,7 @@ impl Queue {
         let mut seqs = Vec::new();
         while seqs.len() < WORK_BATCH_MAX && ((seqs.len() as u64) < excess || self.ready.bytes() > bytes_max)
         {
-            self.reveal_skipped(None, 1);
+            self.reveal_skipped(None, &|_| false, 1);
             let next = self.ready.next(state, u64::MAX);
             let Some(seq) = next.or_else(|| self.ready.job_groups()?.next(u64::MAX, |_| true)) else { break };
             self.ready.take(seq, state.delivery_attrs(Seq(seq)));
@@ -509,14 +510,6 @@ impl Queue {
 
     pub(crate) fn has_skipped(&self) -> bool {
         self.skipped.is_some()
-    }
-
-    /// Puts the first `count` skipped messages that `recipient` has not refused back into the delivery order,
-    /// until `conceal_skipped` is called.
-    pub(crate) fn reveal_skipped(&mut self, recipient: Option<Recipient>, count: usize) {
-        if let Some(skipped) = &mut self.skipped {
-            skipped.reveal(&mut self.ready, recipient, count);
-        }
     }
 
     /// Undoes `reveal_skipped` for the messages that were not delivered.

@@ -1,4 +1,5 @@
-//! Index of the messages in a queue that some consumers refused because their protocol cannot carry them.
+//! Index of the messages in a queue that some consumers refused because their protocol cannot carry them,
+//! and of the reply copies that a reader was not allowed to see.
 //!
 //! Such messages are *hidden*: they are left out of the delivery order, so they neither block nor slow down
 //! other deliveries. When a consumer is served, the first ones that it has not refused are *revealed*: they
@@ -14,6 +15,7 @@ use crate::shard::ids::IdMap;
 use crate::state::DeliveryAttrs;
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::job_group::JobGroup;
+use crate::types::name::Name;
 
 /// Identifies who refused a message: a push consumer, or with `None` all pulls of a connection. Pulls share
 /// one identity because the consumer id of a pull exists only as long as its leases.
@@ -26,13 +28,14 @@ type Recipients = SmallVec<[Recipient; 1]>;
 /// first), the due time and the sequence number.
 type OrderKey = (i64, Reverse<Option<u64>>, u64, u64);
 
-/// Who refused a message, its job group, and whether it has a due time. The messages of each class are sorted
-/// separately.
-type Class = (Recipients, Option<JobGroup>, bool);
+/// Who refused a message, the topic that its reader needs, its job group, and whether it has a due time. The
+/// messages of each class are sorted separately.
+type Class = (Recipients, Option<Name>, Option<JobGroup>, bool);
 
 #[derive(Debug)]
 struct Entry {
     refused_by: Recipients,
+    topic: Option<Name>,
     attrs: DeliveryAttrs,
     expires_at_ms: u64,
 }
@@ -47,7 +50,7 @@ impl Entry {
     }
 
     fn class(&self) -> Class {
-        (self.refused_by.clone(), self.attrs.group, self.attrs.due_ms != 0)
+        (self.refused_by.clone(), self.topic.clone(), self.attrs.group, self.attrs.due_ms != 0)
     }
 }
 
@@ -71,11 +74,17 @@ impl Skipped {
         attrs: DeliveryAttrs,
         expires_at_ms: u64,
     ) {
-        let entry = Entry { refused_by: Recipients::new(), attrs, expires_at_ms };
+        let entry = Entry { refused_by: Recipients::new(), topic: None, attrs, expires_at_ms };
         let refused_by = &mut self.entries.entry(seq).or_insert(entry).refused_by;
         if let Err(index) = refused_by.binary_search(&recipient) {
             refused_by.insert(index, recipient);
         }
+    }
+
+    /// Records that a message which is not hidden is only for the readers of `topic`.
+    pub(super) fn restrict(&mut self, seq: u64, topic: Name, attrs: DeliveryAttrs, expires_at_ms: u64) {
+        let entry = Entry { refused_by: Recipients::new(), topic: None, attrs, expires_at_ms };
+        self.entries.entry(seq).or_insert(entry).topic = Some(topic);
     }
 
     /// Estimates the memory in use. The nodes of a B-tree are about half full.
@@ -99,11 +108,19 @@ impl Skipped {
         true
     }
 
-    /// Reveals at least the first `count` messages that `recipient` has not refused, until the next call
-    /// of this method or of `conceal`.
-    pub(super) fn reveal(&mut self, ready: &mut Ready, recipient: Option<Recipient>, count: usize) {
+    /// Reveals at least the first `count` messages that `recipient` has not refused and may read, until the next
+    /// call of this method or of `conceal`.
+    pub(super) fn reveal(
+        &mut self,
+        ready: &mut Ready,
+        recipient: Option<Recipient>,
+        is_barred: &dyn Fn(&Name) -> bool,
+        count: usize,
+    ) {
         self.conceal(ready);
-        let eligible = self.hidden.iter().filter(|((by, ..), _)| recipient.is_none_or(|r| !by.contains(&r)));
+        let eligible = self.hidden.iter().filter(|((by, topic, ..), _)| {
+            recipient.is_none_or(|r| !by.contains(&r)) && !topic.as_ref().is_some_and(is_barred)
+        });
         let seqs: Vec<u64> =
             eligible.flat_map(|(_, keys)| keys.iter().take(count)).map(|key| key.3).collect();
         for seq in seqs {
@@ -155,7 +172,7 @@ impl Skipped {
         }
         self.entries.retain(|_, entry| {
             entry.refused_by.retain(|other| *other != recipient);
-            !entry.refused_by.is_empty()
+            !entry.refused_by.is_empty() || entry.topic.is_some()
         });
         self.conceal(ready);
     }

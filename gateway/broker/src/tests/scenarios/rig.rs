@@ -307,6 +307,7 @@ impl Rig {
                 account: 0,
                 label: "test".to_owned(),
                 is_relay: false,
+                principal: None,
             },
             outbox: sender,
             window: Arc::clone(&window),

@@ -1,9 +1,17 @@
-//! Whether lists need to check each object for a user.
+//! What a user may see of the topics in lists, and through the queues of their names.
 
 use super::Principal;
 use crate::types::error::{Access, Kind};
 
 impl Principal {
+    /// Returns whether a queue must not give the user the events of the topic of its name: a topic permission
+    /// excludes the name, or scopes grant only the queue.
+    pub(crate) fn is_barred_from_topic(&self, name: &str, vhost: &str) -> bool {
+        !self.allows_key(Access::Read, crate::AMQ_TOPIC, Some(name), vhost)
+            || (self.allows(Access::Read, Kind::Queue, name, vhost)
+                && !self.allows(Access::Read, Kind::Topic, name, vhost))
+    }
+
     /// Returns `true` if [`may_see`](Self::may_see) holds for every topic name in the vhost.
     #[must_use]
     pub fn may_see_all_topics(&self, vhost: &str) -> bool {

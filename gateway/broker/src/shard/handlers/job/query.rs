@@ -114,7 +114,7 @@ pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Dlq
 fn send_jobs(shard: &mut Shard, to: AnswerTo, entries: Vec<JobEntry>) {
     let select = |entry: JobEntry| {
         let (queue, seq) = entry.location;
-        Some((browse::select(shard, queue, seq)?, capture_head(shard, entry)))
+        Some((browse::select(shard, to, queue, seq)?, capture_head(shard, entry)))
     };
     let (items, heads) = entries.into_iter().filter_map(select).unzip();
     browse::read(shard, to, items, false, Some(heads));

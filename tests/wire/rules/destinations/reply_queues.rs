@@ -1,0 +1,133 @@
+//! A queue takes the replies to its name, but does not reveal the topic of that name to its readers.
+
+use super::*;
+
+/// Starts a server on which `ann` may use every name, but only the topics `news.*`.
+fn start() -> Server {
+    let ann = format!("{ALL}\ntopic_permissions = [{{ write = 'news.*', read = 'news.*' }}]");
+    Server::start("", &[("ann", &ann)])
+}
+
+/// Publishes an event that looks like a reply to a topic.
+fn reply(server: &Server, topic: &str, data: &str) {
+    let mut headers = vec![("Authorization", "Bearer root"), ("ce-emcorrelationid", "c")];
+    headers.extend([("ce-specversion", "1.0"), ("ce-id", data), ("ce-source", "/"), ("ce-type", "t")]);
+    let path = format!("/v1/topics/{topic}/events");
+    headers.push(("Content-Type", "text/plain"));
+    assert_eq!(
+        http::request(&server.0.address("http"), "POST", &path, &headers, data.as_bytes()).status,
+        202
+    );
+}
+
+fn connect(server: &Server, user: &str) -> Amqp {
+    let mut client = Amqp::login_as(&server.0.address("amqp"), "/", format!("\0{user}\0{user}").as_bytes());
+    client.expect_method(CONNECTION_OPEN_OK);
+    client.open(1);
+    client
+}
+
+fn get(client: &mut Amqp, queue: &str) -> Option<String> {
+    client.get(queue).map(|(_, content)| String::from_utf8_lossy(&content.body).into_owned())
+}
+
+fn ready(server: &Server, queue: &str) -> Value {
+    server.admin(&format!("GET /queues/{queue}"), Value::Null)["ready"].take()
+}
+
+#[test]
+fn no_way_of_reading_a_queue_reveals_the_forbidden_topic_of_its_name() {
+    let routes = [
+        ("http", "GET /v1/queues/$/events?ack=auto"),
+        ("bunqueue-http", "GET /queues/$/jobs/list"),
+        ("bunqueue-http", "GET /queues/$/jobs"),
+    ];
+    let server = start();
+    for queue in ["0", "1", "2", "get", "consume"] {
+        // As after an import, an administrator is the declarer.
+        server.admin("POST /queues", json!({"name": queue}));
+        reply(&server, queue, "secret");
+        send(&mut server.stomp("root"), &format!("/queue/{queue}"), "public");
+    }
+    let server = Server(server.0.restart());
+    for (queue, (listener, route)) in routes.into_iter().enumerate() {
+        let text =
+            server.request("ann", listener, &route.replace('$', &queue.to_string()), Value::Null).text();
+        assert!(text.contains("public") && !text.contains("secret"), "{route}: {text}");
+    }
+    let mut puller = connect(&server, "ann");
+    assert_eq!([(); 2].map(|()| get(&mut puller, "get")), [Some("public".to_owned()), None]);
+    let mut consumer = server.stomp("ann");
+    subscribe(&mut consumer, "/queue/consume");
+    assert_eq!(receive(&mut consumer), "public");
+
+    // The replies wait for a reader who may have them, and look like any other message.
+    for queue in ["0", "get", "consume"] {
+        let messages = server.admin(&format!("GET /queues/{queue}/messages"), Value::Null);
+        assert_eq!(messages["messages"][0]["deaths"], json!([]), "{messages}");
+        assert_eq!(get(&mut connect(&server, "root"), queue).as_deref(), Some("secret"), "{queue}");
+    }
+}
+
+#[test]
+fn a_revocation_applies_to_the_queues_that_the_user_has_declared() {
+    let server = start();
+    server.admin("PUT /users/bob", json!({"password": "bob"}));
+    server.admin("PUT /users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
+    assert_eq!(server.amqp("bob", |client| client.send_declare(1, "pay", DURABLE, &[])), "50.11");
+    for (readable, expected) in [("^news", None), ("^pay", Some("^news"))] {
+        server.admin("PUT /users/bob/topic-permissions/amq.topic", json!({"write": "", "read": readable}));
+        reply(&server, "pay", readable);
+        assert_eq!(get(&mut connect(&server, "bob"), "pay").as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_transient_queue_does_not_capture_a_forbidden_topic_that_is_missing() {
+    let server = start();
+    for (declarer, queue) in [("ann", "own"), ("root", "consumed"), ("ann", "news.replies")] {
+        assert_eq!(server.amqp(declarer, |client| client.send_declare(1, queue, 0, &[])), "50.11");
+    }
+    let mut consumer = connect(&server, "ann");
+    consumer.consume("consumed", "tag", NO_ACK);
+    for name in ["own", "consumed"] {
+        reply(&server, name, "secret");
+        assert_eq!(ready(&server, name), 0, "{name}");
+        assert_eq!(server.admin(&format!("GET /topics/{name}"), Value::Null)["events"], 1, "{name}");
+    }
+    reply(&server, "news.replies", "allowed");
+    assert_eq!(get(&mut consumer, "news.replies").as_deref(), Some("allowed"));
+    assert_eq!(server.status("root", "GET /admin/v1/topics/news.replies", Value::Null), 404);
+}
+
+#[test]
+fn only_the_consumers_that_may_read_the_topic_get_its_replies() {
+    let server = start();
+    server.amqp("root", |client| client.send_declare(1, "pay", 0, &[]));
+    let [mut barred, mut allowed] = ["ann", "root"].map(|user| connect(&server, user));
+    barred.consume("pay", "tag", NO_ACK);
+    allowed.consume("pay", "tag", NO_ACK);
+    for data in ["1", "2", "3"] {
+        reply(&server, "pay", data);
+        assert_eq!(allowed.delivery().2.body, data.as_bytes());
+    }
+}
+
+#[test]
+fn a_dead_letter_is_still_withheld_but_a_bound_event_is_not() {
+    let server = start();
+    server.admin("POST /queues", json!({"name": "dead"}));
+    let arguments = [
+        ("x-dead-letter-exchange", Field::Text("")),
+        ("x-dead-letter-routing-key", Field::Text("dead")),
+        ("x-max-length", Field::Int(1)),
+    ];
+    server.amqp("root", |client| client.send_declare(1, "pay", DURABLE, &arguments));
+    reply(&server, "pay", "secret");
+    server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": "pay", "key": "pay"}));
+    reply(&server, "pay", "bound");
+    assert_eq!(ready(&server, "dead"), 1);
+    let mut reader = connect(&server, "ann");
+    assert_eq!(["dead", "pay"].map(|queue| get(&mut reader, queue)), [None, Some("bound".to_owned())]);
+    assert_eq!(get(&mut connect(&server, "root"), "dead").as_deref(), Some("secret"));
+}
