@@ -68,7 +68,7 @@ fn check_recovered(gateway: &Gateway, progress: &Progress, from: u64) -> Result<
 }
 
 /// Repeatedly kills the server under load. If `fault_file` is set, that file stalls syncs, and each kill
-/// waits for a confirm that arrives during the stall.
+/// waits for such a stall.
 fn kill_rounds(rounds: u32, options: &Options, fault_file: Option<&Path>) -> Result<u64, String> {
     let mut gateway = Gateway::start_with(options.clone());
     MessageX::connect(&gateway.address("messagex")).declare("numbers");
@@ -88,8 +88,8 @@ fn kill_rounds(rounds: u32, options: &Options, fault_file: Option<&Path>) -> Res
         wait_until("100 confirms", || (confirmed.load(Ordering::Relaxed) >= 100).then_some(()));
         if let Some(fault_file) = fault_file {
             std::fs::write(fault_file, "").expect("enable fault");
-            let before = confirmed.load(Ordering::Relaxed);
-            wait_until("one more confirm", || (confirmed.load(Ordering::Relaxed) > before).then_some(()));
+            // Another confirm need not follow: those of the stalled group may have arrived already.
+            wait_until("a stalled sync", || fault_file.metadata().ok().filter(|file| file.len() > 0));
         }
         gateway.kill();
         let _ = fault_file.map(std::fs::remove_file);

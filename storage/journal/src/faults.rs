@@ -25,7 +25,7 @@ pub struct Faults {
     pub confirm_before_sync: bool,
     /// Buffers writes in the process until they are synced, so that `kill -9` behaves like a power failure.
     pub hold_unsynced: bool,
-    /// A sync waits while this file exists.
+    /// A sync waits while this file exists, and gives it a length of 1 to show that it does.
     pub block_sync_while: Option<PathBuf>,
     /// A sync fails with EIO when this file exists.
     pub fail_sync_when: Option<PathBuf>,
@@ -285,7 +285,9 @@ impl FileHandle for FaultyFile {
         if self.is_log {
             let mutex = Mutex::new(());
             let timer = std::sync::Condvar::new();
-            while exists(self.faults.block_sync_while.as_ref()) {
+            while let Some(trigger) = self.faults.block_sync_while.as_ref().filter(|path| path.exists()) {
+                // Opening fails if the file has just been removed.
+                let _ = std::fs::File::options().write(true).open(trigger).and_then(|file| file.set_len(1));
                 drop(timer.wait_timeout(lock(&mutex), POLL_INTERVAL));
             }
             if exists(self.faults.fail_sync_when.as_ref()) {
