@@ -85,6 +85,47 @@ fn events_deleted_with_their_topic_get_a_loss_notice() {
 }
 
 #[test]
+fn loss_notices_cover_only_the_topics_that_the_subscriber_may_read() {
+    const CONFIG: &str = r#"
+[auth]
+allow_anonymous = true
+[[auth.users]]
+name = "guest"
+password = "guest"
+permissions = [{ vhost = "/", write = ".*" }]
+[[auth.tokens]]
+name = "tenant"
+token = "tenant-token"
+permissions = [{ vhost = "/", read = 'own\..*' }]
+"#;
+    let gateway = Gateway::start_with(Options::default().config(CONFIG)).restart();
+    let cursor = publish_event(&gateway, "own.start", "start");
+    let mut amqp = publisher(&gateway, "/");
+    for name in ["own.a", "other.b"] {
+        publish(&mut amqp, "amq.topic", &format!("{name}.unretained"), b"1");
+        publish_event(&gateway, &format!("{name}.deleted"), "1");
+        let path = format!("/admin/v1/topics/{name}.deleted");
+        let response = http::request(&gateway.address("http"), "DELETE", &path, &[], b"");
+        assert!(response.status < 300, "{}", response.text());
+    }
+    drop(amqp);
+
+    let check = |gateway: &Gateway| {
+        let headers = [("Authorization", "Bearer tenant-token"), ("Last-Event-ID", cursor.as_str())];
+        for cause in ["unretained", "deleted"] {
+            resume(gateway, &format!("*.b.{cause}"), &cursor, "gap");
+            for (word, expected) in [("a", "gap"), ("b", "exact"), ("*", "gap")] {
+                let query = format!("topic=*.{word}.{cause}");
+                let stream = Sse::open(&gateway.address("http"), &query, &headers);
+                assert_eq!(stream.header("x-framegate-resume"), Some(expected), "{query}");
+            }
+        }
+    };
+    check(&gateway);
+    check(&gateway.kill_and_restart());
+}
+
+#[test]
 fn unretained_events_have_distinct_ids_across_restarts() {
     let mut gateway = Gateway::start();
     let mut ids = BTreeSet::new();

@@ -35,15 +35,16 @@ impl<T: Copy + Ord> LossTable<T> {
         }
     }
 
-    /// Returns the positions of all names that match `pattern`, and that of the catch-all entry.
-    pub(crate) fn matching(&self, vhost: &Name, pattern: &Name) -> impl Iterator<Item = T> {
+    /// Returns the names that match `pattern` with their positions, and the catch-all entry without a name.
+    pub(crate) fn matching(&self, vhost: &Name, pattern: &Name) -> impl Iterator<Item = (Option<&Name>, T)> {
         let prefix = pattern.split(['*', '#']).next().unwrap_or_default().trim_end_matches('.');
         let candidates = self.0.range(Some((vhost.clone(), Name::new(prefix).unwrap_or_default()))..);
         candidates
             .filter_map(|(key, position)| Some((key.as_ref()?, *position)))
             .take_while(move |((key_vhost, name), _)| key_vhost == vhost && name.starts_with(prefix))
-            .filter_map(move |((_, name), position)| pattern_matches(pattern, name).then_some(position))
-            .chain(self.get(&None))
+            .filter(move |((_, name), _)| pattern_matches(pattern, name))
+            .map(|((_, name), position)| (Some(name), position))
+            .chain(self.get(&None).map(|position| (None, position)))
     }
 }
 
@@ -59,7 +60,7 @@ mod tests {
             table.raise(Some((name("/"), name(&format!("t.{n}")))), n);
         }
         assert_eq!(table.iter().len(), NAMES_MAX / 2 + 1);
-        let latest = |vhost, pattern| table.matching(&name(vhost), &name(pattern)).max();
+        let latest = |vhost, pattern| table.matching(&name(vhost), &name(pattern)).map(|(_, n)| n).max();
         assert_eq!(latest("/", "t.7"), Some(NAMES_MAX / 2));
         assert_eq!(latest("/", "t.3000.#"), Some(3000));
         assert_eq!(latest("/", "*.*"), Some(NAMES_MAX));

@@ -7,6 +7,8 @@
 //! A *run* lasts from one start of the broker to the next. A *gap* is an event that a resuming subscriber
 //! cannot replay.
 
+use std::collections::BTreeSet;
+
 use framegate_storage::{Generation, Lsn};
 
 use crate::feed::{LossKey, LossTable, NAMES_MAX, Run, Runs};
@@ -98,12 +100,15 @@ impl Cursors {
 
     /// Returns whether events after `cursor` were unretained or deleted with their topic, or `None` if the
     /// cursor is not from this log.
+    ///
+    /// Only the names that the subscriber `may_read` count, because a loss notice would reveal the others.
     pub(super) fn has_gap(
         &self,
         vhost: &Name,
         patterns: &[Name],
         cursor: Cursor,
         log: &ShardLog,
+        may_read: &mut dyn FnMut(&Name) -> bool,
     ) -> Option<bool> {
         let (run, ordinal) = self.runs.resolve(cursor)?;
         let is_current = run == self.runs.current();
@@ -111,15 +116,27 @@ impl Cursors {
             return None;
         }
         let history = &log.logged().feeds;
-        Some(patterns.iter().any(|pattern| match history.deleted.matching(vhost, pattern).max() {
-            Some(last) if last > cursor.position => true,
-            // Subscribing to a plain name creates its topic, which retains everything until it is deleted.
-            None if !pattern.contains(['*', '#']) => false,
-            _ if is_current => {
-                let mut entries = self.unretained.matching(vhost, pattern);
-                entries.any(|(latest, position)| latest > ordinal && position >= cursor.position)
+        // The first readable name ends the search, so no name is checked twice, however many patterns match it.
+        let mut checked = BTreeSet::new();
+        let mut is_readable =
+            |name: Option<&Name>| name.is_none_or(|name| checked.insert(name.clone()) && may_read(name));
+        Some(patterns.iter().any(|pattern| {
+            let deleted = || history.deleted.matching(vhost, pattern);
+            if deleted().any(|(name, last)| last > cursor.position && is_readable(name)) {
+                return true;
             }
-            _ => history.unretained.matching(vhost, pattern).any(|position| position >= run.first),
+            // Subscribing to a plain name creates its topic, which retains everything until it is deleted.
+            if !pattern.contains(['*', '#']) && deleted().next().is_none() {
+                return false;
+            }
+            if is_current {
+                self.unretained.matching(vhost, pattern).any(|(name, (latest, position))| {
+                    latest > ordinal && position >= cursor.position && is_readable(name)
+                })
+            } else {
+                let mut entries = history.unretained.matching(vhost, pattern);
+                entries.any(|(name, position)| position >= run.first && is_readable(name))
+            }
         }))
     }
 }

@@ -43,6 +43,11 @@ impl MatchingTopics {
         Self { vhost: vhost.clone(), patterns, wildcard_count, authorizer, index: 0, after: None }
     }
 
+    /// Returns whether the subscriber may read the topic or routing key `name`.
+    pub(super) fn may_read(&mut self, name: &Name) -> bool {
+        self.authorizer.as_mut().is_none_or(|authorizer| authorizer.may_read(name))
+    }
+
     /// Visits the next topics. Returns `true` once it has visited all, each of them once.
     pub(super) fn visit(&mut self, state: &State, visit: &mut dyn FnMut(&TopicState)) -> bool {
         let mut steps = 0;

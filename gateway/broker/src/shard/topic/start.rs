@@ -113,7 +113,7 @@ impl StartSearch {
 
     /// Returns the result of a complete search.
     pub(super) fn finish(
-        self,
+        mut self,
         vhost: &Name,
         request: &Subscribe,
         cursors: &Cursors,
@@ -136,8 +136,11 @@ impl StartSearch {
             }
             From::After(requested) => {
                 let cursor = requested.parse::<Cursor>().ok();
-                let has_gap =
-                    cursor.and_then(|cursor| cursors.has_gap(vhost, &request.patterns, cursor, log));
+                let has_gap = cursor.and_then(|cursor| {
+                    cursors.has_gap(vhost, &request.patterns, cursor, log, &mut |name| {
+                        self.topics.may_read(name)
+                    })
+                });
                 let position = match cursor.zip(has_gap) {
                     Some((cursor, false)) if cursor.position >= removed_to => {
                         return result(Start::After(cursor.position), cursor);
