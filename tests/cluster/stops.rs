@@ -3,16 +3,18 @@
 use harness::Gateway;
 use harness::bunqueue::{Bunqueue, map};
 use harness::interrupted::{Holder, SlowReaders};
+use harness::matrix::with_optional_listeners;
 
-use crate::gateways::{hand_over, options, start, wait_for_owner};
+use crate::gateways::{hand_over, options, wait_for_owner};
 use crate::nats::Nats;
 
 const CONFIG: &str = "shutdown.grace_ms = 60000\n";
 
 /// Starts the owner `g0`, the standby `g1` and an edge.
 fn cluster(nats: &Nats) -> [Gateway; 3] {
-    let [owner, standby] = start(nats, CONFIG);
-    [owner, standby, Gateway::start_with(options(nats, "e0", CONFIG).env("FRAMEGATE_CLUSTER__EDGE", "true"))]
+    let [owner, standby, edge] =
+        ["g0", "g1", "e0"].map(|node| with_optional_listeners(options(nats, node, CONFIG)));
+    [owner, standby, edge.env("FRAMEGATE_CLUSTER__EDGE", "true")].map(Gateway::start_with)
 }
 
 /// Hands the shard over while the gateway at `index` has consumers.
@@ -63,7 +65,7 @@ fn a_stopping_edge_loses_nothing_of_its_consumers() {
 }
 
 #[test]
-fn broken_links_lose_no_event_of_a_stream() {
+fn a_killed_edge_loses_no_event_of_a_stream() {
     let nats = Nats::single();
     let [owner, _standby, mut edge] = cluster(&nats);
     let readers = SlowReaders::start(&edge, &owner);

@@ -1,7 +1,6 @@
 //! Consumers that a stop or a handover interrupts, and checks that it has cost them no message.
 
 use std::io::Write as _;
-use std::thread::sleep;
 use std::time::Duration;
 
 use serde_json::json;
@@ -32,7 +31,7 @@ pub struct SlowReaders {
 pub struct Received(Vec<usize>);
 
 impl SlowReaders {
-    /// Connects to `gateway`, and publishes a backlog through `owner` without reading it.
+    /// Connects to `gateway`, which needs a STOMP listener, and publishes a backlog through `owner` without reading it.
     #[must_use]
     pub fn start(gateway: &Gateway, owner: &Gateway) -> Self {
         let (mut amqp, mut stomp) = (Amqp::connect(&gateway.address("amqp")), Stomp::connect(gateway));
@@ -59,7 +58,7 @@ impl SlowReaders {
     #[must_use]
     pub fn finish(self) -> Received {
         let Self { streams, mut amqp, mut stomp } = self;
-        sleep(PAUSE);
+        pause();
         let mut counts = Vec::from(streams.map(count_events));
         let mut deliveries = 0;
         let last = loop {
@@ -87,6 +86,11 @@ impl SlowReaders {
     pub fn finish_streams(self) -> Received {
         Received(self.streams.map(count_events).into())
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "simulates a reader that is busy")]
+fn pause() {
+    std::thread::sleep(PAUSE);
 }
 
 fn count_events(mut stream: Sse) -> usize {
@@ -121,8 +125,8 @@ impl Holder {
     #[must_use]
     pub fn start(gateway: &Gateway) -> Self {
         let mut client = Amqp::connect(&gateway.address("amqp"));
-        let declarations =
-            [(DURABLE | AUTO_DELETE, vec![]), (DURABLE, vec![("x-delivery-limit", Field::Int(0))])];
+        let limited = vec![("x-queue-type", Field::Text("quorum")), ("x-delivery-limit", Field::Int(0))];
+        let declarations = [(DURABLE | AUTO_DELETE, vec![]), (DURABLE, limited)];
         for (queue, (flags, arguments)) in HELD_QUEUES.into_iter().zip(declarations) {
             client.send_declare(1, queue, flags, &arguments);
             client.expect_method(QUEUE_DECLARE_OK);

@@ -70,7 +70,7 @@ fn a_session_outlasts_a_takeover_that_is_longer() {
     let start =
         |node| Gateway::start_with(with_optional_listeners(with_short_lease(options(&nats, node, ""))));
     let [mut owner, standby] = ["g0", "g1"].map(start);
-    let connect = v5("c").stored().expiring(3);
+    let connect = v5("c").expiring(3);
     connect.open(&owner).disconnect();
     // This write follows that of the disconnect.
     Amqp::connect(&owner.address("amqp")).declare("q");

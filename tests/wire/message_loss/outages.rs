@@ -114,7 +114,7 @@ fn a_freeze_keeps_the_subscription_of_a_polling_eventmesh_client() {
 #[test]
 fn a_freeze_postpones_the_expiry_of_a_session() {
     let gateway = Gateway::start_with(harness::matrix::with_optional_listeners(Options::default()));
-    let connect = v5("c").stored().expiring(DEADLINE_MS.unsigned_abs() / 1000);
+    let connect = v5("c").expiring(DEADLINE_MS.unsigned_abs() / 1000);
     connect.open(&gateway).disconnect();
     freeze(&gateway);
     connect.resume(&gateway);

@@ -2,6 +2,7 @@
 
 use harness::bunqueue::{Bunqueue, Value, map};
 use harness::interrupted::{Holder, SlowReaders};
+use harness::matrix::with_optional_listeners;
 use harness::peers::amqp::Amqp;
 use harness::{Gateway, Options, wait_until};
 
@@ -100,7 +101,8 @@ fn stop_keeps_durable_auto_delete_queues_and_counts_no_failed_delivery() {
 
 #[test]
 fn stop_loses_nothing_of_slow_consumers_with_automatic_acks() {
-    let mut gateway = Gateway::start_with(Options::default().config("[shutdown]\ngrace_ms = 60000\n"));
+    let options = Options::default().config("[shutdown]\ngrace_ms = 60000\n");
+    let mut gateway = Gateway::start_with(with_optional_listeners(options));
     let readers = SlowReaders::start(&gateway, &gateway);
     gateway.terminate();
     let received = readers.finish();

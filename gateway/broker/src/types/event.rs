@@ -133,8 +133,9 @@ pub enum ConnectionEvent {
 }
 
 impl ConnectionEvent {
-    /// The id of the reply to [`Draining`](Self::Draining). No request may use it.
-    pub const DRAINED: RequestId = RequestId(u64::MAX);
+    /// The id of the reply to [`Draining`](Self::Draining). No request may use it, so it is an arbitrary value
+    /// instead of one that a plugin might have chosen as a marker.
+    pub const DRAINED: RequestId = RequestId(0xd7a1_93ed_5c4b_86f2);
 }
 
 /// Protocol-level details of a settlement, reported in broker events.
