@@ -106,6 +106,15 @@ impl Policies {
         self.change(PolicyChange::Put(policy)).await.map(|existed| !existed)
     }
 
+    /// Creates or replaces several policies as one change, so that no object is subject to only some of them.
+    /// Of two with the same kind and name, the later one counts.
+    ///
+    /// # Errors
+    /// As for [`put`](Self::put). If they exceed a limit, none is stored.
+    pub async fn put_all(&self, policies: Vec<Policy>) -> Result<(), PolicyError> {
+        self.change(PolicyChange::PutAll(policies)).await.map(drop)
+    }
+
     /// Deletes a policy, and returns whether it existed.
     ///
     /// # Errors

@@ -105,9 +105,6 @@ impl Plan {
         if let Some(max) = self.max_queues {
             store.set_max_queues(self.interim_max_queues.or(max)).await?;
         }
-        for policy in self.policies {
-            store.put(policy).await?;
-        }
         let principal = unrestricted();
         for batch in self.objects.chunks(BATCH_SIZE).chain(self.bindings.chunks(BATCH_SIZE)) {
             let requests = batch.iter().cloned().map(Request::Define);
@@ -116,6 +113,11 @@ impl Plan {
         }
         if let (Some(max), Some(_)) = (self.max_queues, self.interim_max_queues) {
             store.set_max_queues(max).await?;
+        }
+        // A limit removes messages at once, so its dead-letter target and the policies that override it must
+        // not come later.
+        if !self.policies.is_empty() {
+            store.put_all(self.policies).await?;
         }
         Ok(())
     }

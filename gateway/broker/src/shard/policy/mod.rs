@@ -5,7 +5,7 @@
 
 mod matcher;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use foldhash::HashMap;
 
@@ -26,8 +26,9 @@ pub(crate) enum Target {
 /// A policy change that is stored, but not yet applied to every object.
 pub(crate) struct Sweep {
     pub(crate) vhost: Name,
-    pub(crate) id: (PolicyKind, Name),
-    /// The new policy alone. Empty if the policy was deleted.
+    /// The policies that were added, replaced or deleted.
+    pub(crate) changed: BTreeSet<(PolicyKind, Name)>,
+    /// The new versions of those that were not deleted.
     pub(crate) added: PolicySet,
     pub(crate) remaining: VecDeque<Target>,
     /// The last topic that was added to `remaining`. Topics are added in batches, in name order.

@@ -308,6 +308,7 @@ impl Policy {
 #[derive(Debug)]
 pub(crate) enum PolicyChange {
     Put(Policy),
+    PutAll(Vec<Policy>),
     Delete(PolicyKind, Name),
     MaxQueues(Option<u64>),
     /// The outer `None` keeps a limit, and the inner one selects the default.

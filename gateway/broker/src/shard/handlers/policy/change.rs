@@ -1,6 +1,6 @@
 //! Stores a change of a policy or limit, and applies it to the existing objects over several passes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{apply_to_topic, describe, install, store, targets};
 use crate::record::Record;
@@ -27,7 +27,7 @@ pub(crate) fn handle(shard: &mut Shard, vhost: &Name, change: PolicyChange, repl
     if !shard.log.is_writable() {
         return;
     }
-    if matches!(change, PolicyChange::Put(_) | PolicyChange::Delete(..))
+    if matches!(change, PolicyChange::Put(_) | PolicyChange::PutAll(_) | PolicyChange::Delete(..))
         && let Some(sweep) = shard.policies.sweep(vhost)
     {
         if sweep.queued.len() < QUEUED_CHANGES_MAX {
@@ -65,10 +65,12 @@ fn start(
 ) -> Result<Progress, BrokerError> {
     shard.ctx.shared.served_vhosts.check(vhost)?;
     match change {
-        PolicyChange::Put(policy) => {
-            return replace(shard, vhost, (policy.kind(), policy.name().clone()), Some(policy), to);
+        PolicyChange::Put(policy) => return replace(shard, vhost, [(id(&policy), Some(policy))].into(), to),
+        PolicyChange::PutAll(policies) => {
+            let changes = policies.into_iter().map(|policy| (id(&policy), Some(policy)));
+            return replace(shard, vhost, changes.collect(), to);
         }
-        PolicyChange::Delete(kind, name) => return replace(shard, vhost, (kind, name), None, to),
+        PolicyChange::Delete(kind, name) => return replace(shard, vhost, [((kind, name), None)].into(), to),
         PolicyChange::MaxQueues(max) => {
             store::write_max_queues(shard, vhost, max)?;
             shard.ctx.shared.policies.edit(vhost, |set| set.max_queues = max);
@@ -86,44 +88,63 @@ fn start(
     Ok(Progress::Done { had_policy: false })
 }
 
+fn id(policy: &Policy) -> (PolicyKind, Name) {
+    (policy.kind(), policy.name().clone())
+}
+
+/// Stores the new policies, and deletes those that are `None`.
 fn replace(
     shard: &mut Shard,
     vhost: &Name,
-    id: (PolicyKind, Name),
-    new: Option<Policy>,
+    mut changes: BTreeMap<(PolicyKind, Name), Option<Policy>>,
     to: AnswerTo,
 ) -> Result<Progress, BrokerError> {
     let set = shard.ctx.shared.policies.set(vhost).unwrap_or_default();
-    let (old, count) = (set.policies.get(&id).cloned(), set.policies.len());
-    let others = set.policies.iter().filter(|(other, _)| **other != id);
-    let backtracking = others.filter(|(_, policy)| policy.may_backtrack()).count();
-    drop(set);
-    let had_policy = old.is_some();
-    if old == new {
+    let had_policy = changes.keys().any(|id| set.policies.contains_key(id));
+    changes.retain(|id, new| set.policies.get(id) != new.as_ref());
+    if changes.is_empty() {
         return Ok(Progress::Done { had_policy });
     }
-    if old.is_none() && count >= POLICIES_MAX {
+    let mut added = PolicySet::default();
+    added.policies.extend(changes.values().flatten().map(|policy| (id(policy), policy.clone())));
+    let kept = set.policies.iter().filter(|(id, _)| !changes.contains_key(*id));
+    let result = kept.chain(&added.policies).map(|(_, policy)| policy);
+    let count = result.clone().count();
+    if count > set.policies.len().max(POLICIES_MAX) {
         return Err(BrokerError::Limit { what: "policies per vhost", max: POLICIES_MAX as u64 });
     }
-    if new.as_ref().is_some_and(Policy::may_backtrack) && backtracking >= BACKTRACKING_POLICIES_MAX {
+    if added.policies.values().any(Policy::may_backtrack)
+        && result.filter(|policy| policy.may_backtrack()).count() > BACKTRACKING_POLICIES_MAX
+    {
         let what = "policies per vhost with a backtracking pattern, such as a look-ahead";
         return Err(BrokerError::Limit { what, max: BACKTRACKING_POLICIES_MAX as u64 });
     }
-    store::write_policy(shard, vhost, &id, new.as_ref())?;
-    if let Some(keys) = new.as_ref().map(Policy::ignored_keys).filter(|keys| !keys.is_empty()) {
-        tracing::warn!(?vhost, policy = ?id.1, ?keys, "these keys of the policy have no effect");
+    drop(set);
+    for (id, new) in &changes {
+        store::write_policy(shard, vhost, id, new.as_ref())?;
+        if let Some(keys) = new.as_ref().map(Policy::ignored_keys).filter(|keys| !keys.is_empty()) {
+            tracing::warn!(?vhost, policy = ?id.1, ?keys, "these keys of the policy have no effect");
+        }
     }
     shard.ctx.shared.policies.edit(vhost, |set| {
-        match &new {
-            Some(policy) => set.policies.insert(id.clone(), policy.clone()),
-            None => set.policies.remove(&id),
-        };
+        for (id, new) in &changes {
+            match new {
+                Some(policy) => set.policies.insert(id.clone(), policy.clone()),
+                None => set.policies.remove(id),
+            };
+        }
         shard.policies.on_policies_changed(vhost, set);
     });
-    let mut added = PolicySet::default();
-    added.policies.extend(new.map(|policy| (id.clone(), policy)));
-    let (vhost, remaining, queued) = (vhost.clone(), targets(shard, vhost).into(), VecDeque::new());
-    Ok(Progress::Sweeping(Sweep { vhost, id, added, remaining, last_topic: None, to, had_policy, queued }))
+    Ok(Progress::Sweeping(Sweep {
+        vhost: vhost.clone(),
+        changed: changes.into_keys().collect(),
+        added,
+        remaining: targets(shard, vhost).into(),
+        last_topic: None,
+        to,
+        had_policy,
+        queued: VecDeque::new(),
+    }))
 }
 
 /// Runs one slice of a sweep. After the last one, it replies and starts the vhost's next change.
@@ -159,7 +180,7 @@ fn list_topics(shard: &Shard, sweep: &mut Sweep) {
     }
 }
 
-/// Applies a changed policy to one object, which may have been deleted or replaced since the sweep began.
+/// Applies the changed policies to one object, which may have been deleted or replaced since the sweep began.
 fn reselect(shard: &mut Shard, sweep: &Sweep, target: &Target) -> Result<(), Deferred> {
     let (vhost, table) = (&sweep.vhost, &shard.ctx.shared.policies);
     let Some(subject) = describe(shard, vhost, target) else { return Ok(()) };
@@ -167,13 +188,12 @@ fn reselect(shard: &mut Shard, sweep: &Sweep, target: &Target) -> Result<(), Def
     let (object, class) = (&subject.object, subject.class);
     let current = table.selection(vhost, object.0, &object.1);
     let current = current.iter().flat_map(|selection| selection.policies());
-    let id = |policy: &Policy| (policy.kind(), policy.name().clone());
-    let selection = if current.clone().any(|policy| id(policy) == sweep.id) {
+    let selection = if current.clone().any(|policy| sweep.changed.contains(&id(policy))) {
         matcher.select(&table.set(vhost).unwrap_or_default(), object, class)?
-    } else if matcher.select(&sweep.added, object, class)?.is_some() {
+    } else if let Some(best) = matcher.select(&sweep.added, object, class)? {
         // Every other policy has already lost against the current ones.
-        let mut candidates = sweep.added.clone();
-        candidates.policies.extend(current.map(|policy| (id(policy), policy.clone())));
+        let mut candidates = PolicySet::default();
+        candidates.policies.extend(current.chain(best.policies()).map(|policy| (id(policy), policy.clone())));
         candidates.select_with(class, &mut |_| true)
     } else {
         store::save_outcomes(shard, vhost, &subject);
