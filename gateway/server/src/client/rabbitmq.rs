@@ -64,6 +64,7 @@ struct Queue {
     left: Option<u64>,
     /// Whether RabbitMQ's counts of this queue may be some seconds old.
     is_count_late: bool,
+    is_durable: bool,
     has_single_active_consumer: bool,
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
@@ -333,6 +334,7 @@ impl Queue {
             found: left.unwrap_or(0),
             left,
             is_count_late: listed["type"] == "quorum" || left.is_none(),
+            is_durable: listed["durable"] == true,
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
             dead_letters_by_own_keys: has("dead-letter-exchange") && !has("dead-letter-routing-key"),
             is_skipped: skipped.is_some(),
@@ -392,8 +394,28 @@ impl Queue {
         Ok(route)
     }
 
+    /// Returns why the target would lose messages that RabbitMQ keeps. The import does not replace a queue that
+    /// a client has already declared.
+    fn flaw_of_target(&self, admin: &Admin) -> Result<Option<&'static str>, FatalError> {
+        let target = admin.find(&path(&["queues", &self.name]))?.unwrap_or_default();
+        Ok(if target["exclusive"] == true {
+            Some("exclusive")
+        } else if target["auto_delete"] == true {
+            Some("auto-delete")
+        } else {
+            (self.is_durable && target["durable"] == false).then_some("transient")
+        })
+    }
+
     /// Starts the queue's route or reads its progress, and deletes it when it has finished.
     fn poll(&mut self, admin: &Admin, url: &str) -> Result<(), FatalError> {
+        if !self.is_started
+            && let Some(flaw) = self.flaw_of_target(admin)?
+        {
+            self.result =
+                Some(Err(format!("framegate's queue of this name is {flaw}; delete it and repeat")));
+            return Ok(());
+        }
         let route_path = path(&["routes", &self.route_name()]);
         let route = match admin.find(&route_path)? {
             Some(route) if self.is_started => route,

@@ -119,6 +119,8 @@ pub(super) fn cancel(shard: &mut Shard, key: ConsumerKey) {
         .log
         .queue(queue)
         .is_some_and(|state| state.spec.auto_delete && !(state.spec.durable && may_return))
+        // Like any route, a relay leaves the messages that it has not forwarded in its source.
+        && !shard.outboxes.peer(key.0).is_some_and(|peer| peer.is_relay)
         && shard.consumers.active_count(queue) == 0
     {
         return define::remove_queue(shard, queue, RemovalReason::QueueAutoDeleted);

@@ -1,6 +1,6 @@
 //! A relay loses nothing when its target refuses messages or either server is killed.
 
-use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
+use harness::amqp_spec::{AUTO_DELETE, DURABLE, QUEUE_DECLARE_OK};
 use harness::peers::amqp::Field;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
@@ -140,4 +140,21 @@ fn an_implicit_topic_does_not_replace_the_target_queue_but_a_stream_does() {
         relay("c", "log");
         assert_eq!(declare_stream(), 2);
     }
+}
+
+#[test]
+fn deleting_a_relay_keeps_the_backlog_of_an_auto_delete_source() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    let mut client = connect(&gateway, "/");
+    client.send_declare(1, "from", DURABLE | AUTO_DELETE, &[]);
+    client.expect_method(QUEUE_DECLARE_OK);
+    publish(client, "", "from", &numbered(5));
+    let mut client = connect(&remote, "/");
+    let limit = [("x-max-length", Field::Int(2)), ("x-overflow", Field::Text("reject-publish"))];
+    client.send_declare(1, "to", DURABLE, &limit);
+    client.expect_method(QUEUE_DECLARE_OK);
+    add(&gateway, json!({"from": "queue:from", "to": "queue:to", "to_url": url(&remote)}));
+    wait_for(&gateway, "forwarded", 2);
+    admin(&gateway, "DELETE /routes/r", Value::Null);
+    wait_for_ready(&gateway, "from", 3);
 }

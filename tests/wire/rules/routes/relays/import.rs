@@ -1,5 +1,6 @@
 //! Imported shovels, and `framegate import rabbitmq --from`. A framegate serves RabbitMQ's management API.
 
+use harness::amqp_spec::{AUTO_DELETE, DURABLE, EXCLUSIVE, QUEUE_DECLARE_OK};
 use harness::gateway::run;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
@@ -107,4 +108,57 @@ fn import_from_a_server_moves_every_queue_and_can_be_repeated() {
     assert_eq!(import(&[]), ["orders 0 0 0 30 drained", "q 1 1 1 0 3 drained"]);
     assert_eq!(contents(connect(&gateway, "/"), "orders"), numbered(30));
     assert_eq!(contents(connect(&old, "/"), "orders"), []);
+}
+
+#[test]
+fn messages_are_not_moved_into_a_queue_that_would_lose_them() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let targets =
+        [("transient", 0), ("auto-delete", DURABLE | AUTO_DELETE), ("exclusive", DURABLE | EXCLUSIVE)];
+    let mut client = connect(&gateway, "/");
+    for (queue, flags) in targets {
+        fill(connect(&old, "/"), queue, &numbered(2));
+        client.send_declare(1, queue, flags, &[]);
+        client.expect_method(QUEUE_DECLARE_OK);
+    }
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    for (queue, _) in targets {
+        assert!(out.contains(&format!("queue of this name is {queue}")), "{out}");
+        assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
+    }
+}
+
+#[test]
+fn an_import_enforces_only_the_result_of_its_policies() {
+    let gateway = Gateway::start();
+    for queue in ["exempt", "renamed", "rejecting", "trimmed"] {
+        fill(connect(&gateway, "/"), queue, &numbered(10));
+    }
+    let policy = |name: &str, pattern: &str, priority: u8, definition: Value| json!({"vhost": "/", "name": name, "pattern": pattern, "priority": priority, "definition": definition});
+    let large = |name, pattern| policy(name, pattern, 5, json!({"max-length": 100}));
+    admin(&gateway, "POST /definitions", json!({"policies": [large("large", "^renamed$")]}));
+    let operator = policy("o", "^rejecting$", 0, json!({"overflow": "reject-publish"}));
+    let definitions = json!({
+        "policies": [
+            policy("all", "", 0, json!({"max-length": 2, "dead-letter-exchange": "dlx"})),
+            large("large", "^(exempt|dead)$"),
+            large("other", "^renamed$"),
+        ],
+        "parameters": [{"component": "operator_policy", "vhost": "/", "name": "o", "value": operator}],
+        "exchanges": [{"vhost": "/", "name": "dlx", "type": "fanout"}],
+        "queues": [{"vhost": "/", "name": "dead"}],
+        "bindings": [{"vhost": "/", "source": "dlx", "destination": "dead", "destination_type": "queue"}],
+    });
+    admin(&gateway, "POST /definitions", definitions);
+    wait_for_ready(&gateway, "trimmed", 2);
+    let ready = |gateway: &Gateway| {
+        ["exempt", "renamed", "rejecting", "dead"]
+            .map(|queue| get(gateway, &format!("/queues/{queue}"))["ready"].take())
+    };
+    assert_eq!(ready(&gateway), [10, 10, 10, 8]);
+    assert_eq!(ready(&gateway.kill_and_restart())[..3], [10, 10, 10]);
 }
