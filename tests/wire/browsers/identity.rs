@@ -267,3 +267,15 @@ fn replies_and_jobs_name_their_real_author() {
     assert_eq!(*job.get("data"), data(map([("kept", 7.into())])));
     assert!(!format!("{job:?}").contains("jwt:ann"), "{job:?}");
 }
+
+#[test]
+fn users_do_not_share_idempotency_keys() {
+    let gateway = Gateway::start_with(options(""));
+    for (user, is_duplicate) in [("ann", false), ("bob", false), ("ann", true), ("bob", true)] {
+        let bearer = format!("Bearer {}", token(user, "", "write:topic:orders"));
+        let headers = [("Authorization", bearer.as_str()), ("Idempotency-Key", "order-1")];
+        let response =
+            http::request(&gateway.address("http"), "POST", "/v1/topics/orders/events", &headers, b"cup");
+        assert_eq!(response.json()["duplicate"], is_duplicate, "{user}: {}", response.text());
+    }
+}
