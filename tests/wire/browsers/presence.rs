@@ -229,3 +229,15 @@ fn anonymous_readers_are_counted_and_see_no_names() {
     let listed = users(&presence(&gateway, BACKEND, "rooms.a", ""));
     assert_eq!(listed, json!([{"user": "jwt:ann", "name": "Ann", "connections": 1}]));
 }
+
+#[test]
+fn group_members_of_a_public_topic_need_a_scope() {
+    let gateway = Gateway::start_with(options("anonymous_read = ['rooms.#']"));
+    let _member = sse(&gateway, BACKEND, "topic=rooms.a&group=workers");
+    for (token, members) in [(reader("ann", "Ann"), 1), (token("bob", "Bob", "read:topic:other"), 0)] {
+        let over_socket = websocket(&gateway, &token).call(json!({"op": "presence", "topic": "rooms.a"}));
+        for answer in [presence(&gateway, &token, "rooms.a", ""), over_socket] {
+            assert_eq!(answer["members"].as_array().map(Vec::len), Some(members), "{answer}");
+        }
+    }
+}

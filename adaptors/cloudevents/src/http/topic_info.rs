@@ -5,8 +5,8 @@ use axum::http::Response;
 use framegate_adaptor_api::Client;
 use framegate_broker::limits::PRESENCE_USERS_MAX;
 use framegate_broker::{
-    BrokerError, GroupStart, HistoryQuery, MemberInfo, MemberState, Name, Offset, Presence, Reply, Request,
-    UserPage,
+    Access, BrokerError, GroupStart, HistoryQuery, Kind, MemberInfo, MemberState, Name, Offset, Presence,
+    Principal, Reply, Request, UserPage,
 };
 use serde_json::{Value, json};
 
@@ -46,10 +46,18 @@ impl PresenceRequest {
 pub(crate) async fn presence(client: &Client, request: &PresenceRequest) -> Result<Value, Problem> {
     let PresenceRequest { topic, after, limit } = request;
     let reply = client.call(Request::Query(framegate_broker::Query::Presence(topic.clone()))).await?;
-    let Reply::Presence(presence) = reply else { return Err(BrokerError::Stopping.into()) };
+    let Reply::Presence(mut presence) = reply else { return Err(BrokerError::Stopping.into()) };
+    hide_members(&mut presence, &client.principal, topic, &client.vhost);
     let users =
         client.broker.present_users(&client.principal, &client.vhost, topic, after.as_deref(), *limit);
     Ok(presence_json(topic, &presence, &users))
+}
+
+/// Removes the group members if the user reads `topic` only because it is public, which covers no groups.
+pub(crate) fn hide_members(presence: &mut Presence, principal: &Principal, topic: &Name, vhost: &Name) {
+    if principal.own_rights().check(Access::Read, Kind::Topic, topic, vhost).is_err() {
+        presence.members.clear();
+    }
 }
 
 pub(crate) fn presence_json(topic: &str, presence: &Presence, users: &UserPage) -> Value {

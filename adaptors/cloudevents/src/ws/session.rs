@@ -29,7 +29,7 @@ use crate::codec::Codec;
 use crate::expiry::ExpiryWarning;
 use crate::http::problem::Problem;
 use crate::http::publish::PreparedEvent;
-use crate::http::topic_info::presence_json;
+use crate::http::topic_info::{hide_members, presence_json};
 use crate::limits::{INFLIGHT_MAX, INVALID_JSON_MAX, LOGIN_WAIT, SUBSCRIPTIONS_MAX};
 use crate::source::Source;
 
@@ -249,7 +249,10 @@ impl JsonSession {
                 pipeline.succeed(ticket, json!({"accepted": batch_len.unwrap_or(1)}));
             }
             (Pending::Settle(ticket), Ok(_)) => pipeline.succeed(ticket, ()),
-            (Pending::Presence { ticket, request }, Ok(Reply::Presence(presence))) => {
+            (Pending::Presence { ticket, request }, Ok(Reply::Presence(mut presence))) => {
+                if let (Some(principal), State::Authenticated(login)) = (&self.principal, &self.state) {
+                    hide_members(&mut presence, principal, &request.topic, &login.vhost);
+                }
                 let users = out.present_users(&request.topic, request.after.as_deref(), request.limit);
                 pipeline.respond(ticket, "ok", presence_json(&request.topic, &presence, &users));
             }
