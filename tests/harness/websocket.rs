@@ -109,6 +109,13 @@ impl Ws {
         }
     }
 
+    /// Returns the complete JSON messages that arrive before the connection closes or breaks.
+    #[must_use]
+    pub fn into_messages(mut self) -> Vec<Value> {
+        let messages = std::iter::from_fn(|| self.socket.read().ok());
+        messages.filter_map(|message| serde_json::from_str(message.to_text().ok()?).ok()).collect()
+    }
+
     /// Returns the next JSON message.
     ///
     /// # Panics

@@ -173,6 +173,33 @@ fn deliveries_that_wait_for_a_slow_binding_consumer_remain_in_the_queue() {
     publish_until_stalled(&mut publisher);
 }
 
+#[test]
+fn closing_a_stalled_socket_requeues_what_it_has_not_taken() {
+    for protocol in ["framegate.v1.json", "cloudevents.json"] {
+        let site = Site::start(Options::default());
+        let mut publisher = site.messagex();
+        let query = format!("?queue=work&access_token={}", jwt("ann", EVERYTHING));
+        let mut socket = Ws::try_connect(&site.address, &query, protocol).expect("a socket");
+        if protocol == "framegate.v1.json" {
+            assert_eq!(socket.call(json!({"op": "subscribe", "sub": "s", "queue": "work"}))["op"], "ok");
+        }
+        let total = publish_until_stalled(&mut publisher);
+        let consumer = &site.admin("GET", "consumers", &Value::Null)["consumers"][0];
+        site.admin("DELETE", &format!("connections/{}", consumer["connection"]), &Value::Null);
+        // The request for the metrics is the only connection that remains.
+        let gauge = r#"framegate_listener_connections_open{listener="http"} 1"#;
+        harness::wait_until("the socket to close", || {
+            site.metrics().lines().any(|line| line == gauge).then_some(())
+        });
+
+        let number = |message: &Value| message.get("event").unwrap_or(message)["data"]["number"].as_u64();
+        let received = socket.into_messages().iter().filter_map(number).max().map_or(0, |last| last + 1);
+        let next = site.stream("queue=work", &jwt("ann", EVERYTHING)).next_event().json();
+        let next = number(&next).expect("a number");
+        assert!(next <= received, "{protocol}: read {received} of {total}, but the next one is {next}");
+    }
+}
+
 /// Replaces the queue `work` with one that has the given members of `QUEUE_DECLARE`.
 fn redeclare(site: &Site, mut declaration: Value) -> MessageX {
     let mut client = site.messagex();

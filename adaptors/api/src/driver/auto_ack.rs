@@ -1,8 +1,8 @@
-//! Keeps a stop from losing the deliveries that the broker acknowledged when it sent them.
+//! Keeps a stop or a close from losing the deliveries that are acknowledged automatically.
 
 use std::time::Duration;
 
-use framegate_broker::Request;
+use framegate_broker::{Request, RequestId};
 use tokio::time::Instant;
 
 use super::limits::{LINGER_TIMEOUT, WRITE_TIMEOUT};
@@ -51,6 +51,8 @@ pub(super) enum Stage {
 pub(super) struct AutoAck {
     pub(super) stage: Stage,
     pub(super) linger: Linger,
+    /// The session's acks for deliveries in the unwritten output, which limits their number.
+    pub(super) held_acks: Vec<(RequestId, Request)>,
 }
 
 impl AutoAck {
@@ -62,7 +64,13 @@ impl AutoAck {
             Request::Mailbox { .. } => true,
             _ => false,
         };
-        is_auto_ack.then(|| Box::new(Self { stage: Stage::Running, linger: Linger::new(Instant::now()) }))
+        is_auto_ack.then(|| {
+            Box::new(Self {
+                stage: Stage::Running,
+                linger: Linger::new(Instant::now()),
+                held_acks: Vec::new(),
+            })
+        })
     }
 }
 

@@ -513,6 +513,7 @@ where
         if std::mem::take(&mut self.out.tick) {
             self.tick_at = Some(now);
         }
+        self.uplink.hold_acks(self.out.take_acks_after_write());
         let mut before_login = self.out.request_count() > 0 && !self.queue_requests();
         for (consumer, request) in std::mem::take(&mut self.out.subscribe) {
             match self.uplink.principal() {

@@ -133,6 +133,13 @@ impl<P: Port> Uplink<P> {
         if self.current.is_none() {
             return false;
         }
+        // Otherwise these would requeue messages that the client is about to receive.
+        let ends_leases = |request: &Request| matches!(request, Request::Cancel(_) | Request::Recover(_));
+        if self.auto_ack.as_ref().is_some_and(|auto_ack| !auto_ack.held_acks.is_empty())
+            && requests.iter().any(|(_, request)| ends_leases(request))
+        {
+            self.release_acks();
+        }
         let mut bytes = self.waiting_bytes();
         let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         for (id, request) in &requests {
@@ -150,6 +157,27 @@ impl<P: Port> Uplink<P> {
             self.queued.extend(requests);
         }
         true
+    }
+
+    /// Keeps acks until the output has been written.
+    pub(super) fn hold_acks(&mut self, acks: Vec<(RequestId, Request)>) {
+        match &mut self.auto_ack {
+            _ if acks.is_empty() => {}
+            Some(auto_ack) => auto_ack.held_acks.extend(acks),
+            None => _ = self.push(acks),
+        }
+    }
+
+    /// Queues the acks that have waited for the output.
+    pub(super) fn release_acks(&mut self) {
+        let acks = self.take_held_acks();
+        if !acks.is_empty() {
+            self.push(acks);
+        }
+    }
+
+    pub(super) fn take_held_acks(&mut self) -> Vec<(RequestId, Request)> {
+        self.auto_ack.as_mut().map(|auto_ack| std::mem::take(&mut auto_ack.held_acks)).unwrap_or_default()
     }
 
     /// Like `push`, for a store request.
@@ -359,8 +387,9 @@ impl<P: Port> Uplink<P> {
         }
     }
 
-    /// Reopens the delivery window after all output has been written.
+    /// Queues the held acks and reopens the delivery window after all output has been written.
     pub(super) fn written(&mut self) {
+        self.release_acks();
         if let Some(current) = self.current.as_ref().filter(|_| self.unwritten_bytes > 0) {
             current.connection.written(self.unwritten_bytes);
         }
@@ -401,6 +430,7 @@ impl<P: Port> Uplink<P> {
         self.queued = Vec::new();
         self.store = StoreQueue::default();
         self.backlog.clear();
+        self.take_held_acks();
         self.cancel_login();
         self.current = None;
         self.unwritten_bytes = 0;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use framegate_broker::{
-    BrokerError, ConsumerId, Name, Publish, Request, RequestId, SlowConsumerPolicy, StoreRequest, Subscribe,
-    UserPage,
+    BrokerError, ConsumerId, Lease, Name, Outcome, Publish, Request, RequestId, Settle, SlowConsumerPolicy,
+    StoreRequest, Subscribe, UserPage,
 };
 
 use crate::connections::truncate;
@@ -56,6 +56,7 @@ struct Extras {
     errors: Vec<String>,
     presence_requests: Vec<ConsumerId>,
     store_requests: StoreRequests,
+    acks_after_write: Vec<(RequestId, Request)>,
 }
 
 /// The output and requested actions of a session. The driver drains it after each call.
@@ -167,6 +168,17 @@ impl Outbound {
         self.requests.push((id, request));
     }
 
+    /// Adds the acknowledgement of an auto-ack delivery that is in the output. The driver submits it once the
+    /// socket has taken that output, so a connection that closes first leaves the message in its queue.
+    /// Without a driver, as in a unit test, it is an ordinary request.
+    pub fn ack_after_write(&mut self, id: RequestId, lease: Lease) {
+        let request = Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: false });
+        match self.account {
+            Some(_) => self.extras.get_or_insert_default().acks_after_write.push((id, request)),
+            None => self.request(id, request),
+        }
+    }
+
     /// Authorizes a publish that the session wants to keep, as in a transaction, and adds its memory to `held`.
     /// Without a driver, as in a unit test, it always succeeds.
     ///
@@ -256,6 +268,10 @@ impl Outbound {
 
     pub(crate) fn take_errors(&mut self) -> Vec<String> {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.errors)).unwrap_or_default()
+    }
+
+    pub(crate) fn take_acks_after_write(&mut self) -> Vec<(RequestId, Request)> {
+        self.extras.as_mut().map(|extras| std::mem::take(&mut extras.acks_after_write)).unwrap_or_default()
     }
 
     pub(crate) fn take_feed_positions_request(&mut self) -> bool {

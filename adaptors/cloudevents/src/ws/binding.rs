@@ -216,21 +216,19 @@ impl Session for BindingSession {
                 close_with_error(&error.into(), out);
             }
             Effect::Delivery(delivery) => {
-                let outcome = match self.codec.split_json(self.codec.delivery(&delivery)) {
-                    Ok(json) => {
-                        finish(json, b"", out);
-                        Outcome::Ack
+                let lease = delivery.token.map(Lease::Token);
+                if let Ok(json) = self.codec.split_json(self.codec.delivery(&delivery)) {
+                    finish(json, b"", out);
+                    if let Some(lease) = lease {
+                        self.next_request += 1;
+                        out.ack_after_write(RequestId(self.next_request), lease);
                     }
-                    Err(_) => {
-                        self.codec.counters.undeliverable.add(1);
-                        Outcome::Undeliverable
+                } else {
+                    self.codec.counters.undeliverable.add(1);
+                    if let Some(lease) = lease {
+                        let settle = Settle { lease, outcome: Outcome::Undeliverable, answer: false };
+                        self.submit(Request::Settle(settle), out);
                     }
-                };
-                if let Some(token) = delivery.token {
-                    self.submit(
-                        Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: false }),
-                        out,
-                    );
                 }
             }
             Effect::Cancelled { .. } => out.close(4404, "the queue was deleted"),

@@ -7,7 +7,7 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::payload::Accept;
-use framegate_broker::{ConsumerId, Request, RequestId};
+use framegate_broker::{ConsumerId, Lease, Request, RequestId};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -169,6 +169,12 @@ impl Pipeline {
     pub(super) fn submit_untracked(&mut self, request: Request, out: &mut Outbound) {
         self.last_request += 1;
         out.request(RequestId(self.last_request), request);
+    }
+
+    /// Acknowledges auto-ack deliveries once the output has been written.
+    pub(super) fn ack_after_write(&mut self, lease: Lease, out: &mut Outbound) {
+        self.last_request += 1;
+        out.ack_after_write(RequestId(self.last_request), lease);
     }
 
     pub(super) fn take_pending(&mut self, id: RequestId) -> Option<Pending> {

@@ -274,9 +274,7 @@ impl Subscriptions {
             }
             let written = entry.release(out);
             if !written.is_empty() {
-                let lease = Lease::Positions(*consumer, written);
-                let settle = Settle { lease, outcome: Outcome::Ack, answer: false };
-                pipeline.submit_untracked(Request::Settle(settle), out);
+                pipeline.ack_after_write(Lease::Positions(*consumer, written), out);
             }
             if std::mem::take(&mut entry.awaits_presence) {
                 out.watch_presence(*consumer);
@@ -316,13 +314,14 @@ impl Subscriptions {
         let Position::Queue(seq) = delivery.position else { return };
         // After an unsubscribe, the broker requeues the deliveries that were in flight.
         let Some(entry) = find(&mut self.entries, delivery.consumer) else { return };
-        // An auto-ack delivery with a token is leased until this session has encoded it.
+        // An auto-ack delivery with a token is leased until it has been written.
         let is_provisional = !entry.requires_acks() && delivery.token.is_some();
         let encoded = match entry.encoding {
             Encoding::Structured => entry.codec.split_json(self.codec.delivery(delivery)),
             Encoding::Data => entry.codec.data_member(self.codec.delivery(delivery)),
         };
-        let outcome = if let Ok(json) = encoded {
+        let lease = || Lease::Positions(delivery.consumer, vec![seq]);
+        if let Ok(json) = encoded {
             let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
             let message = Message {
                 json,
@@ -334,14 +333,15 @@ impl Subscriptions {
             let is_confirmed = pipeline.is_written(entry.confirmation);
             entry.deliver(message, is_confirmed, out);
             // `flush` acknowledges a buffered event.
-            (is_provisional && is_confirmed).then_some(Outcome::Ack)
+            if is_provisional && is_confirmed {
+                pipeline.ack_after_write(lease(), out);
+            }
         } else {
             self.codec.counters.undeliverable.add(1);
-            (entry.requires_acks() || is_provisional).then_some(Outcome::Undeliverable)
-        };
-        if let Some(outcome) = outcome {
-            let lease = Lease::Positions(delivery.consumer, vec![seq]);
-            pipeline.submit_untracked(Request::Settle(Settle { lease, outcome, answer: false }), out);
+            if entry.requires_acks() || is_provisional {
+                let settle = Settle { lease: lease(), outcome: Outcome::Undeliverable, answer: false };
+                pipeline.submit_untracked(Request::Settle(settle), out);
+            }
         }
     }
 

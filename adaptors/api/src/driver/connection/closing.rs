@@ -32,6 +32,7 @@ where
         self.socket_lost = Some(Box::new(reason));
         self.blocked_since = None;
         self.transport.discard_output();
+        self.uplink.take_held_acks();
     }
 
     /// Closes a half-closed connection once its replies are written, or without a socket, once its input is
@@ -93,6 +94,8 @@ where
         if let Some(auto_ack) = &mut self.uplink.auto_ack {
             auto_ack.stage = Stage::Flushed;
         }
+        // A stop waits for the output, so requeueing its messages would only repeat them.
+        self.uplink.release_acks();
         self.feeds.report_positions(&mut *self.session, &mut self.out);
         if let Some(notice) = self.uplink.port().storage_failure() {
             self.session.closing(&notice, &mut self.out);
