@@ -1,6 +1,6 @@
 //! Retained messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use harness::peers::mqtt::*;
 use serde_json::json;
@@ -206,6 +206,50 @@ fn live_messages_do_not_displace_the_retained_set() {
         }
     }
     assert_eq!((retained, last_live.as_str()), (topics, "29"));
+}
+
+/// Receives until each of the topics has had a retained message.
+fn take_retained(client: &mut Mqtt, topics: &[String]) {
+    let mut missing: BTreeSet<_> = topics.iter().collect();
+    while !missing.is_empty() {
+        let received = client.take();
+        if received.retain {
+            assert!(missing.remove(&received.topic), "{received:?}");
+        }
+    }
+}
+
+#[test]
+fn unacknowledged_messages_do_not_displace_the_retained_set() {
+    for is_killed in [false, true] {
+        let mut gateway = start("protocols.mqtt.queued_messages_max = 10");
+        let (topics, connect) = (retain_many(&gateway), v5("c").stored().with_number(RECEIVE_MAX, 3));
+        let mut client = subscriber(&gateway, &connect, "t/+", 1);
+        (0..3).for_each(|_| drop(client.expect(PUBLISH)));
+        client.disconnect();
+        if is_killed {
+            gateway = gateway.kill_and_restart();
+        }
+        let mut publisher = v5("").open(&gateway);
+        numbers(0..30).iter().for_each(|body| publisher.publish(&message("t/live", body)));
+        take_retained(&mut connect.resume(&gateway), &topics);
+    }
+}
+
+#[test]
+fn retained_message_is_sent_although_the_live_ones_of_its_topic_overflow() {
+    // With the first live topic at 0, the replay has no key left that it does not skip.
+    for (first_live, is_retained) in [(0, false), (0, true), (20, false), (20, true)] {
+        let gateway = start("protocols.mqtt.queued_messages_max = 10");
+        let topics = retain_many(&gateway);
+        let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+        let mut publisher = v5("").open(&gateway);
+        for live in topics[first_live..].iter().rev().map(|topic| message(topic, "new")) {
+            publisher.publish(&if is_retained { live.retained() } else { live });
+        }
+        numbers(0..30).iter().for_each(|body| publisher.publish(&message("t/live", body)));
+        take_retained(&mut client, &topics);
+    }
 }
 
 #[test]

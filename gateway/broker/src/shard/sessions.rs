@@ -16,6 +16,7 @@ use crate::routing::{ORDER_STEP, order_flags, session_matches};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
+use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::read_filter::{FilterCache, ReadFilter};
@@ -104,6 +105,14 @@ pub(crate) struct Replay {
     pub(crate) after: Option<Arc<str>>,
     /// The newest record at the time of the subscription.
     pub(crate) started_at: Lsn,
+}
+
+impl Replay {
+    /// Returns whether the replay has yet to reach a key.
+    pub(crate) fn is_before(&self, key: &str) -> bool {
+        // A stored key continues with a NUL, so it sorts behind its routing key.
+        self.after.as_deref().is_none_or(|after| after < key)
+    }
 }
 
 impl Subscription {
@@ -488,6 +497,23 @@ impl Sessions {
 
     pub(crate) fn is_overtaken(&self, queue: QueueId, pattern: &Name, key: &str) -> bool {
         self.overtaken.get(&(queue, pattern.clone())).is_some_and(|keys| keys.contains(key))
+    }
+
+    /// Returns whether the replay of a queued retained message has yet to reach its key.
+    pub(crate) fn can_replay(&self, queue: QueueId, envelope: &Envelope) -> bool {
+        let Some(pattern) = envelope.retained_for() else { return false };
+        self.replays(queue).any(|replay| replay.pattern == *pattern && replay.is_before(&envelope.keys[0]))
+    }
+
+    /// Makes a replay stop skipping a key, if the dropped message is the retained one that was queued for it.
+    pub(crate) fn on_dropped(&mut self, queue: QueueId, envelope: &Envelope) {
+        if let Some(pattern) = envelope.retained_for()
+            && let Some(keys) = self.overtaken.get_mut(&(queue, pattern.clone()))
+            && keys.remove(&envelope.keys[0])
+        {
+            self.overtaken_count -= 1;
+            self.resize(queue, footprint::of_overtaken_key(&envelope.keys[0]), 0);
+        }
     }
 
     pub(crate) fn clear_overtaken(&mut self, queue: QueueId, pattern: &Name) {

@@ -133,8 +133,15 @@ pub(super) fn enforce_limits(shard: &mut Shard) {
 
 fn drop_head(shard: &mut Shard, id: QueueId) {
     let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
-    let excess = if shard.sessions.get(id).is_some() {
-        queue.take_unsent_excess(state)
+    let sessions = &mut shard.sessions;
+    let excess = if let Some(window) = sessions.get(id).map(|session| session.window) {
+        let excess = queue.take_unsent_excess(state, window, &|envelope| sessions.can_replay(id, envelope));
+        if sessions.has_replays(id) {
+            for envelope in excess.iter().filter_map(|seq| state.envelope(*seq)) {
+                sessions.on_dropped(id, &envelope);
+            }
+        }
+        excess
     } else {
         queue.take_excess(state)
     };

@@ -47,9 +47,7 @@ pub(super) fn store_position(shard: &mut Shard, queue: QueueId, pattern: &str, a
 pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
     let Some(vhost) = shard.sessions.get(queue).map(|session| session.key.vhost.clone()) else { return };
     let (prefix, now_ms) = (scoped(&vhost, format!("{key}\0")), shard.ctx.now.wall_ms);
-    let is_ahead = |replay: &&Replay| {
-        session_matches(&replay.pattern, key) && replay.after.as_ref().is_none_or(|after| *after < prefix.key)
-    };
+    let is_ahead = |replay: &&Replay| session_matches(&replay.pattern, key) && replay.is_before(key);
     let patterns: Vec<_> =
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
     let range = KeyRange::Prefix { prefix, after: None };
@@ -100,18 +98,23 @@ fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, bud
             // subscription, the session has received the message live.
             let is_unwritten = value.body.block.0 == OPEN_BLOCK;
             let is_live = is_unwritten && shard.log.open_lsn() > *started_at;
-            let retained = RetainedKey::parse(&value.key.key).filter(|_| !is_live);
+            let retained = RetainedKey::parse(&value.key.key);
             let retained = retained.filter(|r| !r.has_expired(now_ms) && session_matches(pattern, r.key));
-            if let Some(retained) = retained.filter(|r| !shard.sessions.is_overtaken(queue, pattern, r.key)) {
-                if is_unwritten {
+            if let Some(retained) = retained {
+                let is_queued = is_live || shard.sessions.is_overtaken(queue, pattern, retained.key);
+                let awaits_body = is_unwritten && !is_queued;
+                if awaits_body {
                     shard.ctx.schedule_after(1, Timer::Dispatch(queue));
                 }
-                is_blocked = room == 0 || is_unwritten;
+                // A long queue may still drop a message that it has, which the replay must then queue again.
+                is_blocked = room == 0 || awaits_body;
                 if is_blocked {
                     break;
                 }
-                room -= 1;
-                found.push((envelope(retained, pattern, now_ms), value.body));
+                if !is_queued {
+                    room -= 1;
+                    found.push((envelope(retained, pattern, now_ms), value.body));
+                }
             }
             *after = Some(Arc::clone(&value.key.key));
             *budget = budget.saturating_sub(1);

@@ -6,6 +6,8 @@ use crate::limits::WORK_BATCH_MAX;
 use crate::state::QueueState;
 use crate::types::ids::Seq;
 use crate::types::internal::SESSION_QUEUE;
+use crate::types::message::Envelope;
+use crate::types::session::DEFAULT_WINDOW;
 
 fn is_sent(state: &QueueState, delivered_before_restart: u64, seq: u64) -> bool {
     seq <= delivered_before_restart || state.slots.get(seq).is_some_and(|slot| slot.attempts > 0)
@@ -31,15 +33,27 @@ impl Queue {
     }
 
     /// Like `take_excess`, for the queue of a session. Retained messages may keep half of it, which is what a
-    /// replay queues at once, because nothing would send them again.
-    pub(crate) fn take_unsent_excess(&mut self, state: &QueueState) -> Vec<Seq> {
+    /// replay queues at once. Sent messages use up that half too, so a retained one that nothing would send again
+    /// may exceed it by the session's window.
+    pub(crate) fn take_unsent_excess(
+        &mut self,
+        state: &QueueState,
+        window: u16,
+        can_replay: &dyn Fn(&Envelope) -> bool,
+    ) -> Vec<Seq> {
         let ready = state.count.saturating_sub(self.unavailable());
         let excess = state.properties().length_max.map_or(0, |max| ready.saturating_sub(max));
         let delivered = self.delivered_before_restart;
         let retained_max = state.properties().length_max.unwrap_or(0).div_ceil(2);
-        let is_retained =
-            |seq| state.envelope(Seq(seq)).is_some_and(|envelope| envelope.retained_for().is_some());
-        let keeps = |seq, kept| is_sent(state, delivered, seq) || (kept < retained_max && is_retained(seq));
+        // An earlier connection may have had a larger window.
+        let kept_max = retained_max + u64::from(window.max(DEFAULT_WINDOW));
+        let keeps = |seq: u64, kept: u64| {
+            is_sent(state, delivered, seq)
+                || state.envelope(Seq(seq)).is_some_and(|envelope| {
+                    envelope.retained_for().is_some()
+                        && (kept < retained_max || (kept < kept_max && !can_replay(&envelope)))
+                })
+        };
         let unsent = std::iter::from_fn(|| self.ready.take_unsent(state, keeps));
         unsent.take(WORK_BATCH_MAX.min(excess as usize)).map(Seq).collect()
     }
