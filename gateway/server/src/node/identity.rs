@@ -89,7 +89,16 @@ pub(super) struct ShardIdentity {
 struct Slot(OnceLock<Arc<ShardIdentity>>);
 
 impl ShardIdentity {
-    /// Loads the stored entries if this is shard 0, and serves the shard's stored vhosts.
+    /// Loads the stored entries if this is shard 0.
+    pub(super) async fn load(node: &Node, index: u16, broker: &Broker) -> Result<(), FatalError> {
+        if index == 0 {
+            node.users.identity().attach(broker).await.map_err(FatalError::storage)?;
+            warn_of_mismatches(node);
+        }
+        Ok(())
+    }
+
+    /// Serves the shard's stored vhosts. Call [`Self::load`] first.
     pub(super) async fn start(
         node: &Node,
         index: u16,
@@ -99,10 +108,6 @@ impl ShardIdentity {
     ) -> Result<Arc<Self>, FatalError> {
         let identity = Arc::clone(node.users.identity());
         identity.install(state);
-        if index == 0 {
-            identity.attach(broker).await.map_err(FatalError::storage)?;
-            warn_of_mismatches(node);
-        }
         let vhosts = ServedVhosts::load(broker.clone(), Some(routes)).await.map_err(FatalError::storage)?;
         let (connections, users) = (state.get::<Connections>(), Arc::downgrade(&identity));
         // Protocols with limits of their own find the shard's counts in the state.

@@ -83,6 +83,8 @@ impl LocalShard {
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());
         let converter = Arc::new(adaptors.converter().clone());
+        // Routes create their queues with the default type that is stored for the vhost.
+        ShardIdentity::load(node, index, &broker).await?;
         let routes = start_routes(node, index, &broker, &state, converter, draining.subscribe()).await?;
         routes.set_dialer(relays::dialer(node));
         let identity = ShardIdentity::start(node, index, &broker, routes, &state).await?;
