@@ -33,6 +33,7 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use self::relay_task::DialerSlot;
 use self::spec::End;
+use self::store::RouteStore;
 use self::supervisor::{Command, Obsolete, Responder, Startup, Supervisor};
 use crate::handle::Broker;
 use crate::types::error::{BrokerError, Kind};
@@ -208,12 +209,21 @@ impl Routes {
     }
 
     /// Stops the routes of a vhost. [`Broker::remove_vhost`] then deletes their definitions.
+    ///
+    /// The queues that its relays have bound elsewhere are deleted in the background, with their messages.
     pub async fn remove_vhost(&self, vhost: &Name) {
         let mut supervisors = self.supervisors.lock().await;
-        let Some(supervisor) = supervisors.remove(vhost) else { return };
         let (notify, stopped) = oneshot::channel();
-        if supervisor.send(Command::Stop(notify)).await.is_ok() {
+        if let Some(supervisor) = supervisors.remove(vhost)
+            && supervisor.send(Command::Stop(notify)).await.is_ok()
+        {
             let _ = stopped.await;
+        }
+        // A vhost that was deleted while its shard had no owner has no supervisor, so the store is read.
+        if let Some((broker, _)) = &self.context
+            && let Ok(routes) = RouteStore::new(broker, vhost).load().await
+        {
+            relay_task::release_all(routes, self.dialer.clone());
         }
     }
 

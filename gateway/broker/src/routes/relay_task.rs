@@ -25,6 +25,8 @@ const PREFETCH_DEFAULT: u16 = 1000;
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the queue of a deleted vhost's relay is tried, with pauses of `RELEASE_TIMEOUT`.
+const RELEASE_ATTEMPTS_MAX: u32 = 12;
 /// How long adding a relay waits for the binding of its queue.
 const BIND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -186,6 +188,32 @@ pub(super) async fn release(route: &StoredRoute, dialer: &DialerSlot, force: boo
     let source = source_of(route).map_err(|error| error.to_string())?;
     let dialer = dialer.borrow().clone().ok_or("the server is starting")?;
     release_source(plugin, source, dialer, force).await
+}
+
+/// Removes the queues that the relays of a deleted vhost have bound elsewhere. This runs in the background, because
+/// an unreachable source must not delay the deletion, or the start of a shard.
+pub(super) fn release_all(mut routes: Vec<StoredRoute>, dialer: DialerSlot) {
+    routes.retain(|route| route.bound_queue.is_some());
+    tokio::spawn(async move {
+        for attempt in 1..=RELEASE_ATTEMPTS_MAX {
+            for route in std::mem::take(&mut routes) {
+                match release(&route, &dialer, true).await {
+                    Ok(()) => {}
+                    Err(_) if attempt < RELEASE_ATTEMPTS_MAX => routes.push(route),
+                    Err(reason) => warn_of_remaining_queue(&route, &reason),
+                }
+            }
+            if routes.is_empty() {
+                return;
+            }
+            sleep(RELEASE_TIMEOUT).await;
+        }
+    });
+}
+
+pub(super) fn warn_of_remaining_queue(route: &StoredRoute, reason: &str) {
+    let (route, queue) = (route.spec.name(), route.bound_queue.as_deref());
+    tracing::warn!(route, queue, reason, "the queue of a deleted route may remain");
 }
 
 async fn release_source(

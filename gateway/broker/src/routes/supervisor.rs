@@ -360,19 +360,12 @@ impl Supervisor {
             forwarder.stop().await;
             self.publish_active();
             let mut is_done = force;
-            if let Some(queue) = &stored.bound_queue {
+            if stored.bound_queue.is_some() {
                 // A relay that has never reached its source, for example with a misspelt URL, has no backlog.
                 is_done |= stored.has_new_queue && progress.borrow().is_unbound;
                 match relay_task::release(&stored, &self.dialer, force).await {
                     Ok(()) => is_done = true,
-                    Err(reason) if is_done => {
-                        tracing::warn!(
-                            route = name,
-                            queue,
-                            reason,
-                            "the queue of a deleted route may remain"
-                        );
-                    }
+                    Err(reason) if is_done => relay_task::warn_of_remaining_queue(&stored, &reason),
                     Err(_) => {}
                 }
             }

@@ -127,11 +127,36 @@ fn a_relay_whose_source_has_no_queue_is_deleted_at_once() {
 }
 
 #[test]
+fn deleting_the_vhost_of_a_relay_deletes_its_queue_in_the_source() {
+    let (gateway, remote) = (Gateway::start(), Gateway::start());
+    admin(&gateway, "PUT /vhosts/shop", json!({}));
+    for (server, member, source) in
+        [(&gateway, "from_vhost", "/"), (&remote, "from_url", url(&remote).as_str())]
+    {
+        let mut route = blocked_route(member, source);
+        route["name"] = json!(member);
+        admin(&gateway, "POST /routes?vhost=shop", route);
+        wait_for_binding(server, "%2F", "amq.topic");
+        publish(connect(server, "/"), "amq.topic", "a", &numbered(2));
+    }
+    admin(&gateway, "DELETE /vhosts/shop", Value::Null);
+    for server in [&gateway, &remote] {
+        wait_until("the queue to be deleted", || {
+            (get(server, "/queues")["queues"] == json!([])).then_some(())
+        });
+    }
+}
+
+#[test]
 fn only_an_operator_policy_limits_the_queue_of_a_relay() {
     let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
     let limit = |max: u64| json!({"pattern": ".*", "definition": {"max-length": max}});
     admin(&gateway, "PUT /policies/short?vhost=billing", limit(1));
-    add(&gateway, blocked_route("from_vhost", "billing"));
+    // A relay that cannot log in to its target consumes nothing, so all messages count against the limit.
+    let to_url = format!("{}/missing", url(&gateway));
+    let route =
+        json!({"from": "exchange:amq.topic", "from_vhost": "billing", "to": "queue:to", "to_url": to_url});
+    add(&gateway, route);
     wait_for_binding(&gateway, "billing", "amq.topic");
     publish(connect(&gateway, "billing"), "amq.topic", "a", &numbered(5));
     assert_eq!(get(&gateway, "/queues?vhost=billing")["queues"][0]["ready"], 5);
