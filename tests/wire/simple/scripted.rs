@@ -5,7 +5,7 @@ use std::time::Duration;
 use framegate_adaptor_api::broker::{BrokerError, ConnectionId, Credit, Kind};
 use framegate_adaptor_api::prelude::*;
 use framegate_adaptor_api::testing::{SessionScript, session_context};
-use framegate_adaptor_api::{Serve, simple};
+use framegate_adaptor_api::{Serve, WireField, simple};
 use serde_json::Value;
 
 fn context(anonymous: bool) -> SessionContext {
@@ -184,6 +184,14 @@ fn the_announced_body_limit_is_that_of_a_message_without_attributes() {
     let body = vec![0; output(&mut script)["false ".len()..].parse().expect("a number")];
     let inbound = context.adaptors.resolve("lines").decode(WireRef::new(b"", &body)).expect("a message");
     assert_eq!(inbound.frame.as_bytes().len(), 1000);
+}
+
+#[test]
+fn a_publisher_cannot_set_the_topic_attribute() {
+    let fields = [("framegatetopic", WireField::Text("other")), ("region", WireField::Text("eu"))];
+    let message = WireRef::new(b"", b"x").with_fields(&fields);
+    let inbound = context(true).adaptors.resolve("lines").decode(message).expect("a message");
+    assert_eq!(inbound.frame.attrs().collect::<Vec<_>>(), [("region", "eu")]);
 }
 
 #[test]

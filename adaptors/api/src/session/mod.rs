@@ -209,6 +209,8 @@ pub trait Session: Send {
 
     /// Receives the result of [`Outbound::login`].
     ///
+    /// If the credentials are refused, an earlier login remains in force until the session closes.
+    ///
     /// # Errors
     /// An error closes the connection.
     fn logged_in(

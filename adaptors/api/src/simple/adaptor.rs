@@ -2,6 +2,7 @@
 
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
 
+use crate::metadata::TOPIC;
 use crate::{AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef};
 
 pub(super) struct SimpleAdaptor(pub(super) &'static str);
@@ -26,8 +27,10 @@ impl FrameAdaptor for SimpleAdaptor {
         if let Some((name, _)) = message.fields.iter().find(|(name, _)| is_reserved_from_clients(name)) {
             return Err(AdaptError::invalid("attribute", format!("{name:?} is reserved")));
         }
+        // Consumers read `TOPIC` as the server's statement. It is removed rather than refused, because a client
+        // may forward an event with all its attributes.
         let attributes = message.fields.iter().filter_map(|(name, value)| match value {
-            WireField::Text(text) => Some((*name, *text)),
+            WireField::Text(text) if *name != TOPIC => Some((*name, *text)),
             _ => None,
         });
         Ok(Inbound::new(Frame::build(FrameKind::Event, attributes, message.body, &Limits::GATEWAY.public())?))

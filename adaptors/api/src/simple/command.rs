@@ -38,7 +38,8 @@ pub enum Command<'a> {
         /// The payload.
         body: &'a [u8],
         /// CloudEvents attributes, such as `("datacontenttype", "text/plain")`. They may be empty. To answer a
-        /// request, publish to its `replyto` and copy its `emcorrelationid`.
+        /// request, publish to its `replyto` and copy its `emcorrelationid`. The server removes
+        /// `framegatetopic` and `framegateuser`.
         attributes: &'a [(&'a str, &'a str)],
     },
     /// Publishes to a queue, and is done once the message is durable. A missing queue is created as durable,

@@ -131,7 +131,8 @@ impl<'a> Message<'a> {
         self.frame.attr(name)
     }
 
-    /// Iterates over the names and values of the attributes.
+    /// Iterates over the names and values of the attributes. They do not include the headers of protocols such
+    /// as AMQP and STOMP.
     pub fn attributes(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         self.frame.attrs().filter(|(name, _)| !name.starts_with(PRIVATE_PREFIX))
     }
