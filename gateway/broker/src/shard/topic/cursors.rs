@@ -116,7 +116,7 @@ impl Cursors {
             return None;
         }
         let history = &log.logged().feeds;
-        // The first readable name ends the search, so no name is checked twice, however many patterns match it.
+        // A readable name ends the search, so a name that was already checked is not readable.
         let mut checked = BTreeSet::new();
         let mut is_readable =
             |name: Option<&Name>| name.is_none_or(|name| checked.insert(name.clone()) && may_read(name));
