@@ -8,6 +8,7 @@ mod gateways;
 mod identity;
 mod jetstream;
 mod load_balancers;
+mod lost_gateways;
 mod lost_shards;
 mod management;
 mod migrate;

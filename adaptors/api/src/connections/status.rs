@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 
 use framegate_broker::{ConnectionId, Name, Principal, Revocation};
 use serde::{Deserialize, Serialize};
@@ -62,13 +63,16 @@ pub struct Endpoint {
     pub local: Option<SocketAddr>,
     /// Whether the client uses TLS.
     pub tls: bool,
+    /// Identifies the link over which another node forwards the connection. It is for the server only.
+    #[doc(hidden)]
+    pub link: Option<NonZeroU64>,
 }
 
 impl Endpoint {
     /// Creates an endpoint without a local address or TLS.
     #[must_use]
     pub fn new(protocol: &'static str, listener: &'static str, peer: SocketAddr) -> Self {
-        Self { protocol, listener, peer, local: None, tls: false }
+        Self { protocol, listener, peer, local: None, tls: false, link: None }
     }
 
     /// Sets the local address.

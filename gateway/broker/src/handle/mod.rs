@@ -38,6 +38,7 @@ use crate::shard::command::{Command, ReplyTo};
 use crate::shard::log::recovery::StartError;
 use crate::shared::{Shared, SinkSlot};
 use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::event::ConnectionEvent;
 use crate::types::external::{ExternalPosition, TopicSink};
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
@@ -461,6 +462,12 @@ impl Broker {
         }
         let (label, user, reason) = (label.into(), user.into(), reason.into());
         self.executor.send(Command::LoginFailed { vhost: vhost.clone(), label, user, reason });
+    }
+
+    /// Reports [`ConnectionEvent::GatewayLost`] for a connection that the server is about to drop.
+    #[doc(hidden)]
+    pub fn report_gateway_lost(&self, connection: ConnectionId) {
+        self.executor.send(Command::ConnectionEvent(connection, ConnectionEvent::GatewayLost));
     }
 
     /// Begins a graceful stop that runs no job twice; call it before closing the clients' connections.

@@ -9,6 +9,7 @@ use framegate_storage::Epoch;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::forwarded::ClientLinks;
 use crate::link::{HANDSHAKE_TIMEOUT, LinkError, Purpose, read_json};
 use crate::node::{Location, Node, Upstream, connect};
 
@@ -26,6 +27,7 @@ pub(crate) struct Standbys {
     successor: watch::Sender<Option<String>>,
     /// Whether an operator handed the shard to this node, so that spreading leaves it here.
     is_pinned: AtomicBool,
+    pub(super) client_links: ClientLinks,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

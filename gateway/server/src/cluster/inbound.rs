@@ -10,12 +10,12 @@ use axum::Router;
 use axum::extract::Request;
 use framegate_adaptor_api::sharding::{Handshake, with_client_stopping};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
 use tower::ServiceExt as _;
 
 use super::POLLS_PER_LEASE;
-use super::forwarded::{ClientSignals, watch_standby};
+use super::forwarded::{ClientSignals, PROBES_MAX, Probe, watch_standby};
 use crate::http::{Role, Server};
 use crate::link::{
     Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LinkError, Purpose, call, read_frame, write_json,
@@ -67,8 +67,9 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(stream.flush().await?);
         }
         Purpose::Heartbeat { standby, is_stopping: false } => {
+            let probes = shard.standbys().client_links.receive_probes(standby.clone());
             let _registration = shard.standbys().register(standby, is_edge);
-            until_signalled(&mut shard.stopped(), pin!(send_heartbeats(node, &shard, stream))).await
+            until_signalled(&mut shard.stopped(), pin!(send_heartbeats(node, &shard, stream, probes))).await
         }
         Purpose::FailedLogin(login) => {
             shard.report_failed_login(&login);
@@ -103,16 +104,15 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
 
 async fn serve_client(
     node: &Node,
-    shard: &LocalShard,
+    shard: &Arc<LocalShard>,
     mut stream: AcceptedStream,
     mut client: Client,
 ) -> Result<(), LinkError> {
     let Some(standby) = client.standby.take() else {
         return serve_until(node, shard, stream, client, shard.draining()).await;
     };
-    let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby);
-    // A WebSocket outlives this call, whereas a blocked publisher does not touch its socket.
-    stream.tcp().cut_off_at(abandoned.clone());
+    let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby, &mut stream);
+    // A WebSocket outlives this call and is cut off by its socket, which a blocked publisher does not touch.
     let served =
         until_signalled(&mut abandoned, pin!(serve_until(node, shard, stream, client, stopping))).await;
     served.unwrap_or_else(|| Err(LinkError::Failed("its standby sends no heartbeats".to_owned())))
@@ -162,16 +162,22 @@ async fn serve_calls(shard: &LocalShard, service: &str, mut stream: AcceptedStre
 }
 
 /// Sends heartbeats, each of which says whether this node holds the lease, until the standby fails to echo
-/// one.
+/// one. A probe causes a heartbeat at once, and is answered at its echo.
 async fn send_heartbeats(
     node: &Node,
     shard: &LocalShard,
     mut stream: AcceptedStream,
+    mut probes: mpsc::Receiver<Probe>,
 ) -> Result<(), LinkError> {
+    let mut waiting: Vec<Probe> = Vec::new();
     loop {
         stream.write_u8(shard.holds_lease().into()).await?;
         stream.flush().await?;
         timeout(node.lease(), stream.read_u8()).await??;
-        sleep(node.lease() / POLLS_PER_LEASE).await;
+        for probe in waiting.drain(..) {
+            let _ = probe.send(());
+        }
+        // The sender outlives this receiver, so this never returns without a probe.
+        let _ = timeout(node.lease() / POLLS_PER_LEASE, probes.recv_many(&mut waiting, PROBES_MAX)).await;
     }
 }

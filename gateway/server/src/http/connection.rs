@@ -125,11 +125,12 @@ impl Shared {
     /// Serves until the connection ends, or an event stream takes it over.
     async fn run(
         &self,
-        stream: AcceptedStream,
+        mut stream: AcceptedStream,
         peer: SocketAddr,
     ) -> Result<Option<EventStream<AcceptedStream>>, BoxError> {
         let slot = stream.slot();
-        let endpoint = Endpoint::new("http", self.name, peer).with_local(stream.local_addr_of(peer));
+        let mut endpoint = Endpoint::new("http", self.name, peer).with_local(stream.local_addr_of(peer));
+        endpoint.link = stream.tcp().link();
         let detected = pin!(tokio::time::timeout(self.head_timeout, detect_version(stream)));
         let Some(detected) = until_signalled(&mut self.stopping.clone(), detected).await else {
             return Ok(None);

@@ -43,12 +43,13 @@ impl StreamServer {
     /// Serves a connection until it closes. `certificate_name` is the name in the client's certificate.
     pub(crate) fn serve(
         &self,
-        stream: AcceptedStream,
+        mut stream: AcceptedStream,
         peer: SocketAddr,
         certificate_name: Option<String>,
         mut handshake: Handshake,
     ) -> impl Future<Output = ()> + Send + use<> {
-        let endpoint = Endpoint::new(self.protocol, self.stats.name(), peer);
+        let mut endpoint = Endpoint::new(self.protocol, self.stats.name(), peer);
+        endpoint.link = stream.tcp().link();
         handshake.endpoint = Some(endpoint.with_local(stream.local_addr_of(peer)).with_tls(self.is_tls));
         let shared = HttpContext::clone(&self.context);
         let anonymous = shared.allows_anonymous();

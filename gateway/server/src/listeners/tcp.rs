@@ -5,6 +5,7 @@
 
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr};
+use std::num::NonZeroU64;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::{fmt, mem};
@@ -18,8 +19,20 @@ use crate::shutdown::signalled;
 #[derive(Debug)]
 pub(crate) struct Tcp(State, Option<Box<Cutoff>>);
 
-/// Fails a stream from outside, whichever task it has been passed to.
-struct Cutoff(Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>);
+/// `None` once it has completed.
+type Signal = Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>;
+
+/// Controls the end of a forwarded client's link from outside, whichever task it has been passed to.
+struct Cutoff {
+    link: NonZeroU64,
+    cut: Signal,
+    before_end: Signal,
+}
+
+fn has_completed(signal: &mut Signal, cx: &mut Context<'_>) -> bool {
+    signal.take_if(|signal| signal.as_mut().poll(cx).is_ready());
+    signal.is_none()
+}
 
 impl fmt::Debug for Cutoff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -55,22 +68,38 @@ impl Tcp {
         };
     }
 
-    /// Makes every read or write that has to wait fail once `signal` is set.
-    pub(crate) fn cut_off_at(&mut self, mut signal: watch::Receiver<bool>) {
-        self.1 = Some(Box::new(Cutoff(Some(Box::pin(async move { signalled(&mut signal).await })))));
+    /// Makes this the link of a forwarded client. Every read or write that has to wait fails once `cut` is set.
+    /// `before_end` runs at the end of the input or the first error, which is withheld until it has completed.
+    pub(crate) fn supervise(
+        &mut self,
+        link: NonZeroU64,
+        mut cut: watch::Receiver<bool>,
+        before_end: impl Future<Output = ()> + Send + Sync + 'static,
+    ) {
+        let cut: Signal = Some(Box::pin(async move { signalled(&mut cut).await }));
+        self.1 = Some(Box::new(Cutoff { link, cut, before_end: Some(Box::pin(before_end)) }));
     }
 
+    /// Returns the id that was passed to [`Self::supervise`].
+    pub(crate) fn link(&self) -> Option<NonZeroU64> {
+        self.1.as_ref().map(|cutoff| cutoff.link)
+    }
+
+    /// A withheld result need not be kept, because the repeated operation reports the end again.
     fn unless_cut_off<T>(
         &mut self,
         cx: &mut Context<'_>,
         result: Poll<io::Result<T>>,
+        is_end_of_input: bool,
     ) -> Poll<io::Result<T>> {
-        let (Poll::Pending, Some(cutoff)) = (&result, &mut self.1) else { return result };
-        cutoff.0.take_if(|signal| signal.as_mut().poll(cx).is_ready());
-        if cutoff.0.is_some() {
-            Poll::Pending
-        } else {
+        let Some(cutoff) = &mut self.1 else { return result };
+        let is_end = is_end_of_input || matches!(result, Poll::Ready(Err(_)));
+        if result.is_ready() && (!is_end || has_completed(&mut cutoff.before_end, cx)) {
+            result
+        } else if has_completed(&mut cutoff.cut, cx) {
             Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
+        } else {
+            Poll::Pending
         }
     }
 
@@ -116,25 +145,23 @@ impl AsyncRead for Tcp {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled())) {
+        let space = buffer.remaining();
+        let read = match self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled())) {
             Some(read) => Poll::Ready(read.map(|bytes| buffer.advance(bytes))),
-            None => {
-                let read = self.watched()?.poll_read(cx, buffer);
-                self.unless_cut_off(cx, read)
-            }
-        }
+            None => self.watched()?.poll_read(cx, buffer),
+        };
+        let is_end_of_input = read.is_ready() && space > 0 && buffer.remaining() == space;
+        self.unless_cut_off(cx, read, is_end_of_input)
     }
 }
 
 impl AsyncWrite for Tcp {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.try_direct(|mut stream| stream.write(bytes)) {
+        let written = match self.try_direct(|mut stream| stream.write(bytes)) {
             Some(written) => Poll::Ready(written),
-            None => {
-                let written = self.watched()?.poll_write(cx, bytes);
-                self.unless_cut_off(cx, written)
-            }
-        }
+            None => self.watched()?.poll_write(cx, bytes),
+        };
+        self.unless_cut_off(cx, written, false)
     }
 
     fn poll_write_vectored(
@@ -142,13 +169,11 @@ impl AsyncWrite for Tcp {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.try_direct(|mut stream| stream.write_vectored(slices)) {
+        let written = match self.try_direct(|mut stream| stream.write_vectored(slices)) {
             Some(written) => Poll::Ready(written),
-            None => {
-                let written = self.watched()?.poll_write_vectored(cx, slices);
-                self.unless_cut_off(cx, written)
-            }
-        }
+            None => self.watched()?.poll_write_vectored(cx, slices),
+        };
+        self.unless_cut_off(cx, written, false)
     }
 
     fn is_write_vectored(&self) -> bool {

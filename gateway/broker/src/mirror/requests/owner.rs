@@ -23,7 +23,7 @@ use crate::mirror::Channel;
 use crate::routing::Targets;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::event::{AMQ_EVENT, EventKind};
+use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::message::Keys;
 use crate::types::name::Name;
@@ -70,7 +70,7 @@ async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, out
             (_, ToOwner::LoginFailed { vhost, label, user, reason }) => {
                 broker.report_failed_login(vhost, label, user, reason);
             }
-            (Entry::Occupied(inbox), ToOwner::Close) => drop(inbox.remove()),
+            (Entry::Occupied(inbox), ToOwner::Close) => inbox.remove().send(message),
             (Entry::Occupied(inbox), _) => inbox.get().send(message),
             (Entry::Vacant(_), ToOwner::Announce(peer)) if !emits_events(broker, &peer.vhost) => {}
             (Entry::Vacant(slot), ToOwner::Announce(peer) | ToOwner::Login { peer, .. }) => {
@@ -110,7 +110,10 @@ async fn serve_client(
     let result = match opened {
         Ok((connection, outbox)) => {
             let _listed = connection.shared().remote_connections.insert(id, connection.id());
-            Client::new(connection, context).run(id, inbox, outbox, &outgoing).await
+            let mut client = Client::new(connection, context);
+            let result = client.run(id, inbox, outbox, &outgoing).await;
+            client.is_closed |= result.is_err();
+            result
         }
         Err(error) => Err(error),
     };
@@ -128,6 +131,8 @@ struct Client {
     login: Option<Principal>,
     /// Whether a request may have taken effect.
     has_submitted: bool,
+    /// Whether the gateway has closed the connection, or the broker has ended it.
+    is_closed: bool,
     /// The batches that have not been submitted yet.
     batches: VecDeque<Vec<(RequestId, Call)>>,
     /// The messages other than effects that wait for space in the channel.
@@ -154,6 +159,7 @@ impl Client {
             context,
             login: None,
             has_submitted: false,
+            is_closed: false,
             batches: VecDeque::new(),
             effects: VecDeque::new(),
             unread_bytes: 0,
@@ -166,7 +172,7 @@ impl Client {
 
     /// Runs until the gateway closes the connection, or fails if the broker does.
     async fn run(
-        mut self,
+        &mut self,
         id: ConnectionId,
         mut inbox: mailbox::Receiver<ToOwner>,
         mut outbox: Outbox,
@@ -249,7 +255,8 @@ impl Client {
                 }
                 self.connection.written(bytes as usize);
             }
-            ToOwner::Announce(_) | ToOwner::Close | ToOwner::LoginFailed { .. } => {}
+            ToOwner::Close => self.is_closed = true,
+            ToOwner::Announce(_) | ToOwner::LoginFailed { .. } => {}
         }
         Ok(())
     }
@@ -305,6 +312,15 @@ impl Client {
         }
         self.unread_bytes += bytes;
         ToGateway::Effects(effects, pages)
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        // Otherwise the channel has ended, which is no failure of the client.
+        if !self.is_closed {
+            self.connection.report(ConnectionEvent::GatewayLost);
+        }
     }
 }
 

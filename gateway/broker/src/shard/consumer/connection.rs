@@ -96,6 +96,8 @@ pub(super) struct ConnectionConsumers {
     pub(super) acks_on_write: bool,
     /// Whether the server is about to close the connection, which therefore gets no further delivery.
     pub(super) is_draining: bool,
+    /// Whether the gateway that serves the client has failed.
+    pub(super) is_gateway_lost: bool,
     /// Whether the connection has ever refused a message, for example one that it could not encode. Queues
     /// record refusals to avoid offering the message again, and a disconnect must clear those records.
     pub(super) has_refused: bool,
@@ -112,6 +114,7 @@ impl ConnectionConsumers {
             safe_size: None,
             acks_on_write: false,
             is_draining: false,
+            is_gateway_lost: false,
             has_refused: false,
             pools: IdMap::default(),
             paused: BTreeSet::new(),

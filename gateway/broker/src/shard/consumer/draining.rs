@@ -1,4 +1,4 @@
-//! Marks the connections that the server is about to close because it stops.
+//! Marks the connections that the server is about to close because it stops, or has lost their gateway.
 
 use std::sync::atomic::Ordering;
 
@@ -15,12 +15,22 @@ impl Consumers {
         }
     }
 
+    pub(crate) fn set_gateway_lost(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
+            connection.is_gateway_lost = true;
+        }
+    }
+
     pub(crate) fn is_draining(&self, id: ConnectionId) -> bool {
         self.connections.get(&id).is_some_and(|connection| connection.is_draining)
     }
 
-    /// Returns whether the connection ends because this broker stops, or the gateway that serves its client.
+    /// Returns whether the connection ends because this broker stops, or its client's gateway stops or fails.
     pub(crate) fn is_ended_by_server(&self, id: ConnectionId, ctx: &Context) -> bool {
-        ctx.shared.stopping.load(Ordering::Acquire) || self.is_draining(id)
+        ctx.shared.stopping.load(Ordering::Acquire)
+            || self
+                .connections
+                .get(&id)
+                .is_some_and(|connection| connection.is_draining || connection.is_gateway_lost)
     }
 }

@@ -80,6 +80,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         }
         ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
         ConnectionEvent::AcksOnWrite => shard.consumers.set_acks_on_write(id),
+        ConnectionEvent::GatewayLost => shard.consumers.set_gateway_lost(id),
         ConnectionEvent::Draining => {
             shard.consumers.set_draining(id);
             let drained = Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done));
