@@ -7,6 +7,8 @@
 //!           bit 2  the message is persistent
 //!           bit 3  the extras are present
 //!           bit 4  an omitted route uses the exchange "amq.topic" instead of the default exchange
+//!           bit 5  the history ends with a reply marker that is not stored. Release 0.1.1 ignores this bit, but
+//!                  would show a stored marker as a death.
 //! route     exchange, list of routing keys
 //! extras    presence mask u8, then the field of each set bit:
 //!           0 priority (zigzag), 1 delivery time, 2 expiry time, 3 deduplication key and hash
@@ -28,6 +30,7 @@ const ROUTE: u8 = 2;
 const PERSISTENT: u8 = 4;
 const EXTRAS: u8 = 8;
 const TOPIC: u8 = 16;
+const REPLY_COPY: u8 = 32;
 
 /// The fields of an [`Envelope`] other than its route, time and persistence.
 #[derive(Debug, Default)]
@@ -64,9 +67,16 @@ pub(super) fn encode(out: &mut Vec<u8>, seq: u64, next: u64, envelope: &Envelope
     if envelope.persistent {
         flags |= PERSISTENT;
     }
+    let mut deaths = envelope.deaths.as_slice();
+    if let Some((last, others)) = deaths.split_last()
+        && last.reply_topic().is_some_and(|topic| Some(topic) == original_key(&envelope.keys, others))
+    {
+        flags |= REPLY_COPY;
+        deaths = others;
+    }
     let at = out.len();
     out.push(0);
-    let mask = encode_extras(out, envelope);
+    let mask = encode_extras(out, envelope, deaths);
     if mask == 0 {
         out.truncate(at);
     } else {
@@ -76,7 +86,12 @@ pub(super) fn encode(out: &mut Vec<u8>, seq: u64, next: u64, envelope: &Envelope
     flags
 }
 
-fn encode_extras(out: &mut Vec<u8>, envelope: &Envelope) -> u8 {
+/// Returns the routing key that a message had before it was dead-lettered.
+fn original_key<'a>(keys: &'a Keys, deaths: &'a [Death]) -> Option<&'a Name> {
+    Death::first(deaths).map_or(keys, |death| &death.keys).first()
+}
+
+fn encode_extras(out: &mut Vec<u8>, envelope: &Envelope, deaths: &[Death]) -> u8 {
     let mut mask = 0;
     if let Some(priority) = envelope.priority {
         mask |= 1;
@@ -103,10 +118,10 @@ fn encode_extras(out: &mut Vec<u8>, envelope: &Envelope) -> u8 {
         mask |= 32;
         put_varint(out, envelope.attempts.into());
     }
-    if !envelope.deaths.is_empty() {
+    if !deaths.is_empty() {
         mask |= 64;
-        put_varint(out, envelope.deaths.len() as u64);
-        for death in &envelope.deaths {
+        put_varint(out, deaths.len() as u64);
+        for death in deaths {
             encode_death(out, death);
         }
     }
@@ -173,7 +188,11 @@ pub(super) fn decode(
     } else {
         (Name::default(), smallvec::smallvec![name.clone()])
     };
-    let extras = if flags & EXTRAS != 0 { decode_extras(f, time_ms)? } else { Extras::default() };
+    let mut extras = if flags & EXTRAS != 0 { decode_extras(f, time_ms)? } else { Extras::default() };
+    if flags & REPLY_COPY != 0 {
+        let marker = original_key(&keys, &extras.deaths).cloned().map(Death::reply_marker);
+        extras.deaths.extend(marker);
+    }
     let envelope = Envelope {
         exchange,
         keys,

@@ -297,6 +297,21 @@ fn records_round_trip() {
 }
 
 #[test]
+fn reply_marker_is_stored_only_as_a_flag_that_release_0_1_1_ignores() {
+    for (unmarked, topic) in [(plain(), plain().keys[0].clone()), (full(), name("k"))] {
+        let mut marked = unmarked.clone();
+        marked.deaths.push(Death::reply_marker(topic));
+        let mut packed = pack_envelope(&marked, "q");
+        assert_eq!(unpack_envelope(&packed, &name("q")), Some(marked));
+        packed[0] &= 31;
+        assert_eq!(packed, pack_envelope(&unmarked, "q"));
+    }
+    let mut renamed = plain();
+    renamed.deaths.push(Death::reply_marker(name("other")));
+    assert_eq!(unpack_envelope(&pack_envelope(&renamed, "q"), &name("q")), Some(renamed));
+}
+
+#[test]
 fn plain_message_overhead_is_8_to_12_bytes() {
     let record = Record::Enqueue { queue: QueueId(3), seq: Seq(NEXT), envelope: plain(), body: in_memory() };
     let cost = encode(&record).0.len() - frame().as_bytes().len();

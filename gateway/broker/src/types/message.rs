@@ -104,6 +104,20 @@ impl Death {
         self.queue.is_empty()
     }
 
+    /// Returns the entry that marks a reply copy of an event of `topic`.
+    pub(crate) fn reply_marker(topic: Name) -> Self {
+        Self {
+            queue: Name::default(),
+            reason: DeathReason::Expired,
+            exchange: Name::default(),
+            keys: smallvec::smallvec![topic],
+            // Zero keeps the marker out of the detection of dead-letter loops.
+            count: 0,
+            time_ms: 0,
+            ttl_ms: None,
+        }
+    }
+
     /// Returns the topic if this entry marks a reply copy.
     pub(crate) fn reply_topic(&self) -> Option<&Name> {
         self.keys.first().filter(|_| self.queue.is_empty() && self.reason == DeathReason::Expired)

@@ -47,7 +47,10 @@ fn no_way_of_reading_a_queue_reveals_the_forbidden_topic_of_its_name() {
         // As after an import, an administrator is the declarer.
         server.admin("POST /queues", json!({"name": queue}));
         reply(&server, queue, "secret");
-        send(&mut server.stomp("root"), &format!("/queue/{queue}"), "public");
+        let destination = format!("/queue/{queue}");
+        let headers =
+            [("destination", &*destination), ("persistent", "true"), ("content-type", "text/plain")];
+        server.stomp("root").call("SEND", &headers, b"public");
     }
     let server = Server(server.0.restart());
     for (queue, (listener, route)) in routes.into_iter().enumerate() {
@@ -130,4 +133,23 @@ fn a_dead_letter_is_still_withheld_but_a_bound_event_is_not() {
     let mut reader = connect(&server, "ann");
     assert_eq!(["dead", "pay"].map(|queue| get(&mut reader, queue)), [None, Some("bound".to_owned())]);
     assert_eq!(get(&mut connect(&server, "root"), "dead").as_deref(), Some("secret"));
+}
+
+#[test]
+fn a_relay_does_not_forward_the_marker_of_a_dead_letter() {
+    let (server, remote) = (start(), Gateway::start());
+    let mut reader = Amqp::connect(&remote.address("amqp"));
+    reader.declare("to");
+    let to_url = format!("amqp://{}", remote.address("amqp"));
+    server.admin("POST /routes", json!({"from": "topic:dead", "to": "queue:to", "to_url": to_url}));
+    let arguments = [
+        ("x-dead-letter-exchange", Field::Text("amq.topic")),
+        ("x-dead-letter-routing-key", Field::Text("dead")),
+        ("x-max-length", Field::Int(0)),
+    ];
+    server.amqp("root", |client| client.send_declare(1, "pay", DURABLE, &arguments));
+    reply(&server, "pay", "1");
+    let (_, message) = harness::wait_until("the relayed message", || reader.get("to"));
+    let headers = String::from_utf8_lossy(&message.properties);
+    assert!(headers.contains("maxlen") && !headers.contains("expired"), "{headers:?}");
 }

@@ -17,7 +17,7 @@ use crate::record::{Body, SeqSet};
 use crate::routing::Targets;
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
-use crate::shard::queue::death_history::record_move;
+use crate::shard::queue::death_history::{record_move, unmark_reply_copy};
 use crate::types::arguments::DeclarationRules;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
@@ -256,6 +256,8 @@ fn forward(
     } else {
         let exchange = std::mem::replace(&mut envelope.exchange, Name::from_static(AMQ_TOPIC));
         envelope.keys = smallvec![target.name().clone()];
+        // The message becomes an event of the target, whose permissions apply from now on.
+        unmark_reply_copy(&mut envelope);
         let targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
         // The exchange marks a broker event, whose delivery must not cause another event.
         if exchange == AMQ_EVENT {

@@ -41,9 +41,9 @@ pub(crate) fn visit_death_headers(deaths: &[Death], visit: &mut dyn FnMut(&str, 
 
 /// Chooses the entry to drop from an overfull history: the oldest one that is not needed.
 ///
-/// The first death, the latest rejection and a reply marker are needed. So is each queue whose name hashes lower than those
-/// of all newer entries: the lowest queue of a cycle then stays until the message returns to it, however
-/// long the cycle is (Nivasch's stack algorithm).
+/// The first death, the latest rejection and a reply marker are needed. So is each queue whose name hashes
+/// lower than those of all newer entries: the lowest queue of a cycle then stays until the message returns to
+/// it, however long the cycle is (Nivasch's stack algorithm).
 fn entry_to_evict(deaths: &[Death]) -> usize {
     let first = Death::first(deaths);
     let rejection = deaths.iter().position(|death| death.reason == DeathReason::Rejected);
@@ -60,26 +60,22 @@ fn entry_to_evict(deaths: &[Death]) -> usize {
 
 /// Records an operator's move, after which the message may return to the queues that dead-lettered it.
 pub(crate) fn record_move(envelope: &mut Envelope, now_ms: u64) {
-    if envelope.deaths.first().is_some_and(|death| death.reason != DeathReason::Rejected) {
+    let last = envelope.deaths.first().filter(|death| death.reply_topic().is_none());
+    if last.is_some_and(|death| death.reason != DeathReason::Rejected) {
         add_entry(envelope, &Name::default(), DeathReason::Rejected, now_ms);
     }
 }
 
 /// Marks a topic event that enters the queue of its topic's name as a possible reply.
 pub(crate) fn mark_reply_copy(mut envelope: Envelope) -> Envelope {
-    // A count of zero keeps the marker out of the detection of dead-letter loops.
-    let marker = Death {
-        queue: Name::default(),
-        reason: DeathReason::Expired,
-        exchange: Name::default(),
-        keys: envelope.keys.iter().take(1).cloned().collect(),
-        count: 0,
-        time_ms: envelope.time_ms,
-        ttl_ms: None,
-    };
     envelope.deaths.truncate(DEATHS_MAX - 1);
-    envelope.deaths.push(marker);
+    envelope.deaths.extend(envelope.keys.first().cloned().map(Death::reply_marker));
     envelope
+}
+
+/// Removes the reply marker from a message that leaves the queues of its vhost.
+pub(crate) fn unmark_reply_copy(envelope: &mut Envelope) {
+    envelope.deaths.retain(|death| death.reply_topic().is_none());
 }
 
 /// Removes the markers from an envelope that a client will see.
