@@ -155,7 +155,7 @@ impl Forwarding<'_> {
         match self.topology.queue(self.vhost, name) {
             Some(queue) => self.add_exchanges(&[queue], &mut exchanges),
             None => {
-                exchanges.extend(self.policy_exchange(name).map(|exchange| (self.vhost.clone(), exchange)))
+                exchanges.extend(self.policy_exchange(name).map(|exchange| (self.vhost.clone(), exchange)));
             }
         }
         self.follow(keys, exchanges)

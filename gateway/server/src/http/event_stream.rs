@@ -138,7 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
                     gathered.extend_from_slice(b"0\r\n\r\n");
                 }
                 Poll::Ready(Some(Err(error))) => {
-                    (self.body, self.failure) = (None, Some(io::Error::other(error)))
+                    (self.body, self.failure) = (None, Some(io::Error::other(error)));
                 }
                 Poll::Ready(Some(Ok(frame))) => {
                     let Ok(data) = frame.into_data() else { continue };
