@@ -177,6 +177,23 @@ fn history_is_read_in_pages_in_either_order() {
     assert_eq!(events(&page("since=1970-01-01T00:00:00Z&until=1970-01-02T00:00:00Z")), Vec::<String>::new());
 }
 
+#[test]
+fn paging_backwards_through_large_events_skips_none() {
+    let gateway = Gateway::start();
+    // Five of these fill a page.
+    let data = json!("x".repeat(1_000_000));
+    for _ in 0..7 {
+        assert_eq!(call(&gateway, "POST", "/v1/topics/t/events", &data).status, 202);
+    }
+    let offsets = |query: &str| -> Vec<Value> {
+        let page = get(&gateway, &format!("/v1/topics/t/history?from=latest{query}"));
+        page.as_array().expect("a batch").iter().map(|event| event["framegateoffset"].clone()).collect()
+    };
+    assert_eq!(offsets(""), ["2", "3", "4", "5", "6"]);
+    assert_eq!(offsets("&before=2"), ["0", "1"]);
+    assert_eq!(offsets("&before=0"), Vec::<Value>::new());
+}
+
 /// Replies to one request over AMQP. Returns its `correlation_id` and `reply_to`.
 fn reply_over_amqp(amqp: &mut Amqp, body: &[u8]) -> (String, String) {
     let (tag, _, content) = amqp.delivery();

@@ -346,7 +346,7 @@ pub struct Presence {
 pub struct HistoryQuery {
     /// The topic.
     pub topic: Name,
-    /// The first event to return. `Latest` selects the last `max` events.
+    /// The first event to return. `Latest` selects the last events that fit into a page.
     pub from: GroupStart,
     /// An exclusive upper bound on the offset.
     pub before: Option<Offset>,

@@ -76,6 +76,22 @@ fn has_new_loss(topic: &TopicState, query: &PageQuery) -> bool {
     query.last_events_at.is_none() && topic.trimmed_to > query.after && topic.trimmed_at > query.reported_to
 }
 
+/// Returns the offset at which a history page must start to reach `end` within its limits.
+fn newest_page_start(topic: &TopicState, end: u64, events_max: u64) -> u64 {
+    let lowest = end.saturating_sub(events_max).max(topic.entries.first());
+    // A page's last event may exceed the byte limit, so it is not counted.
+    let (mut start, mut bytes) = (end.saturating_sub(1).max(lowest), 0);
+    while start > lowest {
+        let Some(entry) = topic.entries.get(start - 1) else { break };
+        bytes += entry.len as usize;
+        if bytes >= HISTORY_BYTES_MAX {
+            break;
+        }
+        start -= 1;
+    }
+    start
+}
+
 /// A read-only view of the retained events that are visible to subscribers.
 pub(crate) struct ReplayPlanner<'a> {
     log: &'a ShardLog,
@@ -186,7 +202,7 @@ impl<'a> ReplayPlanner<'a> {
         let before = query.before.map_or(u64::MAX, |offset| offset.0);
         let end = topic.after(self.cursors.visible()).min(until).min(before);
         let mut offset = match query.from {
-            GroupStart::Latest => end.saturating_sub(max).max(topic.entries.first()),
+            GroupStart::Latest => newest_page_start(topic, end, max),
             start => offset_at(topic, start),
         };
         let (mut events, mut bytes) = (Vec::new(), 0);
