@@ -241,3 +241,21 @@ fn group_members_of_a_public_topic_need_a_scope() {
         }
     }
 }
+
+#[test]
+fn members_of_a_private_group_are_hidden_from_a_user_who_only_reads() {
+    let gateway = Gateway::start_with(options(""));
+    let webhook_group = "webhook-01a2bf3f-ca62-7b61-82e5-366a2e52f0d3";
+    let _members = [webhook_group, "workers"]
+        .map(|group| sse(&gateway, BACKEND, &format!("topic=rooms.a&group={group}")));
+    wait_until("both members", || {
+        (presence(&gateway, BACKEND, "rooms.a", "")["members"].as_array().map(Vec::len) == Some(2))
+            .then_some(())
+    });
+    let ann = reader("ann", "Ann");
+    let over_socket = websocket(&gateway, &ann).call(json!({"op": "presence", "topic": "rooms.a"}));
+    for answer in [presence(&gateway, &ann, "rooms.a", ""), over_socket] {
+        assert_eq!(answer["members"].as_array().map(Vec::len), Some(1), "{answer}");
+        assert_eq!(answer["members"][0]["group"], "workers");
+    }
+}

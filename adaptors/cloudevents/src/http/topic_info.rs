@@ -54,10 +54,14 @@ pub(crate) async fn presence(client: &Client, request: &PresenceRequest) -> Resu
 }
 
 /// Removes the group members if the user reads `topic` only because it is public, which covers no groups.
+/// Otherwise removes other users' members of the private groups that the user may not join, such as webhooks.
 pub(crate) fn hide_members(presence: &mut Presence, principal: &Principal, topic: &Name, vhost: &Name) {
     if principal.own_rights().check(Access::Read, Kind::Topic, topic, vhost).is_err() {
         presence.members.clear();
     }
+    presence.members.retain(|member| {
+        member.user == *principal.name() || principal.check_group(topic, member.group.as_str(), vhost).is_ok()
+    });
 }
 
 pub(crate) fn presence_json(topic: &str, presence: &Presence, users: &UserPage) -> Value {
