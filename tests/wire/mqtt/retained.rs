@@ -253,6 +253,20 @@ fn retained_message_is_sent_although_the_live_ones_of_its_topic_overflow() {
 }
 
 #[test]
+fn retained_message_is_sent_although_its_pipelined_replacements_overflow() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 10");
+    let topics = retain_many(&gateway);
+    let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+    let mut publisher = v5("").open(&gateway);
+    // These share a block, so the queue drops the old value while the new one is still unwritten.
+    let packets = (1..=30).map(|id| message("t/130", "new").retained().with_id(id).encode(true));
+    publisher.write(&packets.collect::<Vec<_>>().concat());
+    (1..=30).for_each(|id| assert_eq!(publisher.expect_reply(PUBACK, id).code, 0));
+    numbers(0..30).iter().for_each(|body| publisher.publish(&message("t/live", body)));
+    take_retained(&mut client, &topics);
+}
+
+#[test]
 fn queued_retained_messages_of_qos_0_survive_a_restart() {
     for restart in [harness::Gateway::restart, harness::Gateway::kill_and_restart] {
         let gateway = start("");

@@ -52,10 +52,15 @@ pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
     let range = KeyRange::Prefix { prefix, after: None };
     for pattern in patterns {
+        // An unwritten message cannot be queued yet. The replay must not skip its key, because a full queue may
+        // drop the live messages too.
+        if shard.log.logged().kv.range(&range).any(|value| value.body.block.0 == OPEN_BLOCK) {
+            return;
+        }
         let has_room =
             memory::admit_subscriptions(shard, &vhost, footprint::of_overtaken_key(key), false).is_ok();
         if has_room && shard.sessions.mark_overtaken(queue, &pattern, key) {
-            let value = shard.log.logged().kv.range(&range).find(|value| value.body.block.0 != OPEN_BLOCK);
+            let value = shard.log.logged().kv.range(&range).next();
             let found = value.and_then(|value| {
                 let retained = RetainedKey::parse(&value.key.key).filter(|key| !key.has_expired(now_ms))?;
                 Some((envelope(retained, &pattern, now_ms), value.body))
