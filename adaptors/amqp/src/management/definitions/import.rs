@@ -87,7 +87,13 @@ pub(super) async fn import(
     for warning in report.warnings.iter().take(LOGGED_WARNINGS_MAX) {
         tracing::warn!(warning, "definitions were not imported exactly");
     }
-    for (shard, call) in calls {
+    // A shovel starts at once, and discards what its target cannot route yet. That target may be in any vhost.
+    let shovel_calls: Vec<_> = calls
+        .iter_mut()
+        .map(|(shard, call)| (*shard, call.take_shovels()))
+        .filter(|(_, call)| !call.vhosts.is_empty())
+        .collect();
+    for (shard, call) in calls.into_iter().chain(shovel_calls) {
         shards.call(shard, ImportShard { apply: true, ..call }).await.map_err(|error| {
             let message = format!("the import stopped after some changes, and can be repeated: {error}");
             Error::new(error.status(), error.code(), message)
@@ -105,6 +111,20 @@ fn summarize(counts: &Map<String, Value>) -> String {
 struct ImportShard {
     vhosts: Vec<(String, VhostEntries)>,
     apply: bool,
+}
+
+impl ImportShard {
+    /// Moves the shovels into a call of their own.
+    fn take_shovels(&mut self) -> Self {
+        let mut call = Self::default();
+        for (name, entries) in &mut self.vhosts {
+            let shovels = std::mem::take(&mut entries.shovels);
+            if !shovels.is_empty() {
+                call.vhosts.push((name.clone(), VhostEntries { shovels, ..VhostEntries::default() }));
+            }
+        }
+        call
+    }
 }
 
 inventory::submit! { ShardService::of::<ImportShard>() }

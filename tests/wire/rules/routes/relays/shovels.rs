@@ -4,7 +4,9 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::waiting::{REFUSED, bodies, declare_full};
-use super::{admin, connect, fill, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready};
+use super::{
+    admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready,
+};
 
 fn shovel(name: &str, from: &str, to: &str, delete_after: &str) -> Value {
     let target = if to.starts_with("amq.") { "dest-exchange" } else { "dest-queue" };
@@ -30,6 +32,23 @@ fn a_shovel_that_closes_a_cycle_is_reported() {
         "shovel 'back' in vhost '/': skipped: the route forms a cycle: queue:b -> queue:a -> queue:b";
     assert_eq!(import(&gateway, &shovels), json!([warning]));
     assert_eq!(import(&gateway, &shovels[1..]), json!([warning]));
+}
+
+#[test]
+fn a_shovel_starts_after_the_bindings_of_every_vhost_exist() {
+    let gateway = Gateway::start();
+    fill(connect(&gateway, "/"), "from", &numbered(3));
+    let mut away = shovel("r", "from", "amq.fanout", "never");
+    away["value"]["dest-uri"] = "amqp:///shop".into();
+    // Creating these takes longer than a relay needs to connect.
+    let queues = Vec::from_iter((0..1000).map(|n| json!({"vhost": "shop", "name": format!("q{n}")})));
+    let binding =
+        json!({"vhost": "shop", "source": "amq.fanout", "destination": "q0", "destination_type": "queue"});
+    admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "/"}, {"name": "shop"}]}));
+    let definitions = json!({"queues": queues, "bindings": [binding], "parameters": [away]});
+    admin(&gateway, "POST /definitions", definitions);
+    assert_eq!(wait_for(&gateway, "forwarded", 3)["skipped"], 0);
+    assert_eq!(contents(connect(&gateway, "shop"), "q0").len(), 3);
 }
 
 #[test]
