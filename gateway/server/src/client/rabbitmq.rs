@@ -65,6 +65,10 @@ struct Queue {
     /// Whether RabbitMQ's counts of this queue may be some seconds old.
     is_count_late: bool,
     is_durable: bool,
+    /// The message TTL in RabbitMQ, or `u64::MAX`.
+    message_ttl_ms: u64,
+    /// The time after which RabbitMQ deletes the unused queue, or `u64::MAX`.
+    expires_ms: u64,
     has_single_active_consumer: bool,
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
@@ -328,6 +332,11 @@ impl Queue {
             listed["arguments"][format!("x-{key}")].is_string()
                 || listed["effective_policy_definition"][key].is_string()
         };
+        let limit = |key: &str| {
+            let values =
+                [&listed["arguments"][format!("x-{key}")], &listed["effective_policy_definition"][key]];
+            values.into_iter().filter_map(Value::as_u64).min().unwrap_or(u64::MAX)
+        };
         Self {
             vhost,
             name,
@@ -335,6 +344,8 @@ impl Queue {
             left,
             is_count_late: listed["type"] == "quorum" || left.is_none(),
             is_durable: listed["durable"] == true,
+            message_ttl_ms: limit("message-ttl"),
+            expires_ms: limit("expires"),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
             dead_letters_by_own_keys: has("dead-letter-exchange") && !has("dead-letter-routing-key"),
             is_skipped: skipped.is_some(),
@@ -398,10 +409,15 @@ impl Queue {
     /// a client has already declared.
     fn flaw_of_target(&self, admin: &Admin) -> Result<Option<&'static str>, FatalError> {
         let target = admin.find(&path(&["queues", &self.name]))?.unwrap_or_default();
+        let is_below = |key: &str, limit: u64| target[key].as_u64().is_some_and(|ms| ms < limit);
         Ok(if target["exclusive"] == true {
             Some("exclusive")
         } else if target["auto_delete"] == true {
             Some("auto-delete")
+        } else if is_below("message_ttl_ms", self.message_ttl_ms) {
+            Some("declared with a shorter x-message-ttl")
+        } else if is_below("expires_ms", self.expires_ms) {
+            Some("declared with a shorter x-expires")
         } else {
             (self.is_durable && target["durable"] == false).then_some("transient")
         })

@@ -5,7 +5,7 @@ use harness::gateway::run;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-use super::{admin, connect, contents, fill, get, numbered, url, wait_for_ready};
+use super::{admin, connect, contents, fill, get, numbered, publish, url, wait_for_ready};
 
 #[test]
 fn shovels_become_routes_and_the_others_are_reported() {
@@ -130,6 +130,30 @@ fn messages_are_not_moved_into_a_queue_that_would_lose_them() {
         assert!(out.contains(&format!("queue of this name is {queue}")), "{out}");
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
     }
+}
+
+#[test]
+fn messages_are_not_moved_into_a_queue_that_expires_them_sooner() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let queue = |name: &str, key: &str| json!({"vhost": "/", "name": name, "arguments": {key: 600_000}});
+    let equal = queue("equal", "x-message-ttl");
+    admin(&old, "POST /definitions", json!({"queues": [equal]}));
+    publish(connect(&old, "/"), "", "equal", &numbered(2));
+    let keys = ["x-message-ttl", "x-expires"];
+    for key in keys {
+        fill(connect(&old, "/"), key, &numbered(2));
+        admin(&gateway, "POST /definitions", json!({"queues": [queue(key, key)]}));
+    }
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    for key in keys {
+        assert!(out.contains(&format!("declared with a shorter {key}")), "{out}");
+        assert_eq!(contents(connect(&old, "/"), key), numbered(2));
+    }
+    wait_for_ready(&gateway, "equal", 2);
 }
 
 #[test]
