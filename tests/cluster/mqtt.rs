@@ -3,9 +3,13 @@
 #[path = "../wire/mqtt/stream.rs"]
 mod stream;
 
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+
 use harness::Gateway;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Packet, message, v3, v5};
+use harness::wait::WAIT_MAX;
 
 use self::stream::Stream;
 use crate::gateways::{options, wait_for_owner, with_short_lease};
@@ -39,4 +43,39 @@ fn sessions_wills_and_retained_messages_survive_a_failover() {
     let mut late = v5("").open(&standby);
     late.subscribe("state", 1);
     assert_eq!(Packet { id: 1, ..late.take() }, message("state", "on").retained());
+}
+
+#[test]
+fn a_connection_that_is_abandoned_during_a_failover_is_not_served() {
+    const CONNECT: &[u8] = b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0";
+    const CONNACK: &[u8] = b"\x20\x02\0\0";
+    let nats = Nats::single();
+    let mut owner = Gateway::start_with(with_optional_listeners(with_short_lease(options(&nats, "g0", ""))));
+    let edge = options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true");
+    let gateways = [options(&nats, "g1", ""), edge].map(with_optional_listeners).map(Gateway::start_with);
+
+    owner.kill();
+    let connections = gateways.each_ref().map(|gateway| {
+        let [abandoned, waiting] = [(); 2].map(|()| {
+            let mut socket = TcpStream::connect(gateway.address("mqtt")).expect("connect");
+            socket.set_read_timeout(Some(WAIT_MAX)).expect("set the timeout");
+            socket.write_all(CONNECT).expect("write");
+            socket
+        });
+        abandoned.shutdown(Shutdown::Write).expect("shut down");
+        [abandoned, waiting]
+    });
+    for [abandoned, waiting] in connections {
+        assert_eq!(first_response(waiting), CONNACK);
+        assert_eq!(first_response(abandoned), b"");
+    }
+}
+
+/// Returns the first four bytes, or fewer if the connection is closed or reset before them.
+fn first_response(socket: TcpStream) -> Vec<u8> {
+    let mut response = Vec::new();
+    if let Err(error) = socket.take(4).read_to_end(&mut response) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+    response
 }

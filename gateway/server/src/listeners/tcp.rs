@@ -10,7 +10,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::{fmt, mem};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use futures_util::FutureExt as _;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
@@ -112,6 +113,12 @@ impl Tcp {
         }
     }
 
+    /// Returns whether the reactor has seen the peer close its side, even if earlier input is still unread.
+    pub(crate) fn is_closed_by_peer(&self) -> bool {
+        let State::Watched(stream) = &self.0 else { return false };
+        matches!(stream.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+    }
+
     /// Runs `operation` on an unwatched socket. Returns `None` if it must be polled through the reactor.
     fn try_direct<T>(
         &self,
@@ -194,7 +201,6 @@ impl AsyncWrite for Tcp {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
