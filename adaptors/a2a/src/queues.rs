@@ -2,9 +2,9 @@
 
 use framegate_adaptor_api::inventory;
 use framegate_broker::{
-    Answer, Define, InternalQueue, Name, Principal, Publish, QueueProperties, QueueSpec, Request,
+    Answer, Define, Delivery, InternalQueue, Name, Principal, Publish, QueueProperties, QueueSpec, Request,
 };
-use framegate_frame::Frame;
+use framegate_frame::{Frame, names};
 
 /// Where agents reply. Protocols that publish to topics treat names with this prefix as queues.
 pub(crate) const REPLY_QUEUE: &str = "framegate.reply.a2a";
@@ -31,4 +31,13 @@ pub(crate) fn publish(queue: Name, frame: Frame) -> Publish {
         publisher: Some(Name::from_static(USER)),
         ..Publish::new(Name::default(), queue, frame)
     }
+}
+
+/// Returns whether the gateway enqueued this request, and so has checked its caller's access to the task.
+///
+/// Every caller may write to the queue, so attributes prove nothing. The publisher is not enough either,
+/// because the gateway also publishes agents' replies to addresses that callers choose.
+pub(crate) fn is_gateway_request(delivery: &Delivery) -> bool {
+    delivery.envelope.publisher.as_deref() == Some(USER)
+        && delivery.frame.attr(names::REPLYTO) == Some(REPLY_QUEUE)
 }

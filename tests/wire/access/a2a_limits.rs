@@ -1,4 +1,4 @@
-//! A2A payloads, the task memory budget, and responses of agents that the gateway calls.
+//! A2A payloads, the task memory budget, and requests to and responses of agents that the gateway calls.
 
 use std::time::{Duration, Instant};
 
@@ -85,4 +85,49 @@ fn an_agent_is_not_called_again_before_its_retry_after() {
     assert_eq!(sent["task"]["status"]["state"], "TASK_STATE_COMPLETED");
     // The gateway's own backoff is 2 s. Only the lower bound is asserted, so load cannot fail this.
     assert!(started.elapsed() > Duration::from_millis(2900));
+}
+
+/// Publishes a `CancelTask` directly to the agent's queue, with the attributes of the gateway's requests.
+fn publish_cancellation(gateway: &Gateway, reply_to: Option<&str>) -> Value {
+    let call = json!({"jsonrpc": "2.0", "id": 1, "method": "CancelTask", "params": {"id": "t"}});
+    let mut event = json!({"specversion": "1.0", "id": reply_to.unwrap_or("none"), "source": "/test",
+        "type": "a2a.request", "datacontenttype": "application/json", "emcorrelationid": "1",
+        "a2amethod": "CancelTask", "a2auser": "ann", "a2ataskid": "t", "data": call});
+    if let Some(address) = reply_to {
+        event["replyto"] = address.into();
+    }
+    let path = "/v1/queues/a2a%2Fagents%2Fa%2Frequests/events";
+    let headers = [("Content-Type", "application/cloudevents+json")];
+    let response =
+        http::request(&gateway.address("http"), "POST", path, &headers, event.to_string().as_bytes());
+    assert_eq!(response.status, 202, "{}", response.text());
+    call
+}
+
+#[test]
+fn a_message_in_the_queue_never_reaches_an_agent_url_as_json_rpc() {
+    let agent = Receiver::with_all(|_| stream_reply(&json!([])));
+    let gateway = start(&json!({"url": agent.url()}));
+    for reply_to in [None, Some("framegate.reply.a2a")] {
+        let call = publish_cancellation(&gateway, reply_to);
+        let posted = agent.post().json();
+        assert_eq!(posted["method"], "SendMessage", "{reply_to:?}: {posted}");
+        assert_eq!(posted["params"]["message"]["parts"][0]["data"], call);
+    }
+}
+
+#[test]
+fn only_requests_of_the_gateway_name_a_user_and_a_task_to_a_hook() {
+    let hook = Receiver::with_all(|_| stream_reply(&json!([])));
+    let gateway = start(&json!({}));
+    let url = hook.url().replace('?', "%3F").replace('=', "%3D");
+    assert_eq!(request(&gateway, &format!("PUT /a2a/agents/a/card?hook={url}"), &json!({})).status, 200);
+
+    request(&gateway, "POST /a2a/agents/a/message:send", &message(json!([{"text": "x"}])));
+    assert_ne!(hook.post().header("ce-a2ataskid"), "");
+
+    let call = publish_cancellation(&gateway, Some("framegate.reply.a2a"));
+    let posted = hook.post();
+    assert_eq!(posted.json(), call);
+    assert_eq!((posted.header("ce-a2auser"), posted.header("ce-a2ataskid")), ("", ""));
 }

@@ -1,5 +1,5 @@
-//! Calls a remote agent for a client of another protocol, which publishes to the agent's queue with its own
-//! reply address. The gateway keeps no task for such a request.
+//! Calls a remote agent for a client of another protocol, which publishes to the agent's queue, usually with
+//! its own reply address. The gateway keeps no task for such a request.
 
 use std::error::Error;
 

@@ -22,6 +22,7 @@ use crate::clock::millis;
 use crate::jsonrpc::{Fault, FaultKind, Method, respond};
 use crate::limits::{REQUEST_BYTES_MAX, RETRY_AFTER_MAX, RETRY_DELAY, RETRY_MAX};
 use crate::model::{State, Version};
+use crate::queues;
 use crate::tasks::{CallState, ReplyContent};
 
 pub(super) const JSON: &str = "application/json";
@@ -85,8 +86,8 @@ impl ForwardRequest {
             Version::parse(self.delivery.frame.attr("ema2awire").unwrap_or_default()).unwrap_or(Version::V1);
         let result = match &self.forwarder.agent.hook {
             Some(hook) => webhook::deliver(&self, hook).await,
-            None if direct::reply_address(&self.delivery).is_some() => direct::call(&self).await,
-            None => self.call(version).await,
+            None if queues::is_gateway_request(&self.delivery) => self.call(version).await,
+            None => direct::call(&self).await,
         };
         let outcome = match result {
             Ok(()) => Outcome::Ack,

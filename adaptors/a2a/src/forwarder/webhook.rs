@@ -12,12 +12,21 @@ use framegate_frame::names::ID;
 use super::request::{Failure, ForwardRequest, is_stream, read_body, too_large};
 use crate::agents::Webhook;
 use crate::limits::REQUEST_BYTES_MAX;
+use crate::queues;
 use crate::tasks::ReplyContent;
+
+/// The headers by which the gateway vouches for a request's caller and task.
+const VERIFIED_HEADERS: [&str; 2] = ["ce-a2auser", "ce-a2ataskid"];
 
 /// Posts the request and relays the response.
 pub(super) async fn deliver(request: &ForwardRequest, hook: &Webhook) -> Result<(), Failure> {
     let mut headers = HeaderMap::new();
     let body = request.forwarder.converter.encode(&request.delivery, &mut headers)?;
+    if !queues::is_gateway_request(&request.delivery) {
+        for name in VERIFIED_HEADERS {
+            headers.remove(name);
+        }
+    }
     if let Ok(secret) = Secret::parse(&hook.secret) {
         let id = request.delivery.frame.attr(ID).unwrap_or_default();
         sign(&mut headers, [&secret], id, now_ms() / 1000, &body);
