@@ -2,13 +2,15 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 
 use harness::gateway::run;
 use harness::{Gateway, Options, wait_until};
+use rustls::HandshakeKind;
 
 use crate::tls_authority::{
-    Authority, CertificateFiles, NUMERIC_STRING, PSEUDONYM, UTF8_STRING, X121_ADDRESS, connect, log_in,
-    tls_setting, write_pem,
+    Authority, CertificateFiles, NUMERIC_STRING, PSEUDONYM, UTF8_STRING, X121_ADDRESS, client_config,
+    connect, connect_with, log_in, read_method, tls_setting, write_pem,
 };
 
 // The AMQP replies to an accepted and a refused login.
@@ -61,6 +63,29 @@ fn client_certificate_authenticates_its_subject() {
         let _ = stream.read_to_end(&mut Vec::new());
         gateway.log().contains("corrupt message").then_some(())
     });
+}
+
+#[test]
+fn sessions_are_resumed_only_without_client_certificates() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let authority = Authority::new(dir.path(), "ours");
+    let (server, client) = (authority.certify("server"), authority.certify("shop"));
+    for clients in [None, Some(authority.file.as_path())] {
+        let tls = tls_setting(&server, clients);
+        let gateway = Gateway::start_with(Options::default().config(&format!(
+            "[[auth.users]]\nname = 'shop'\npassword = 'secret'\npermissions = [{{ vhost = '/' }}]\n\
+             [listeners.amqps]\naddr = '127.0.0.1:0'\ntls = {tls}\n"
+        )));
+        let config = client_config(&authority, Some(&client));
+        let resumed = [(); 2].map(|()| {
+            let mut stream = connect_with(&gateway.address("amqps"), Arc::clone(&config));
+            stream.write_all(b"AMQP\0\0\x09\x01").expect("write");
+            // Session tickets precede the server's first frame.
+            read_method(&mut stream);
+            stream.conn.handshake_kind() == Some(HandshakeKind::Resumed)
+        });
+        assert_eq!(resumed, [false, clients.is_none()], "client authority: {clients:?}");
+    }
 }
 
 #[test]

@@ -174,6 +174,11 @@ pub(crate) fn tls_setting(server: &CertificateFiles, clients: Option<&Path>) -> 
 
 /// Connects with `trusted` as the only root and an optional client certificate.
 pub(crate) fn connect(address: &str, trusted: &Authority, identity: Option<&CertificateFiles>) -> TlsStream {
+    connect_with(address, client_config(trusted, identity))
+}
+
+/// Returns the settings for [`connect_with`]. Connections that share them offer to resume earlier sessions.
+pub(crate) fn client_config(trusted: &Authority, identity: Option<&CertificateFiles>) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(&trusted.file).expect("a certificate")).expect("an authority");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -187,8 +192,12 @@ pub(crate) fn connect(address: &str, trusted: &Authority, identity: Option<&Cert
             config.with_client_auth_cert(chain, key).expect("key matches certificate")
         }
     };
+    Arc::new(config)
+}
+
+pub(crate) fn connect_with(address: &str, config: Arc<ClientConfig>) -> TlsStream {
     let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let connection = ClientConnection::new(Arc::new(config), name).expect("a client");
+    let connection = ClientConnection::new(config, name).expect("a client");
     StreamOwned::new(connection, TcpStream::connect(address).expect("connect"))
 }
 
