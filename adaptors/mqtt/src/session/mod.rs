@@ -394,6 +394,12 @@ impl Session for MqttSession {
         MessageFormat::Binary
     }
 
+    /// Effectively never. Keep Alive detects dead peers, and Paho for Python answers a ping with an unmasked
+    /// frame, which would close its connection.
+    fn ping_interval(&self) -> Option<Duration> {
+        Some(Duration::from_hours(365 * 24))
+    }
+
     fn message_bytes_max(&self) -> usize {
         self.packet_bytes_max.max(framegate_adaptor_api::MESSAGE_BYTES_MAX)
     }
