@@ -223,7 +223,7 @@ impl Task {
         self.active_ms = now.steady_ms;
     }
 
-    /// Takes time in which the server could serve nobody out of the idle timeout.
+    /// Extends the idle timeout by the length of an outage.
     pub(super) fn excuse(&mut self, unserved_ms: u64, now: Now) {
         self.active_ms = self.active_ms.saturating_add(unserved_ms).min(now.steady_ms);
     }
