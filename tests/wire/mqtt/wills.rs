@@ -46,6 +46,31 @@ fn will_keeps_its_qos_properties_and_retain_flag() {
 }
 
 #[test]
+fn retained_message_outlasts_a_replacement_that_exceeds_the_budget() {
+    let gateway = start("limits.index_bytes_max = 1048576");
+    let replacement = message("status", [7; 30_000]).retained();
+    let mut watcher = subscriber(&gateway, &v5(""), "status", 1);
+    let mut publisher = v5("").open(&gateway);
+    publisher.publish(&message("status", "earlier").retained());
+    assert_eq!(watcher.take().body(), "earlier");
+    let mut filler = (0..100).map(|n| message(&format!("t/{n}"), [7; 20_000]).retained());
+    assert!(filler.any(|message| publisher.try_publish(&message).is_err()));
+    let retained = |gateway: &harness::Gateway| subscriber(gateway, &v5(""), "status", 1).bodies();
+
+    assert!(publisher.try_publish(&replacement).is_err());
+    drop(v5("").with_will(replacement.clone()).open(&gateway));
+    assert_eq!(watcher.take().payload.len(), 30_000);
+    assert_eq!(retained(&gateway), ["earlier"]);
+
+    // A stored session, which asks for no retained messages, shows when the restored will is published.
+    v5("watcher").stored().open(&gateway).try_subscribe(&[("status", 1 | 0x20)], &[]);
+    let _client = v5("").with_will(replacement).open(&gateway);
+    let restarted = gateway.kill_and_restart();
+    assert_eq!(v5("watcher").stored().resume(&restarted).take().payload.len(), 30_000);
+    assert_eq!(retained(&restarted), ["earlier"]);
+}
+
+#[test]
 fn delayed_will_waits_for_its_delay_or_the_end_of_its_session() {
     let gateway = start("");
     let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);

@@ -127,9 +127,9 @@ fn send(shard: &mut Shard, vhost: &Name, will: &PendingWill, content: Content<'_
     if retain == Retain::Replace
         && let Err(error) = retained::admit(shard, vhost, &will.key, content.len(), &mut 0)
     {
-        // The client cannot be told. Clear the old retained message, because the will was meant to replace it.
+        // The client cannot be told. As after a refused publish, the earlier retained message stays.
         shard.ctx.shared.refusals.observe(&error);
-        retain = Retain::Clear;
+        retain = Retain::Unchanged;
     }
     retained::change(shard, vhost, retain, (&will.key, will.persistent, will.ttl_ms), content);
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
