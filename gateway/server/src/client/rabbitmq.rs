@@ -65,6 +65,7 @@ struct Queue {
     /// Whether RabbitMQ's counts of this queue may be some seconds old.
     is_count_late: bool,
     is_durable: bool,
+    is_quorum: bool,
     /// The message TTL in RabbitMQ, or `u64::MAX`.
     message_ttl_ms: u64,
     /// The time after which RabbitMQ deletes the unused queue, or `u64::MAX`.
@@ -135,7 +136,14 @@ pub(crate) fn import(
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
     let admin = admin.or_login(login);
-    if !dry_run {
+    if dry_run {
+        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
+            // The lookup fails if the import has yet to create the vhost, or the permissions on it.
+            if let Ok(Some(flaw)) = queue.flaw_of_target(&admin.in_vhost(&queue.vhost)) {
+                queue.result = Some(Ok(format!("would fail: {flaw}")));
+            }
+        }
+    } else {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&list, &mut queues) {
             terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
@@ -344,6 +352,7 @@ impl Queue {
             left,
             is_count_late: listed["type"] == "quorum" || left.is_none(),
             is_durable: listed["durable"] == true,
+            is_quorum: listed["type"] == "quorum",
             message_ttl_ms: limit("message-ttl"),
             expires_ms: limit("expires"),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
@@ -407,10 +416,10 @@ impl Queue {
 
     /// Returns why the target would lose messages that RabbitMQ keeps. The import does not replace a queue that
     /// a client has already declared.
-    fn flaw_of_target(&self, admin: &Admin) -> Result<Option<&'static str>, FatalError> {
-        let target = admin.find(&path(&["queues", &self.name]))?.unwrap_or_default();
+    fn flaw_of_target(&self, admin: &Admin) -> Result<Option<String>, FatalError> {
+        let Some(target) = admin.find(&path(&["queues", &self.name]))? else { return Ok(None) };
         let is_below = |key: &str, limit: u64| target[key].as_u64().is_some_and(|ms| ms < limit);
-        Ok(if target["exclusive"] == true {
+        let flaw = if target["exclusive"] == true {
             Some("exclusive")
         } else if target["auto_delete"] == true {
             Some("auto-delete")
@@ -418,9 +427,14 @@ impl Queue {
             Some("declared with a shorter x-message-ttl")
         } else if is_below("expires_ms", self.expires_ms) {
             Some("declared with a shorter x-expires")
+        } else if self.is_durable && target["durable"] == false {
+            Some("transient")
         } else {
-            (self.is_durable && target["durable"] == false).then_some("transient")
-        })
+            // Only a quorum queue stores transient messages.
+            (self.is_quorum && target["arguments"]["x-queue-type"] != "quorum")
+                .then_some("not a quorum queue")
+        };
+        Ok(flaw.map(|flaw| format!("framegate's queue of this name is {flaw}; delete it and repeat")))
     }
 
     /// Starts the queue's route or reads its progress, and deletes it when it has finished.
@@ -428,8 +442,7 @@ impl Queue {
         if !self.is_started
             && let Some(flaw) = self.flaw_of_target(admin)?
         {
-            self.result =
-                Some(Err(format!("framegate's queue of this name is {flaw}; delete it and repeat")));
+            self.result = Some(Err(flaw));
             return Ok(());
         }
         let route_path = path(&["routes", &self.route_name()]);

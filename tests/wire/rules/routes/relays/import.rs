@@ -157,6 +157,33 @@ fn messages_are_not_moved_into_a_queue_that_expires_them_sooner() {
 }
 
 #[test]
+fn a_dry_run_predicts_refused_moves() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let quorum = |name: &str| json!({"vhost": "/", "name": name, "arguments": {"x-queue-type": "quorum"}});
+    let [classic, short] = ["classic", "short"].map(|name| json!({"vhost": "/", "name": name}));
+    let queues = [quorum("classic"), quorum("equal"), quorum("new"), short];
+    admin(&old, "POST /definitions", json!({"queues": queues}));
+    let short = json!({"vhost": "/", "name": "short", "arguments": {"x-message-ttl": 1}});
+    admin(&gateway, "POST /definitions", json!({"queues": [classic, quorum("equal"), short]}));
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args =
+        ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(0), "{out} {error}");
+    let report: Value = serde_json::from_str(&out).expect("a report");
+    for (queue, result) in [
+        ("classic", "would fail: framegate's queue of this name is not a quorum queue"),
+        ("equal", "would be drained"),
+        ("new", "would be drained"),
+        ("short", "would fail: framegate's queue of this name is declared with a shorter x-message-ttl"),
+    ] {
+        let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
+        assert!(row.is_some_and(|row| row["result"].to_string().contains(result)), "{queue}: {out}");
+    }
+}
+
+#[test]
 fn an_import_enforces_only_the_result_of_its_policies() {
     let gateway = Gateway::start();
     for queue in ["exempt", "renamed", "rejecting", "trimmed"] {
