@@ -31,6 +31,14 @@ pub(super) struct Closed {
     pub(super) reason: String,
 }
 
+impl Closed {
+    /// Returns whether the broker has refused the vhost, the login or an operation, as opposed to being
+    /// unavailable.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.code != 0 || ["NOT_ALLOWED", "ACCESS_REFUSED"].iter().any(|name| self.reason.starts_with(name))
+    }
+}
+
 impl From<String> for Closed {
     fn from(reason: String) -> Self {
         Self { code: 0, reason }

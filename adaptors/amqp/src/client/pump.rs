@@ -435,8 +435,11 @@ impl Pump {
     }
 
     fn lose_target(&mut self, closed: Closed) {
-        self.target.fail(closed.reason);
         self.window.lose_target();
+        if closed.is_refusal() && !self.relay.target.exchange.is_empty() {
+            self.window.expect_bindings();
+        }
+        self.target.fail(closed.reason);
         self.returned = 0;
     }
 
@@ -450,16 +453,19 @@ impl Pump {
                     self.returned -= skipped;
                     self.counts = (self.counts.0 + confirmed - skipped, self.counts.1 + skipped);
                     self.target.retry_delay = Duration::ZERO;
-                    self.target.error = None;
+                    self.target.error.take_if(|_| confirmed > 0);
                 }
                 Input::Method(Method::BasicNack { delivery_tag, multiple, .. }) => {
-                    self.window.answer(delivery_tag, multiple, false);
+                    self.window.refuse(delivery_tag, multiple);
                     self.target.error =
                         Some("the broker refused a message; its queue may be full".to_owned());
                 }
                 // The confirm that follows must not count. The next connection declares the queue again.
                 Input::Method(Method::BasicReturn { .. }) if self.relay.target.exchange.is_empty() => {
                     return Err("the queue does not exist".to_owned().into());
+                }
+                Input::Method(Method::BasicReturn { .. }) if self.window.keep_returned() => {
+                    self.target.error = Some("no binding of the exchange matches yet".to_owned());
                 }
                 Input::Method(Method::BasicReturn { .. }) => self.returned += 1,
                 _ => {}
@@ -486,6 +492,9 @@ impl Pump {
             _ => REFUSAL_DELAY_MAX,
         };
         self.window.resume(elapsed, delay_max);
+        if self.target.connection.is_some() {
+            self.window.wait_for_bindings(elapsed);
+        }
         // If messages are waiting, the error stays until one is confirmed.
         if self.target.connection.is_some() && self.window.is_empty() {
             self.target.error = None;

@@ -10,6 +10,8 @@ use super::probe;
 
 /// Reading from the source pauses at this size. One larger message is still accepted.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
+/// How long a target exchange that is being set up may lack the binding for a message.
+const BINDING_WAIT: Duration = Duration::from_secs(60);
 
 /// A message as the source delivered it.
 #[derive(Default)]
@@ -55,6 +57,13 @@ pub(super) struct Window {
     paused_for: Duration,
     /// The value of `paused_for` at which the next retry is due.
     retry_at: Duration,
+    /// Whether the next publish repeats one that the target has nacked.
+    was_refused: bool,
+    /// How much longer unroutable messages are retried instead of discarded. A return does not name its
+    /// publish, so only one is unanswered meanwhile.
+    binding_wait: Duration,
+    /// Whether the target has returned that publish.
+    is_returned: bool,
     /// A probe that the target has confirmed. Its original is usually the next delivery.
     confirmed_probe: Option<Message>,
 }
@@ -108,8 +117,36 @@ impl Window {
         Some(message)
     }
 
-    /// Applies an ack or a nack of the target, and returns the number of publishes that it answered.
-    pub(super) fn answer(&mut self, sequence: u64, multiple: bool, is_confirmed: bool) -> u64 {
+    /// Retries unroutable messages for a while, because bindings are declared after their exchange. No publish
+    /// may be unanswered.
+    pub(super) fn expect_bindings(&mut self) {
+        (self.binding_wait, self.allowance) = (BINDING_WAIT, 0);
+    }
+
+    /// Counts time during which the target was connected.
+    pub(super) fn wait_for_bindings(&mut self, elapsed: Duration) {
+        self.binding_wait = self.binding_wait.saturating_sub(elapsed);
+    }
+
+    /// Applies a return of the target. Returns whether the message is retried, although a confirm follows.
+    pub(super) fn keep_returned(&mut self) -> bool {
+        // The queue that refused the message is gone, and may be about to be replaced.
+        if !self.is_paused && std::mem::take(&mut self.was_refused) {
+            self.binding_wait = BINDING_WAIT;
+        }
+        self.is_returned = !self.binding_wait.is_zero();
+        self.is_returned
+    }
+
+    /// Applies a nack of the target.
+    pub(super) fn refuse(&mut self, sequence: u64, multiple: bool) {
+        self.answer(sequence, multiple, false);
+        self.was_refused = true;
+    }
+
+    /// Applies an ack or a nack of the target, and returns the number of publishes that it confirmed.
+    pub(super) fn answer(&mut self, sequence: u64, multiple: bool, is_ack: bool) -> u64 {
+        let is_confirmed = !std::mem::take(&mut self.is_returned) && is_ack;
         let end = match sequence {
             0 if multiple => self.in_flight.len(),
             _ => self.in_flight.partition_point(|(sent, _)| *sent <= sequence),
@@ -125,10 +162,12 @@ impl Window {
         if !is_confirmed {
             (self.cursor, self.allowance, self.is_paused) = (0, 0, true);
         } else if !self.is_paused {
-            self.allowance = (self.allowance + end - start).min(u16::MAX.into());
-            (self.paused_for, self.retry_at) = (Duration::ZERO, Duration::ZERO);
+            if self.binding_wait.is_zero() {
+                self.allowance = (self.allowance + end - start).min(u16::MAX.into());
+            }
+            (self.paused_for, self.retry_at, self.was_refused) = (Duration::ZERO, Duration::ZERO, false);
         }
-        (end - start) as u64
+        if is_confirmed { (end - start) as u64 } else { 0 }
     }
 
     /// Allows refused messages to be sent again, once every publish has been answered and the retry is due.
@@ -234,6 +273,25 @@ mod tests {
         assert_eq!(send_all(&mut window), [1]);
         window.answer(0, true, true);
         assert_eq!(count_attempts(&mut window, 3), 3);
+    }
+
+    #[test]
+    fn an_unroutable_message_is_retried_until_the_wait_for_bindings_ends() {
+        let mut window = window(1..=4);
+        window.expect_bindings();
+        assert_eq!(send_all(&mut window), [1]);
+        assert_eq!(window.answer(0, true, true), 1);
+        for elapsed in [TICK, BINDING_WAIT] {
+            assert_eq!(send_all(&mut window), [2]);
+            assert!(window.keep_returned());
+            assert_eq!(window.answer(0, true, true), 0);
+            window.wait_for_bindings(elapsed);
+            window.resume(TICK, Duration::ZERO);
+        }
+        assert_eq!((window.take_confirmed(), send_all(&mut window)), (Some(1), vec![2]));
+        assert!(!window.keep_returned());
+        assert_eq!(window.answer(0, true, true), 1);
+        assert_eq!(send_all(&mut window), [3, 4]);
     }
 
     #[test]

@@ -120,6 +120,13 @@ pub fn ack_holds(broker: &Broker) -> AckHolds {
     broker.shared().ack_holds.clone()
 }
 
+/// The holds on new connections of relays to the vhosts of one shard. The shard's plugin state contains them.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ConnectHolds {
+    pub holds: AckHolds,
+}
+
 /// Supplies the type of the queues that the routes of a vhost create. Only the first call has an effect.
 pub fn set_default_queue_type(broker: &Broker, lookup: DefaultQueueType) {
     let _ = broker.shared().default_queue_type.set(lookup);

@@ -24,7 +24,7 @@ impl AckHolds {
         self.0.locked().remove(&id).is_some_and(|deadline| Instant::now() < deadline)
     }
 
-    /// Returns whether relays must leave confirmed messages in their sources.
+    /// Returns whether any hold is in force.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.0.locked().values().any(|deadline| Instant::now() < *deadline)

@@ -5,16 +5,18 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::sharding::{Handshake, resume_stream};
 use framegate_adaptor_api::{
     Authenticator, Credentials, DriverDeps, LoginError, ProtocolPlugin, Serve, SessionContext, task,
 };
-use framegate_broker::routes::relay::{Dialer, LISTENER, RelayPlugin, Stream, USER};
+use framegate_broker::routes::relay::{ConnectHolds, Dialer, LISTENER, RelayPlugin, Stream, USER};
 use framegate_broker::{Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::io::duplex;
+use tokio::time::{Instant, sleep};
 
 use super::{LocalShard, Node, Upstream, connect};
 use crate::link::{Purpose, tunnel};
@@ -22,6 +24,9 @@ use crate::listeners::Io;
 use crate::shutdown::until_signalled;
 
 const PIPE_BYTES: usize = 256 * 1024;
+/// How long a connection waits for an import. It is then closed, and its relay tries again.
+const HOLD_WAIT: Duration = Duration::from_secs(10);
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The node holds its shards and they hold the dialer, so its reference to the node is weak.
 pub(super) fn dialer(node: &Arc<Node>) -> Dialer {
@@ -57,6 +62,14 @@ pub(crate) async fn serve(node: &Node, shard: &LocalShard, stream: Box<dyn Io>) 
         _ => None,
     });
     let Some(open) = open else { return };
+    let holds = shard.management().state().get::<ConnectHolds>().holds.clone();
+    let deadline = Instant::now() + HOLD_WAIT;
+    while holds.is_held() {
+        if Instant::now() >= deadline {
+            return;
+        }
+        sleep(HOLD_POLL_INTERVAL).await;
+    }
     if !shard.admits_clients(node.owner_timeout()).await {
         return;
     }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::document::{Document, Findings, VhostEntries};
+use super::pause::RelayPause;
 use super::shovels;
 use super::topology::Plan;
 use crate::management::request::identity;
@@ -20,7 +21,7 @@ const ERRORS_MAX: usize = 20;
 /// The warnings of one import that are logged.
 const LOGGED_WARNINGS_MAX: usize = 100;
 /// Added to the request timeout, because a large import waits for many writes.
-const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const IMPORT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of an import or of its dry run.
 #[derive(Serialize)]
@@ -80,6 +81,7 @@ pub(super) async fn import(
         return Ok(report);
     }
 
+    let mut pause = Some(RelayPause::start(shards, calls.keys().copied().collect()).await?);
     if !changes.is_empty() {
         caller.change_identity(changes).await?;
     }
@@ -93,11 +95,15 @@ pub(super) async fn import(
         .map(|(shard, call)| (*shard, call.take_shovels()))
         .filter(|(_, call)| !call.vhosts.is_empty())
         .collect();
-    for (shard, call) in calls.into_iter().chain(shovel_calls) {
-        shards.call(shard, ImportShard { apply: true, ..call }).await.map_err(|error| {
-            let message = format!("the import stopped after some changes, and can be repeated: {error}");
-            Error::new(error.status(), error.code(), message)
-        })?;
+    for step in [calls.into_iter().collect(), shovel_calls] {
+        for (shard, call) in step {
+            shards.call(shard, ImportShard { apply: true, ..call }).await.map_err(|error| {
+                let message = format!("the import stopped after some changes, and can be repeated: {error}");
+                Error::new(error.status(), error.code(), message)
+            })?;
+        }
+        // Adding a shovel may connect to a vhost.
+        drop(pause.take());
     }
     Ok(report)
 }

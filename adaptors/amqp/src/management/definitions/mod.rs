@@ -9,6 +9,7 @@ mod document;
 mod export;
 mod files;
 mod import;
+mod pause;
 mod retries;
 mod shovels;
 mod topology;

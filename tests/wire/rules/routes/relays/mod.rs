@@ -9,6 +9,7 @@ mod flow;
 mod import;
 mod losses;
 mod shovels;
+mod unroutable;
 mod waiting;
 
 use harness::amqp_spec::{BASIC_ACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, CONNECTION_OPEN_OK, PERSISTENT};
