@@ -25,6 +25,7 @@ pub(crate) mod kv;
 pub(crate) mod message;
 pub(crate) mod name;
 pub(crate) mod name_pattern;
+mod pcre;
 pub(crate) mod policy;
 pub(crate) mod principal;
 pub(crate) mod properties;

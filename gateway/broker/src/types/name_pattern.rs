@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::pcre;
+
 const TEXT_BYTES_MAX: usize = 4096;
 /// The limit on each compiled automaton, and on its cache of states.
 const AUTOMATON_BYTES_MAX: usize = 256 * 1024;
@@ -147,7 +149,7 @@ impl NamePattern {
         }
         match Matcher::without_regex(text) {
             Some(matcher) => Ok(matcher),
-            None => fancy_regex::RegexBuilder::new(&with_ascii_classes(text))
+            None => fancy_regex::RegexBuilder::new(&pcre::translate(text))
                 .backtrack_limit(BACKTRACKS_MAX)
                 .max_prog_size(INSTRUCTIONS_MAX)
                 .delegate_size_limit(AUTOMATON_BYTES_MAX)
@@ -226,31 +228,10 @@ fn glob_to_regex(glob: &str) -> String {
     regex.replace(ANY_TEXT, ".*")
 }
 
-/// Limits `\w`, `\d` and `\s` to ASCII, as in PCRE. Their Unicode forms would also compile to large automata.
-fn with_ascii_classes(text: &str) -> String {
-    let mut rewritten = String::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            rewritten.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('w') => rewritten.push_str("[0-9A-Za-z_]"),
-            Some('W') => rewritten.push_str("[^0-9A-Za-z_]"),
-            Some('d') => rewritten.push_str("[0-9]"),
-            Some('D') => rewritten.push_str("[^0-9]"),
-            Some('s') => rewritten.push_str(r"[\x09-\x0D\x20]"),
-            Some('S') => rewritten.push_str(r"[^\x09-\x0D\x20]"),
-            escaped => rewritten.extend([c].into_iter().chain(escaped)),
-        }
-    }
-    rewritten
-}
-
 impl From<regex_lite::Regex> for NamePattern {
     fn from(regex: regex_lite::Regex) -> Self {
-        let text = regex.as_str().to_owned();
+        // Other nodes compile the text as PCRE.
+        let text = pcre::from_lite(regex.as_str());
         Self::with_matcher(&text, if text.is_empty() { Matcher::All } else { Matcher::Lite(regex) })
     }
 }

@@ -52,10 +52,10 @@ impl FilterCache {
     }
 }
 
-/// Prefers `regex_lite`, which compiles much faster, unless flags or word boundaries could change the meaning.
+/// Prefers `regex_lite`, which compiles much faster, unless flags or escapes could change the meaning.
 fn compile(text: &str) -> Option<NamePattern> {
     let is_plain = text.split("(?").skip(1).all(|group| group.starts_with(':'))
-        && [r"\b", r"\B", r"\<", r"\>"].iter().all(|boundary| !text.contains(boundary));
+        && [r"\b", r"\B", r"\<", r"\>", r"\v"].iter().all(|escape| !text.contains(escape));
     let lite = is_plain.then(|| Regex::new(text).ok()).flatten();
     lite.map(NamePattern::from).or_else(|| NamePattern::restore(text).ok())
 }
