@@ -10,7 +10,7 @@ use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
+use crate::types::principal::{HIDDEN_NAME, Principal};
 use crate::types::request::{Consume, Define, Fetch, Query, Reply, Request};
 
 fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
@@ -41,6 +41,15 @@ pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
             visible(Kind::Exchange, &binding.exchange) && visible(kind, target)
         }),
         _ => {}
+    }
+}
+
+/// Removes the name of a full queue that a publish has reached by routing, unless the principal may see it.
+pub(crate) fn filter_error(principal: &Principal, vhost: &Name, error: &mut BrokerError) {
+    if let BrokerError::QueueFull { name } = error
+        && !principal.may_see(Kind::Queue, name, vhost)
+    {
+        *name = Name::from_static(HIDDEN_NAME);
     }
 }
 

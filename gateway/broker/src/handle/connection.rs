@@ -423,8 +423,12 @@ impl Outbox {
         Metered { meter: &self.meter, principal: &principal, vhost: &self.vhost, connection: self.id }
             .count_effects(&effects);
         for effect in &mut effects {
-            if let Effect::Reply(_, Ok(reply)) = effect {
-                destination::filter_list(&principal, &self.vhost, reply);
+            match effect {
+                Effect::Reply(_, Ok(reply)) => destination::filter_list(&principal, &self.vhost, reply),
+                Effect::Reply(_, Err(error)) | Effect::Refused { error, .. } => {
+                    destination::filter_error(&principal, &self.vhost, error);
+                }
+                _ => {}
             }
         }
         effects

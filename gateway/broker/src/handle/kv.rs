@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::route;
+use crate::destination;
 use crate::runtime::Executor;
 use crate::shard::command::{Command, KvRead};
 use crate::types::error::BrokerError;
@@ -118,7 +119,10 @@ impl KvStore {
         let permit = self.executor.shared().admit(bytes).await?;
         let (reply, result) = oneshot::channel();
         self.executor.submit(Command::Call { vhost: self.vhost.clone(), task, permit, reply }, 1, bytes)?;
-        self.receive(result).await
+        self.receive(result).await.map_err(|mut error| {
+            destination::filter_error(principal, &self.vhost, &mut error);
+            error
+        })
     }
 
     async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {

@@ -262,7 +262,10 @@ impl Broker {
         let (reply, response) = oneshot::channel();
         let _ticket =
             self.executor.submit_call(Command::Call { vhost: vhost.clone(), task, permit, reply }, bytes)?;
-        let mut reply = PendingCall::new(&self.executor, response).wait().await?;
+        let mut reply = PendingCall::new(&self.executor, response).wait().await.map_err(|mut error| {
+            destination::filter_error(principal, vhost, &mut error);
+            error
+        })?;
         metered.count_reply(&reply);
         destination::filter_list(principal, vhost, &mut reply);
         Ok((reply, positions))

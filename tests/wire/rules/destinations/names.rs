@@ -78,3 +78,19 @@ fn the_default_exchange_and_http_fall_back_to_a_topic() {
     assert_eq!(server.status("root", "POST /v1/queues/orders/events", json!(1)), 202);
     assert_eq!(server.admin("GET /topics/orders", Value::Null)["events"], 3);
 }
+
+#[test]
+fn a_full_queue_is_named_only_to_a_publisher_who_may_see_it() {
+    let server = Server::start("", &[("ann", r"permissions = [{ write = 'news|amq\.topic' }]")]);
+    let arguments = [("x-max-length", Field::Int(0)), ("x-overflow", Field::Text("reject-publish"))];
+    server.amqp("root", |client| client.send_declare(1, "secret", DURABLE, &arguments));
+    server.admin("POST /bindings", json!({"exchange": "amq.topic", "queue": "secret", "key": "news"}));
+    for (user, expected) in [("ann", "queue '<hidden>' is full"), ("root", "queue 'secret' is full")] {
+        for error in [
+            server.request(user, "http", "POST /v1/topics/news/events", json!(1)).text(),
+            server.stomp_error(user, "SEND", &[("destination", "/topic/news")]).expect("a refusal"),
+        ] {
+            assert!(error.contains(expected), "{user}: {error}");
+        }
+    }
+}

@@ -58,6 +58,9 @@ struct Inner {
 /// The name under which permission patterns match the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
+/// Replaces a name in an error for a user who must not learn it.
+pub(crate) const HIDDEN_NAME: &str = "<hidden>";
+
 /// The scope of a user's read permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReadScope {
@@ -274,7 +277,7 @@ impl Principal {
             return Ok(());
         }
         let is_visible = self.allows(Access::Read, Kind::Queue, queue, vhost);
-        let name = if is_visible { queue } else { &Name::from_static("<hidden>") };
+        let name = if is_visible { queue } else { &Name::from_static(HIDDEN_NAME) };
         Err(self.forbidden(access, Kind::Queue, name, vhost))
     }
 
