@@ -239,3 +239,38 @@ fn session_has_one_subscriber_that_reads_from_the_start() {
     assert_eq!(chunks(first).len(), 2, "the stream ends after the last chunk");
     assert_eq!(chunks(subscribe()).len(), 3, "a new subscriber reads from the start");
 }
+
+#[test]
+fn a_json_poll_returns_the_prompts_and_chunks_that_it_consumes() {
+    let gateway = Gateway::start();
+    let address = gateway.address("eventmesh-http");
+    Worker::start(&gateway, "json", json!({}));
+    let session = open(&gateway, "c");
+    let _stream = start_turn(&gateway, &session, "hi");
+    let lite = "?topic=eventmesh.agents&lite=agent.json&timeoutMs=30000";
+    let poll = || call(&address, "GET", &format!("/events/lite/poll{lite}"), &Value::Null).json()[0].take();
+    let request = poll();
+    assert_eq!(request["type"], "framegate.stream.request");
+    assert_eq!((&request["data"]["prompt"], &request["data"]["sid"]), (&json!("hi"), &json!(session)));
+
+    let chunk = encode_frame(2, (0, true), &[("sid", &session)], b"hello");
+    let path = format!("/events/lite/publish-bytes{lite}");
+    assert_eq!(http::request(&address, "POST", &path, &[], &chunk).status, 202);
+    assert_eq!(poll()["data"]["text"], "hello");
+}
+
+#[test]
+fn a_poll_does_not_acknowledge_an_event_that_it_cannot_encode() {
+    let gateway = Gateway::start();
+    let poll = |gateway: &Gateway, route: &str| {
+        let path = format!("/events/lite/{route}?topic=p&lite=l&timeoutMs=10000");
+        call(&gateway.address("eventmesh-http"), "GET", &path, &Value::Null).json()
+    };
+    // EventMesh's binary frames limit an attribute to 4 KiB.
+    let event =
+        json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "note": "x".repeat(5000)});
+    assert_eq!(http::publish(&gateway.address("http"), "p%2Fl", &event).status, 202);
+    assert_eq!(poll(&gateway, "poll-bytes"), json!([]));
+    harness::wait_until("the warning", || gateway.log().contains("cannot carry a message").then_some(()));
+    assert_eq!(poll(&gateway.restart(), "poll")[0]["id"], "1");
+}

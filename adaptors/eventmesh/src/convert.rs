@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::payload::{self, Accept};
 use framegate_adaptor_api::{
-    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef,
+    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, WireCodecPlugin, WireField, WireMessage, WireRef,
 };
 use framegate_broker::{Delivery, Envelope, HeaderTable, Origin};
-use framegate_frame::{Frame, names};
+use framegate_frame::{Frame, StreamChunk, StreamRequest, names};
 
 use crate::adaptor::{self, BareMessage, BinaryFrame, LiteMessage};
 use crate::dead_letter;
@@ -124,6 +124,15 @@ impl Converter {
         let mut head = BytesMut::new();
         let tail = adaptor.encode(message, &mut self.payloads.clone(), &mut head)?;
         Ok([dead_letter::add(head.freeze(), envelope), tail])
+    }
+
+    /// Encodes a stream request or chunk as a CloudEvent whose data holds its fields.
+    pub(crate) fn encode_stream_frame(frame: &Frame) -> Option<Bytes> {
+        let codec = WireCodecPlugin::find("cloudevents-json").ok()?.build();
+        match StreamRequest::from_frame(frame) {
+            Ok(request) => codec.encode_request(&request).ok(),
+            Err(_) => codec.encode_chunk(&StreamChunk::from_frame(frame).ok()?).ok(),
+        }
     }
 
     pub(crate) fn encode_binary(&self, frame: &Frame) -> Result<Bytes, AdaptError> {

@@ -2,6 +2,7 @@
 //!
 //! The lite topic `l` of parent `p` is the ordinary topic `p/l`, so every protocol can use it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -22,6 +23,7 @@ use super::request::RequestContext;
 use super::response::{HttpError, HttpResult, array_response, json_response, ok};
 use super::state::HttpState;
 use crate::adaptor::LiteMessage;
+use crate::convert::Converter;
 use crate::limits::{
     ACK_TIMEOUT_MS, POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_DEFAULT, POLL_WAIT_MAX, PUBLISH_BYTES_MAX,
 };
@@ -77,43 +79,53 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
             let max = request.query.number("max", POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX)?;
             let wait = request.query.timeout(POLL_WAIT_DEFAULT, POLL_WAIT_MAX)?;
             let converter = converter.with_accept(request.query.accept()?);
-            let deliveries = take(&request.client, topic, GROUP, max, wait).await?;
-            let events = deliveries.iter().filter_map(|delivery| match action {
-                "poll" => {
-                    state.replies.track(&delivery.frame);
+            let (replies, is_json) = (Arc::clone(&state.replies), action == "poll");
+            let encode = move |delivery: &Delivery| {
+                let frame = &delivery.frame;
+                if !is_json {
+                    let bytes = converter.encode_binary(frame).ok()?;
+                    Some([format!("\"{}\"", STANDARD.encode(bytes)).into(), Bytes::new()])
+                } else if frame.kind() == FrameKind::Event {
+                    replies.track(frame);
                     converter.encode_split(delivery).ok()
+                } else {
+                    Some([Converter::encode_stream_frame(frame)?, Bytes::new()])
                 }
-                _ => {
-                    let frame = converter.encode_binary(&delivery.frame).ok()?;
-                    Some([format!("\"{}\"", STANDARD.encode(frame)).into(), Bytes::new()])
-                }
-            });
-            Ok(array_response(events))
+            };
+            Ok(array_response(take(&request.client, topic, max, wait, encode).await?))
         }
     }
 }
 
-/// Reads events and advances the named cursor. If the caller is cancelled, the events are requeued.
+/// Reads and encodes events, and advances the cursor. If the caller is cancelled, the events are requeued. One
+/// that cannot be encoded is not acknowledged.
 async fn take(
     client: &Client,
     topic: Name,
-    cursor: &'static str,
     max: u32,
     wait: Duration,
-) -> Result<Vec<Delivery>, BrokerError> {
+    encode: impl Fn(&Delivery) -> Option<[Bytes; 2]> + Send + 'static,
+) -> Result<Vec<[Bytes; 2]>, BrokerError> {
     let (sender, receiver) = oneshot::channel();
     let client = client.clone();
     task::spawn(async move {
-        let fetched = fetch(&client, topic, Name::from_static(cursor), max, wait).await;
-        let deliveries = fetched.iter().flatten();
-        let tokens: Vec<_> = deliveries.filter_map(|delivery| delivery.token).collect();
-        let outcome = match sender.send(fetched) {
+        let deliveries = match fetch(&client, topic, Name::from_static(GROUP), max, wait).await {
+            Ok(deliveries) => deliveries,
+            Err(error) => return drop(sender.send(Err(error))),
+        };
+        let (mut events, mut leases) = (Vec::new(), Vec::new());
+        for delivery in deliveries {
+            let event = encode(&delivery);
+            leases.extend(delivery.token.map(|token| (token, event.is_some())));
+            events.extend(event);
+        }
+        let outcome = match sender.send(Ok(events)) {
             Ok(()) => Outcome::Ack,
             Err(_) => Outcome::Requeue { delay_ms: 0 },
         };
-        for token in tokens {
+        for (token, is_encoded) in leases {
             // If this fails, the event is redelivered after its lease expires.
-            let _ = settle(&client, token, outcome).await;
+            let _ = settle(&client, token, if is_encoded { outcome } else { Outcome::Undeliverable }).await;
         }
     });
     receiver.await.unwrap_or(Err(BrokerError::Stopping))
