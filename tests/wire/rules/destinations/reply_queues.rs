@@ -153,3 +153,48 @@ fn a_relay_does_not_forward_the_marker_of_a_dead_letter() {
     let headers = String::from_utf8_lossy(&message.properties);
     assert!(headers.contains("maxlen") && !headers.contains("expired"), "{headers:?}");
 }
+
+#[tokio::test]
+async fn a_dead_letter_reaches_an_engine_without_its_marker() {
+    use framegate_broker::external::ExternalTopics;
+    use framegate_broker::{
+        AMQ_TOPIC, ConsumerId, DeathReason, Define, Fetch, Follower, Limits, Name, Principal, Publish,
+        QueueProperties, QueueSpec, Reply, Request,
+    };
+    use framegate_frame::{Frame, FrameKind};
+
+    let name = Name::from_static;
+    let topics = ExternalTopics::new(name("main"), name("/"), vec![name("orders.#")]).expect("a valid name");
+    let queue = topics.outbound_queue.clone();
+    let mut follower = Follower::new(std::sync::Arc::new(framegate_storage_memory::MemoryStore::new()));
+    follower.set_external_topics(vec![topics]);
+    let broker = follower.promote(Limits::default(), Default::default(), vec![name("/")]).expect("a broker");
+    let (bridge, vhost) = (Principal::internal(name("bridge")), name("/"));
+
+    let properties = QueueProperties {
+        message_ttl_ms: Some(0),
+        dead_letter_exchange: Some(name(AMQ_TOPIC)),
+        dead_letter_key: Some(name("orders.dead")),
+        ..QueueProperties::default()
+    };
+    let spec = QueueSpec { name: name("pay"), durable: true, properties, ..QueueSpec::default() };
+    broker.call(&bridge, &vhost, Request::Define(Define::Queue(spec))).await.expect("a queue");
+    let limits = framegate_frame::Limits::GATEWAY;
+    let frame = Frame::build(FrameKind::Event, [("emcorrelationid", "c")], b"", &limits).expect("a frame");
+    let publish = Request::Publish(Publish::to_topic(name("pay"), frame));
+    broker.call(&Principal::unrestricted(name("root")), &vhost, publish).await.expect("a confirm");
+
+    let fetch = Fetch {
+        consumer: ConsumerId(1),
+        queue,
+        max: 1,
+        wait_ms: 30_000,
+        auto_ack: true,
+        lease_ms: None,
+        tokens: false,
+    };
+    let reply = broker.call(&bridge, &vhost, Request::Fetch(fetch)).await;
+    let Ok(Reply::Fetched { messages, .. }) = reply else { panic!("{reply:?}") };
+    let deaths: Vec<_> = messages[0].envelope.deaths.iter().map(|d| (d.queue.as_str(), d.reason)).collect();
+    assert_eq!(deaths, [("pay", DeathReason::Expired)]);
+}
