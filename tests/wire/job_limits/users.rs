@@ -157,3 +157,47 @@ fn the_queue_of_finished_jobs_cannot_be_created_by_a_client() {
         assert!(error.contains("amq.framegate.jobs"), "{error}");
     }
 }
+
+#[test]
+fn a_writer_cannot_inherit_the_error_of_a_job_that_it_may_not_read() {
+    let config = "[[auth.tokens]]\nname = 'b'\ntoken = 'token-of-the-user-b'\n\
+                  permissions = [{ vhost = '/', configure = '.*', write = '.*', read = 'b[.].*' }]\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let mut user = Bunqueue::connect(&gateway.address("bunqueue"));
+    user.ok("Auth", [("token", "token-of-the-user-b".into())]);
+    let job = |queue: &str, id: &str| [("queue", Value::from(queue)), ("jobId", id.into())];
+    let fails_parent = || ("failParentOnFailure", Value::from(true));
+    let child = |queue: &str, id: &str, parent: &str| {
+        [("queue", queue.into()), ("jobId", id.into()), ("parentId", parent.into()), fails_parent()]
+    };
+    user.ok("PUSH", job("b.q", "own"));
+    user.ok("PUSH", job("a.q", "unread"));
+    assert_forbidden(&user.fails("PUSH", child("a.q", "1", "own")));
+
+    user.ok("PUSH", [("queue", "a.q".into()), ("jobId", "2".into()), fails_parent()]);
+    assert_forbidden(&user.fails("UpdateParent", [("childId", "2".into()), ("parentId", "own".into())]));
+
+    user.ok("PUSH", child("a.q", "3", "later"));
+    for list in ["childrenIds", "dependsOn"] {
+        let parent = [("queue", "b.q".into()), ("jobId", "later".into()), (list, vec!["3"].into())];
+        assert_forbidden(&user.fails("PUSH", parent));
+    }
+
+    let step =
+        |id: &str, queue: &str, input| map([("id", id.into()), ("queue", queue.into()), ("input", input)]);
+    let flow = |queue: &str| {
+        let data = map([("__parentId", "root".into()), ("__parentQueue", queue.into())]);
+        let leaf = map([("data", data), ("parentId", "root".into()), fails_parent()]);
+        let children = || Value::from(vec!["leaf"]);
+        let data = map([("__childrenIds", children())]);
+        let root = map([("data", data), ("childrenIds", children()), ("dependsOn", children())]);
+        [("jobs", Value::from(vec![step("leaf", "a.q", leaf), step("root", queue, root)]))]
+    };
+    assert_forbidden(&user.fails("PUSHF", flow("b.q")));
+
+    // These links reveal nothing.
+    user.ok("PUSHF", flow("a.q"));
+    user.ok("PUSH", child("a.q", "4", "unread"));
+    user.ok("PUSH", child("b.q", "5", "own"));
+    user.ok("PUSH", [("queue", "a.q".into()), ("parentId", "own".into())]);
+}

@@ -4,6 +4,7 @@
 //! checked on the queue of the stored object that a name resolves to, as well as on the queue that the
 //! request names.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::flows::links_of;
@@ -11,10 +12,11 @@ use super::workers::WorkerRegistry;
 use super::{messages, repeat};
 use crate::state::State;
 use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::flow::ChildFailurePolicy;
 use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::principal::{Principal, ReadScope};
-use crate::types::request::{JobChange, JobRequest, JobWatch};
+use crate::types::request::{JobChange, JobRequest, JobWatch, NewJob};
 
 /// Checks every queue, job, schedule and worker that the request names or would change. `is_locked`
 /// returns whether a queue is exclusive to another connection.
@@ -40,15 +42,21 @@ pub(crate) fn authorize(
     };
 
     match request {
-        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => jobs.iter().try_for_each(|job| {
-            let links = &job.ties;
-            check_queue(Access::Write, &job.queue)?;
-            links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
-            job.id.iter().chain(&links.parent).try_for_each(|id| check_job(Access::Write, id))?;
-            // A write-only producer may chain its own jobs. Reading or removing a child is checked on use.
-            let mut linked = links.needs.iter().chain(&links.children);
-            linked.try_for_each(|id| check_job(Access::Write, id).or_else(|_| check_job(Access::Read, id)))
-        }),
+        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => jobs
+            .iter()
+            .try_for_each(|job| {
+                let links = &job.ties;
+                check_queue(Access::Write, &job.queue)?;
+                links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
+                job.id.iter().chain(&links.parent).try_for_each(|id| check_job(Access::Write, id))?;
+                // A write-only producer may chain its own jobs. Reading or removing a child is checked on use.
+                let mut linked = links.needs.iter().chain(&links.children);
+                linked
+                    .try_for_each(|id| check_job(Access::Write, id).or_else(|_| check_job(Access::Read, id)))
+            })
+            .and_then(|()| {
+                if may_read_all { Ok(()) } else { check_inherited_errors(state, vhost, jobs, principal) }
+            }),
         JobRequest::RemoveChildren(parent) => {
             check_job(Access::Write, parent)?;
             let links = links_of(state, vhost, parent).into_iter().flat_map(|links| &links.dependencies);
@@ -66,7 +74,14 @@ pub(crate) fn authorize(
             target.map_or(Ok(()), |entry| check_stored(Access::Write, &entry.job.queue))
         }
         JobRequest::Adopt { child, parent } => {
-            check_job(Access::Write, child).and_then(|()| check_job(Access::Write, parent))
+            check_job(Access::Write, child)?;
+            check_job(Access::Write, parent)?;
+            let fails_parent = links_of(state, vhost, child)
+                .is_some_and(|links| links.failure_policy == ChildFailurePolicy::FailsParent);
+            if fails_parent && check_job(Access::Read, parent).is_ok() {
+                check_job(Access::Read, child)?;
+            }
+            Ok(())
         }
         JobRequest::Pull(pull) => check_queue(Access::Read, &pull.queue),
         JobRequest::Ack(_) if may_read_all => Ok(()),
@@ -145,4 +160,41 @@ pub(crate) fn authorize(
             check_job(Access::Write, id)
         }
     }
+}
+
+/// A child that fails its parent passes its error on. A user who may read the parent can therefore link the two
+/// only with the permission to read the child. Either of them may be pushed first.
+fn check_inherited_errors(
+    state: &State,
+    vhost: &Name,
+    jobs: &[NewJob],
+    principal: &Principal,
+) -> Result<(), BrokerError> {
+    let may_read = |queue: &Name| principal.allows(Access::Read, Kind::Queue, queue, vhost);
+    let queue_of = |id: &JobId| state.jobs.find(vhost, id).map(|(_, queue)| queue);
+    let mut readable: Option<HashSet<&JobId>> = None;
+    for job in jobs {
+        let links = &job.ties;
+        if let Some(parent) = &links.parent
+            && links.on_death == ChildFailurePolicy::FailsParent
+            && !may_read(&job.queue)
+        {
+            let readable = readable.get_or_insert_with(|| {
+                jobs.iter().filter(|job| may_read(&job.queue)).filter_map(|job| job.id.as_ref()).collect()
+            });
+            if readable.contains(parent) || links.parent_queue.iter().chain(queue_of(parent)).any(may_read) {
+                return Err(principal.forbidden(Access::Read, Kind::Queue, &job.queue, vhost));
+            }
+        }
+        for id in links.needs.iter().chain(&links.children) {
+            if let Some(child) = links_of(state, vhost, id)
+                && child.failure_policy == ChildFailurePolicy::FailsParent
+                && child.parent.as_ref().is_some_and(|(parent, _)| job.id.as_ref() == Some(parent))
+                && let Some(queue) = queue_of(id).filter(|_| may_read(&job.queue))
+            {
+                principal.check_indirect(Access::Read, queue, vhost)?;
+            }
+        }
+    }
+    Ok(())
 }
