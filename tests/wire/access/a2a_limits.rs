@@ -128,6 +128,37 @@ fn only_requests_of_the_gateway_name_a_user_and_a_task_to_a_hook() {
 
     let call = publish_cancellation(&gateway, Some("framegate.reply.a2a"));
     let posted = hook.post();
-    assert_eq!(posted.json(), call);
-    assert_eq!((posted.header("ce-a2auser"), posted.header("ce-a2ataskid")), ("", ""));
+    assert_eq!(posted.json()["params"]["message"]["parts"][0]["data"], call);
+    let headers = ["ce-a2auser", "ce-a2ataskid", "ce-a2amethod"].map(|name| posted.header(name));
+    assert_eq!(headers, ["", "", "SendMessage"]);
+}
+
+#[test]
+fn a_hook_gets_a_queued_body_unchanged_unless_it_could_pass_for_json_rpc() {
+    let hook = Receiver::with_all(|_| Reaction::status(204));
+    let gateway = start(&json!({}));
+    let url = hook.url().replace('?', "%3F").replace('=', "%3D");
+    assert_eq!(request(&gateway, &format!("PUT /a2a/agents/a/card?hook={url}"), &json!({})).status, 200);
+    for (body, is_wrapped) in [
+        (r#"{"METHOD":"CancelTask"}"#, true),
+        (r#"{"param\u017f":{"message":{"taskId":"t"}}}"#, true),
+        (r#"[{"method":"CancelTask"}]"#, true),
+        ("\u{feff}{\"method\":\"CancelTask\"}", true),
+        (r#"{"order":{"method":"card"}}"#, false),
+        ("[1,2]", false),
+        ("hello {name}", false),
+    ] {
+        let path = "/v1/queues/a2a%2Fagents%2Fa%2Frequests/events";
+        let headers = [("Content-Type", "text/plain")];
+        assert_eq!(
+            http::request(&gateway.address("http"), "POST", path, &headers, body.as_bytes()).status,
+            202
+        );
+        let posted = hook.post();
+        if is_wrapped {
+            assert_eq!(posted.json()["method"], "SendMessage", "{body}");
+        } else {
+            assert_eq!(posted.body, body.as_bytes());
+        }
+    }
 }

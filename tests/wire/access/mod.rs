@@ -1,6 +1,7 @@
 //! Isolation between users and between vhosts, and limits on what one client can consume.
 
 mod a2a_limits;
+mod a2a_tasks;
 mod ack_ids;
 mod before_login;
 pub(crate) mod clients;
@@ -10,6 +11,7 @@ mod log_injection;
 mod neighbours;
 mod ownership;
 mod pages;
+mod patterns;
 mod rabbitmq;
 mod table;
 mod topic_exchange;

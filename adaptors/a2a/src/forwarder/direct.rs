@@ -22,6 +22,12 @@ pub(super) fn reply_address(delivery: &Delivery) -> Option<Name> {
 
 /// Sends the data as a new message. It is never passed on as JSON-RPC, which could read other users' tasks.
 pub(super) async fn call(request: &ForwardRequest) -> Result<(), Failure> {
+    let (body, version) = to_new_message(request)?;
+    request.post(body, version).await.map(drop)
+}
+
+/// Returns a `SendMessage` whose only part is the data, and its version.
+pub(super) fn to_new_message(request: &ForwardRequest) -> Result<(Bytes, Version), Failure> {
     let forwarder = &request.forwarder;
     let mut params = Value::from_iter([("message", forwarder.converter.to_message(&request.delivery)?)]);
     let version = if forwarder.agent.supports(Version::V1) { Version::V1 } else { Version::V03 };
@@ -29,8 +35,7 @@ pub(super) async fn call(request: &ForwardRequest) -> Result<(), Failure> {
         params = params_to_v03(params);
         params["configuration"] = json!({"blocking": true});
     }
-    let body = Call::write("1", Method::Send.name(version), &document::to_string(&params));
-    request.post(body.into(), version).await.map(drop)
+    Ok((Call::write("1", Method::Send.name(version), &document::to_string(&params)).into(), version))
 }
 
 /// Publishes an agent's response to the caller.

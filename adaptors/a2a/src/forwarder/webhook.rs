@@ -2,29 +2,48 @@
 //!
 //! The response body is the agent's reply. If it is empty, the agent replies later through the reply queue.
 
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use framegate_adaptor_api::http::sse::Parser;
 use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_adaptor_api::webhook::{Response, Secret, sign};
 use framegate_frame::names::ID;
 
-use super::request::{Failure, ForwardRequest, is_stream, read_body, too_large};
+use super::direct;
+use super::request::{Failure, ForwardRequest, JSON, is_stream, read_body, too_large};
 use crate::agents::Webhook;
+use crate::jsonrpc::Method;
 use crate::limits::REQUEST_BYTES_MAX;
+use crate::model::resembles_call;
 use crate::queues;
 use crate::tasks::ReplyContent;
 
-/// The headers by which the gateway vouches for a request's caller and task.
-const VERIFIED_HEADERS: [&str; 2] = ["ce-a2auser", "ce-a2ataskid"];
+/// The headers by which the gateway vouches for a request's caller, task and method.
+const VERIFIED_HEADERS: [&str; 5] =
+    ["ce-a2auser", "ce-a2ataskid", "ce-a2acontextid", "ce-a2amethod", "ce-ema2amethod"];
 
 /// Posts the request and relays the response.
 pub(super) async fn deliver(request: &ForwardRequest, hook: &Webhook) -> Result<(), Failure> {
     let mut headers = HeaderMap::new();
-    let body = request.forwarder.converter.encode(&request.delivery, &mut headers)?;
+    let mut body = request.forwarder.converter.encode(&request.delivery, &mut headers)?;
     if !queues::is_gateway_request(&request.delivery) {
         for name in VERIFIED_HEADERS {
             headers.remove(name);
+        }
+        // The receiver of a structured event would take the attributes from the body.
+        let kind = headers.get(header::CONTENT_TYPE);
+        if resembles_call(&body) || kind.is_some_and(|kind| has_media_prefix(kind, "application/cloudevents"))
+        {
+            let (message, version) = direct::to_new_message(request)?;
+            body = message;
+            for (name, value) in [
+                ("content-type", JSON),
+                ("ce-a2amethod", Method::Send.name(version)),
+                ("ce-ema2awire", version.as_str()),
+            ] {
+                headers.insert(name, HeaderValue::from_static(value));
+            }
         }
     }
     if let Ok(secret) = Secret::parse(&hook.secret) {

@@ -1,6 +1,7 @@
 //! The A2A data model and conversions between protocol versions. The gateway uses the 1.0 form internally.
 
 mod changes;
+mod members;
 mod merge;
 mod names;
 mod part;
@@ -12,6 +13,7 @@ mod version;
 mod view;
 
 pub(crate) use changes::{LISTS, ListDelta, apply_segment};
+pub(crate) use members::{find_misspelled, is_unambiguous, resembles_call};
 pub(crate) use merge::{MergeState, append_part, merge, updates};
 pub(crate) use names::{normalize_names, strip_unknown_members};
 pub(crate) use part::{Part, read_part};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::http::extend_timeout;
+use framegate_broker::Access;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
@@ -17,7 +18,9 @@ use crate::convert::RequestMetadata;
 use crate::document;
 use crate::jsonrpc::{Call, Fault, FaultKind, Method};
 use crate::limits::{FIRST_REPLY_TIMEOUT, ID_BYTES_MAX, WAIT_MAX};
-use crate::model::{Version, View, params_to_v1, params_to_v03, result_to_v03};
+use crate::model::{
+    Version, View, find_misspelled, is_unambiguous, params_to_v1, params_to_v03, result_to_v03,
+};
 use crate::queues;
 use crate::tasks::{
     Event, EventBody, EventReader, LogItem, NewMessage, Resolution, Submission, TaskRecord, TaskSnapshot,
@@ -64,7 +67,7 @@ pub(super) async fn send(
     if let Some(config) = &push {
         push::validate(gateway, caller, config)?;
     }
-    let body = operation.body.filter(|_| push.is_none());
+    let body = operation.body.filter(|body| push.is_none() && is_unambiguous(body));
     let Operation { method, version, .. } = operation;
     let extensions = operation.extensions.as_deref();
     let outgoing = OutgoingMessage { params: &params, body, version, method, exposed: false, extensions };
@@ -138,10 +141,14 @@ async fn enqueue(
         (Version::V1, false) => Version::V03,
         (Version::V03, false) => Version::V1,
     };
+    let references = restrict_references(gateway, caller, agent, &params["message"]["referenceTaskIds"]);
     let data = match body {
-        Some(body) if agent_version == version && record.remote.is_none() => body,
+        Some(body) if agent_version == version && record.remote.is_none() && references.is_none() => body,
         _ => {
             let mut params = params.clone();
+            if let Some(references) = references {
+                params["message"]["referenceTaskIds"] = references.into();
+            }
             if let Some(remote) = &record.remote {
                 params["message"]["taskId"] = remote.task.as_str().into();
                 if let Some(context) = &remote.context {
@@ -169,6 +176,31 @@ async fn enqueue(
     let frame = gateway.converter.request_to_frame(&metadata, &data)?;
     let queue = select_queue(gateway, agent, record).await?;
     gateway.store.save_and_publish(&record.key, queues::publish(queue, frame)).await
+}
+
+/// Returns the references that the agent may load for the caller, or `None` if that is all of them.
+///
+/// The agent may remember a task that the gateway has removed, so its owner is unknown. Only a caller who may read
+/// all of the agent's requests can refer to such a task.
+fn restrict_references(
+    gateway: &Gateway,
+    caller: &Caller,
+    agent: &Agent,
+    references: &Value,
+) -> Option<Vec<Value>> {
+    if references.is_null() {
+        return None;
+    }
+    let may_read = caller.check(Access::Read, &agent.name).is_ok();
+    let is_allowed = |id: &str| gateway.tasks.is_owner(caller.owner(), &agent.name, id).unwrap_or(may_read);
+    let ids = references.as_array();
+    let allowed: Vec<_> =
+        ids.into_iter().flatten().filter(|id| id.as_str().is_some_and(is_allowed)).cloned().collect();
+    if ids.is_some_and(|ids| ids.len() == allowed.len()) {
+        return None;
+    }
+    gateway.warn_ignored("referenceTaskIds", "a reference must name one of the caller's tasks of this agent");
+    Some(allowed)
 }
 
 /// Waits for the agent's response. On timeout, returns the current task so that the client can poll it.
@@ -234,6 +266,12 @@ enum Resolved {
 
 /// Validates the parameters and returns the message.
 fn validate(params: &Value) -> Result<&Value, Fault> {
+    if let Some((name, expected)) = find_misspelled(params) {
+        return Err(Fault::new(
+            FaultKind::Params,
+            format!("The member {name:.64} must be spelled {expected}"),
+        ));
+    }
     let message = params.get("message").filter(|message| message.is_object());
     let message = message.ok_or_else(|| Fault::field("message", "is missing or not an object"))?;
     let id = |name: &'static str, field: &'static str, required: bool| match message.get(name) {

@@ -13,6 +13,7 @@ use framegate_broker::sort::SharedSort as _;
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::contexts::{ContextIndex, Membership};
 use super::event_log::EventReader;
 use super::listing::{Filter, ListIndex, Listing, Page};
 use super::queries::PendingQueries;
@@ -65,12 +66,14 @@ struct Entry {
     charge: Option<Charge>,
     /// The values under which the task is currently in the list indexes.
     listing: Option<Listing>,
+    membership: Option<Membership>,
 }
 
 impl Entry {
-    /// Updates the memory usage and the list indexes. Must be called after every change to the task.
-    fn reindex(&mut self, usage: &mut Usage, lists: &mut ListIndex) {
+    /// Updates the memory usage and the indexes. Must be called after every change to the task.
+    fn reindex(&mut self, usage: &mut Usage, lists: &mut ListIndex, contexts: &mut ContextIndex) {
         usage.update(self.task.record(), &mut self.charge, self.task.charge());
+        contexts.update(&mut self.membership, self.task.record());
         if !self.task.is_streaming_plain() {
             lists.update(&mut self.listing, self.task.record());
         }
@@ -85,6 +88,7 @@ struct Inner {
     /// Keyed by the hash of user, agent and message ID.
     by_message: HashMap<u64, String>,
     lists: ListIndex,
+    contexts: ContextIndex,
     usage: Usage,
     /// Keys of evicted tasks, which the next expiry pass reports for deletion from the store.
     evicted: Vec<String>,
@@ -96,7 +100,7 @@ pub(crate) struct TaskTable {
     settings: Settings,
 }
 
-fn hash(parts: impl Hash) -> u64 {
+pub(super) fn hash(parts: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     parts.hash(&mut hasher);
     hasher.finish()
@@ -114,6 +118,7 @@ impl TaskTable {
             by_call: HashMap::new(),
             by_message: HashMap::new(),
             lists: ListIndex::default(),
+            contexts: ContextIndex::default(),
             usage: Usage::new(&settings),
             evicted: Vec::new(),
             counters,
@@ -151,6 +156,9 @@ impl TaskTable {
             inner.reserve(owner.name, bytes, now)?;
             key
         } else {
+            if let Some(id) = member("contextId").filter(|id| inner.contexts.is_foreign(owner, agent, id)) {
+                return Err(Fault::field("message.contextId", format!("'{id}' belongs to another user")));
+            }
             inner.usage.check_open_tasks(&self.settings, owner.name, agent)?;
             let max = self.settings.tasks_max;
             if inner.entries.len() >= max {
@@ -203,6 +211,14 @@ impl TaskTable {
         view: View,
     ) -> Result<TaskSnapshot, Fault> {
         Ok(self.lock().find(owner, agent, id)?.snapshot(view))
+    }
+
+    /// Returns whether `id` is a task of `owner`, or `None` if `agent` has no task with this ID.
+    pub(crate) fn is_owner(&self, owner: Owner<'_>, agent: &str, id: &str) -> Option<bool> {
+        let inner = self.lock();
+        let record = inner.entries.get(inner.by_id.get(id)?)?.task.record();
+        (record.agent == agent)
+            .then(|| record.owner == owner.name && owner.accounts().contains(&record.account))
     }
 
     pub(crate) fn snapshot(&self, key: &str, view: View) -> Option<TaskSnapshot> {
@@ -318,7 +334,7 @@ impl TaskTable {
         now: Now,
     ) -> (Option<String>, ReplyOutcome) {
         let mut inner = self.lock();
-        let Inner { entries, by_id, by_call, usage, lists, .. } = &mut *inner;
+        let Inner { entries, by_id, by_call, usage, lists, contexts, .. } = &mut *inner;
         let Some(entry) = by_call.get(&reply.call).and_then(|key| entries.get_mut(key)) else {
             return (None, if queries.complete(reply) { ReplyOutcome::Applied } else { ReplyOutcome::Late });
         };
@@ -334,7 +350,7 @@ impl TaskTable {
             by_id.remove(&old_id);
             by_id.insert(task.record().id().to_owned(), key.clone());
         }
-        entry.reindex(usage, lists);
+        entry.reindex(usage, lists, contexts);
         let owner = &entry.task.record().owner;
         if outcome == ReplyOutcome::Rejected {
             inner.remove(&key);
@@ -362,7 +378,7 @@ impl TaskTable {
             if entry.task.has_ended() {
                 expired.extend(entry.task.is_past_retention(&self.settings, now).then(|| key.clone()));
             } else if entry.task.close_if_idle(&self.settings, now) {
-                entry.reindex(&mut inner.usage, &mut inner.lists);
+                entry.reindex(&mut inner.usage, &mut inner.lists, &mut inner.contexts);
                 changed.push(key.clone());
             }
         }
@@ -407,8 +423,8 @@ impl Inner {
         self.by_id.insert(record.id().to_owned(), key.clone());
         self.by_call.extend(record.calls.iter().map(|call| (call.id.clone(), key.clone())));
         self.by_message.extend(record.sent.iter().map(|sent| (message_hash(record, sent), key.clone())));
-        let mut entry = Entry { task, charge: None, listing: None };
-        entry.reindex(&mut self.usage, &mut self.lists);
+        let mut entry = Entry { task, charge: None, listing: None, membership: None };
+        entry.reindex(&mut self.usage, &mut self.lists, &mut self.contexts);
         self.entries.insert(key, entry);
     }
 
@@ -417,6 +433,7 @@ impl Inner {
         let record = entry.task.record();
         self.usage.release(record, &mut entry.charge);
         self.lists.remove(&mut entry.listing);
+        self.contexts.remove(entry.membership);
         self.by_id.remove(record.id());
         for (call, sent) in record.calls.iter().zip(&record.sent) {
             self.unindex_request(record, call, sent);
@@ -435,7 +452,7 @@ impl Inner {
     fn modify<T>(&mut self, key: &str, change: impl FnOnce(&mut Task) -> T) -> Option<T> {
         let entry = self.entries.get_mut(key)?;
         let result = change(&mut entry.task);
-        entry.reindex(&mut self.usage, &mut self.lists);
+        entry.reindex(&mut self.usage, &mut self.lists, &mut self.contexts);
         Some(result)
     }
 
