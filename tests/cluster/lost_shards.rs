@@ -13,13 +13,13 @@ use harness::sharding::get;
 use harness::{Gateway, Options, http, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use self::shop::{
     SHOP, assert_lost, assert_order, check_recreation_of_shard_0, expect_exit, stop, stopped_shop,
 };
-use crate::gateways::options;
+use crate::gateways::{options, with_short_lease};
 use crate::nats::Nats;
 
 const MISSING: &str = "is missing or empty";
@@ -95,6 +95,25 @@ fn a_stream_that_an_older_gateway_created_again_is_refused() {
     assert_lost(&gateway, 1, "holds another log");
     expect_exit(&gateway, &["recreate-shard", "1", "--keep-replacement"], 0);
     assert_eq!(get(&gateway.kill_and_restart(), "/admin/v1/queues/q?vhost=shop").status, 404);
+}
+
+#[test]
+fn a_running_owner_exits_when_another_gateway_has_claimed_an_older_copy() {
+    let mut nats = Nats::single();
+    let mut owner = Gateway::start_with(with_short_lease(options(&nats, "g0", "")));
+    stop(&mut owner);
+    nats.save_disk();
+    let mut owner = owner.kill_and_restart();
+    owner.signal(Signal::SIGSTOP);
+    let length = |nats: &Nats| nats.stream_api("INFO", &json!({}))["state"]["last_seq"].as_u64();
+    let known = length(&nats);
+    nats.restore_disk();
+    // This claim has the same epoch as that of the owner.
+    let _successor = Gateway::start_with(with_short_lease(options(&nats, "g1", "")));
+    wait_until("a longer stream", || (length(&nats) > known.map(|known| known + 1)).then_some(()));
+    owner.signal(Signal::SIGCONT);
+    wait_until("the error", || owner.log().find("the stream was replaced by an older copy"));
+    assert_eq!(owner.wait().code(), Some(70));
 }
 
 #[test]

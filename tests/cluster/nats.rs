@@ -118,6 +118,24 @@ impl Nats {
         self.wait_until_replicated();
     }
 
+    /// Restarts a single server after copying its data.
+    pub(crate) fn save_disk(&mut self) {
+        self.copy_disk("n0", "saved");
+    }
+
+    /// Restarts a single server with the data that [`Self::save_disk`] copied.
+    pub(crate) fn restore_disk(&mut self) {
+        self.copy_disk("saved", "n0");
+    }
+
+    fn copy_disk(&mut self, from: &str, to: &str) {
+        self.kill(0);
+        let [from, to] = [from, to].map(|name| self.dir.path().join(name));
+        let _ = fs::remove_dir_all(&to);
+        assert!(Command::new("cp").arg("-R").args([from, to]).status().expect("cp runs").success());
+        self.restart(0);
+    }
+
     /// Waits until every follower of the default stream is current.
     fn wait_until_replicated(&self) {
         let subject = format!("$JS.API.STREAM.INFO.{}", self.options().stream_name());

@@ -92,9 +92,10 @@ pub(crate) fn write(stream: &Stream, tail: Header) -> Result<Option<Header>> {
         lease_ms: stream.options.lease.as_millis() as u64,
         nonce: random(),
     };
-    let mut publish = Publish::new(stream, subject::CLAIM, header, &[to_json(&body)]);
+    let claim = Message { header, body: to_json(&body) };
+    let mut publish = Publish::new(stream, subject::CLAIM, header, std::slice::from_ref(&claim.body));
     match stream.retry().run(|| publish.attempt()) {
-        Ok(()) => Ok(Some(header)),
+        Ok(()) => stream.check_history(&claim).map(|()| Some(header)),
         Err(StoreError::Fenced { .. }) => Ok(None),
         Err(error) => Err(error),
     }

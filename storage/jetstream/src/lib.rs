@@ -21,6 +21,7 @@ mod claim;
 mod connection;
 mod extents;
 mod format;
+mod history;
 mod lease;
 mod link;
 mod options;

@@ -75,7 +75,7 @@ impl<'a> Publish<'a> {
         if !self.is_rollup() {
             stream.quota.record_write(self.payload.len());
         }
-        stream.record_write(self.header.sequence);
+        stream.record_write(&self.header);
         Ok(())
     }
 

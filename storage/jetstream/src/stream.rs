@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::connection::{Connection, Reply};
 use crate::format::{DecodeError, Header, Message, VERSION, subject, to_json};
+use crate::history::History;
 use crate::options::Options;
 use crate::quota::Quota;
 use crate::replicas::{Answer, DamageLog, Query, Replica};
@@ -60,6 +61,7 @@ pub(crate) struct Stream {
     known_tail: AtomicU64,
     /// The highest epoch of the messages that were read.
     known_epoch: AtomicU64,
+    history: Mutex<History>,
     pub(crate) quota: Quota,
     pub(crate) damage_log: DamageLog,
     /// When the leader first and last reported less data than was stored.
@@ -78,6 +80,7 @@ impl Stream {
             options,
             known_tail: 0.into(),
             known_epoch: 0.into(),
+            history: Mutex::default(),
             quota: Quota::default(),
             damage_log: DamageLog::default(),
             suspected_loss: Mutex::default(),
@@ -110,8 +113,9 @@ impl Stream {
         Epoch(self.known_epoch.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn record_write(&self, sequence: u64) {
-        self.known_tail.fetch_max(sequence, Ordering::Relaxed);
+    pub(crate) fn record_write(&self, header: &Header) {
+        self.known_tail.fetch_max(header.sequence, Ordering::Relaxed);
+        lock(&self.history).record(header);
         *lock(&self.suspected_loss) = None;
     }
 
@@ -182,6 +186,11 @@ impl Stream {
                     self.quota.record_stream(&info, written);
                     *lock(&self.suspected_loss) = None;
                     return Ok((state, info));
+                }
+                // If the copy has a new claim, do not wait: its owner would soon reach the known length.
+                if let Err(error @ StoreError::Corrupt { .. }) = self.ask_leader(Query::Last(subject::CLAIM))
+                {
+                    return Err(error);
                 }
                 format!("the stream ends at message {}, but message {known_tail} was stored", state.last_seq)
             }
@@ -287,7 +296,8 @@ impl Stream {
     }
 
     /// Checks that an intact message belongs to this log, and notes its epoch.
-    fn accept(&self, Message { header, .. }: &Message) -> Result<()> {
+    fn accept(&self, message: &Message) -> Result<()> {
+        let header = &message.header;
         if let LogStatus::Ready(generation) = header.status()
             && generation != *self.generation.get_or_init(|| generation)
         {
@@ -296,8 +306,20 @@ impl Stream {
                 header.sequence
             )));
         }
+        self.check_history(message)?;
         self.known_epoch.fetch_max(header.epoch.0, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Fails if a stored message contradicts those that this store has read or written.
+    pub(crate) fn check_history(&self, message: &Message) -> Result<()> {
+        if !self.options.is_fencing() || lock(&self.history).accept(message) {
+            return Ok(());
+        }
+        Err(self.corrupt(format_args!(
+            "message {} contradicts what was stored before: the stream was replaced by an older copy",
+            message.header.sequence
+        )))
     }
 
     /// Deletes the messages below `before` that match `filter`. Purges are not fenced, so the caller must

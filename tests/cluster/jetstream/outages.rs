@@ -200,3 +200,19 @@ fn a_follower_notices_that_the_stream_holds_another_log() {
     wait_for_corruption(&follower);
     assert!(matches!(follower.claim(SHARD, Box::new(drop)), Err(StoreError::Corrupt { .. })));
 }
+
+#[test]
+fn an_older_copy_is_noticed_after_another_owner_has_made_it_longer() {
+    let mut nats = Nats::single();
+    let mut log = Log::open(without_heartbeats(&nats));
+    nats.save_disk();
+    log.write(100);
+    let follower = open(nats.options());
+    assert_eq!(follower.read(SHARD, Pos(0), 1 << 20).expect("a read").len(), 1);
+    nats.restore_disk();
+    Log::open(without_heartbeats(&nats)).write(100);
+    wait_for_corruption(&follower);
+    log.append(100);
+    let error = log.wait_for_failure();
+    assert!(error.to_string().contains("replaced by an older copy"), "{error}");
+}
