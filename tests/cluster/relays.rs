@@ -31,3 +31,48 @@ fn route_follows_both_of_its_vhosts_to_other_nodes() {
         wait_for_count("routes/r", "pending", 0);
     }
 }
+
+#[test]
+fn moving_or_stopping_a_blocked_relay_does_not_count_against_its_source() {
+    let nats = Nats::single();
+    let [source, mut other]: [Gateway; 2] = start(&nats, TWO_SHARDS);
+    let call = |method: &str, path: &str, body: Value| {
+        let (address, path) = (source.address("http"), format!("/admin/v1/{path}"));
+        let response = http::request(&address, method, &path, &[], body.to_string().as_bytes());
+        assert!(response.status < 300, "{path}: {}", response.text());
+    };
+    let wait_for = |path: &str, member: &str, value: Value| {
+        wait_until(&format!("{member} {value} in {path}"), || {
+            let response = get(&source, &format!("/admin/v1/{path}"));
+            (response.status == 200 && response.json()[member] == value).then_some(())
+        });
+    };
+    let limit = |length: u32| {
+        let definition = json!({"max-length": length, "overflow": "reject-publish"});
+        call("PUT", "policies/full?vhost=billing", json!({"pattern": "^q$", "definition": definition}));
+    };
+    let queue =
+        json!({"vhost": "/", "name": "q", "arguments": {"x-queue-type": "quorum", "x-delivery-limit": 0}});
+    call("POST", "definitions", json!({"queues": [queue]}));
+    for _ in 0..10 {
+        call("POST", "queues/q/publish", json!({"data": "x"}));
+    }
+    limit(1);
+    let route = json!({"name": "r", "from": "queue:q", "from_vhost": "/", "to": "queue:q"});
+    call("POST", "routes?vhost=billing", route);
+    wait_for("routes/r?vhost=billing", "state", json!("blocked"));
+
+    hand_over(&source, "1", "g1").expect("a handover");
+    wait_for_owner(&source, 1, "g1");
+    limit(3);
+    wait_for("queues/q?vhost=billing", "ready", json!(3));
+    other.terminate();
+    assert!(other.wait().success());
+    wait_for_owner(&source, 1, "g0");
+    // The refused message may arrive twice.
+    limit(100);
+    wait_until("all messages in the target", || {
+        let ready = get(&source, "/admin/v1/queues/q?vhost=billing").json()["ready"].as_u64();
+        (ready >= Some(10)).then_some(())
+    });
+}

@@ -126,8 +126,11 @@ pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
 }
 
 /// Makes leases provisional if a stop ends their connection, because that is no failure of the consumer.
+/// A relay is part of the server, so the same applies whenever its connection ends.
 pub(super) fn excuse_if_ended_by_server(shard: &Shard, connection: ConnectionId, leases: &mut Leases) {
-    if shard.consumers.is_ended_by_server(connection, &shard.ctx) {
+    if shard.consumers.is_ended_by_server(connection, &shard.ctx)
+        || shard.outboxes.peer(connection).is_some_and(|peer| peer.is_relay)
+    {
         leases.values_mut().for_each(|lease| lease.is_provisional = true);
     }
 }
