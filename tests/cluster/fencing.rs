@@ -377,7 +377,8 @@ fn a_stopping_standby_closes_its_clients_as_an_owner_does() {
     assert!(close.starts_with("connection 320 "), "{close}");
     amqp.send_method(0, CONNECTION_CLOSE_OK, args());
     assert!(messagex.event().to_string().contains("SERVER_SHUTDOWN"));
-    assert_eq!(socket.message()["code"], "draining");
+    let notice = socket.message();
+    assert_eq!([&notice["code"], &notice["detail"]], ["draining", "the server is stopping"]);
     let events: Vec<_> = std::iter::from_fn(|| stream.try_next().expect("a complete stream")).collect();
     assert!(events.last().is_some_and(|event| event.data.contains("draining")), "{events:?}");
     drop((amqp, messagex, socket));

@@ -1,9 +1,14 @@
 //! The failure of a consumer's gateway is not that consumer's disconnect.
 
 use std::convert::identity;
+use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread;
 
 use harness::amqp_spec::{AUTO_DELETE, DURABLE, PERSISTENT, QUEUE_DECLARE_OK};
 use harness::peers::amqp::{Amqp, Field};
+use harness::peers::stomp::Stomp;
 use harness::sharding::get;
 use harness::sse::Sse;
 use harness::websocket::Ws;
@@ -26,8 +31,8 @@ fn queues(protocol: &str) -> [String; 2] {
     ["auto-delete", "limited"].map(|kind| format!("{kind}-{protocol}"))
 }
 
-/// Returns consumers on `edge`, which hold the only message of each queue.
-fn hold_messages(owner: &Gateway, edge: &Gateway) -> (Amqp, [Sse; 2], Ws) {
+/// Declares the queues of all protocols, with one message each.
+fn fill_queues(owner: &Gateway) {
     let mut publisher = Amqp::connect(&owner.address("amqp"));
     for protocol in PROTOCOLS {
         let limited = vec![("x-queue-type", Field::Text("quorum")), ("x-delivery-limit", Field::Int(0))];
@@ -38,6 +43,11 @@ fn hold_messages(owner: &Gateway, edge: &Gateway) -> (Amqp, [Sse; 2], Ws) {
             publisher.publish(1, "", queue, 0, PERSISTENT, b"held");
         }
     }
+}
+
+/// Returns consumers on `edge`, which hold the only message of each queue.
+fn hold_messages(owner: &Gateway, edge: &Gateway) -> (Amqp, [Sse; 2], Ws) {
+    fill_queues(owner);
     let mut amqp = Amqp::connect(&edge.address("amqp"));
     for queue in queues("amqp") {
         amqp.consume(&queue, &queue, 0);
@@ -105,4 +115,75 @@ fn consumers_that_leave_a_healthy_edge_delete_queues_and_fail_deliveries() {
     let [owner, edge] = start(&nats, identity);
     drop(hold_messages(&owner, &edge));
     assert_eq!(lost_messages(&owner), PROTOCOLS.map(queues).concat());
+}
+
+fn with_stomp(options: Options) -> Options {
+    options.env("FRAMEGATE_LISTENERS__STOMP__ADDR", "127.0.0.1:0")
+}
+
+/// Returns a STOMP consumer that holds the messages of two queues, and times out unless it sends heartbeats.
+fn hold_with_heartbeats(owner: &Gateway, edge: &Gateway) -> Stomp {
+    fill_queues(owner);
+    let mut client = Stomp::open(&edge.address("stomp"));
+    client.send("CONNECT", &[("accept-version", "1.2"), ("heart-beat", "1000,0")], b"");
+    client.expect("CONNECTED");
+    for queue in queues("amqp") {
+        let destination = format!("/amq/queue/{queue}");
+        client.send("SUBSCRIBE", &[("id", &queue), ("destination", &destination), ("ack", "client")], b"");
+        client.expect("MESSAGE");
+    }
+    client
+}
+
+#[test]
+fn a_heartbeat_timeout_behind_a_frozen_edge_deletes_no_queue_and_fails_no_delivery() {
+    let nats = Nats::single();
+    let [owner, edge] = start(&nats, with_stomp);
+    let _consumer = hold_with_heartbeats(&owner, &edge);
+    edge.signal(Signal::SIGSTOP);
+    assert_eq!(lost_messages(&owner), [""; 0]);
+}
+
+#[test]
+fn a_heartbeat_timeout_behind_a_healthy_edge_deletes_queues_and_fails_deliveries() {
+    let nats = Nats::single();
+    let [owner, edge] = start(&nats, with_stomp);
+    let _consumer = hold_with_heartbeats(&owner, &edge);
+    assert_eq!(lost_messages(&owner), queues("amqp"));
+}
+
+/// Copies the connections of `listener` to `target`, and returns their sockets in the order of arrival.
+fn proxy(listener: TcpListener, target: Arc<OnceLock<String>>) -> Arc<Mutex<Vec<TcpStream>>> {
+    let sockets = Arc::<Mutex<Vec<TcpStream>>>::default();
+    let list = Arc::downgrade(&sockets);
+    thread::spawn(move || {
+        while let (Ok((client, _)), Some(list)) = (listener.accept(), list.upgrade()) {
+            let Ok(server) = TcpStream::connect(target.wait()) else { return };
+            for sockets in [[&client, &server], [&server, &client]] {
+                let [mut from, mut to] = sockets.map(|socket| socket.try_clone().expect("a socket"));
+                thread::spawn(move || {
+                    let _ = io::copy(&mut from, &mut to);
+                    let _ = to.shutdown(Shutdown::Write);
+                });
+            }
+            list.lock().expect("lock").extend([client, server]);
+        }
+    });
+    sockets
+}
+
+#[test]
+fn links_that_break_beside_the_heartbeat_link_delete_no_queue_and_fail_no_delivery() {
+    let (nats, listener) = (Nats::single(), TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let (address, target) = (listener.local_addr().expect("an address").to_string(), Arc::default());
+    let sockets = proxy(listener, Arc::clone(&target));
+    let owner = Gateway::start_with(options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
+    target.get_or_init(|| owner.address("cluster"));
+    let edge = Gateway::start_with(options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    let _own_links = std::mem::take(&mut *sockets.lock().expect("lock"));
+    let _consumers = hold_messages(&owner, &edge);
+    for socket in sockets.lock().expect("lock").drain(..) {
+        let _ = socket.shutdown(Shutdown::Both);
+    }
+    assert_eq!(lost_messages(&owner), [""; 0]);
 }

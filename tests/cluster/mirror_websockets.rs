@@ -304,7 +304,8 @@ fn only_the_consumers_of_queues_are_closed_at_a_takeover() {
     ok(&mut caller, publish_op("t", "after"));
     assert_eq!([(); 2].map(|()| subscriber.message()["event"]["id"].take()), ["before", "after"]);
     request_and_reply(&mut idle_caller, &mut responder, "again");
-    assert_eq!(consumer.message()["code"], "draining");
+    let notice = consumer.message();
+    assert_eq!([&notice["code"], &notice["detail"]], ["draining", "the gateway has lost the vhost's owner"]);
     assert_eq!(consumer.receive(), Err(1001));
     assert_eq!(consume(&standby, "q").message()["event"]["data"], "held");
 }

@@ -28,6 +28,13 @@ impl CloseNotice {
         Self::new("draining", "the server is stopping")
     }
 
+    /// Returns the notice that replaces [`draining`](Self::draining) on a gateway that serves the clients of
+    /// another node's shard, and keeps running.
+    #[must_use]
+    pub fn lost_owner(broker: &Broker) -> Option<Self> {
+        broker.is_running_mirror().then(|| Self::new("draining", "the gateway has lost the vhost's owner"))
+    }
+
     /// Returns the notice for a broker that has stopped because its storage failed, if it has.
     #[must_use]
     pub fn storage_failure(broker: &Broker) -> Option<Self> {

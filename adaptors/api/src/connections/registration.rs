@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use framegate_broker::{BrokerError, ConnectionId, Name, Principal, Revocation};
+use futures_util::future::BoxFuture;
 use tokio::task::AbortHandle;
 
 use super::entry::{CLOSE, DESCRIBE, Entry, WAKE};
@@ -110,6 +111,15 @@ impl Registration {
         if let Some(unreported) = &mut self.registry.table().unreported {
             unreported.mark(self.entry.id);
         }
+    }
+
+    /// Returns the server's check of a connection that has timed out, if another node forwards it.
+    pub(crate) fn timeout_check(&self, id: ConnectionId) -> Option<BoxFuture<'static, ()>> {
+        Some(self.registry.timeout_check.get()?(self.entry.endpoint.link?, id))
+    }
+
+    pub(crate) fn is_link_ending(&self) -> bool {
+        self.registry.is_link_ending(&self.entry.endpoint)
     }
 
     pub(crate) fn add_bytes_in(&self, bytes: usize) {

@@ -1,15 +1,18 @@
 //! The table of open connections.
 
 use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroU64;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{BrokerError, LimitRefusals, Name, Principal};
+use framegate_broker::{BrokerError, ConnectionId, LimitRefusals, Name, Principal};
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout_at};
 
+use super::ending_links::EndingLinks;
 use super::entry::{Entry, State};
 use super::log::{ConnectionLog, LogLimit};
 use super::mirror::Unreported;
@@ -34,6 +37,7 @@ pub(crate) enum LoginStage {
 }
 
 type IdSource = Box<dyn Fn() -> u64 + Send + Sync>;
+type TimeoutCheck = Box<dyn Fn(NonZeroU64, ConnectionId) -> BoxFuture<'static, ()> + Send + Sync>;
 type VhostLimit = Box<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
 /// The open client connections of one shard. Get it with [`ServerState::get`](crate::ServerState::get).
@@ -44,8 +48,11 @@ pub struct Connections {
     /// The source only counts, so a panic in it cannot expose a broken state.
     id_source: AssertUnwindSafe<Option<IdSource>>,
     pub(super) log: ConnectionLog,
+    pub(super) ending_links: EndingLinks,
     /// The lookup only reads, so a panic in it cannot expose a broken state.
     limits: AssertUnwindSafe<OnceLock<(VhostLimit, LimitRefusals)>>,
+    /// The check only creates a future, so a panic in it cannot expose a broken state.
+    pub(super) timeout_check: AssertUnwindSafe<OnceLock<TimeoutCheck>>,
 }
 
 pub(super) struct Table {
@@ -84,7 +91,9 @@ impl Connections {
             step: shards.max(1).into(),
             id_source: AssertUnwindSafe(None),
             log: ConnectionLog::default(),
+            ending_links: EndingLinks::default(),
             limits: AssertUnwindSafe(OnceLock::new()),
+            timeout_check: AssertUnwindSafe(OnceLock::new()),
         }
     }
 
@@ -111,6 +120,16 @@ impl Connections {
         refusals: LimitRefusals,
     ) {
         let _ = self.limits.set((Box::new(vhost_limit), refusals));
+    }
+
+    /// Sets what runs between the timeout of a connection on a [link](Endpoint::link) and the end of its broker
+    /// connection. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_timeout_check(
+        &self,
+        check: impl Fn(NonZeroU64, ConnectionId) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) {
+        self.timeout_check.get_or_init(|| Box::new(check));
     }
 
     /// Returns the number of connections, including those that have not logged in.

@@ -7,6 +7,7 @@
 //! arrived; the server-wide *budget* limits the memory of such messages. Close codes are those of WebSocket
 //! (RFC 6455), and byte streams ignore them.
 
+mod abandonment;
 mod buffered;
 mod closing;
 mod effects;
@@ -98,7 +99,7 @@ pub(super) struct Connection<P: Port, W> {
     polled_input: bool,
     /// When writes stopped making progress.
     blocked_since: Option<Instant>,
-    /// When a forced close gives up on the peer.
+    /// When a forced close gives up on the unwritten output.
     abort_at: Option<Instant>,
     timer: DeadlineTimer,
     /// Set while there are subscriptions. Records whether anything else has woken the task.
@@ -207,7 +208,11 @@ where
     /// Runs one round. Each step returns whether it made progress, in which case another round follows.
     fn run_round(&mut self, cx: &mut Context<'_>, now: Instant) -> Step {
         let mut busy = self.write(cx, now);
+        let was_live = self.is_live();
         busy |= self.handle_timeouts(now);
+        if was_live && !self.is_live() {
+            self.on_timed_out(now);
+        }
         match self.phase {
             Phase::Open | Phase::HalfClosed { .. } => {
                 busy |= self.poll_uplink(cx, now);
@@ -326,7 +331,7 @@ where
             _ => {}
         }
         if due(self.abort_at) {
-            self.phase = Phase::Closed;
+            self.abandon_output(now);
         }
         if !self.is_live() {
             return true;
@@ -355,13 +360,17 @@ where
         if !self.is_live() {
             return false;
         }
+        self.check_auto_acks(cx, now);
+        if !self.is_live() {
+            return true;
+        }
         match self.uplink.poll(cx) {
             Poll::Pending => return false,
             Poll::Ready(Event::Submitted) if self.reservation.bytes() > 0 => self.charge_input(),
             Poll::Ready(Event::Submitted) => {}
             Poll::Ready(Event::Failed(error)) => self.on_submit_failed(cx, error, now),
             Poll::Ready(Event::LoggedIn { result, user, keeps_access }) => {
-                self.on_logged_in(result, &user, keeps_access, now);
+                self.on_logged_in(cx, result, &user, keeps_access, now);
             }
             Poll::Ready(Event::Renewed { result, user }) => self.on_login_renewed(result, &user, now),
         }
@@ -451,10 +460,15 @@ where
         if std::mem::take(&mut self.paused) {
             self.unfinished_since = self.unfinished_since.map(|_| now);
         }
+        self.read_input(cx, now).is_some()
+    }
+
+    /// Reads once. Returns the number of bytes, or `None` if that would block.
+    fn read_input(&mut self, cx: &mut Context<'_>, now: Instant) -> Option<usize> {
         self.polled_input = true;
         self.replayed_logins = 0;
         let Poll::Ready(input) = self.transport.poll_read(cx, &mut *self.session, &mut self.out) else {
-            return false;
+            return None;
         };
         match input {
             Input::Read(bytes) => {
@@ -466,6 +480,7 @@ where
                     batching.on_read(bytes, now);
                 }
                 self.track_unfinished(now);
+                return Some(bytes);
             }
             Input::Eof => self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT },
             Input::Closed => self.on_socket_lost(CloseReason::Peer, now),
@@ -476,7 +491,7 @@ where
                 self.close(CloseReason::ProtocolError(close.reason.clone()), close, now);
             }
         }
-        true
+        Some(0)
     }
 
     /// Performs the actions that the session left in `out`.

@@ -47,6 +47,15 @@ pub(super) trait Port: Send {
         None
     }
 
+    fn lost_owner(&self) -> Option<CloseNotice> {
+        None
+    }
+
+    /// Returns a future that waits for the broker's fence, or `None` if that is open.
+    fn closed_fence(&self) -> Option<BoxFuture<'static, Result<(), BrokerError>>> {
+        None
+    }
+
     fn outage_time(&self) -> Duration {
         Duration::ZERO
     }
@@ -171,6 +180,15 @@ impl Port for BrokerPort {
 
     fn storage_failure(&self) -> Option<CloseNotice> {
         CloseNotice::storage_failure(&self.broker)
+    }
+
+    fn lost_owner(&self) -> Option<CloseNotice> {
+        CloseNotice::lost_owner(&self.broker)
+    }
+
+    fn closed_fence(&self) -> Option<BoxFuture<'static, Result<(), BrokerError>>> {
+        let fence = Some(self.broker.fence()).filter(|fence| !fence.is_open())?.clone();
+        Some(Box::pin(async move { fence.opened().await }))
     }
 
     fn outage_time(&self) -> Duration {

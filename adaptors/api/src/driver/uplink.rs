@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{Fuse, StreamExt as _};
 use tokio::time::Instant;
 
-use super::auto_ack::{AutoAck, Stage};
+use super::auto_ack::{self, AutoAck, Stage};
 use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
@@ -91,6 +91,8 @@ pub(super) struct Uplink<P: Port> {
     batching: Option<Box<ReadBatching>>,
     /// Created by the first request for deliveries with automatic acks.
     pub(super) auto_ack: Option<Box<AutoAck>>,
+    /// Whether a queued request consumes with automatic acks, and the peer has yet to be checked for it.
+    pub(super) has_unchecked: bool,
     /// The kind of the latest login.
     kind: LoginKind,
     /// The stage of the latest login.
@@ -119,6 +121,7 @@ impl<P: Port> Uplink<P> {
             replies: PendingReplies::default(),
             batching: None,
             auto_ack: None,
+            has_unchecked: false,
             kind: LoginKind::New,
             stage: LoginStage::Final,
             port,
@@ -146,6 +149,7 @@ impl<P: Port> Uplink<P> {
             bytes += message_bytes(request);
             self.replies.on_request(*id, request);
             batching.on_request(*id, request);
+            self.has_unchecked |= auto_ack::consumes(request);
             if self.auto_ack.is_none() {
                 self.auto_ack = AutoAck::for_request(request);
             }
@@ -157,6 +161,26 @@ impl<P: Port> Uplink<P> {
             self.queued.extend(requests);
         }
         true
+    }
+
+    /// Returns whether the unchecked requests are the next to be submitted.
+    pub(super) fn is_check_due(&self) -> bool {
+        self.has_unchecked && self.submitting.is_none() && self.store.is_empty()
+    }
+
+    /// Holds back the queued requests until the fence opens. Returns `false` if it is open.
+    pub(super) fn wait_for_fence(&mut self) -> bool {
+        self.submitting = self.port.closed_fence();
+        self.submitting.is_some()
+    }
+
+    /// Lets the unchecked requests proceed. If the peer has left, they remove no message.
+    pub(super) fn finish_check(&mut self, has_peer_left: bool) {
+        if std::mem::take(&mut self.has_unchecked) && has_peer_left {
+            // The leases then do not count against a delivery limit.
+            self.report(ConnectionEvent::AcksOnWrite);
+            self.queued.iter_mut().for_each(|(_, request)| auto_ack::disarm(request));
+        }
     }
 
     /// Keeps acks until the output has been written.
@@ -225,7 +249,11 @@ impl<P: Port> Uplink<P> {
 
     /// Returns whether no batch or login is in progress.
     pub(super) fn idle(&self) -> bool {
-        self.is_flushed() && self.login.is_none() && self.attempt.is_none() && self.unadmitted.is_none()
+        self.is_flushed() && !self.is_logging_in()
+    }
+
+    pub(super) fn is_logging_in(&self) -> bool {
+        self.login.is_some() || self.attempt.is_some() || self.unadmitted.is_some()
     }
 
     /// Returns the end of the pause between two reads, if there is one.
@@ -414,6 +442,22 @@ impl<P: Port> Uplink<P> {
         true
     }
 
+    /// Holds back the last requests and the disconnect until the server has checked whether a timeout is the fault
+    /// of the client's gateway. Returns `false` if the client has none.
+    pub(super) fn check_timeout(&mut self) -> bool {
+        let Some(current) = &self.current else { return false };
+        let Some(check) = self.registration.timeout_check(current.connection.id()) else { return false };
+        let submitting = self.submitting.take();
+        self.submitting = Some(Box::pin(async move {
+            check.await;
+            match submitting {
+                Some(submitting) => submitting.await,
+                None => Ok(()),
+            }
+        }));
+        true
+    }
+
     pub(super) fn is_flushing(&self) -> bool {
         self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.stage == Stage::Flushing)
     }
@@ -427,7 +471,7 @@ impl<P: Port> Uplink<P> {
     /// Closes the broker connection, releasing its leases and dropping unsubmitted requests.
     pub(super) fn disconnect(&mut self) {
         self.submitting = None;
-        self.queued = Vec::new();
+        (self.queued, self.has_unchecked) = (Vec::new(), false);
         self.store = StoreQueue::default();
         self.backlog.clear();
         self.take_held_acks();

@@ -139,7 +139,9 @@ impl<S: EventSource> StreamBody<S> {
     }
 
     fn stop(&mut self) {
-        let failure = self.broker.as_ref().and_then(CloseNotice::storage_failure);
+        let failure = self.broker.as_ref().and_then(|broker| {
+            CloseNotice::storage_failure(broker).or_else(|| CloseNotice::lost_owner(broker))
+        });
         self.close(&failure.unwrap_or_else(CloseNotice::draining));
     }
 

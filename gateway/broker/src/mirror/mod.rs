@@ -10,6 +10,7 @@ mod requests;
 mod wire;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -52,6 +53,16 @@ impl Channel {
 #[must_use]
 pub fn remote_connections(broker: &Broker) -> RemoteConnections {
     broker.shared().remote_connections.clone()
+}
+
+impl Broker {
+    /// Returns whether this is a mirror on a node that is not stopping.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_running_mirror(&self) -> bool {
+        let shared = self.shared();
+        shared.remote.get().is_some() && !shared.is_node_stopping.load(Ordering::Acquire)
+    }
 }
 
 /// A handle to a mirror. Clones refer to the same mirror.
@@ -106,6 +117,11 @@ impl Mirror {
     /// the same. Only one call may run at a time.
     pub async fn run_requests(&self, channel: Channel) {
         self.requests.run(channel).await;
+    }
+
+    /// Records that the node is stopping, so that its clients are not told that it has lost the owner.
+    pub fn set_node_stopping(&self) {
+        self.broker.shared().is_node_stopping.store(true, Ordering::Release);
     }
 
     /// Ends all subscriptions, and refuses further subscriptions and publishes.

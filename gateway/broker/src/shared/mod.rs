@@ -104,6 +104,8 @@ pub(crate) struct Shared {
     pub(crate) feed_source: AssertUnwindSafe<OnceLock<Arc<dyn FeedSource>>>,
     /// Set on a mirror, whose connections are served by the shard's owner.
     pub(crate) remote: OnceLock<Remote>,
+    /// Set on a mirror whose node is stopping.
+    pub(crate) is_node_stopping: AtomicBool,
     pub(crate) remote_connections: RemoteConnections,
     /// The users who subscribe to each topic.
     pub(crate) presence: presence::Registry,
@@ -170,6 +172,7 @@ impl Shared {
             hub: Hub::default(),
             feed_source: AssertUnwindSafe(OnceLock::new()),
             remote: OnceLock::new(),
+            is_node_stopping: AtomicBool::new(false),
             remote_connections: RemoteConnections::default(),
             presence: presence::Registry::default(),
             sinks: Sinks::new(external),

@@ -1,22 +1,22 @@
 //! Ends the clients of a standby that stops, hangs or dies. A hung standby leaves its links open, and with them the
 //! messages and exclusive queues of its clients.
 //!
-//! The link of a killed standby closes just like that of a client that has left, but only the latter may delete an
-//! auto-delete queue or count against a delivery limit. The session therefore sees the end of its link only after a
-//! *probe*: an extra heartbeat, which a dead standby cannot echo.
+//! A broken link closes just like that of a client that has left, and a frozen standby is as silent as a dead client.
+//! Only the client's own failure may delete an auto-delete queue or count against a delivery limit. The end of a link
+//! and a session's timeout therefore wait for a *probe*: an extra heartbeat, whose echo names the clients that have left.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::task;
+use framegate_broker::ConnectionId;
 use framegate_broker::lock::LockExt as _;
 use futures_util::future::join3;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::link::FLUSH_TIMEOUT;
 use crate::listeners::AcceptedStream;
@@ -30,13 +30,26 @@ pub(super) const PROBES_MAX: usize = 1024;
 /// How long lost links are collected, so that they share one scan of the shard's connections.
 const COLLECT_TIME: Duration = Duration::from_millis(20);
 
-/// Is answered when the standby has echoed a later heartbeat, and dropped if it fails to.
-pub(super) type Probe = oneshot::Sender<()>;
+/// A standby that takes longer to echo a heartbeat has stalled.
+pub(super) const ECHO_TIME_MAX: Duration = Duration::from_millis(500);
+/// For this long after a stall, a client's timeout or disconnect is attributed to the stall.
+const RECOVERY_TIME: Duration = Duration::from_secs(1);
+
+/// Is answered when the standby has echoed a later heartbeat, and dropped if it fails to. The answer is the time
+/// since which the standby has been linked without a stall.
+pub(super) type Probe = oneshot::Sender<Instant>;
+
+struct ClientLink {
+    standby: String,
+    opened_at: Instant,
+    /// Whether the standby has reported that it ended the link.
+    has_client_left: bool,
+}
 
 /// The state that the links of a shard's forwarded clients share.
 #[derive(Default)]
 pub(super) struct ClientLinks {
-    opened: AtomicU64,
+    open: Mutex<HashMap<NonZeroU64, ClientLink>>,
     /// The heartbeat links and their standbys, oldest first.
     heartbeats: Mutex<Vec<(String, mpsc::Sender<Probe>)>>,
     /// The links whose loss has yet to be reported to the broker.
@@ -53,18 +66,45 @@ impl ClientLinks {
         receiver
     }
 
-    fn probes_of(&self, standby: &str) -> Option<mpsc::Sender<Probe>> {
-        let heartbeats = self.heartbeats.locked();
-        let newest = heartbeats.iter().rfind(|(name, sender)| name == standby && !sender.is_closed());
-        newest.map(|(_, sender)| sender.clone())
+    pub(super) fn set_client_left(&self, link: NonZeroU64) {
+        if let Some(link) = self.open.locked().get_mut(&link) {
+            link.has_client_left = true;
+        }
+    }
+
+    /// Returns the way to probe the standby of a link, and when the link was opened.
+    fn probes_of(&self, link: NonZeroU64) -> Option<(mpsc::Sender<Probe>, Instant)> {
+        let (open, heartbeats) = (self.open.locked(), self.heartbeats.locked());
+        let link = open.get(&link)?;
+        let newest = heartbeats.iter().rfind(|(name, sender)| *name == link.standby && !sender.is_closed());
+        newest.map(|(_, sender)| (sender.clone(), link.opened_at))
     }
 }
 
-async fn is_alive(shard: &Weak<LocalShard>, standby: &str) -> bool {
-    let probes = shard.upgrade().and_then(|shard| shard.standbys().client_links.probes_of(standby));
-    let Some(probes) = probes else { return false };
+/// Probes the standby of `link`, and returns whether it is alive and has not just stalled.
+async fn is_healthy(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
+    let probes = shard.upgrade().and_then(|shard| shard.standbys().client_links.probes_of(link));
+    let Some((probes, opened_at)) = probes else { return false };
     let (probe, echo) = oneshot::channel();
-    probes.send(probe).await.is_ok() && echo.await.is_ok()
+    probes.send(probe).await.is_ok()
+        && echo.await.is_ok_and(|since| since <= opened_at || since.elapsed() > RECOVERY_TIME)
+}
+
+/// Returns whether the client, and not its standby or the network, has ended `link`.
+async fn has_client_left(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
+    is_healthy(shard, link).await
+        && shard.upgrade().is_some_and(|shard| {
+            shard.standbys().client_links.open.locked().get(&link).is_some_and(|link| link.has_client_left)
+        })
+}
+
+/// Excuses a connection that has timed out, unless its standby has been passing on its input.
+async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: ConnectionId) {
+    if timeout(ECHO_TIME_MAX, is_healthy(&shard, link)).await != Ok(true)
+        && let Some(shard) = shard.upgrade()
+    {
+        shard.broker().report_gateway_lost(connection);
+    }
 }
 
 /// Tells the broker that the connections on `link` end through no fault of their client.
@@ -101,6 +141,7 @@ pub(super) fn watch_standby(
     node: &Node,
     shard: &Arc<LocalShard>,
     standby: String,
+    link: NonZeroU64,
     stream: &mut AcceptedStream,
 ) -> ClientSignals {
     let [stopping, abandoned] = [false; 2].map(watch::Sender::new);
@@ -108,10 +149,14 @@ pub(super) fn watch_standby(
     let (mut draining, absence_max) = (shard.draining(), node.lease().max(ABSENCE_MIN));
     let (departed, absent) =
         (shard.standbys().departed(&standby), shard.standbys().absent(standby.clone(), absence_max));
-    let opened = shard.standbys().client_links.opened.fetch_add(1, Ordering::Relaxed);
-    let (link, shard) = (NonZeroU64::MIN.saturating_add(opened), Arc::downgrade(shard));
+    let entry = ClientLink { standby, opened_at: Instant::now(), has_client_left: false };
+    shard.standbys().client_links.open.locked().insert(link, entry);
+    let (checked, connections) = (Arc::downgrade(shard), shard.state().get::<Connections>());
+    connections.set_timeout_check(move |link, id| Box::pin(check_timeout(checked.clone(), link, id)));
+    let shard = Arc::downgrade(shard);
     let ((end, ended), (release, released)) = (oneshot::channel(), oneshot::channel());
     stream.tcp().supervise(link, abandoned.subscribe(), async move {
+        let _ending = connections.mark_link_ending(link);
         let _ = end.send(());
         let _ = released.await;
     });
@@ -133,7 +178,7 @@ pub(super) fn watch_standby(
             abandoned.send_replace(true);
         };
         let probe = async {
-            if ended.await.is_ok() && !is_alive(&shard, &standby).await {
+            if ended.await.is_ok() && !has_client_left(&shard, link).await {
                 report_lost(&shard, link).await;
             }
             let _ = release.send(());
@@ -141,6 +186,11 @@ pub(super) fn watch_standby(
         tokio::select! {
             _ = join3(stop, abandon, probe) => {}
             () = abandoned.closed() => {}
+        }
+        if let Some(shard) = shard.upgrade() {
+            let links = &shard.standbys().client_links;
+            links.open.locked().remove(&link);
+            links.lost.locked().remove(&link);
         }
     });
     signals

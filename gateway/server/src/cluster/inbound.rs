@@ -2,7 +2,9 @@
 //!
 //! A link is served only by a shard on this node, and is never forwarded again.
 
+use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -11,14 +13,15 @@ use axum::extract::Request;
 use framegate_adaptor_api::sharding::{Handshake, with_client_stopping};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
 
 use super::POLLS_PER_LEASE;
-use super::forwarded::{ClientSignals, PROBES_MAX, Probe, watch_standby};
+use super::forwarded::{ClientSignals, ECHO_TIME_MAX, PROBES_MAX, Probe, watch_standby};
 use crate::http::{Role, Server};
 use crate::link::{
-    Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LinkError, Purpose, call, read_frame, write_json,
+    Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LINK_ENDED, LinkError, Purpose, call, read_frame,
+    write_json,
 };
 use crate::listeners::{AcceptedStream, CLUSTER};
 use crate::management::{CALL_TIMEOUT, serve_call};
@@ -59,7 +62,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     let is_edge = preamble.is_from_edge();
     let result = match preamble.purpose {
         Purpose::Client(client) => {
-            shard.track_connection(Box::pin(serve_client(node, &shard, stream, client))).await
+            shard.track_connection(Box::pin(serve_client(node, &shard, stream, client, preamble.id))).await
         }
         Purpose::Heartbeat { standby, is_stopping: true } => {
             shard.standbys().announce_departure(standby);
@@ -107,11 +110,12 @@ async fn serve_client(
     shard: &Arc<LocalShard>,
     mut stream: AcceptedStream,
     mut client: Client,
+    link: Option<NonZeroU64>,
 ) -> Result<(), LinkError> {
-    let Some(standby) = client.standby.take() else {
+    let Some((standby, link)) = client.standby.take().zip(link) else {
         return serve_until(node, shard, stream, client, shard.draining()).await;
     };
-    let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby, &mut stream);
+    let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby, link, &mut stream);
     // A WebSocket outlives this call and is cut off by its socket, which a blocked publisher does not touch.
     let served =
         until_signalled(&mut abandoned, pin!(serve_until(node, shard, stream, client, stopping))).await;
@@ -126,6 +130,8 @@ async fn serve_until(
     client: Client,
     stopping: watch::Receiver<bool>,
 ) -> Result<(), LinkError> {
+    // Direct reads find an end of input that has arrived, even if the reactor has yet to report it.
+    stream.unwatch();
     match shard.service(&client.listener) {
         Some(Service::Stream(server)) => {
             let mut handshake = Handshake::default();
@@ -170,14 +176,29 @@ async fn send_heartbeats(
     mut probes: mpsc::Receiver<Probe>,
 ) -> Result<(), LinkError> {
     let mut waiting: Vec<Probe> = Vec::new();
+    let mut prompt_since = Instant::now();
     loop {
+        let sent_at = Instant::now();
         stream.write_u8(shard.holds_lease().into()).await?;
         stream.flush().await?;
-        timeout(node.lease(), stream.read_u8()).await??;
+        timeout(node.lease(), read_echo(shard, &mut stream)).await??;
+        if sent_at.elapsed() > ECHO_TIME_MAX {
+            prompt_since = Instant::now();
+        }
         for probe in waiting.drain(..) {
-            let _ = probe.send(());
+            let _ = probe.send(prompt_since);
         }
         // The sender outlives this receiver, so this never returns without a probe.
         let _ = timeout(node.lease() / POLLS_PER_LEASE, probes.recv_many(&mut waiting, PROBES_MAX)).await;
     }
+}
+
+/// Reads the echo of a heartbeat, and the ids of ended links that precede it.
+async fn read_echo(shard: &LocalShard, stream: &mut AcceptedStream) -> io::Result<()> {
+    while stream.read_u8().await? == LINK_ENDED {
+        if let Some(link) = NonZeroU64::new(stream.read_u64().await?) {
+            shard.standbys().client_links.set_client_left(link);
+        }
+    }
+    Ok(())
 }

@@ -203,8 +203,9 @@ async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
 async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infallible, LinkError> {
     let links =
         node.links.as_ref().ok_or_else(|| LinkError::Refused("listeners.cluster is off".to_owned()))?;
+    let is_older = is_previous_release(&remote.owner);
     // Such an owner would take the edge for a standby, and could not send it the users.
-    if node.config.cluster.edge && is_previous_release(&remote.owner) {
+    if node.config.cluster.edge && is_older {
         return Err(LinkError::Refused("it runs release 0.1.1, which cannot serve edge gateways".to_owned()));
     }
     let (lease, purpose) =
@@ -214,7 +215,12 @@ async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infalli
     loop {
         let heartbeat = timeout(lease, link.io.read_u8()).await??;
         node.shards.set_status(remote.index, LinkStatus::Up { holds_lease: heartbeat == 1 });
-        link.io.write_u8(heartbeat).await?;
+        let mut echo = links.ended().take_report(remote.index);
+        if is_older {
+            echo.clear();
+        }
+        echo.push(heartbeat);
+        link.io.write_all(&echo).await?;
         link.io.flush().await?;
     }
 }

@@ -2,7 +2,9 @@
 
 pub(crate) mod call;
 pub(crate) mod channel;
+mod cork;
 mod departure;
+mod ended;
 mod fingerprint;
 mod handshake;
 mod peers;
@@ -12,6 +14,7 @@ mod tunnel;
 
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +28,10 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use self::cork::{Cork, LinkSocket};
 pub(crate) use self::departure::{DEPARTURE_ACCEPTED, announce_departure};
+use self::ended::EndedLinks;
+pub(crate) use self::ended::LINK_ENDED;
 use self::fingerprint::Fingerprint;
 pub(crate) use self::handshake::{Responder, read_frame, read_json, write_frame, write_json};
 use self::peers::Peers;
@@ -49,6 +55,9 @@ pub(crate) struct Preamble {
     /// The epoch in which the sender believes the receiver to own the shard.
     pub(crate) epoch: u64,
     pub(crate) purpose: Purpose,
+    /// The random id of a client's link. Release 0.1.1 sends none.
+    #[serde(default)]
+    pub(crate) id: Option<NonZeroU64>,
     fingerprint: Fingerprint,
 }
 
@@ -64,7 +73,8 @@ impl Preamble {
 pub(crate) enum Purpose {
     /// A client's bytes. On a stream listener, a frame with the input to replay precedes them.
     Client(Client),
-    /// One byte per heartbeat, 1 if the owner holds its lease. The standby echoes it.
+    /// One byte per heartbeat, 1 if the owner holds its lease. The standby echoes it, after a report of the
+    /// links that it has [`ended`].
     Heartbeat {
         standby: String,
         /// The link only announces that the standby is stopping, and carries one byte:
@@ -132,6 +142,7 @@ impl From<tokio::time::error::Elapsed> for LinkError {
 /// An open link to an owner.
 pub(crate) struct Link {
     pub(crate) io: Box<dyn Io>,
+    pub(crate) cork: Cork,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -165,10 +176,17 @@ fn load_tls(section: Option<&TlsSection>, origins: &Origins) -> Result<Option<Li
     tls.map_err(|error| origins.error("listeners.cluster.tls", "{..}", error.to_string()))
 }
 
+fn random_id() -> Option<NonZeroU64> {
+    let mut bytes = [0; 8];
+    aws_lc_rs::rand::fill(&mut bytes).ok()?;
+    NonZeroU64::new(u64::from_ne_bytes(bytes))
+}
+
 /// Opens, accepts, limits and counts the links of a node.
 pub(crate) struct Links {
     credentials: ArcSwap<LinkCredentials>,
     peers: Peers,
+    ended: EndedLinks,
     client_links_max: usize,
     permits: Arc<Semaphore>,
     call_permits: Arc<Semaphore>,
@@ -181,7 +199,8 @@ impl Links {
         let call_permits = Arc::new(Semaphore::new(CALLS_MAX));
         let peers = Peers::new(credentials.fingerprint.clone());
         let credentials = ArcSwap::from_pointee(credentials);
-        Self { credentials, peers, client_links_max, permits, call_permits, refused: AtomicU64::new(0) }
+        let (ended, refused) = (EndedLinks::default(), AtomicU64::new(0));
+        Self { credentials, peers, ended, client_links_max, permits, call_permits, refused }
     }
 
     /// Returns the credentials for reloaded users and certificates. The secret stays the same.
@@ -206,6 +225,10 @@ impl Links {
         &self.peers
     }
 
+    pub(crate) fn ended(&self) -> &EndedLinks {
+        &self.ended
+    }
+
     /// Returns the number of links over which this node forwards clients.
     pub(crate) fn client_links(&self) -> usize {
         self.client_links_max - self.permits.available_permits()
@@ -228,12 +251,17 @@ impl Links {
         };
         let credentials = self.credentials.load_full();
         let fingerprint = self.peers.own_fingerprint();
-        let preamble = Preamble { shard, epoch: owner.epoch.0, purpose: purpose.clone(), fingerprint };
+        let id = if matches!(purpose, Purpose::Client(_)) { random_id() } else { None };
+        let preamble = Preamble { shard, epoch: owner.epoch.0, purpose: purpose.clone(), id, fingerprint };
         let open = async {
-            let mut io = self.connect(address).await?;
+            let cork = Cork::default();
+            let mut io = self.connect(address, cork.clone()).await?;
             handshake::initiate(&mut io, &credentials.key, &preamble).await?;
             self.peers.mark_joined();
-            Ok(Link { io, _permit: permit })
+            if let Some(id) = id {
+                io = self.ended.watch(shard, id, io);
+            }
+            Ok(Link { io, cork, _permit: permit })
         };
         timeout(HANDSHAKE_TIMEOUT, open).await?.inspect_err(|error| self.count_refusal(error))
     }
@@ -255,7 +283,7 @@ impl Links {
         timeout(HANDSHAKE_TIMEOUT, accept).await?.inspect_err(|error| self.count_refusal(error))
     }
 
-    async fn connect(&self, address: &str) -> Result<Box<dyn Io>, LinkError> {
+    async fn connect(&self, address: &str, cork: Cork) -> Result<Box<dyn Io>, LinkError> {
         let credentials = self.credentials.load_full();
         let tls = credentials.tls.as_ref();
         let resolved: Vec<SocketAddr> = lookup_host(address).await?.collect();
@@ -266,6 +294,7 @@ impl Links {
         }
         let stream = TcpStream::connect(&resolved[..]).await?;
         set_options(&stream)?;
+        let stream = LinkSocket { stream, cork };
         match tls {
             Some(tls) => Ok(Box::new(tls.connect(address, stream).await?)),
             None => Ok(Box::new(stream)),

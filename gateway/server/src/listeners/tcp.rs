@@ -18,7 +18,14 @@ use tokio::sync::watch;
 use crate::shutdown::signalled;
 
 #[derive(Debug)]
-pub(crate) struct Tcp(State, Option<Box<Cutoff>>);
+pub(crate) struct Tcp(State, Option<Box<Cutoff>>, Backlog);
+
+/// Whether input may remain from before the socket was accepted.
+#[derive(Debug)]
+enum Backlog {
+    Unread,
+    Drained,
+}
 
 /// `None` once it has completed.
 type Signal = Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>;
@@ -56,7 +63,7 @@ fn failed() -> io::Error {
 
 impl From<TcpStream> for Tcp {
     fn from(stream: TcpStream) -> Self {
-        Self(State::Watched(stream), None)
+        Self(State::Watched(stream), None, Backlog::Unread)
     }
 }
 
@@ -133,6 +140,19 @@ impl Tcp {
         }
     }
 
+    /// Reads a new socket until that would block. After a short read, tokio would wait for the reactor, and so
+    /// hide for a moment that a client has already closed.
+    fn read_backlog(&mut self, buffer: &mut ReadBuf<'_>) -> Option<io::Result<()>> {
+        let (State::Watched(stream), Backlog::Unread) = (&self.0, &self.2) else { return None };
+        match stream.try_read_buf(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.2 = Backlog::Drained;
+                None
+            }
+            read => Some(read.map(drop)),
+        }
+    }
+
     fn watched(&mut self) -> io::Result<Pin<&mut TcpStream>> {
         if matches!(self.0, State::Unwatched(_))
             && let State::Unwatched(stream) = mem::replace(&mut self.0, State::Failed)
@@ -153,8 +173,10 @@ impl AsyncRead for Tcp {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let space = buffer.remaining();
-        let read = match self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled())) {
-            Some(read) => Poll::Ready(read.map(|bytes| buffer.advance(bytes))),
+        let direct = self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled()));
+        let direct = direct.map(|read| read.map(|bytes| buffer.advance(bytes)));
+        let read = match direct.or_else(|| self.read_backlog(buffer)) {
+            Some(read) => Poll::Ready(read),
             None => self.watched()?.poll_read(cx, buffer),
         };
         let is_end_of_input = read.is_ready() && space > 0 && buffer.remaining() == space;
@@ -192,6 +214,10 @@ impl AsyncWrite for Tcp {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The session has ended, so the cause of the link's end no longer matters.
+        if let Some(cutoff) = &mut self.1 {
+            cutoff.before_end = None;
+        }
         match self.try_direct(|stream| stream.shutdown(Shutdown::Write)) {
             Some(result) => Poll::Ready(result),
             None => self.watched()?.poll_shutdown(cx),

@@ -42,6 +42,7 @@ pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
         }
         never = mirror.follow_directory() => match never {},
         () = signalled(&mut stopping) => {
+            mirror.mirror().set_node_stopping();
             // The channels stay up for the replies to the clients' last requests.
             mirror.drain();
             until_signalled(&mut node.abort.clone(), &mut linked).await

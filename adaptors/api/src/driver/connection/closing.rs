@@ -1,8 +1,8 @@
 //! The ways in which a connection closes.
 
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
-use framegate_broker::BrokerError;
+use framegate_broker::{BrokerError, Effect};
 use tokio::time::Instant;
 
 use super::Connection;
@@ -11,7 +11,7 @@ use crate::driver::auto_ack::Stage;
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
     CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT,
-    WRITE_TIMEOUT,
+    LINGER_TIMEOUT_MAX, WRITE_TIMEOUT,
 };
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
@@ -25,7 +25,7 @@ where
 {
     /// Aborts the connection, unless the session has yet to handle packets that the peer sent before it left.
     pub(super) fn on_socket_lost(&mut self, reason: CloseReason, now: Instant) {
-        if !self.is_live() || !self.transport.has_deferred_input() {
+        if !self.is_live() || !(self.transport.has_deferred_input() || self.uplink.has_unchecked) {
             return self.abort(reason);
         }
         self.phase = Phase::HalfClosed { until: self.phase.until().unwrap_or(now + HALF_CLOSED_TIMEOUT) };
@@ -68,14 +68,31 @@ where
         if self.transport.unwritten() > 0 {
             return false;
         }
-        let flushed = self.uplink.auto_ack.as_ref().filter(|auto_ack| auto_ack.stage != Stage::Running);
-        let until = flushed.map_or(now + LINGER_TIMEOUT, |auto_ack| auto_ack.linger.deadline(now));
+        let mut until = now + LINGER_TIMEOUT;
+        if let Some(auto_ack) = &self.uplink.auto_ack {
+            (until, self.abort_at) = (auto_ack.linger.deadline(now), None);
+        }
         self.phase = Phase::Lingering { close: close.clone(), until };
         true
     }
 
+    /// Gives up on the unwritten output. With automatic acks the socket stays open, because the deliveries in
+    /// its buffer are acknowledged, and a reset would discard them.
+    pub(super) fn abandon_output(&mut self, now: Instant) {
+        (self.abort_at, self.blocked_since) = (None, None);
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
+            Phase::Closing { close, .. } if self.uplink.auto_ack.is_some() && self.socket_lost.is_none() => {
+                self.uplink.disconnect();
+                self.transport.discard_output();
+                Phase::Lingering { close, until: now + LINGER_TIMEOUT_MAX }
+            }
+            _ => Phase::Closed,
+        };
+    }
+
     /// Submits the remaining requests and then disconnects from the broker. Returns whether that is done.
     pub(super) fn flush_requests(&mut self, cx: &mut Context<'_>) -> bool {
+        self.uplink.finish_check(true);
         while let Poll::Ready(event) = self.uplink.poll(cx) {
             if !matches!(event, Event::Submitted) {
                 self.uplink.disconnect();
@@ -97,25 +114,37 @@ where
         // A stop waits for the output, so requeueing its messages would only repeat them.
         self.uplink.release_acks();
         self.feeds.report_positions(&mut *self.session, &mut self.out);
-        if let Some(notice) = self.uplink.port().storage_failure() {
+        if let Some(notice) = self.uplink.port().storage_failure().or_else(|| self.uplink.port().lost_owner())
+        {
             self.session.closing(&notice, &mut self.out);
         }
         self.session.drain(&mut self.out);
         self.apply_output(Ok(()), now);
     }
 
-    /// Closes a connection whose output has stalled. If the session has a last message, the socket alone stays
-    /// open for another write timeout, so that a peer that resumes reading learns the cause.
+    /// Closes a connection whose output has stalled. If the session has a last message or automatic acks, the
+    /// socket alone stays open for another write timeout, so that a peer that resumes reading gets its output.
     pub(super) fn close_slow_consumer(&mut self, now: Instant) {
         DriverMetrics::add(&self.metrics.slow_closed_total, 1);
         let reason = CloseReason::SlowConsumer { unwritten: self.transport.unwritten() };
         let close = Close { code: 4408, reason: "the client read nothing for 30 s".to_owned() };
-        if !self.is_live() || !self.announce(&reason, &close) {
+        let has_auto_ack = self.uplink.auto_ack.is_some();
+        if has_auto_ack && matches!(self.phase, Phase::Closing { until: None, .. }) {
+            return self.abandon_output(now);
+        }
+        if !self.is_live() || !(self.announce(&reason, &close) || has_auto_ack) {
             return self.abort(reason);
         }
         self.begin_closing(&reason, close, now);
         self.blocked_since = None;
         self.abort_at = Some(now + WRITE_TIMEOUT);
+    }
+
+    /// Keeps a forwarded client's broker connection open while its gateway is checked.
+    pub(super) fn on_timed_out(&mut self, now: Instant) {
+        if self.uplink.check_timeout() && matches!(self.phase, Phase::Closed) {
+            self.phase = Phase::Aborting { until: now + CLOSING_TIMEOUT };
+        }
     }
 
     pub(super) fn on_broker_stopped(&mut self, error: Option<BrokerError>, now: Instant) {
@@ -136,8 +165,16 @@ where
     }
 
     /// Starts a graceful close, which first flushes the remaining requests and output.
-    pub(super) fn close(&mut self, reason: CloseReason, close: Close, now: Instant) {
+    pub(super) fn close(&mut self, mut reason: CloseReason, mut close: Close, now: Instant) {
         if self.is_live() {
+            // A drained session assumes that the server is stopping.
+            if self.stop.is_none()
+                && matches!(close.code, 1001 | 1012)
+                && let Some(notice) = self.uplink.port().lost_owner()
+            {
+                reason = CloseReason::Session(notice.detail.clone());
+                close.reason = notice.detail;
+            }
             self.announce(&reason, &close);
             self.begin_closing(&reason, close, now);
         }
@@ -168,6 +205,13 @@ where
         if !self.is_live() {
             return;
         }
+        // Held acks mean that the output is still leased, so the broker requeues what is not written.
+        let is_output_acked =
+            self.uplink.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.held_acks.is_empty());
+        if is_output_acked && matches!(disconnect.cause, DisconnectCause::Operator | DisconnectCause::Expired)
+        {
+            self.pass_waiting_deliveries();
+        }
         self.session.disconnect(&disconnect, &mut self.out);
         let close = self.out.close.take();
         let close = close.unwrap_or_else(|| Close { code: 1008, reason: disconnect.reason.clone() });
@@ -184,7 +228,25 @@ where
         if let Phase::Closing { until, .. } = &mut self.phase {
             *until = Some(now + flush_timeout);
         }
-        self.abort_at = Some(now + close_timeout);
+        self.abort_at = Some(now + if is_output_acked { LINGER_TIMEOUT_MAX } else { close_timeout });
+    }
+
+    /// Gives the session the deliveries that wait behind its output, which the broker may have acknowledged.
+    /// The delivery window limits their size. One with a token is leased, and is left to be requeued.
+    fn pass_waiting_deliveries(&mut self) {
+        let cx = &mut Context::from_waker(Waker::noop());
+        while self.socket_lost.is_none()
+            && let Poll::Ready(Some(effects)) = self.uplink.poll_effects(cx)
+        {
+            for effect in effects {
+                self.uplink.on_effect(&effect);
+                if matches!(&effect, Effect::Delivery(delivery) if delivery.token.is_none())
+                    && self.session.effect(effect, &mut self.out).is_err()
+                {
+                    return;
+                }
+            }
+        }
     }
 
     /// Reports the first reason for closing to the broker, the log and the session. Returns whether the
