@@ -109,6 +109,15 @@ impl Ws {
         }
     }
 
+    /// Sends pings for `duration` without reading, and ignores a broken connection.
+    #[expect(clippy::disallowed_methods, reason = "simulates a reader that is busy")]
+    pub fn ping_without_reading(&mut self, duration: std::time::Duration) {
+        for _ in 0..10 {
+            std::thread::sleep(duration / 10);
+            let _ = self.socket.send(Message::Ping(Vec::new().into()));
+        }
+    }
+
     /// Returns the complete JSON messages that arrive before the connection closes or breaks.
     #[must_use]
     pub fn into_messages(mut self) -> Vec<Value> {

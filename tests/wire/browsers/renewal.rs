@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::now_ms;
 use harness::messagex::MessageX;
 use harness::sse::Sse;
@@ -174,7 +175,7 @@ fn deliveries_that_wait_for_a_slow_binding_consumer_remain_in_the_queue() {
 }
 
 #[test]
-fn closing_a_stalled_socket_requeues_what_it_has_not_taken() {
+fn closing_a_stalled_socket_delivers_what_it_has_taken_and_requeues_the_rest() {
     for protocol in ["framegate.v1.json", "cloudevents.json"] {
         let site = Site::start(Options::default());
         let mut publisher = site.messagex();
@@ -186,11 +187,8 @@ fn closing_a_stalled_socket_requeues_what_it_has_not_taken() {
         let total = publish_until_stalled(&mut publisher);
         let consumer = &site.admin("GET", "consumers", &Value::Null)["consumers"][0];
         site.admin("DELETE", &format!("connections/{}", consumer["connection"]), &Value::Null);
-        // The request for the metrics is the only connection that remains.
-        let gauge = r#"framegate_listener_connections_open{listener="http"} 1"#;
-        harness::wait_until("the socket to close", || {
-            site.metrics().lines().any(|line| line == gauge).then_some(())
-        });
+        // A socket that is closed answers these with a reset, which discards its buffer.
+        socket.ping_without_reading(Tracked::CLOSE_TIMEOUT * 3 / 2);
 
         let number = |message: &Value| message.get("event").unwrap_or(message)["data"]["number"].as_u64();
         let received = socket.into_messages().iter().filter_map(number).max().map_or(0, |last| last + 1);

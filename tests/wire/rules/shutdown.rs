@@ -109,3 +109,16 @@ fn stop_loses_nothing_of_slow_consumers_with_automatic_acks() {
     assert!(gateway.wait().success(), "{}", gateway.log());
     received.assert_rest_is_on(&gateway.kill_and_restart());
 }
+
+#[test]
+fn operators_close_loses_nothing_of_slow_consumers_with_automatic_acks() {
+    let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
+    let readers = SlowReaders::start(&gateway, &gateway);
+    let admin = |method, path: &str| {
+        harness::http::request(&gateway.address("http"), method, &format!("/admin/v1/{path}"), &[], b"")
+    };
+    for row in admin("GET", "consumers").json()["consumers"].as_array().expect("a list") {
+        assert_eq!(admin("DELETE", &format!("connections/{}", row["connection"])).status, 200);
+    }
+    readers.finish().assert_rest_is_on(&gateway);
+}

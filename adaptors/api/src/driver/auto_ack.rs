@@ -5,7 +5,7 @@ use std::time::Duration;
 use framegate_broker::{Request, RequestId};
 use tokio::time::Instant;
 
-use super::limits::{LINGER_TIMEOUT, WRITE_TIMEOUT};
+use super::limits::{LINGER_TIMEOUT, LINGER_TIMEOUT_MAX};
 
 /// The rate that [`Linger`] assumes for a slow peer.
 const SLOW_BYTES_PER_SECOND: u32 = 32 * 1024;
@@ -28,10 +28,10 @@ impl Linger {
     /// Accounts for output that the socket has accepted.
     pub fn add(&mut self, bytes: usize, now: Instant) {
         let duration = Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_SECOND;
-        self.read_at = (self.read_at.max(now) + duration).min(now + WRITE_TIMEOUT);
+        self.read_at = (self.read_at.max(now) + duration).min(now + LINGER_TIMEOUT_MAX);
     }
 
-    /// Returns when to stop waiting for the peer to close its side: after 1 to 30 s.
+    /// Returns when to stop waiting for the peer to close its side: after 1 to 128 s.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Instant {
         self.read_at.max(now + LINGER_TIMEOUT)
@@ -55,15 +55,31 @@ pub(super) struct AutoAck {
     pub(super) held_acks: Vec<(RequestId, Request)>,
 }
 
+/// Returns whether `request` takes messages from a queue or group with automatic acks.
+pub(super) fn consumes(request: &Request) -> bool {
+    match request {
+        Request::Consume(consume) | Request::ConsumeGroup(consume, _) => consume.auto_ack,
+        Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack,
+        _ => false,
+    }
+}
+
+/// Makes a request of a peer that has left remove no message. It is still submitted, because the session awaits its
+/// reply. A consumer gets no credit, and what a fetch leases returns when the connection closes.
+pub(super) fn disarm(request: &mut Request) {
+    match request {
+        Request::Consume(consume) | Request::ConsumeGroup(consume, _) if consume.auto_ack => {
+            (consume.auto_ack, consume.prefetch) = (false, Some(0));
+        }
+        Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack = false,
+        _ => {}
+    }
+}
+
 impl AutoAck {
     /// Returns `None` unless the broker acknowledges what it delivers for `request`.
     pub(super) fn for_request(request: &Request) -> Option<Box<Self>> {
-        let is_auto_ack = match request {
-            Request::Consume(consume) | Request::ConsumeGroup(consume, _) => consume.auto_ack,
-            Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack,
-            Request::Mailbox { .. } => true,
-            _ => false,
-        };
+        let is_auto_ack = consumes(request) || matches!(request, Request::Mailbox { .. });
         is_auto_ack.then(|| {
             Box::new(Self {
                 stage: Stage::Running,
@@ -86,7 +102,7 @@ mod tests {
         linger.add(320 * 1024, start);
         assert_eq!(linger.deadline(start), start + Duration::from_secs(10));
         linger.add(1 << 30, start);
-        assert_eq!(linger.deadline(start), start + WRITE_TIMEOUT);
-        assert_eq!(linger.deadline(start + WRITE_TIMEOUT), start + WRITE_TIMEOUT + LINGER_TIMEOUT);
+        assert_eq!(linger.deadline(start), start + LINGER_TIMEOUT_MAX);
+        assert_eq!(linger.deadline(start + LINGER_TIMEOUT_MAX), start + LINGER_TIMEOUT_MAX + LINGER_TIMEOUT);
     }
 }

@@ -31,6 +31,10 @@ pub(super) const FEED_ITEMS_MAX: usize = 128;
 pub(super) const MESSAGES_MAX: usize = 64;
 /// The size at which a batch of WebSocket messages ends. Compressed ones can be far larger than the input.
 pub(super) const MESSAGES_BYTES_MAX: usize = 1024 * 1024;
+/// Input that is read before a takeover, to see whether its client has left. It exceeds a socket's usual buffer.
+pub(super) const LOGIN_READ_AHEAD_BYTES: usize = 256 * 1024;
+/// Reads per check of whether a peer has left.
+pub(super) const READS_AHEAD_MAX: usize = 256;
 /// Rounds before the task yields.
 pub(super) const ROUNDS_MAX: usize = 32;
 /// Time after which the task yields at the end of a round.
@@ -52,6 +56,9 @@ pub(super) const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) const FORCED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the peer to close its side.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest such wait for a consumer with automatic acks. A slow peer reads a full send buffer, which has up
+/// to 4 MiB on Linux, in this time.
+pub(super) const LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(128);
 /// Shortest time between two ticks of a session.
 pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
 

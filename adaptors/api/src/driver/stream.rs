@@ -233,7 +233,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
             self.read_closed |= failed;
         }
         // Closing with unread input sends a reset, which can destroy output that the peer has not read.
-        while !self.read_closed && self.discarded < LINGER_BYTES_MAX {
+        while !self.read_closed {
+            if self.discarded >= LINGER_BYTES_MAX {
+                // The driver's deadline ends the wait.
+                return Poll::Pending;
+            }
             let read = READ_BUFFER.with_borrow_mut(|buffer| {
                 buffer.resize(READ_BUFFER_BYTES, 0);
                 let mut read = ReadBuf::new(buffer);
