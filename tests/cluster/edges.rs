@@ -234,3 +234,40 @@ fn an_edge_needs_jetstream_and_the_cluster_listener() {
         assert!(code == Some(2) && error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_login_on_an_edge_resumes_the_webhooks_of_a_jwt_user() {
+    let config = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\n\
+        keys = [{ algorithm = 'HS256', secret = 'a-secret-for-tests-0123456789abcdef' }]\n\
+        [protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
+    let nats = Nats::single();
+    let [mut first, second] = start(&nats, config);
+    let edge = Gateway::start_with(edge(&nats, config));
+    let token = |user: &str, scope: &str| {
+        let args = ["jwt", "sign", "--config", "framegate.toml", "--subject", user, "--scope", scope];
+        let (code, token, error) = run(&args, &[], edge.home());
+        assert_eq!(code, Some(0), "{error}");
+        token.trim().to_owned()
+    };
+    let post = |node: &Gateway, path: &str, token: &str, body: Value| {
+        let bearer = format!("Bearer {token}");
+        let headers = [("Authorization", bearer.as_str()), ("Content-Type", "application/json")];
+        let response =
+            http::request(&node.address("http"), "POST", path, &headers, body.to_string().as_bytes());
+        assert!(response.status < 300, "{}", response.text());
+    };
+    let (receiver, ann) = (harness::receiver::Receiver::start(), token("ann", "read:topic:t"));
+    post(&first, "/v1/subscriptions", &ann, json!({"config": {"topic": "t"}, "sink": receiver.url()}));
+    // The next owner has seen no token of the user, just as if it had expired.
+    stop(&mut first);
+    wait_until("the suspension", || second.log().contains("suspending webhook").then_some(()));
+    post(&second, "/v1/topics/t/events", &token("bob", "write:topic:t"), json!("waiting"));
+
+    edge.wait_until_ready();
+    let query = format!("?access_token={ann}");
+    let mut socket = wait_until("a socket", || {
+        harness::websocket::Ws::try_connect(&edge.address("http"), &query, "framegate.v1.json").ok()
+    });
+    assert_eq!(socket.call(json!({"op": "ping"}))["op"], "pong");
+    assert_eq!(receiver.post().json()["data"], "waiting");
+}

@@ -96,15 +96,18 @@ pub(super) enum Question {
     Traffic,
     /// Log in with the credentials, and renew the stream with the result.
     Renew { stream: String, credentials: RemoteCredentials },
+    /// Return the valid JWTs with which these users have logged in.
+    Tokens(Vec<String>),
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) enum Outcome {
     Done,
     UnknownStream,
     RightsLost,
     Refused,
     Unavailable,
+    Tokens(Vec<String>),
 }
 
 /// [`Credentials`], which are not serializable themselves so that no plugin writes them out by accident.

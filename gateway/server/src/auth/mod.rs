@@ -82,6 +82,16 @@ impl Logins {
         self.identity.restore_login(reference).map(Some).ok_or(Revocation::Deleted)
     }
 
+    /// Returns the JWT users whose access was recently checked on behalf of a webhook.
+    pub(crate) fn jwt_owners(&self) -> Vec<String> {
+        self.jwt.owners()
+    }
+
+    /// Returns the latest unexpired JWTs with which these users have logged in on this node.
+    pub(crate) fn jwts_of(&self, users: &[String]) -> Vec<String> {
+        self.jwt.tokens(users)
+    }
+
     /// Applies `identify_publishers` to a login with credentials.
     fn identify(&self, principal: Principal) -> Principal {
         // Setting the identity copies the principal.

@@ -4,6 +4,7 @@ mod claims;
 mod grants;
 mod jwks;
 mod keys;
+mod owners;
 mod recent;
 mod scope;
 mod scopes;
@@ -28,7 +29,8 @@ use tokio::time::timeout;
 
 use self::jwks::FETCH_INTERVAL_MIN;
 use self::keys::{Digest, digest};
-use self::recent::RecentLogins;
+use self::owners::Owners;
+use self::recent::{LOGINS_PER_USER_MAX, RecentLogins};
 use self::scopes::Scopes;
 pub(super) use self::scopes::topic_reader;
 pub(super) use self::settings::JwtSettings;
@@ -48,6 +50,7 @@ pub(super) struct JwtLogins {
     identity: Arc<Identity>,
     recent: RecentLogins,
     verified: VerifiedTokens,
+    owners: Owners,
     scope_warnings: LogLimit,
     /// Wakes the task that fetches the keys.
     reconfigured: Notify,
@@ -58,7 +61,8 @@ impl JwtLogins {
         let settings = ArcSwapOption::new(settings.map(Arc::new));
         let scope_warnings = LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST);
         let (recent, verified) = (RecentLogins::default(), VerifiedTokens::default());
-        Arc::new(Self { settings, identity, recent, verified, scope_warnings, reconfigured: Notify::new() })
+        let (owners, reconfigured) = (Owners::default(), Notify::new());
+        Arc::new(Self { settings, identity, recent, verified, owners, scope_warnings, reconfigured })
     }
 
     /// Replaces the settings and starts a fetch. Keys from the same URL stay valid until a fetch succeeds.
@@ -172,10 +176,21 @@ impl JwtLogins {
 
     /// Returns the logins of `name` on this node whose tokens are still valid.
     pub(super) fn principals(&self, name: &str) -> Vec<Principal> {
+        self.owners.record(name);
         let mut principals = self.recent.unexpired(name, now_ms());
         // The default vhost always exists, so only the token itself is checked.
         principals.retain(|principal| principal.revocation("/").is_none());
         principals
+    }
+
+    /// Returns the users that [`principals`](Self::principals) was recently called for.
+    pub(super) fn owners(&self) -> Vec<String> {
+        self.owners.list()
+    }
+
+    /// Returns the unexpired tokens of `users`, as many of each as a node remembers.
+    pub(super) fn tokens(&self, users: &[String]) -> Vec<String> {
+        self.verified.latest_of(users, LOGINS_PER_USER_MAX, now_ms())
     }
 
     /// Restores a login from its reference, if its key and the rules are still trusted. A token's scopes cannot

@@ -10,8 +10,8 @@ use framegate_broker::{Name, Principal};
 
 use super::keys::Digest;
 
-const USERS_MAX: usize = 10_000;
-const LOGINS_PER_USER_MAX: usize = 4;
+pub(super) const USERS_MAX: usize = 10_000;
+pub(super) const LOGINS_PER_USER_MAX: usize = 4;
 
 #[derive(Default)]
 pub(super) struct RecentLogins(Mutex<Table>);

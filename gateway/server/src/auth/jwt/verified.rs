@@ -1,5 +1,6 @@
 //! Caches verified tokens by their text, so that a repeated login checks no signature and parses no claims.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
@@ -10,7 +11,7 @@ use framegate_management::identity::{Directory, Identity};
 use super::JwtSettings;
 use super::keys::{Digest, Key};
 
-/// A token's hash selects one of these sets. No operation visits more than one.
+/// A token's hash selects one of these sets. A login visits only that one.
 const SETS: usize = 1024;
 const TOKENS_PER_SET_MAX: usize = 32;
 const TEXT_BYTES_PER_SET_MAX: usize = 32 * 1024;
@@ -99,6 +100,24 @@ impl VerifiedTokens {
             set.swap_remove(victim);
         }
         set.push(Entry { hash, text: text.into(), verified });
+    }
+
+    /// Returns up to `count` unexpired tokens of each user, those that expire last. This visits every set.
+    pub(super) fn latest_of(&self, users: &[String], count: usize, now_ms: u64) -> Vec<String> {
+        let mut found: BTreeMap<_, _> = users.iter().map(|user| (user.as_str(), BTreeSet::new())).collect();
+        for set in self.sets.get().into_iter().flatten() {
+            for Entry { text, verified, .. } in set.locked().iter() {
+                if verified.is_unexpired(now_ms)
+                    && let Some(tokens) = found.get_mut(verified.principal.name().as_str())
+                {
+                    tokens.insert((verified.principal.expires_at_ms(), text.to_string()));
+                    if tokens.len() > count {
+                        tokens.pop_first();
+                    }
+                }
+            }
+        }
+        found.into_values().flatten().map(|(_, text)| text).collect()
     }
 
     fn lock(&self, hash: u64) -> MutexGuard<'_, Vec<Entry>> {
