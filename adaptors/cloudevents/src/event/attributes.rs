@@ -17,6 +17,14 @@ use super::rules::{VERSION, check_char_rules, check_value, integer_text};
 use super::time;
 use crate::adaptor::NAME;
 
+pub(super) const ACK_ID: &str = "framegateackid";
+pub(super) const ATTEMPT: &str = "framegateattempt";
+pub(super) const OFFSET: &str = "framegateoffset";
+pub(super) const CURSOR: &str = "framegatecursor";
+pub(super) const ACCEPTED_AT: &str = "framegatetime";
+/// The attributes that describe a delivery. Readers trust them, so a publisher's own are never presented.
+const SET_BY_SERVER: [&str; 6] = [TOPIC, ACK_ID, ATTEMPT, OFFSET, CURSOR, ACCEPTED_AT];
+
 /// Receives the attributes of a message.
 pub(crate) trait AttributeVisitor {
     /// `value` is the canonical string form, and `scalar` is its JSON type.
@@ -82,7 +90,7 @@ fn visit_extensions(message: Egress<'_>, visitor: &mut dyn AttributeVisitor) {
     let hints = hints_of(frame).unwrap_or_default();
     let generates_ttl = envelope.expires_at_ms != 0 && frame.attr(EMTTL).is_none();
     let unnamed = metadata::visit_extensions(frame, message.headers, &mut |name, value| {
-        if name == TOPIC || (generates_ttl && name == EMTTL) {
+        if SET_BY_SERVER.contains(&name) || (generates_ttl && name == EMTTL) {
             return;
         }
         let Some(text) = metadata::header_text(&value).filter(|text| check_char_rules(text).is_ok()) else {

@@ -11,7 +11,7 @@ use framegate_frame::{Frame, FrameKind};
 use serde::ser::{SerializeMap, Serializer as _};
 use serde_json::value::RawValue;
 
-use super::attributes::{AttributeVisitor, hints_of, visit};
+use super::attributes::{ACCEPTED_AT, ACK_ID, ATTEMPT, AttributeVisitor, CURSOR, OFFSET, hints_of, visit};
 use super::chunks::{ChunkEncoding, DataChunks};
 use super::model::Scalar;
 use super::rules::check_value;
@@ -21,12 +21,6 @@ use super::time::format_time;
 const EXPANDED_BYTES_MAX: usize = 128 << 20;
 /// The most JSON bytes that one byte of data can become, as in `\u0001`.
 const EXPANSION_MAX: usize = 6;
-
-const ACK_ID: &str = "framegateackid";
-const ATTEMPT: &str = "framegateattempt";
-const OFFSET: &str = "framegateoffset";
-const CURSOR: &str = "framegatecursor";
-const ACCEPTED_AT: &str = "framegatetime";
 
 /// The extension attributes with which a client settles a delivery through `/v1/acks`.
 #[derive(Debug, Clone, Copy)]
@@ -96,13 +90,7 @@ impl JsonFormat {
     ) -> serde_json::Result<()> {
         let mut serializer = serde_json::Serializer::new(out);
         let mut map = serializer.serialize_map(None)?;
-        let mut attributes = AttributeWriter {
-            map: &mut map,
-            has_receipt: self.receipt.is_some(),
-            has_position: self.position.is_some(),
-            dropped: 0,
-            result: Ok(()),
-        };
+        let mut attributes = AttributeWriter { map: &mut map, dropped: 0, result: Ok(()) };
         visit(message, payload.media_type, &mut attributes);
         self.dropped_attributes = attributes.dropped;
         attributes.result?;
@@ -296,18 +284,13 @@ impl DataMember<'_> {
 
 struct AttributeWriter<'a, M: SerializeMap> {
     map: &'a mut M,
-    has_receipt: bool,
-    has_position: bool,
     dropped: u64,
     result: Result<(), M::Error>,
 }
 
 impl<M: SerializeMap> AttributeVisitor for AttributeWriter<'_, M> {
     fn attribute(&mut self, name: &str, value: &str, scalar: Scalar) {
-        // An event that a client republished may still have the receipt or position with which it was read.
-        let is_replaced = (self.has_receipt && matches!(name, ACK_ID | ATTEMPT))
-            || (self.has_position && matches!(name, OFFSET | CURSOR | ACCEPTED_AT));
-        if self.result.is_ok() && !is_replaced {
+        if self.result.is_ok() {
             self.result = match scalar {
                 Scalar::Text => self.map.serialize_entry(name, value),
                 Scalar::Integer => self.map.serialize_entry(name, &value.parse::<i32>().ok()),
