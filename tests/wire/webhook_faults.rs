@@ -196,3 +196,49 @@ fn webhook_pauses_while_its_owner_lacks_permission() {
         assert_eq!(receiver.post().json()["id"], id);
     }
 }
+
+#[test]
+fn dead_letters_survive_the_limit_on_topics() {
+    let gateway =
+        Gateway::start_with(Options::default().config(ALLOW_LOOPBACK).config("[limits]\ntopics_max = 1\n"));
+    let request = |method, path: &str| http::request(&gateway.address("http"), method, path, &[], b"");
+    let wait_for_dead_letter = |topic: &str| {
+        wait_until("a dead letter", || {
+            (request("GET", &format!("/v1/topics/{topic}/history")).json()[0]["id"] == "e").then_some(())
+        });
+    };
+    let receivers = [(); 2].map(|()| Receiver::with(|_| Reaction::status(400)));
+    subscribe(&gateway, &receivers[0], "t", &json!({"deadLetterTopic": "first"}));
+    publish(&gateway, "t", "e");
+    wait_for_dead_letter("first");
+
+    // The reserve is used up, so this webhook keeps its event until there is room.
+    let members = json!({"config": {"topic": "t", "from": "earliest"}, "deadLetterTopic": "second"});
+    subscribe(&gateway, &receivers[1], "t", &members);
+    wait_until("the refusal", || gateway.log().contains("topics per vhost").then_some(()));
+    assert!(request("DELETE", "/admin/v1/topics/first").status < 300);
+    wait_for_dead_letter("second");
+}
+
+#[test]
+fn publishers_cannot_set_the_attributes_of_a_delivery() {
+    let gateway = start();
+    let (address, receivers) = (gateway.address("http"), [(); 3].map(|()| Receiver::start()));
+    for (receiver, mode) in receivers.iter().zip(["structured", "binary", "batched"]) {
+        subscribe(&gateway, receiver, "t", &json!({"mode": mode}));
+    }
+    let mut stream = harness::sse::Sse::open(&address, "topic=t", &[]);
+    let mut event = json!({"specversion": "1.0", "id": "1", "source": "/t", "type": "t",
+        "datacontenttype": "text/plain", "data": "x", "own": "kept"});
+    for name in ["ackid", "attempt", "offset", "cursor", "time", "topic", "user"] {
+        event[format!("framegate{name}")] = "forged".into();
+    }
+    assert_eq!(http::publish(&address, "t", &event).status, 202);
+    let history = http::request(&address, "GET", "/v1/topics/t/history", &[], b"").text();
+    let [structured, binary, batched] = receivers.each_ref().map(Receiver::post);
+    for text in [stream.next_event().data, history, structured.json().to_string(), batched.json().to_string()]
+    {
+        assert!(text.contains("kept") && !text.contains("forged"), "{text}");
+    }
+    assert_eq!([binary.header("ce-own"), binary.header("ce-framegateackid")], ["kept", ""]);
+}

@@ -9,6 +9,7 @@ mod history;
 mod identity;
 mod large_vhosts;
 mod last_events;
+mod loss_notices;
 mod origins;
 mod presence;
 mod renewal;

@@ -60,8 +60,8 @@ pub(crate) async fn open(
     let (body, resumed): (Box<dyn ControlledBody>, _) = match &request.source {
         Source::Topics(patterns, from, slow) => {
             client.principal.check_patterns(patterns, &client.vhost)?;
-            let mut subscription =
-                client.subscribe(Subscribe { patterns: patterns.clone(), from: from.clone() }).await?;
+            let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
+            let mut subscription = client.subscribe(subscribe).await?;
             tracked.set_subscriptions(patterns);
             if let Some(warning) = request.warning()
                 && context.http.state().should_warn(crate::adaptor::NAME, "topic ends with a dot")

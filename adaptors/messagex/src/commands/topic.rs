@@ -44,7 +44,7 @@ impl Handler {
             Failure::new(Code::RateLimited, "This connection has used up its consumer numbers; open another")
         })?;
         self.topics.starting = Some(self.in_progress.add(call.request_id, Continuation::Subscribing));
-        call.out.subscribe.push((consumer, Subscribe { patterns, from }));
+        call.out.subscribe.push((consumer, Subscribe { patterns, from: from.with_loss_notice() }));
         Ok(())
     }
 

@@ -71,7 +71,12 @@ impl Plan {
 
     /// Returns whether the plan can serve the page after this position.
     pub(crate) fn covers(&self, after: Lsn) -> bool {
-        after == self.after || after < self.horizon
+        self.starts_at(after) || after < self.horizon
+    }
+
+    /// Returns whether the page after this position is the plan's first.
+    pub(crate) fn starts_at(&self, after: Lsn) -> bool {
+        after == self.after
     }
 
     pub(crate) fn reported_to(&self) -> Lsn {

@@ -5,6 +5,8 @@ use crate::types::name::Name;
 
 /// The text that stands for [`From::last_per_topic`]. No cursor has this form.
 const LAST_PER_TOPIC: &str = "last_per_topic";
+/// Precedes the offset in the text that [`From::with_loss_notice`] returns. No cursor has this form.
+const OFFSET_PREFIX: &str = "offset:";
 
 /// Where a subscription starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +17,7 @@ pub enum From {
     Earliest,
     /// After this cursor. If it is malformed, from another generation or past retention, the subscription
     /// starts at the earliest event with a loss notice. The text `last_per_topic` is reserved for
-    /// [`From::last_per_topic`].
+    /// [`From::last_per_topic`], and `offset:N` for [`From::with_loss_notice`].
     After(String),
     /// At the first event at or after this time, in Unix milliseconds.
     Time(u64),
@@ -23,7 +25,7 @@ pub enum From {
     Ago(u64),
     /// This many events before the end.
     Last(u32),
-    /// At this offset. Requires a single topic.
+    /// At this offset, or silently at the oldest event if it was removed. Requires a single topic.
     Offset(Offset),
 }
 
@@ -42,6 +44,21 @@ impl From {
     #[must_use]
     pub fn is_last_per_topic(&self) -> bool {
         matches!(self, Self::After(text) if text == LAST_PER_TOPIC)
+    }
+
+    /// Makes a start at a removed offset begin with a loss notice, as a cursor does. Other starts are unchanged.
+    #[must_use]
+    pub fn with_loss_notice(self) -> Self {
+        match self {
+            Self::Offset(offset) => Self::After(format!("{OFFSET_PREFIX}{}", offset.0)),
+            from => from,
+        }
+    }
+
+    /// Returns the offset of a start that [`with_loss_notice`](Self::with_loss_notice) has changed.
+    pub(crate) fn checked_offset(&self) -> Option<u64> {
+        let Self::After(text) = self else { return None };
+        text.strip_prefix(OFFSET_PREFIX)?.parse().ok()
     }
 }
 

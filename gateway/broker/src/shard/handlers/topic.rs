@@ -48,9 +48,27 @@ pub(super) fn find_or_create(shard: &mut Shard, vhost: &Name, name: &Name) -> Re
     }
 }
 
+/// Like [`find_or_create`], but may exceed the limits on topics by their reserve for dead letters.
+pub(super) fn find_or_create_for_dead_letter(
+    shard: &mut Shard,
+    vhost: &Name,
+    name: &Name,
+) -> Result<TopicId, BrokerError> {
+    match find_or_create(shard, vhost, name) {
+        Err(BrokerError::Limit { .. }) if topic_limit::has_dead_letter_reserve(shard, vhost) => {
+            insert(shard, vhost, TopicSpec { name: name.clone(), age_ms_max: None, bytes_max: None })
+        }
+        result => result,
+    }
+}
+
 fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, BrokerError> {
     Name::topic(&spec.name)?;
     topic_limit::make_room(shard, vhost)?;
+    insert(shard, vhost, spec)
+}
+
+fn insert(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, BrokerError> {
     let id = shard.log.logged().next_topic().ok_or(define::IDS_EXHAUSTED)?;
     shard.topology.add_topic(vhost, spec.name.clone(), id);
     shard.log.append_synced(Record::DefineTopic { id, vhost: vhost.clone(), spec });
@@ -129,7 +147,7 @@ fn check_equivalent(current: &TopicSpec, requested: &TopicSpec) -> Result<(), Br
 pub(super) fn remove(shard: &mut Shard, id: TopicId) {
     let Some(topic) = shard.log.logged().topic(id) else { return };
     let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
-    shard.topics.on_topic_deleted(topic);
+    shard.topics.on_topic_deleted(topic, &shard.log);
     group::on_topic_deleted(shard, id);
     shard.log.delete_topic(id);
     arguments::remove(shard, &vhost, ObjectKind::Topic, &name);

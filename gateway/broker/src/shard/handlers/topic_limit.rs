@@ -7,6 +7,7 @@ use framegate_storage::Lsn;
 
 use super::{Shard, topic};
 use crate::destination::{AuthorizedSubscribe, Usage};
+use crate::limits::GROUPS_MAX;
 use crate::record::{FeedRecord, Record};
 use crate::state::TopicTotals;
 use crate::types::error::BrokerError;
@@ -45,6 +46,15 @@ fn check(shard: &Shard, vhost: &Name) -> Result<(), BrokerError> {
         return Err(BrokerError::Limit { what: "bytes of topics in the index", max });
     }
     Ok(())
+}
+
+/// Returns whether a dead-letter topic may exceed the limits. The reserve has a topic for each possible group, but
+/// at most doubles `topics_max`, and takes at most half of the index that is left to messages.
+pub(super) fn has_dead_letter_reserve(shard: &Shard, vhost: &Name) -> bool {
+    let (state, limits) = (shard.log.logged(), &shard.ctx.shared.limits);
+    let topics_max = limits.topics_max.saturating_add(limits.topics_max.min(GROUPS_MAX)) as u64;
+    let bytes_max = limits.index_bytes_max as u64 - limits.index_bytes_max as u64 / (2 * INDEX_DIVISOR);
+    state.topic_totals(vhost).topics < topics_max && state.all_topic_totals().memory_bytes < bytes_max
 }
 
 /// Creates a topic that a subscription names, unless it exists or subscribers have had their share. The

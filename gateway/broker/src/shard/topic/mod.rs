@@ -6,6 +6,7 @@
 //! An *unretained* event goes to live subscribers but is stored in no topic, so it cannot be replayed.
 
 mod cursors;
+mod deletions;
 mod matching;
 mod page_client;
 mod replay;
@@ -21,6 +22,7 @@ use framegate_storage::Lsn;
 use smallvec::SmallVec;
 
 use self::cursors::Cursors;
+use self::deletions::Deletions;
 #[cfg(test)]
 pub(crate) use self::matching::{STEPS_MAX, TOPICS_VISITED};
 use self::page_client::PageClient;
@@ -87,6 +89,7 @@ pub(crate) struct Topics {
     ring_budget: Arc<RingBudget>,
     gated: VecDeque<GatedEvent>,
     cursors: Cursors,
+    deletions: Deletions,
     /// A reusable buffer for the watches that received events in this pass.
     to_wake: Vec<WatchId>,
     /// While set, collects those watches instead of waking their subscribers.
@@ -105,6 +108,7 @@ impl Topics {
             ring_budget: Arc::default(),
             gated: VecDeque::new(),
             cursors: Cursors::start_run(log, ctx),
+            deletions: Deletions::new(log),
             to_wake: Vec::new(),
             held: None,
             scans: VecDeque::new(),
@@ -273,7 +277,7 @@ impl Topics {
 
     /// Returns a view that selects retained events for subscriptions and history queries.
     pub(crate) fn replay<'a>(&'a self, log: &'a ShardLog) -> ReplayPlanner<'a> {
-        ReplayPlanner::new(log, &self.cursors)
+        ReplayPlanner::new(log, &self.cursors, &self.deletions)
     }
 
     /// Finds the events and topics to remove, and schedules the next run.
@@ -291,7 +295,8 @@ impl Topics {
         &mut self.retention
     }
 
-    pub(crate) fn on_topic_deleted(&mut self, topic: &TopicState) {
+    pub(crate) fn on_topic_deleted(&mut self, topic: &TopicState, log: &ShardLog) {
+        self.deletions.record(topic, log);
         self.retention.forget(topic);
     }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use super::cursors::Cursors;
+use super::deletions::Deletions;
 use super::matching::MatchingTopics;
 use crate::feed::{Page, PageQuery, Plan, Pool};
 use crate::limits::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX};
@@ -96,11 +97,12 @@ fn newest_page_start(topic: &TopicState, end: u64, events_max: u64) -> u64 {
 pub(crate) struct ReplayPlanner<'a> {
     log: &'a ShardLog,
     cursors: &'a Cursors,
+    deletions: &'a Deletions,
 }
 
 impl<'a> ReplayPlanner<'a> {
-    pub(super) fn new(log: &'a ShardLog, cursors: &'a Cursors) -> Self {
-        Self { log, cursors }
+    pub(super) fn new(log: &'a ShardLog, cursors: &'a Cursors, deletions: &'a Deletions) -> Self {
+        Self { log, cursors, deletions }
     }
 
     /// Selects the next events of the topics that match `patterns`. A plan is charged to `pool`.
@@ -113,7 +115,12 @@ impl<'a> ReplayPlanner<'a> {
     ) -> PageSelection {
         let mut plan = query.plan();
         plan.take_if(|plan| !plan.covers(query.after));
+        let has_deletion = || self.deletions.has_new_loss(vhost, patterns, query, self.log);
         if let Some(plan) = &mut *plan {
+            // The scan saw no topic that was deleted before it. Later pages notice those in the plan.
+            if plan.starts_at(query.after) && has_deletion() {
+                plan.record_loss(query.after);
+            }
             return self.planned_page(plan, query).map_or(PageSelection::InOpenBlock, PageSelection::Ready);
         }
         let end = query.last_events_at.unwrap_or(self.cursors.visible());
@@ -130,6 +137,7 @@ impl<'a> ReplayPlanner<'a> {
             let plan = Plan::new(query.after, end, reported_to, pool);
             return PageSelection::NeedsScan(Box::new(PageScan { topics: matching(), plan }));
         }
+        let has_loss = has_loss || has_deletion();
         // A loss in one topic must not skip events that another one retains.
         let removed_to = heads.iter().map(|Reverse((lsn, ..))| Lsn(lsn.0 - 1)).fold(removed_to, Lsn::min);
         let page = Page { trimmed_to: has_loss.then_some(removed_to), reported_to, ..Page::default() };

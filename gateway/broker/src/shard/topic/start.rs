@@ -48,6 +48,8 @@ pub(crate) struct StartSearch {
     reported_to: Lsn,
     /// The newest event that retention has removed from any topic.
     removed_to: Lsn,
+    /// Whether retention has removed the event at the requested offset.
+    is_offset_removed: bool,
     /// The position before the oldest event of all topics.
     before_oldest: Lsn,
     /// The position before the earliest event that `first_event` selects.
@@ -72,9 +74,10 @@ impl StartSearch {
             From::Offset(offset) => FirstEvent::AtOffset(offset.0),
             From::Last(count) => FirstEvent::AmongLast(*count as usize),
             From::After(_) if from.is_last_per_topic() => FirstEvent::Last,
-            From::After(text) => {
-                text.parse::<Cursor>().map_or(FirstEvent::Oldest, |cursor| FirstEvent::After(cursor.position))
-            }
+            From::After(text) => match text.parse::<Cursor>() {
+                Ok(cursor) => FirstEvent::After(cursor.position),
+                Err(_) => from.checked_offset().map_or(FirstEvent::Oldest, FirstEvent::AtOffset),
+            },
         };
         let patterns = if *from == From::Latest { &[][..] } else { patterns.as_slice() };
         Self {
@@ -83,6 +86,7 @@ impl StartSearch {
             visible,
             reported_to: log.last_lsn(),
             removed_to: Lsn(0),
+            is_offset_removed: false,
             before_oldest: visible,
             before_first: visible,
             newest: BinaryHeap::new(),
@@ -102,7 +106,10 @@ impl StartSearch {
             let offset = match self.first_event {
                 FirstEvent::Oldest => return,
                 FirstEvent::Since(time_ms) => topic.since(time_ms),
-                FirstEvent::AtOffset(offset) => offset,
+                FirstEvent::AtOffset(offset) => {
+                    self.is_offset_removed |= offset < topic.entries.first();
+                    offset
+                }
                 FirstEvent::After(position) => topic.after(position),
                 FirstEvent::Last => topic.after(visible).saturating_sub(1),
                 FirstEvent::AmongLast(count) => return keep_newest(&mut self.newest, count, topic, visible),
@@ -134,6 +141,10 @@ impl StartSearch {
             from @ From::After(_) if from.is_last_per_topic() => {
                 result(Start::LastEvents { after: before_first, at: visible }, cursor_at(before_first))
             }
+            From::After(requested) if request.from.checked_offset().is_some() => StartPosition {
+                inexact_cursor: self.is_offset_removed.then(|| requested.clone()),
+                ..after(before_first)
+            },
             From::After(requested) => {
                 let cursor = requested.parse::<Cursor>().ok();
                 let has_gap = cursor.and_then(|cursor| {

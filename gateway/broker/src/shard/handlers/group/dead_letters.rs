@@ -10,9 +10,13 @@ use crate::record::{Body, SeqSet, Settled};
 use crate::shard::group::{Group, GroupView};
 use crate::shard::handlers::{Shard, publish, topic};
 use crate::shard::queue::death_history::record_death;
+use crate::types::error::BrokerError;
 use crate::types::ids::{Offset, QueueId, Seq};
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
+
+/// The delay before an event is delivered again because its dead-letter topic could not be created.
+const NO_TARGET_RETRY_MS: u64 = 5000;
 
 /// Schedules events for dead-lettering. Each moves once its body is cached, because the target topic's
 /// subscribers need the frame.
@@ -45,10 +49,12 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
         } else if view.group.spec.dead_letter_topic.is_some() && !shard.bodies.contains(id, offset) {
             needs_bodies = true;
             continue;
-        } else if publish_copy(shard, id, offset, reason).is_some() {
-            moved.push(Seq(offset));
         } else {
-            dropped.push(Seq(offset));
+            match publish_copy(shard, id, offset, reason) {
+                Some(Ok(())) => _ = moved.push(Seq(offset)),
+                Some(Err(error)) => retry_later(shard, id, offset, &error),
+                None => _ = dropped.push(Seq(offset)),
+            }
         }
         if let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) {
             queue.end_withholding(group.remove_dead_letter(offset).into());
@@ -62,9 +68,25 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     }
 }
 
+/// Keeps an event in its group, where it can fail again once there is room for the dead-letter topic.
+fn retry_later(shard: &mut Shard, id: QueueId, offset: u64, error: &BrokerError) {
+    if let BrokerError::Limit { what, max } = *error {
+        shard.ctx.shared.refusals.record(what, max);
+    }
+    if let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) {
+        let due_ms = shard.ctx.now.wall_ms + NO_TARGET_RETRY_MS;
+        queue.withhold(group.retry_at(offset, due_ms, &mut shard.ctx).into());
+    }
+}
+
 /// Publishes an event to the group's dead-letter topic, creating the topic if necessary. Returns `None` if
-/// the group has no such topic or it cannot be created.
-fn publish_copy(shard: &mut Shard, id: QueueId, offset: u64, reason: DeathReason) -> Option<()> {
+/// the group has no such topic, and an error if it cannot be created.
+fn publish_copy(
+    shard: &mut Shard,
+    id: QueueId,
+    offset: u64,
+    reason: DeathReason,
+) -> Option<Result<(), BrokerError>> {
     let GroupView { group, topic: source } = GroupView::new(shard.log.logged(), id)?;
     let target_name = group.spec.dead_letter_topic.clone()?;
     let (vhost, group_name) = (group.vhost.clone(), group.spec.name.clone());
@@ -77,12 +99,9 @@ fn publish_copy(shard: &mut Shard, id: QueueId, offset: u64, reason: DeathReason
     envelope.keys = smallvec::smallvec![target_name.clone()];
     envelope.attempts = group.attempts(offset).saturating_add(1);
 
-    let target = match topic::find_or_create(shard, &vhost, &target_name) {
+    let target = match topic::find_or_create_for_dead_letter(shard, &vhost, &target_name) {
         Ok(target) => target,
-        Err(error) => {
-            tracing::warn!(group = %group_name, topic = %target_name, %error, "dropping dead letter");
-            return None;
-        }
+        Err(error) => return Some(Err(error)),
     };
     // If the exchange does not exist, only the topic receives the event.
     let mut targets = publish::route(shard, &vhost, &envelope, &frame).unwrap_or_default();
@@ -91,5 +110,5 @@ fn publish_copy(shard: &mut Shard, id: QueueId, offset: u64, reason: DeathReason
     }
     publish::distribute(shard, &vhost, envelope, &frame, Some(body), &targets);
     Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
-    Some(())
+    Some(Ok(()))
 }
