@@ -1,5 +1,6 @@
 //! Tests against real NATS servers. Only the full tier runs them; `install-nats` provides the binary.
 
+mod abandoned;
 mod backup;
 mod compat;
 mod edges;

@@ -46,8 +46,9 @@ fn sessions_wills_and_retained_messages_survive_a_failover() {
 }
 
 #[test]
-fn a_connection_that_is_abandoned_during_a_failover_is_not_served() {
-    const CONNECT: &[u8] = b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0";
+fn a_connection_that_is_abandoned_during_a_failover_resumes_no_session() {
+    // Without Clean Session, and up to a client id of one byte.
+    const CONNECT: &[u8] = b"\x10\x0d\0\x04MQTT\x04\0\0\0\0\x01";
     const CONNACK: &[u8] = b"\x20\x02\0\0";
     let nats = Nats::single();
     let mut owner = Gateway::start_with(with_optional_listeners(with_short_lease(options(&nats, "g0", ""))));
@@ -55,14 +56,16 @@ fn a_connection_that_is_abandoned_during_a_failover_is_not_served() {
     let gateways = [options(&nats, "g1", ""), edge].map(with_optional_listeners).map(Gateway::start_with);
 
     owner.kill();
+    let mut id = b'a';
     let connections = gateways.each_ref().map(|gateway| {
         let [abandoned, waiting] = [(); 2].map(|()| {
             let mut socket = TcpStream::connect(gateway.address("mqtt")).expect("connect");
             socket.set_read_timeout(Some(WAIT_MAX)).expect("set the timeout");
-            socket.write_all(CONNECT).expect("write");
+            socket.write_all(&[CONNECT, &[id]].concat()).expect("write");
             socket
         });
         abandoned.shutdown(Shutdown::Write).expect("shut down");
+        id += 1;
         [abandoned, waiting]
     });
     for [abandoned, waiting] in connections {

@@ -1,5 +1,7 @@
 //! Confirmed messages are never discarded silently.
 
+mod abandoned;
+mod abandoned_clients;
 mod amqp;
 mod dropped_children;
 mod group_attempts;

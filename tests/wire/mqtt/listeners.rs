@@ -1,11 +1,11 @@
 //! The listeners' defaults, WebSocket, and the configuration.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::time::Duration;
 
+use framegate_adaptor_api::testing::session_context;
+use framegate_adaptor_api::{Serve, WebSocketRequest, protocols};
 use harness::gateway::run;
 use harness::peers::mqtt::*;
-use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options};
 
 use super::{start, subscriber};
@@ -92,27 +92,13 @@ fn invalid_setting_is_named() {
 
 #[test]
 fn an_idle_websocket_gets_no_ping() {
-    // A masked frame. Its Keep Alive of 14 s closes the connection after 21 s, when a default ping is overdue.
-    const CONNECT: &[u8] = b"\x82\x8e\0\0\0\0\x10\x0c\0\x04MQTT\x04\x02\0\x0e\0\0";
-    const CONNACK: &[u8] = b"\x82\x04\x20\x02\0\0";
-    const CLOSE: u8 = 0x88;
-    let gateway = Gateway::start_with(Options::default().config("listeners.mqtt.addr = '127.0.0.1:0'"));
-    let mut socket = TcpStream::connect(gateway.address("http")).expect("connect");
-    socket.set_read_timeout(Some(2 * WAIT_MAX)).expect("a timeout");
-    let upgrade = "GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-        Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
-        Sec-WebSocket-Protocol: mqtt\r\n\r\n";
-    socket.write_all(upgrade.as_bytes()).expect("write");
-    let read_through = |mut socket: &TcpStream, end: &[u8]| {
-        let (mut received, mut byte) = (Vec::new(), [0]);
-        while !received.ends_with(end) {
-            socket.read_exact(&mut byte).expect("a byte");
-            received.extend(byte);
-        }
-        received
+    let plugins = protocols().expect("protocols");
+    let mount = plugins.iter().flat_map(|plugin| plugin.mounts).find(|mount| mount.name == "mqtt-ws");
+    let Some(Serve::WebSocket { open, .. }) = mount.map(|mount| mount.serve) else {
+        panic!("no WebSocket mount")
     };
-    read_through(&socket, b"\r\n\r\n");
-    socket.write_all(CONNECT).expect("write");
-    assert_eq!(read_through(&socket, CONNACK), CONNACK);
-    assert_eq!(read_through(&socket, &[CLOSE]), [CLOSE]);
+    let context = session_context("mqtt-ws", serde_json::Value::Null).expect("a context");
+    let session = open(&context, &WebSocketRequest::default()).expect("a session");
+    // The longest Keep Alive closes an idle connection first.
+    assert!(session.ping_interval() > Some(Duration::from_secs(u16::MAX.into()) * 2));
 }

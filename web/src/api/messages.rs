@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
+use axum::http::Extensions;
 use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use framegate_adaptor_api::http::LongPoll;
 use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Offset, Outcome, Publish, Seq};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
@@ -65,7 +67,7 @@ pub(super) struct GetBody {
     outcome: Option<String>,
 }
 
-async fn take(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResult {
+async fn take(admin: Admin, Path(queue): Path<String>, extensions: Extensions, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let GetBody { count, outcome } = if bytes.is_empty() { GetBody::default() } else { body(&bytes)? };
     let outcome = match outcome.as_deref().unwrap_or("ack") {
@@ -78,6 +80,9 @@ async fn take(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResul
             )));
         }
     };
+    if matches!(outcome, Outcome::Ack) {
+        LongPoll::cancel_if_abandoned(&extensions, admin.context.state()).await;
+    }
     let (deliveries, remaining) = vhost.get(&queue_name(&queue)?, count.unwrap_or(1), outcome).await?;
     let describe = |Delivery { redelivered, envelope, frame, origin, .. }| {
         let browsed = Browsed { seq: Seq(origin.seq), held: false, redelivered, envelope, frame, origin };

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
+use framegate_adaptor_api::http::LongPoll;
 use framegate_adaptor_api::{Adaptors, Egress, WireRef};
 use framegate_broker::{Delivery, Outcome, Publish};
 use framegate_frame::Limits;
@@ -109,6 +110,9 @@ pub(super) async fn get(call: Call) -> ApiResult {
             return Err(ApiError::bad_request("basic.get not supported by stream queues"));
         }
     };
+    if matches!(options.outcome, Outcome::Ack) {
+        LongPoll::cancel_if_abandoned(&call.extensions, call.context.state()).await;
+    }
     let fetched = admin.get(&name, options.count, options.outcome).await;
     let (deliveries, remaining) =
         fetched.map_err(|error| ApiError::in_vhost(error, &vhost, MethodId::NONE))?;

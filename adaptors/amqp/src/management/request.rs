@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{Extensions, HeaderMap, Method, StatusCode, header};
 use framegate_adaptor_api::http::{JsonBody, Query};
 use framegate_adaptor_api::{HttpContext, is_origin_allowed};
 use framegate_broker::{Access, Define, Kind, Name};
@@ -27,6 +27,7 @@ pub(super) struct Call {
     pub(super) caller: Caller,
     pub(super) query: Query,
     pub(super) headers: HeaderMap,
+    pub(super) extensions: Extensions,
     body: Option<JsonBody>,
     parameters: Parameters,
 }
@@ -53,7 +54,8 @@ impl Call {
         let caller = Management::new(&context).caller(client.principal);
         caller.require(role)?;
         let query = Query::parse(head.uri.query());
-        let mut call = Self { context, caller, query, headers: head.headers, body: None, parameters };
+        let (headers, extensions) = (head.headers, head.extensions);
+        let mut call = Self { context, caller, query, headers, extensions, body: None, parameters };
         if head.method == Method::PUT || head.method == Method::POST {
             call.authorize_body(role, head.method == Method::PUT)?;
             let body = JsonBody::read(body, &call.context.budget).await.map_err(|(status, reason)| {

@@ -17,6 +17,7 @@
 //! ```
 
 mod details;
+mod ending_links;
 mod entry;
 mod http;
 mod log;

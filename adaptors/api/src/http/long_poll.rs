@@ -4,6 +4,10 @@ use std::sync::Arc;
 
 use axum::http::Extensions;
 use framegate_broker::BrokerError;
+use futures_util::future::BoxFuture;
+
+use crate::ServerState;
+use crate::connections::{Connections, Endpoint};
 
 tokio::task_local! {
     static LIMIT: Arc<dyn LongPollLimit>;
@@ -31,24 +35,72 @@ pub(crate) fn admit_long_poll() -> Result<(), BrokerError> {
     LIMIT.try_with(|limit| limit.admit()).unwrap_or(Ok(()))
 }
 
+/// The server's view of the end of an HTTP/1 connection's input.
+#[doc(hidden)]
+pub trait EndOfInput: Send + Sync {
+    /// Makes the end of input cancel the current request.
+    fn cancel_request(&self);
+    fn has_arrived(&self) -> bool;
+}
+
+struct OnBegin<F>(F);
+
+impl<F: Fn() + Send + Sync> EndOfInput for OnBegin<F> {
+    fn cancel_request(&self) {
+        (self.0)();
+    }
+
+    fn has_arrived(&self) -> bool {
+        false
+    }
+}
+
 /// Request extension of HTTP/1 connections.
 ///
 /// A closed connection looks the same as a half-closed one, so by default the server finishes a request after
 /// end of input. A route that waits for messages must call [`LongPoll::begin`], or it would consume messages
 /// on behalf of a client that has disconnected.
 #[derive(Clone)]
-pub struct LongPoll(Arc<dyn Fn() + Send + Sync>);
+pub struct LongPoll(Arc<dyn EndOfInput>);
 
 impl LongPoll {
     /// Creates the extension. The server's `on_begin` makes end of input cancel the current request.
     pub fn new(on_begin: impl Fn() + Send + Sync + 'static) -> Self {
-        Self(Arc::new(on_begin))
+        Self(Arc::new(OnBegin(on_begin)))
+    }
+
+    /// Creates the extension for a server that also reports an end of input that has already arrived.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_input(input: Arc<dyn EndOfInput>) -> Self {
+        Self(input)
+    }
+
+    /// Cancels the request, and never completes, if its client has already left, as after a timeout while the server
+    /// stalled. A route awaits this before it removes messages for its response, even if it does not wait for any.
+    #[must_use]
+    pub fn cancel_if_abandoned(extensions: &Extensions, state: &ServerState) -> BoxFuture<'static, ()> {
+        let input = extensions.get().map(|Self(input)| Arc::clone(input));
+        let forwarded = extensions.get::<Endpoint>().filter(|endpoint| endpoint.link.is_some());
+        let forwarded = forwarded.map(|endpoint| (*endpoint, state.get::<Connections>()));
+        Box::pin(async move {
+            // The server looks for the end of input, or for the reset of an HTTP/2 stream, between two polls.
+            tokio::task::yield_now().await;
+            if input.as_ref().is_some_and(|input| input.has_arrived())
+                || forwarded.is_some_and(|(endpoint, connections)| connections.is_link_ending(&endpoint))
+            {
+                if let Some(input) = input {
+                    input.cancel_request();
+                }
+                std::future::pending::<()>().await;
+            }
+        })
     }
 
     /// Marks the request as a long poll: its future is dropped at end of input.
     pub fn begin(extensions: &Extensions) {
-        if let Some(Self(on_begin)) = extensions.get() {
-            on_begin();
+        if let Some(Self(input)) = extensions.get() {
+            input.cancel_request();
         }
     }
 }

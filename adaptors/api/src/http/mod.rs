@@ -32,6 +32,8 @@ pub use decompress::{decompress_request, with_decompression};
 pub use direct::DirectRoute;
 pub use engine::{EngineTopics, engine_problem};
 pub use json_body::JsonBody;
+#[doc(hidden)]
+pub use long_poll::EndOfInput;
 pub(crate) use long_poll::admit_long_poll;
 pub use long_poll::{LongPoll, LongPollLimit, with_long_poll_limit};
 pub use parameters::KnownParameters;

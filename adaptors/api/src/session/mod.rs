@@ -179,9 +179,15 @@ pub trait Session: Send {
     ///
     /// The connection limits of users and vhosts then refuse the opening instead of the login, unless it is a
     /// takeover. A session must close after that refusal.
+    ///
+    /// If [`Self::is_byte_stream`] is true, `read` may be called before `logged_in`, and must then consume nothing.
     fn client_id(&self) -> Option<String> {
         None
     }
+
+    /// Called before `logged_in` if a byte-stream client with a [`Self::client_id`] has already closed the
+    /// connection. It may have reconnected since, so the session must not open or claim that id.
+    fn abandoned(&mut self) {}
 
     /// Processes the available input.
     ///

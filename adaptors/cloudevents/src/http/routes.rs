@@ -175,6 +175,10 @@ async fn dispatch(
             };
             query.warn_unused(codec, |parameter| poll.uses(parameter));
             let (codec, stopping) = (codec.with_accept(query.accept()?), context.http.stopping.clone());
+            if poll.is_auto_ack() || !poll.wait().is_zero() {
+                let checked = LongPoll::cancel_if_abandoned(request.extensions(), context.http.state());
+                checked.await;
+            }
             if poll.wait().is_zero() {
                 return poll::poll(client, poll, &codec, stopping).await;
             }

@@ -14,11 +14,13 @@ pub(crate) struct Writer {
     pub(crate) packet_bytes_max: usize,
     /// Whether acknowledgements may have a reason string.
     pub(crate) explains_problems: bool,
+    /// Whether nothing is written, because the connection does not have the session that its client asked for.
+    pub(crate) is_muted: bool,
 }
 
 impl Writer {
     pub(crate) fn new(version: Version) -> Self {
-        Self { version, packet_bytes_max: LENGTH_MAX, explains_problems: true }
+        Self { version, packet_bytes_max: LENGTH_MAX, explains_problems: true, is_muted: false }
     }
 
     pub(crate) fn is_v5(self) -> bool {
@@ -27,6 +29,9 @@ impl Writer {
 
     /// Writes a packet. Its reason string is left out if it would exceed the client's limit.
     fn put(self, out: &mut Outbound, first: u8, head: &[u8], properties: &[u8], reason: &str, tail: &[u8]) {
+        if self.is_muted {
+            return;
+        }
         let reason = reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].replace(is_disallowed, " ");
         let length = |properties: usize| {
             head.len() + tail.len() + if self.is_v5() { varint_len(properties) + properties } else { 0 }
@@ -87,6 +92,7 @@ impl Writer {
             Some(fault) => {
                 self.put(out, kind as u8, &[high, low, fault.code], &[], self.problem(&fault.message), &[]);
             }
+            None if self.is_muted => {}
             None => {
                 out.put(&[kind as u8, 2, high, low]);
                 out.end_packet();

@@ -21,7 +21,7 @@ const CLIENT_ID_BYTES_MAX: usize = 1000;
 /// The stored keys of a session, each followed by a packet id or a position in its queue.
 #[derive(Clone, Copy)]
 pub(super) enum Stored {
-    /// The client's QoS 2 message was published, and awaits `PUBREL`.
+    /// The client's QoS 2 message was published, and awaits `PUBREL`. The value is its fingerprint.
     Received = b'i' as isize,
     /// The client has the server's QoS 2 message, which awaits `PUBCOMP`.
     Released = b'o' as isize,
@@ -43,6 +43,10 @@ pub(super) struct Handshake {
 
 pub(super) fn expiry_ms(seconds: u32) -> u64 {
     if seconds == u32::MAX { SessionSpec::NEVER } else { u64::from(seconds) * 1000 }
+}
+
+fn generate_client_id() -> String {
+    format!("auto-{}", Uuid::new_v4().simple())
 }
 
 impl MqttSession {
@@ -91,7 +95,7 @@ impl MqttSession {
         self.client_id = match connect.client_id {
             "" if !is_v5 && !connect.clean_start => return Err(invalid_id("needs a clean session")),
             "" => {
-                let id = format!("auto-{}", Uuid::new_v4().simple());
+                let id = generate_client_id();
                 properties.put_u8(property::ASSIGNED_CLIENT_ID);
                 put_text(&mut properties, &id);
                 id.into()
@@ -153,6 +157,17 @@ impl MqttSession {
         Ok(if vhost.is_empty() { login } else { login.with_vhost(vhost) })
     }
 
+    /// Gives a client that has left before `CONNACK` a temporary session, in which its publishes are still stored.
+    /// It may have reconnected, so its own session and its will are not touched.
+    pub(super) fn detach_from_client_id(&mut self) {
+        let State::Connecting(handshake) = &mut self.state else { return };
+        let Some(spec) = &mut handshake.spec else { return };
+        // A client that is still reading would take the replies for those of its stored session.
+        self.writer.is_muted = !spec.is_fresh || spec.expiry_ms > 0;
+        (spec.id, spec.is_fresh, spec.expiry_ms, spec.will) = (generate_client_id(), true, 0, None);
+        (self.client_id, self.expiry_seconds) = (spec.id.as_str().into(), 0);
+    }
+
     pub(super) fn open_session(&mut self, out: &mut Outbound) {
         if let State::Connecting(handshake) = &mut self.state
             && let Some(spec) = handshake.spec.take()
@@ -181,7 +196,9 @@ impl MqttSession {
             let (kind, id) =
                 entry.key.get(prefix.len()..).and_then(|key| key.split_at_checked(1)).unwrap_or_default();
             match (kind.as_bytes(), id.parse::<u16>(), id.parse::<u64>()) {
-                (&[kind], Ok(id), _) if kind == Stored::Received as u8 => self.publishing.restore(id),
+                (&[kind], Ok(id), _) if kind == Stored::Received as u8 => {
+                    self.publishing.restore(id, &entry.value);
+                }
                 (&[kind], Ok(id), _) if kind == Stored::Released as u8 => handshake.released.push(id),
                 (&[kind], _, Ok(seq))
                     if kind == Stored::SentWithQos1 as u8 || kind == Stored::SentWithQos2 as u8 =>

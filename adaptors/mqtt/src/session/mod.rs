@@ -198,6 +198,8 @@ impl MqttSession {
     fn execute(&mut self, packet: Packet<'_>, out: &mut Outbound) -> Result<(), Fault> {
         match packet {
             Packet::Publish(publish) => self.publish(&publish, out)?,
+            Packet::Ack { .. } | Packet::Subscribe { .. } | Packet::Unsubscribe { .. } | Packet::Ping
+                if self.writer.is_muted => {}
             Packet::Ack { kind: Ack::Released, id, .. } => self.release(id, out),
             Packet::Ack { kind, id, code } => self.settle(kind, id, code, out)?,
             Packet::Subscribe { id, subscription_id, filters } => {
@@ -297,6 +299,10 @@ impl Session for MqttSession {
         Some(topic::swapped(&self.client_id))
     }
 
+    fn abandoned(&mut self) {
+        self.detach_from_client_id();
+    }
+
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         out.tick |= self.keep_alive.record_activity();
         self.read_packets(input, out).map_err(|fault| self.fail(fault, out))
@@ -394,8 +400,8 @@ impl Session for MqttSession {
         MessageFormat::Binary
     }
 
-    /// Effectively never. Keep Alive detects dead peers, and Paho for Python answers a ping with an unmasked
-    /// frame, which would close its connection.
+    /// Effectively never. Keep Alive or TCP keep-alive detects dead peers, and Paho for Python answers a ping with
+    /// an unmasked frame, which would close its connection.
     fn ping_interval(&self) -> Option<Duration> {
         Some(Duration::from_hours(365 * 24))
     }

@@ -17,6 +17,8 @@ use crate::codec::{Ack, Fault, PublishPacket, property, reason};
 use crate::{adaptor, topic};
 
 pub(super) const TOPIC_ALIASES_MAX: u16 = 64;
+/// The part of a payload that its fingerprint covers.
+const FINGERPRINT_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Publishing {
@@ -26,11 +28,27 @@ pub(super) struct Publishing {
     aliases: BTreeMap<u16, Name>,
     /// The ids of the QoS 2 messages that await `PUBREL`.
     received: BTreeSet<u16>,
+    /// The fingerprints of those that an earlier connection has published.
+    inherited: BTreeMap<u16, [u8; 8]>,
 }
 
 impl Publishing {
-    pub(super) fn restore(&mut self, id: u16) {
+    pub(super) fn restore(&mut self, id: u16, fingerprint: &[u8]) {
         self.received.insert(id);
+        if let Ok(fingerprint) = fingerprint.try_into() {
+            self.inherited.insert(id, fingerprint);
+        }
+    }
+
+    /// Returns whether a QoS 2 packet repeats a message that awaits `PUBREL`. A delayed connection can leave an id
+    /// behind that its client has released since, and a different message with that id is new.
+    fn is_repeat(&mut self, key: Option<&Name>, packet: &PublishPacket<'_>) -> bool {
+        if let Some((earlier, key)) = self.inherited.remove(&packet.id).zip(key)
+            && earlier != fingerprint(key, packet.payload)
+        {
+            self.received.remove(&packet.id);
+        }
+        self.received.contains(&packet.id)
     }
 
     /// Returns the key of a packet. The outer error closes the connection, and the inner refuses the message.
@@ -58,6 +76,15 @@ impl Publishing {
     }
 }
 
+/// Returns the FNV-1a hash of a message. It is stored, so it must not change between releases.
+fn fingerprint(key: &Name, payload: &[u8]) -> [u8; 8] {
+    let (len, start) =
+        ((payload.len() as u64).to_le_bytes(), &payload[..payload.len().min(FINGERPRINT_BYTES_MAX)]);
+    let bytes = key.bytes().chain(len).chain(start.iter().copied());
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.fold(0xcbf2_9ce4_8422_2325, step).to_le_bytes()
+}
+
 pub(super) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
     match (packet.retain, packet.payload) {
         (false, _) => Retain::Unchanged,
@@ -70,10 +97,17 @@ impl MqttSession {
     pub(super) fn publish(&mut self, packet: &PublishPacket<'_>, out: &mut Outbound) -> Result<(), Fault> {
         let key = self.publishing.resolve(packet)?;
         let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);
-        if packet.qos == 2 && self.publishing.received.contains(&packet.id) {
+        // The client repeats this message in its stored session, which alone can recognize a duplicate.
+        if packet.qos == 2 && self.writer.is_muted {
+            return Ok(());
+        }
+        if packet.qos == 2 && self.publishing.is_repeat(key.as_ref().ok(), packet) {
             self.acks.push_finished(ack, Ok(()));
             return self.acknowledge(request::IGNORED, None, out);
         }
+        let stores_id = packet.qos == 2 && self.is_stored;
+        let stored_value =
+            key.as_ref().ok().filter(|_| stores_id).map(|key| fingerprint(key, packet.payload));
         let publish = match key.and_then(|key| self.convert(key, packet)) {
             Ok(publish) => publish,
             Err(fault) if packet.qos == 0 => return Err(fault),
@@ -92,11 +126,10 @@ impl MqttSession {
             self.publishing.received.insert(packet.id);
         }
 
-        let stores_id = packet.qos == 2 && self.is_stored;
         if packet.retain || stores_id {
             let mut batch = StoreBatch::default();
-            if stores_id {
-                batch.put(&self.stored_key(Stored::Received, packet.id), b"");
+            if let Some(value) = stored_value {
+                batch.put(&self.stored_key(Stored::Received, packet.id), &value);
             }
             batch.push_retained(publish, retain_of(packet));
             out.commit(self.acks.push((packet.qos > 0).then_some(ack)), batch);
@@ -125,6 +158,7 @@ impl MqttSession {
 
     /// Handles `PUBREL`. The client may reuse the id after `PUBCOMP`, so its removal must be durable by then.
     pub(super) fn release(&mut self, id: u16, out: &mut Outbound) {
+        self.publishing.inherited.remove(&id);
         if !self.publishing.received.remove(&id) {
             let fault = Fault::new(reason::PACKET_ID_NOT_FOUND, "");
             self.writer.ack(out, Ack::Completed, id, Some(&fault));

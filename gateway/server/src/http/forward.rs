@@ -15,6 +15,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
+use framegate_adaptor_api::http::EndOfInput;
 use framegate_adaptor_api::{problem, task};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -275,6 +276,9 @@ impl AsyncWrite for LinkIo {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if self.client.as_ref().is_some_and(EndOfInput::has_arrived) {
+            self.link.cork.set();
+        }
         Pin::new(&mut self.link.io).poll_write(context, bytes).map(|result| ignore_close(result, bytes.len()))
     }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use axum::body::{Bytes, HttpBody};
+use framegate_adaptor_api::http::EndOfInput;
 use framegate_broker::lock::LockExt as _;
 use hyper::body::{Frame, Incoming, SizeHint};
 
@@ -112,6 +113,16 @@ impl HalfClose {
         }
         state.reader = Some(context.waker().clone());
         Poll::Pending
+    }
+}
+
+impl EndOfInput for HalfClose {
+    fn cancel_request(&self) {
+        self.release();
+    }
+
+    fn has_arrived(&self) -> bool {
+        self.state().at_eof
     }
 }
 

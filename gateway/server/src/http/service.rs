@@ -96,7 +96,7 @@ impl ConnectionService {
         half_close: Option<&HalfClose>,
         forwards: bool,
     ) -> Self {
-        let long_poll = half_close.cloned().map(|half_close| LongPoll::new(move || half_close.release()));
+        let long_poll = half_close.cloned().map(|half_close| LongPoll::for_input(Arc::new(half_close)));
         let forwarder = forwards.then(|| Arc::new(Forwarder::new(endpoint.peer, half_close.cloned())));
         Self { routes, endpoint, slot, long_poll, forwarder, timer: SpareTimer::default() }
     }

@@ -5,10 +5,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use framegate_adaptor_api::sharding::Linger;
+use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, sink, split};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::Link;
+use super::cork::Cork;
 use crate::listeners::Io;
 use crate::shutdown::until_signalled;
 
@@ -20,18 +23,46 @@ const CLIENT_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs until the owner closes the link. At `stopping`, the owner sees the end of the client's input, so it
 /// sends its outstanding replies and closes.
-pub(crate) async fn tunnel(client: impl Io, link: impl Io, mut stopping: watch::Receiver<bool>) {
+pub(crate) fn tunnel(
+    client: impl Io,
+    link: impl Io,
+    stopping: watch::Receiver<bool>,
+) -> impl Future<Output = ()> {
+    run(client, link, Cork::default(), stopping)
+}
+
+impl Link {
+    /// Like [`tunnel`], and corks the link for the last input of a client that has left.
+    pub(crate) fn tunnel(
+        &mut self,
+        client: impl Io,
+        stopping: watch::Receiver<bool>,
+    ) -> impl Future<Output = ()> {
+        run(client, &mut self.io, self.cork.clone(), stopping)
+    }
+}
+
+/// The direction of a copy.
+enum Towards<'a> {
+    Owner(&'a Cork),
+    Client(&'a mut Linger),
+}
+
+async fn run(client: impl Io, link: impl Io, cork: Cork, mut stopping: watch::Receiver<bool>) {
     let ((mut from_client, mut to_client), (mut from_owner, mut to_owner)) = (split(client), split(link));
     let input = async {
         // No write timeout: under flow control, the owner may stop reading from a publisher indefinitely.
-        until_signalled(&mut stopping, pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, None)))
-            .await;
+        until_signalled(
+            &mut stopping,
+            pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, Towards::Owner(&cork))),
+        )
+        .await;
         let _ = to_owner.shutdown().await;
         std::future::pending::<()>().await;
     };
     let mut linger = Linger::new(Instant::now());
     tokio::select! {
-        _ = copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, Some(&mut linger)) => {}
+        _ = copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, Towards::Client(&mut linger)) => {}
         () = input => {}
     }
     let discard_input = async {
@@ -46,16 +77,26 @@ async fn copy(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
     write_timeout: Duration,
-    mut linger: Option<&mut Linger>,
+    mut towards: Towards<'_>,
 ) -> io::Result<()> {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES_MIN);
     while from.read_buf(&mut buffer).await? > 0 {
+        let mut is_last = false;
+        if let Towards::Owner(cork) = &towards
+            && read_available(from, &mut buffer)
+        {
+            is_last = true;
+            cork.set();
+        }
         let write = async {
             to.write_all(&buffer).await?;
             to.flush().await
         };
         timeout(write_timeout, write).await??;
-        if let Some(linger) = &mut linger {
+        if is_last {
+            break;
+        }
+        if let Towards::Client(linger) = &mut towards {
             linger.add(buffer.len(), Instant::now());
         }
         if buffer.len() == buffer.capacity() && buffer.len() < BUFFER_BYTES_MAX {
@@ -64,6 +105,18 @@ async fn copy(
         buffer.clear();
     }
     Ok(())
+}
+
+/// Appends the input that has already arrived, up to the buffer's limit. Returns whether the input ends there.
+fn read_available(from: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> bool {
+    while buffer.len() < BUFFER_BYTES_MAX {
+        match from.read_buf(buffer).now_or_never() {
+            None => break,
+            Some(Ok(0) | Err(_)) => return true,
+            Some(Ok(_)) => {}
+        }
+    }
+    false
 }
 
 #[cfg(test)]

@@ -9,20 +9,17 @@ use framegate_adaptor_api::sharding::{Handshake, select_vhost_at};
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, SessionContext};
 use framegate_broker::{BrokerError, Name, Principal};
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::io::AsyncReadExt as _;
 
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
-use crate::link::{Client, Purpose, tunnel, write_frame};
+use crate::link::{Client, Purpose, write_frame};
 use crate::node::{Listener, Node, Service, Upstream, connect};
 use crate::shutdown::until_signalled;
 
 /// How long a login waits for the newest users. It then uses the known ones, so that an election for shard 0
 /// does not keep clients from the other shards.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A client that has closed its side after waiting this long for its shard has given up. After a shorter wait,
-/// it may just have finished sending.
-const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) struct StreamDispatcher {
     node: Arc<Node>,
@@ -68,12 +65,12 @@ impl StreamDispatcher {
     /// Serves a connection until it closes or its shard moves.
     pub(crate) async fn serve(self: Arc<Self>, mut stream: AcceptedStream, peer: SocketAddr) {
         let (node, listener) = (&self.node, self.context.listener);
-        let accepted_at = Instant::now();
         if let Err(reason) = node.wait_for_directory().await {
             return tracing::debug!(listener, %peer, "connection closed: {reason}");
         }
-        let directory_wait = accepted_at.elapsed();
-        let Some((vhost, handshake)) = Box::pin(self.select_vhost(&mut stream, peer)).await else { return };
+        let Some((vhost, mut handshake)) = Box::pin(self.select_vhost(&mut stream, peer)).await else {
+            return;
+        };
         let certificate_name = stream.certificate_name();
         let purpose = Purpose::Client(Client {
             listener: listener.to_owned(),
@@ -83,16 +80,10 @@ impl StreamDispatcher {
             standby: Some(node.name.clone()),
         });
         let index = node.config.shard_of(&vhost);
-        let selected_at = Instant::now();
-        // Such a client may have reconnected, and its old input would undo what it has done since.
-        let is_abandoned = move |stream: &mut AcceptedStream| {
-            directory_wait + selected_at.elapsed() >= ABANDONED_AFTER && stream.tcp().is_closed_by_peer()
-        };
         match connect(node, index, &purpose).await {
             Ok(Upstream::Local(shard)) => {
                 if let Some(Service::Stream(server)) = shard.service(listener)
                     && shard.admits_clients(node.owner_timeout()).await
-                    && !is_abandoned(&mut stream)
                 {
                     shard
                         .track_connection(Box::pin(server.serve(stream, peer, certificate_name, handshake)))
@@ -100,8 +91,11 @@ impl StreamDispatcher {
                 }
             }
             Ok(Upstream::Remote(link, mut replaced)) => {
-                if is_abandoned(&mut stream) {
-                    return;
+                if stream.tcp().is_closed_by_peer() {
+                    // The owner reads the whole replay before it acts, and then finds the end of the input.
+                    let space = Handshake::INPUT_BYTES_MAX.saturating_sub(handshake.input.len());
+                    let _ = (&mut stream).take(space as u64).read_to_end(&mut handshake.input).await;
+                    link.cork.set();
                 }
                 let mut link = link.drained_after(replaced.clone());
                 let replay = Box::pin(write_frame(&mut link.io, &handshake.input));
@@ -109,7 +103,7 @@ impl StreamDispatcher {
                     return;
                 }
                 drop(handshake);
-                Box::pin(tunnel(stream, &mut link.io, node.input_ended(index))).await;
+                Box::pin(link.tunnel(stream, node.input_ended(index))).await;
             }
             Err(reason) => tracing::debug!(listener, %peer, "connection closed: {reason}"),
         }

@@ -1,6 +1,7 @@
 //! Starts logins, and passes their results to the session.
 
 use std::sync::Arc;
+use std::task::Context;
 
 use tokio::time::Instant;
 
@@ -32,6 +33,7 @@ where
     /// `keeps_access` is whether the login has the user, the vhost and all rights of the previous one.
     pub(super) fn on_logged_in(
         &mut self,
+        cx: &mut Context<'_>,
         result: Result<Welcome, LoginError>,
         user: &str,
         keeps_access: bool,
@@ -47,6 +49,10 @@ where
                 self.uplink.publish_check().map(|check| Arc::new(Account::new(check, &self.budget)));
             self.feeds.set_principal(principal);
             self.session.authenticated(principal);
+            self.check_takeover(cx, now);
+            if !self.is_live() {
+                return;
+            }
         }
         let result = finish_login(&mut *self.session, result, &mut self.out);
         match failure {

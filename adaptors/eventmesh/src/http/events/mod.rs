@@ -37,7 +37,12 @@ pub(crate) async fn handle(state: Arc<HttpState>, path: &[&str], request: Reques
         _ => return Err(not_found()),
     }
     let request = RequestContext::new(&state.context, request).await?;
-    if matches!(path, [.., "poll" | "poll-bytes"]) && request.query.get("timeoutMs") != Some("0") {
+    let waits = matches!(path, [.., "poll" | "poll-bytes"]) && request.query.get("timeoutMs") != Some("0");
+    // The poll of a lite topic acknowledges what it returns.
+    if waits || matches!(path, ["lite", "poll" | "poll-bytes"]) {
+        LongPoll::cancel_if_abandoned(&request.head.extensions, state.context.state()).await;
+    }
+    if waits {
         LongPoll::begin(&request.head.extensions);
         let tracked = request.track(Transport::LongPoll)?;
         return tracked.run(Box::pin(dispatch(state, path, request))).await?;

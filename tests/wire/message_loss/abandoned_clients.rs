@@ -1,0 +1,146 @@
+//! Clients that give up while a server or gateway is stalled. The cluster tests share these checks.
+
+use std::io::{Read, Write as _};
+use std::net::{Shutdown, TcpStream};
+
+use harness::amqp_spec::*;
+use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, args};
+use harness::peers::mqtt::{message, tcp, v3, websocket};
+use harness::sharding::get;
+use harness::wait::wait_until_stopped;
+use harness::websocket::Ws;
+use harness::{Gateway, http, wait_until};
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+/// Runs its argument while the gateway cannot serve clients.
+pub(crate) type Stall<'a> = &'a dyn Fn(&mut dyn FnMut());
+
+pub(crate) fn freeze(gateway: &Gateway, meanwhile: &mut dyn FnMut()) {
+    gateway.signal(Signal::SIGSTOP);
+    wait_until_stopped(gateway.pid());
+    meanwhile();
+    gateway.signal(Signal::SIGCONT);
+}
+
+/// Ends the input as a close does, but keeps a socket on which to see when the server has finished.
+fn give_up(socket: &TcpStream) -> TcpStream {
+    socket.shutdown(Shutdown::Write).expect("shut down");
+    socket.try_clone().expect("clone the socket")
+}
+
+fn send_and_give_up(gateway: &Gateway, listener: &str, input: &[u8]) -> TcpStream {
+    let mut socket = tcp(&gateway.address(listener));
+    socket.write_all(input).expect("write");
+    give_up(&socket)
+}
+
+fn read_to_close(mut socket: impl Read) -> Vec<u8> {
+    let mut output = Vec::new();
+    if let Err(error) = socket.read_to_end(&mut output) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+    output
+}
+
+/// Abandons MQTT connections whose client ids have live successors.
+pub(crate) fn check_takeovers(gateway: &Gateway, stall: Stall<'_>) {
+    let mut watcher = v3("watcher").open(gateway);
+    watcher.subscribe("t", 1);
+    let connects = [v3("tcp").stored(), v3("clean"), v3("ws").stored()];
+    let mut successors = connects.each_ref().map(|connect| connect.open(gateway));
+    let [stored, clean, over_websocket] = connects.map(|connect| {
+        let publishes = [1, 2].map(|qos| {
+            let body = format!("{} {qos}", connect.client_id);
+            message("t", body).with_qos(qos).with_id(qos.into()).encode(false)
+        });
+        [connect.with_will(message("t", "will")).encode(), publishes.concat()].concat()
+    });
+    let mut page = websocket(&gateway.address("http"), &[]).expect("an upgrade");
+    let mut sockets = Vec::new();
+    stall(&mut || {
+        sockets.extend([&stored, &clean].map(|input| send_and_give_up(gateway, "mqtt", input)));
+        page.close_after(over_websocket.clone());
+    });
+    assert_eq!(read_to_close(&sockets[0]), b"", "a stored session was not resumed");
+    assert!(read_to_close(&sockets[1]).starts_with(b"\x20\x02\0\0"));
+    let mut bodies = [(); 4].map(|()| watcher.take().body());
+    bodies.sort();
+    assert_eq!(bodies, ["clean 1", "clean 2", "tcp 1", "ws 1"]);
+    for successor in &mut successors {
+        successor.publish(&message("t", "new").with_qos(2).with_id(2));
+    }
+    assert_eq!(watcher.bodies(), ["new"; 3]);
+}
+
+/// Abandons a request with automatic acks for each of several queues, followed by a publish where possible.
+pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
+    let queues =
+        ["get", "consume", "mx-get", "mx-consume", "stomp", "poll", "long-poll", "take", "sse", "ws"];
+    let mut owner = MessageX::connect(&gateway.address("messagex"));
+    owner.declare("sent");
+    for queue in queues {
+        owner.declare(queue);
+        owner.publish(queue, &json!(queue));
+    }
+    let address = gateway.address("http");
+    let mut amqp = [(); 2].map(|()| Amqp::connect(&gateway.address("amqp")));
+    let mut messagex = [(); 2].map(|()| MessageX::connect(&gateway.address("messagex")));
+    let mut ws = Some(Ws::connect(&address));
+    ws.iter_mut().for_each(|ws| ws.subscribe("greeting", "t"));
+    let has_websocket = || get(gateway, "/admin/v1/connections").text().contains("websocket");
+    wait_until("the WebSocket to be listed", || has_websocket().then_some(()));
+
+    let mut sockets = Vec::new();
+    stall(&mut || {
+        amqp[0].send_method(1, BASIC_GET, args().short(0).text("get").octet(1));
+        amqp[1].send_method(
+            1,
+            BASIC_CONSUME,
+            args().short(0).text("consume").text("c").octet(NO_ACK).table(&[]),
+        );
+        for client in &mut amqp {
+            client.publish(1, "", "sent", 0, PERSISTENT, b"amqp");
+            sockets.push(give_up(client.socket()));
+        }
+        for (client, (command, queue)) in
+            messagex.iter_mut().zip([("GET", "mx-get"), ("CONSUME", "mx-consume")])
+        {
+            client.try_send(command, json!({"queueName": queue, "autoAck": true})).expect("sent");
+            client.try_send("PUBLISH", json!({"routingKey": "sent", "body": 1})).expect("sent");
+            sockets.push(give_up(client.socket()));
+        }
+        let stomp = b"CONNECT\naccept-version:1.2\n\n\0SUBSCRIBE\nid:1\ndestination:/amq/queue/stomp\n\n\0\
+            SEND\ndestination:/amq/queue/sent\n\nstomp\0";
+        sockets.push(send_and_give_up(gateway, "stomp", stomp));
+        for route in [
+            "GET /v1/queues/poll/events?ack=auto",
+            "GET /v1/queues/long-poll/events?ack=auto&wait=20",
+            "GET /v1/sse?queue=sse",
+            "POST /admin/v1/queues/take/get",
+        ] {
+            let request =
+                format!("{route} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\r\n");
+            sockets.push(send_and_give_up(gateway, "http", request.as_bytes()));
+        }
+        if let Some(mut ws) = ws.take() {
+            ws.send(json!({"op": "subscribe", "sub": "s", "queue": "ws", "ack": "auto"}));
+        }
+    });
+    for socket in sockets {
+        let output = String::from_utf8_lossy(&read_to_close(socket)).into_owned();
+        assert!(!output.starts_with("HTTP/1.1 4"), "{output}");
+    }
+    wait_until("the WebSocket to close", || (!has_websocket()).then_some(()));
+
+    let counts = |queue: &str| {
+        let path = format!("/admin/v1/queues/{queue}/messages");
+        http::request(&address, "GET", &path, &[], b"").json()["messages"].as_array().map(Vec::len)
+    };
+    assert_eq!(queues.map(|queue| (queue, counts(queue))), queues.map(|queue| (queue, Some(1))));
+    assert_eq!(counts("sent"), Some(5));
+    for queue in queues {
+        wait_until(queue, || owner.get(queue));
+    }
+}
