@@ -285,3 +285,23 @@ fn upgrade_errors_are_problem_documents() {
         assert_eq!(body["type"], format!("urn:framegate:error:{code}"));
     }
 }
+
+#[test]
+fn late_ack_does_not_settle_a_message_of_a_reused_subscription_name() {
+    let gateway = Gateway::start();
+    let (mut publisher, mut client) = (MessageX::connect(&gateway.address("messagex")), connect(&gateway));
+    let mut receive_from = |queue: &str, client: &mut Ws| {
+        publisher.declare(queue);
+        publisher.publish(queue, &json!(queue));
+        assert_eq!(
+            client.call(json!({"op": "subscribe", "sub": "s", "queue": queue, "ack": "explicit"}))["op"],
+            "ok"
+        );
+        client.message()["ackId"].take()
+    };
+    let late = receive_from("first", &mut client);
+    assert_eq!(client.call(json!({"op": "unsubscribe", "sub": "s"}))["op"], "ok");
+    let current = receive_from("second", &mut client);
+    assert_eq!(client.call(json!({"op": "ack", "sub": "s", "ackIds": [late]}))["code"], "unknown_delivery");
+    assert_eq!(client.call(json!({"op": "ack", "sub": "s", "ackIds": [current]}))["op"], "ok");
+}

@@ -35,6 +35,8 @@ pub(crate) const SUBSCRIPTIONS_MAX: usize = 1000;
 pub(crate) const SUBSCRIPTIONS_UNCHARGED: usize = 100;
 /// The memory that a subscription is charged besides its filters, including the broker's share.
 pub(crate) const SUBSCRIPTION_BYTES: usize = 2048;
+/// A WebSocket's consumer is paused once this much waits for the response to its `subscribe`.
+pub(crate) const UNCONFIRMED_BYTES_MAX: usize = 64 * 1024;
 /// How long before its token expires a client is warned.
 pub(crate) const EXPIRY_WARNING_MS: u64 = 30_000;
 /// The name that a WebSocket client gives itself is cut to this length.

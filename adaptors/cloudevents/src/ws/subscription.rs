@@ -10,10 +10,11 @@ use framegate_broker::{ConsumerId, Cursor, Seq, SlowConsumerPolicy};
 use super::budget::Charge;
 use super::op::{AckMode, Encoding, Subscribe};
 use super::pipeline::Slot;
-use super::write::{EventHeader, finish};
+use super::write::{AckId, EventHeader, finish};
 use crate::codec::{Codec, SplitJson};
 use crate::filter::Filters;
 use crate::http::problem::Problem;
+use crate::limits::UNCONFIRMED_BYTES_MAX;
 use crate::source::{Leased, Source};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,17 +55,21 @@ pub(crate) struct Subscription {
     _charge: Option<Box<Charge>>,
     /// Whether the driver has stopped reading the feed and must be asked to resume.
     is_suspended: bool,
+    /// See [`AckId::generation`].
+    generation: u32,
     /// The number of events delivered so far.
     seq: u64,
     outstanding: VecDeque<Outstanding>,
     /// The header, the event and the provisional lease of each message that cannot be written yet.
     buffered: Vec<(BytesMut, SplitJson, Option<Seq>)>,
+    buffered_bytes: usize,
 }
 
 impl Subscription {
     pub(super) fn new(
         request: Subscribe,
         consumer: ConsumerId,
+        generation: u32,
         confirmation: Slot,
         codec: &Arc<Codec>,
         charge: Option<Charge>,
@@ -91,9 +96,11 @@ impl Subscription {
             awaits_presence: has_presence,
             _charge: charge.map(Box::new),
             is_suspended: false,
+            generation,
             seq: 0,
             outstanding: VecDeque::new(),
             buffered: Vec::new(),
+            buffered_bytes: 0,
         }
     }
 
@@ -105,6 +112,7 @@ impl Subscription {
             self.outstanding.retain(|old| old.ack != ack);
             self.outstanding.push_back(Outstanding { ack, cursor: event.cursor.to_string() });
         }
+        let ack = ack.map(|number| AckId { number, generation: self.generation });
         let header =
             EventHeader { sub: &self.name, cursor: event.cursor, seq: self.seq, ack, attempt: event.attempt };
         let separator: &[u8] = match self.encoding {
@@ -116,6 +124,7 @@ impl Subscription {
             let mut text = BytesMut::new();
             header.write(&mut text);
             text.extend_from_slice(separator);
+            self.buffered_bytes += text.len() + event.json.head.len() + event.json.tail.len();
             self.buffered.push((text, event.json, event.position.filter(|_| event.is_provisional).map(Seq)));
             return;
         }
@@ -130,6 +139,7 @@ impl Subscription {
         if self.paused && self.kind == Kind::Topic {
             return written;
         }
+        self.buffered_bytes = 0;
         for (header, json, lease) in std::mem::take(&mut self.buffered) {
             written.extend(lease);
             out.put(&header);
@@ -161,7 +171,15 @@ impl Subscription {
 
     /// Returns the broker-side credit. Without acks, only the connection's window limits deliveries.
     pub(crate) fn prefetch(&self) -> Option<u32> {
-        if self.paused || self.credit == 0 { Some(0) } else { self.requires_acks().then_some(self.credit) }
+        if self.paused || self.credit == 0 || self.is_buffer_full() {
+            return Some(0);
+        }
+        self.requires_acks().then_some(self.credit)
+    }
+
+    /// Returns whether a queue or group must stop delivering. Buffered events are outside the connection's window.
+    pub(crate) fn is_buffer_full(&self) -> bool {
+        self.kind != Kind::Topic && self.buffered_bytes > UNCONFIRMED_BYTES_MAX
     }
 
     fn has_credit(&self) -> bool {
@@ -181,7 +199,7 @@ impl Subscription {
     /// Resolves ack ids to outstanding deliveries.
     pub(crate) fn resolve(&self, ids: &[String]) -> Result<Vec<Seq>, Problem> {
         let find = |id: &String| {
-            let ack = id.strip_prefix('a').and_then(|number| number.parse::<u64>().ok());
+            let ack = AckId::parse(id).filter(|id| id.generation == self.generation).map(|id| id.number);
             let outstanding = ack.filter(|ack| self.outstanding.iter().any(|delivery| delivery.ack == *ack));
             outstanding.map(Seq).ok_or_else(|| unknown(id))
         };

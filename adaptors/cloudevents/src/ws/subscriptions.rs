@@ -27,11 +27,19 @@ pub(super) struct Subscriptions {
     entries: Vec<Subscription>,
     /// The subscriptions that `flush` must visit: new ones, and those that the client has just controlled.
     changed: Vec<ConsumerId>,
+    /// The number of subscriptions that have ended.
+    ended: u32,
 }
 
 impl Subscriptions {
     pub(super) fn new(context: &SessionContext, codec: Arc<Codec>) -> Self {
-        Self { codec, budget: SubscriptionBudget::new(context), entries: Vec::new(), changed: Vec::new() }
+        Self {
+            codec,
+            budget: SubscriptionBudget::new(context),
+            entries: Vec::new(),
+            changed: Vec::new(),
+            ended: 0,
+        }
     }
 
     pub(super) fn subscribe(
@@ -63,11 +71,14 @@ impl Subscriptions {
             name != "since" && applies_to_source(&source, name)
         });
         let consumer = pipeline.next_consumer();
-        let entry = Subscription::new(request, consumer, ticket.slot, &self.codec, charge);
+        let entry = Subscription::new(request, consumer, self.ended, ticket.slot, &self.codec, charge);
         let pending = |ticket, step| Pending::Subscribe { ticket, consumer, step };
         match source {
             Source::Topics(patterns, from, _) => {
-                out.subscribe.push((consumer, framegate_broker::Subscribe { patterns, from }));
+                out.subscribe.push((
+                    consumer,
+                    framegate_broker::Subscribe { patterns, from: from.with_loss_notice() },
+                ));
                 pipeline.track_feed(consumer, ticket);
             }
             Source::Leased(Leased::Group(membership)) => {
@@ -202,7 +213,7 @@ impl Subscriptions {
             Control::Resume => entry.paused = false,
         }
         if is_leased {
-            pipeline.submit_untracked(Request::Credit(Credit::Consumer(consumer, entry.prefetch())), out);
+            update_credit(entry, pipeline, out);
         }
         Ok(None)
     }
@@ -272,7 +283,11 @@ impl Subscriptions {
             if !pipeline.is_written(entry.confirmation) {
                 return true;
             }
+            let was_full = entry.is_buffer_full();
             let written = entry.release(out);
+            if was_full {
+                update_credit(entry, pipeline, out);
+            }
             if !written.is_empty() {
                 pipeline.ack_after_write(Lease::Positions(*consumer, written), out);
             }
@@ -331,7 +346,11 @@ impl Subscriptions {
                 is_provisional,
             };
             let is_confirmed = pipeline.is_written(entry.confirmation);
+            let was_full = entry.is_buffer_full();
             entry.deliver(message, is_confirmed, out);
+            if entry.is_buffer_full() && !was_full {
+                update_credit(entry, pipeline, out);
+            }
             // `flush` acknowledges a buffered event.
             if is_provisional && is_confirmed {
                 pipeline.ack_after_write(lease(), out);
@@ -395,6 +414,7 @@ impl Subscriptions {
 
     fn remove(&mut self, consumer: ConsumerId) -> Option<Subscription> {
         let index = self.entries.binary_search_by_key(&consumer, |entry| entry.consumer).ok()?;
+        self.ended = self.ended.wrapping_add(1);
         Some(self.entries.remove(index))
     }
 }
@@ -402,6 +422,10 @@ impl Subscriptions {
 fn find(entries: &mut [Subscription], consumer: ConsumerId) -> Option<&mut Subscription> {
     let index = entries.binary_search_by_key(&consumer, |entry| entry.consumer).ok()?;
     entries.get_mut(index)
+}
+
+fn update_credit(entry: &Subscription, pipeline: &mut Pipeline, out: &mut Outbound) {
+    pipeline.submit_untracked(Request::Credit(Credit::Consumer(entry.consumer, entry.prefetch())), out);
 }
 
 fn consume(entry: &Subscription, source: &Leased) -> Request {

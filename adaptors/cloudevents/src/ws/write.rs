@@ -77,12 +77,29 @@ pub(super) fn send(message: &[u8], out: &mut Outbound) {
     out.end_packet();
 }
 
+/// The id of a delivery: `a7`, or `a7.2` in generation 2.
+#[derive(Clone, Copy)]
+pub(super) struct AckId {
+    pub(super) number: u64,
+    /// The number of the connection's subscriptions that had ended when this one began. It keeps a late ack from
+    /// settling a delivery of another subscription with the same name.
+    pub(super) generation: u32,
+}
+
+impl AckId {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let text = text.strip_prefix('a')?;
+        let (number, generation) = text.split_once('.').unwrap_or((text, "0"));
+        Some(Self { number: number.parse().ok()?, generation: generation.parse().ok()? })
+    }
+}
+
 /// The members of an `event` message that precede the event.
 pub(super) struct EventHeader<'a> {
     pub(super) sub: &'a str,
     pub(super) cursor: &'a dyn std::fmt::Display,
     pub(super) seq: u64,
-    pub(super) ack: Option<u64>,
+    pub(super) ack: Option<AckId>,
     pub(super) attempt: u32,
 }
 
@@ -96,9 +113,11 @@ impl EventHeader<'_> {
         out.extend_from_slice(br#"{"op":"event","sub":"#);
         let _ = serde_json::to_writer(out.writer(), sub);
         let _ = write!(out, r#","cursor":"{cursor}","seq":{seq}"#);
-        if let Some(ack) = ack {
-            let _ = write!(out, r#","ackId":"a{ack}""#);
-        }
+        let _ = match ack {
+            None => Ok(()),
+            Some(AckId { number, generation: 0 }) => write!(out, r#","ackId":"a{number}""#),
+            Some(AckId { number, generation }) => write!(out, r#","ackId":"a{number}.{generation}""#),
+        };
         let _ = write!(out, r#","attempt":{attempt}"#);
     }
 }

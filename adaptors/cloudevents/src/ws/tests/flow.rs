@@ -1,7 +1,7 @@
 //! Tests of subscriptions: ordering, credit, acks, pausing, token refresh and shutdown.
 
 use super::*;
-use crate::limits::SUBSCRIPTION_BYTES;
+use crate::limits::{SUBSCRIPTION_BYTES, UNCONFIRMED_BYTES_MAX};
 
 #[test]
 fn topic_subscription_is_confirmed_and_receives_events() {
@@ -346,4 +346,22 @@ fn automatic_ack_waits_until_a_buffered_event_is_written() {
     let (_, Request::Settle(settle)) = client.request() else { panic!("expected an ack") };
     assert_eq!(settle.outcome, Outcome::Ack);
     assert!(matches!(settle.lease, Lease::Positions(_, seqs) if seqs == [Seq(7)]));
+}
+
+#[test]
+fn consumer_is_paused_while_its_events_wait_behind_an_earlier_response() {
+    let mut client = Harness::ready();
+    client.send_text(&format!(r#"{{"op":"publish","id":1,"topic":"t","event":{EVENT}}}"#));
+    let (publish, _) = client.request();
+    client.send(&json!({"op": "subscribe", "id": 2, "sub": "s", "queue": "q"}));
+    let (id, Request::Consume(consume)) = client.request() else { panic!("expected a consume request") };
+    client.effect(Effect::Reply(id, Ok(Reply::Done)));
+    // Each event has more than 64 bytes.
+    let count = UNCONFIRMED_BYTES_MAX / 64;
+    (0..count).for_each(|seq| client.effect(delivery(consume.consumer, seq as u64)));
+    assert!(matches!(client.request().1, Request::Credit(Credit::Consumer(_, Some(0)))));
+
+    client.effect(Effect::Reply(publish, Ok(Reply::Published(Published::default()))));
+    assert_eq!(client.messages().len(), 2 + count);
+    assert!(matches!(client.request().1, Request::Credit(Credit::Consumer(_, None))));
 }
