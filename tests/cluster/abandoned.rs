@@ -6,17 +6,31 @@ mod clients;
 use harness::Gateway;
 use harness::matrix::with_optional_listeners;
 
-use self::clients::{Stall, check_consumers, check_takeovers, freeze};
+use self::clients::{Stall, check_consumers, check_half_closes, check_takeovers, freeze, prolong_stall};
 use crate::fencing::partition::Partition;
 use crate::gateways::{options, wait_until_unready, with_short_lease};
 use crate::nats::Nats;
 
+fn start_owner_and_edge(nats: &Nats) -> [Gateway; 2] {
+    let edge = options(nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true");
+    // The owner notices a frozen gateway by its heartbeats, whose interval follows the lease.
+    [options(nats, "g0", ""), edge]
+        .map(with_short_lease)
+        .map(with_optional_listeners)
+        .map(Gateway::start_with)
+}
+
+#[test]
+fn a_forwarded_half_closing_client_is_served_without_a_stall() {
+    let nats = Nats::single();
+    let [_owner, edge] = start_owner_and_edge(&nats);
+    check_half_closes(&edge);
+}
+
 #[test]
 fn clients_that_abandon_a_frozen_edge_take_nothing() {
     let nats = Nats::single();
-    let edge = options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true");
-    let [_owner, edge] =
-        [options(&nats, "g0", ""), edge].map(with_optional_listeners).map(Gateway::start_with);
+    let [_owner, edge] = start_owner_and_edge(&nats);
     let stall: Stall<'_> = &|meanwhile| freeze(&edge, meanwhile);
     check_takeovers(&edge, stall);
     check_consumers(&edge, stall);
@@ -32,6 +46,7 @@ fn clients_that_give_up_during_a_stall_of_nats_take_nothing() {
         partition.cut_all();
         wait_until_unready(&owner, "lease");
         meanwhile();
+        prolong_stall();
         partition.heal();
     };
     check_takeovers(&owner, stall);

@@ -22,7 +22,7 @@ use crate::listeners::{
     effective, plan,
 };
 use crate::mirror::Mirrors;
-use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity};
+use crate::node::{ExclusiveShards, Listener, Node, ShardTable, collect_adaptors, identity, watch_stalls};
 use crate::rolling::release_routes;
 use crate::shutdown::{ShardTasks, Shutdown, blocking, next_error, signalled};
 use crate::storage::Surplus;
@@ -215,6 +215,7 @@ async fn start_node(
         budget: UnfinishedBudget::new(config.limits.unfinished_bytes_max),
         outbound_max: connections.outbound,
         shards: ShardTable::new(config.shards),
+        stalls: Arc::default(),
         spreading: cluster::Spreading::default(),
         mirrors: Mirrors::new(config.shards),
         links: credentials.map(|credentials| Links::new(credentials, connections.inbound)),
@@ -224,6 +225,7 @@ async fn start_node(
         config,
     });
     identity::start(&node);
+    watch_stalls(&node);
     let mut shutdown = Shutdown {
         node: Arc::clone(&node),
         tasks: ShardTasks::new(),

@@ -4,10 +4,15 @@ use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{PUBREC, Packet, message, v3};
 use harness::{Gateway, Options};
 
-use super::abandoned_clients::{check_consumers, check_takeovers, freeze};
+use super::abandoned_clients::{check_consumers, check_half_closes, check_takeovers, freeze};
 
 fn start() -> Gateway {
     Gateway::start_with(with_optional_listeners(Options::default()))
+}
+
+#[test]
+fn a_half_closing_client_is_served_without_a_stall() {
+    check_half_closes(&start());
 }
 
 #[test]

@@ -1,7 +1,8 @@
-//! Clients that give up while a server or gateway is stalled. The cluster tests share these checks.
+//! Clients whose input ends, with or without a stall of a server or gateway. The cluster tests share these checks.
 
 use std::io::{Read, Write as _};
 use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
 
 use harness::amqp_spec::*;
 use harness::messagex::MessageX;
@@ -10,17 +11,23 @@ use harness::peers::mqtt::{message, tcp, v3, websocket};
 use harness::sharding::get;
 use harness::wait::wait_until_stopped;
 use harness::websocket::Ws;
-use harness::{Gateway, http, wait_until};
+use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 /// Runs its argument while the gateway cannot serve clients.
 pub(crate) type Stall<'a> = &'a dyn Fn(&mut dyn FnMut());
 
+/// Makes a stall last long enough for the server to assume that clients have given up.
+pub(crate) fn prolong_stall() {
+    std::thread::sleep(Duration::from_millis(1200));
+}
+
 pub(crate) fn freeze(gateway: &Gateway, meanwhile: &mut dyn FnMut()) {
     gateway.signal(Signal::SIGSTOP);
     wait_until_stopped(gateway.pid());
     meanwhile();
+    prolong_stall();
     gateway.signal(Signal::SIGCONT);
 }
 
@@ -42,6 +49,55 @@ fn read_to_close(mut socket: impl Read) -> Vec<u8> {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
     }
     output
+}
+
+/// Shuts down the sending side right after each request, as `nc -N` does, and expects the complete reply.
+pub(crate) fn check_half_closes(gateway: &Gateway) {
+    let mut owner = MessageX::connect(&gateway.address("messagex"));
+    // On a busy machine, the start itself can be a stall.
+    owner.declare("empty");
+    let probe = http_request("GET /v1/queues/empty/events?ack=auto");
+    let is_answered =
+        || read_to_close(send_and_give_up(gateway, "http", probe.as_bytes())).starts_with(b"HTTP/1.1 2");
+    wait_until("a half-closed poll to be answered", || (0..3).all(|_| is_answered()).then_some(()));
+    let mut check = |queue: &str, request: &dyn Fn() -> TcpStream| {
+        let body = format!("body of {queue}");
+        owner.declare(queue);
+        owner.publish(queue, &json!(body));
+        let output = String::from_utf8_lossy(&read_to_close(request())).into_owned();
+        assert!(output.contains(&body), "{queue}: {output}");
+        assert_eq!(stored_messages(gateway, queue), Some(0), "{queue}");
+    };
+    check("get", &|| {
+        let mut client = Amqp::connect(&gateway.address("amqp"));
+        client.send_method(1, BASIC_GET, args().short(0).text("get").octet(1));
+        give_up(client.socket())
+    });
+    check("mx-get", &|| {
+        let mut client = MessageX::connect(&gateway.address("messagex"));
+        client.try_send("GET", json!({"queueName": "mx-get", "autoAck": true})).expect("sent");
+        give_up(client.socket())
+    });
+    for (queue, route) in
+        [("poll", "GET /v1/queues/poll/events?ack=auto"), ("take", "POST /admin/v1/queues/take/get")]
+    {
+        check(queue, &|| send_and_give_up(gateway, "http", http_request(route).as_bytes()));
+    }
+
+    let mut watcher = v3("watcher").open(gateway);
+    watcher.subscribe("t", 1);
+    let input = [v3("c").stored().encode(), message("t", "once").with_qos(2).with_id(1).encode(false)];
+    let output = read_to_close(send_and_give_up(gateway, "mqtt", &input.concat()));
+    assert_eq!(output, b"\x20\x02\0\0\x50\x02\0\x01", "CONNACK and PUBREC");
+    assert_eq!(watcher.take().body(), "once");
+}
+
+fn http_request(route: &str) -> String {
+    format!("{route} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\r\n")
+}
+
+fn stored_messages(gateway: &Gateway, queue: &str) -> Option<usize> {
+    get(gateway, &format!("/admin/v1/queues/{queue}/messages")).json()["messages"].as_array().map(Vec::len)
 }
 
 /// Abandons MQTT connections whose client ids have live successors.
@@ -120,9 +176,7 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
             "GET /v1/sse?queue=sse",
             "POST /admin/v1/queues/take/get",
         ] {
-            let request =
-                format!("{route} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\r\n");
-            sockets.push(send_and_give_up(gateway, "http", request.as_bytes()));
+            sockets.push(send_and_give_up(gateway, "http", http_request(route).as_bytes()));
         }
         if let Some(mut ws) = ws.take() {
             ws.send(json!({"op": "subscribe", "sub": "s", "queue": "ws", "ack": "auto"}));
@@ -134,10 +188,7 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
     }
     wait_until("the WebSocket to close", || (!has_websocket()).then_some(()));
 
-    let counts = |queue: &str| {
-        let path = format!("/admin/v1/queues/{queue}/messages");
-        http::request(&address, "GET", &path, &[], b"").json()["messages"].as_array().map(Vec::len)
-    };
+    let counts = |queue: &str| stored_messages(gateway, queue);
     assert_eq!(queues.map(|queue| (queue, counts(queue))), queues.map(|queue| (queue, Some(1))));
     assert_eq!(counts("sent"), Some(5));
     for queue in queues {

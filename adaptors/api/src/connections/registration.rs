@@ -118,6 +118,10 @@ impl Registration {
         Some(self.registry.timeout_check.get()?(self.entry.endpoint.link?, id))
     }
 
+    pub(crate) fn has_stalled(&self) -> bool {
+        self.registry.has_stalled(self.entry.endpoint.link)
+    }
+
     pub(crate) fn is_link_ending(&self) -> bool {
         self.registry.is_link_ending(&self.entry.endpoint)
     }

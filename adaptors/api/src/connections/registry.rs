@@ -38,6 +38,7 @@ pub(crate) enum LoginStage {
 
 type IdSource = Box<dyn Fn() -> u64 + Send + Sync>;
 type TimeoutCheck = Box<dyn Fn(NonZeroU64, ConnectionId) -> BoxFuture<'static, ()> + Send + Sync>;
+type StallCheck = Box<dyn Fn(Option<NonZeroU64>) -> bool + Send + Sync>;
 type VhostLimit = Box<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
 /// The open client connections of one shard. Get it with [`ServerState::get`](crate::ServerState::get).
@@ -53,6 +54,8 @@ pub struct Connections {
     limits: AssertUnwindSafe<OnceLock<(VhostLimit, LimitRefusals)>>,
     /// The check only creates a future, so a panic in it cannot expose a broken state.
     pub(super) timeout_check: AssertUnwindSafe<OnceLock<TimeoutCheck>>,
+    /// The check only reads, so a panic in it cannot expose a broken state.
+    stall_check: AssertUnwindSafe<OnceLock<StallCheck>>,
 }
 
 pub(super) struct Table {
@@ -94,6 +97,7 @@ impl Connections {
             ending_links: EndingLinks::default(),
             limits: AssertUnwindSafe(OnceLock::new()),
             timeout_check: AssertUnwindSafe(OnceLock::new()),
+            stall_check: AssertUnwindSafe(OnceLock::new()),
         }
     }
 
@@ -130,6 +134,17 @@ impl Connections {
         check: impl Fn(NonZeroU64, ConnectionId) -> BoxFuture<'static, ()> + Send + Sync + 'static,
     ) {
         self.timeout_check.get_or_init(|| Box::new(check));
+    }
+
+    /// Sets how to tell whether the requests of a client, direct or on a [link](Endpoint::link), may recently have
+    /// waited so long that it gave up. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_stall_check(&self, check: impl Fn(Option<NonZeroU64>) -> bool + Send + Sync + 'static) {
+        self.stall_check.get_or_init(|| Box::new(check));
+    }
+
+    pub(crate) fn has_stalled(&self, link: Option<NonZeroU64>) -> bool {
+        self.stall_check.get().is_some_and(|check| check(link))
     }
 
     /// Returns the number of connections, including those that have not logged in.

@@ -76,10 +76,22 @@ impl LongPoll {
         Self(input)
     }
 
-    /// Cancels the request, and never completes, if its client has already left, as after a timeout while the server
-    /// stalled. A route awaits this before it removes messages for its response, even if it does not wait for any.
+    /// Cancels the request, and never completes, if its client has given up during a stall. A route that does not
+    /// wait for messages awaits this before it removes any for its response.
     #[must_use]
     pub fn cancel_if_abandoned(extensions: &Extensions, state: &ServerState) -> BoxFuture<'static, ()> {
+        let link = extensions.get::<Endpoint>().and_then(|endpoint| endpoint.link);
+        if state.get::<Connections>().has_stalled(link) {
+            Self::cancel_if_ended(extensions, state)
+        } else {
+            Box::pin(std::future::ready(()))
+        }
+    }
+
+    /// Cancels the request, and never completes, if its client's input has already ended. A long poll awaits this
+    /// first, because that end would cancel it after it has taken the available messages.
+    #[must_use]
+    pub fn cancel_if_ended(extensions: &Extensions, state: &ServerState) -> BoxFuture<'static, ()> {
         let input = extensions.get().map(|Self(input)| Arc::clone(input));
         let forwarded = extensions.get::<Endpoint>().filter(|endpoint| endpoint.link.is_some());
         let forwarded = forwarded.map(|endpoint| (*endpoint, state.get::<Connections>()));

@@ -185,8 +185,8 @@ pub trait Session: Send {
         None
     }
 
-    /// Called before `logged_in` if a byte-stream client with a [`Self::client_id`] has already closed the
-    /// connection. It may have reconnected since, so the session must not open or claim that id.
+    /// Called before `logged_in` if a byte-stream client with a [`Self::client_id`] has closed the connection
+    /// during a stall. It may have reconnected since, so the session must not open or claim that id.
     fn abandoned(&mut self) {}
 
     /// Processes the available input.

@@ -175,7 +175,10 @@ async fn dispatch(
             };
             query.warn_unused(codec, |parameter| poll.uses(parameter));
             let (codec, stopping) = (codec.with_accept(query.accept()?), context.http.stopping.clone());
-            if poll.is_auto_ack() || !poll.wait().is_zero() {
+            if !poll.wait().is_zero() {
+                let checked = LongPoll::cancel_if_ended(request.extensions(), context.http.state());
+                checked.await;
+            } else if poll.is_auto_ack() {
                 let checked = LongPoll::cancel_if_abandoned(request.extensions(), context.http.state());
                 checked.await;
             }

@@ -157,7 +157,7 @@ impl MqttSession {
         Ok(if vhost.is_empty() { login } else { login.with_vhost(vhost) })
     }
 
-    /// Gives a client that has left before `CONNACK` a temporary session, in which its publishes are still stored.
+    /// Gives a client that has given up before `CONNACK` a temporary session, which still stores its publishes.
     /// It may have reconnected, so its own session and its will are not touched.
     pub(super) fn detach_from_client_id(&mut self) {
         let State::Connecting(handshake) = &mut self.state else { return };

@@ -18,9 +18,10 @@ use futures_util::future::join3;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::Standbys;
 use crate::link::FLUSH_TIMEOUT;
 use crate::listeners::AcceptedStream;
-use crate::node::{LocalShard, Node};
+use crate::node::{LocalShard, Node, Stalls};
 use crate::shutdown::signalled;
 
 /// A standby needs time to link again, however short the lease is.
@@ -46,24 +47,45 @@ struct ClientLink {
     has_client_left: bool,
 }
 
+struct HeartbeatLink {
+    standby: String,
+    probes: mpsc::Sender<Probe>,
+    stalls: Arc<Stalls>,
+}
+
+fn newest<'a>(heartbeats: &'a [HeartbeatLink], standby: &str) -> Option<&'a HeartbeatLink> {
+    heartbeats.iter().rfind(|link| link.standby == standby && !link.probes.is_closed())
+}
+
 /// The state that the links of a shard's forwarded clients share.
 #[derive(Default)]
 pub(super) struct ClientLinks {
     open: Mutex<HashMap<NonZeroU64, ClientLink>>,
-    /// The heartbeat links and their standbys, oldest first.
-    heartbeats: Mutex<Vec<(String, mpsc::Sender<Probe>)>>,
+    /// The heartbeat links, oldest first.
+    heartbeats: Mutex<Vec<HeartbeatLink>>,
     /// The links whose loss has yet to be reported to the broker.
     lost: Mutex<HashSet<NonZeroU64>>,
 }
 
 impl ClientLinks {
-    /// Registers a heartbeat link until the receiver is dropped.
-    pub(super) fn receive_probes(&self, standby: String) -> mpsc::Receiver<Probe> {
-        let (sender, receiver) = mpsc::channel(PROBES_MAX);
+    /// Registers a heartbeat link until the receiver is dropped. Each echo is a beat of the returned stalls.
+    pub(super) fn receive_probes(&self, standby: String) -> (mpsc::Receiver<Probe>, Arc<Stalls>) {
+        let ((probes, receiver), stalls) = (mpsc::channel(PROBES_MAX), Arc::new(Stalls::default()));
+        // These clients have outlived the standby's previous heartbeat link.
+        if self.open.locked().values().any(|link| link.standby == standby) {
+            stalls.record();
+        }
         let mut heartbeats = self.heartbeats.locked();
-        heartbeats.retain(|(_, sender)| !sender.is_closed());
-        heartbeats.push((standby, sender));
-        receiver
+        heartbeats.retain(|link| !link.probes.is_closed());
+        heartbeats.push(HeartbeatLink { standby, probes, stalls: Arc::clone(&stalls) });
+        (receiver, stalls)
+    }
+
+    /// Records a stall that a standby has reported.
+    pub(super) fn record_stall(&self, standby: &str) {
+        if let Some(heartbeat) = newest(&self.heartbeats.locked(), standby) {
+            heartbeat.stalls.record();
+        }
     }
 
     pub(super) fn set_client_left(&self, link: NonZeroU64) {
@@ -76,8 +98,16 @@ impl ClientLinks {
     fn probes_of(&self, link: NonZeroU64) -> Option<(mpsc::Sender<Probe>, Instant)> {
         let (open, heartbeats) = (self.open.locked(), self.heartbeats.locked());
         let link = open.get(&link)?;
-        let newest = heartbeats.iter().rfind(|(name, sender)| *name == link.standby && !sender.is_closed());
-        newest.map(|(_, sender)| (sender.clone(), link.opened_at))
+        newest(&heartbeats, &link.standby).map(|heartbeat| (heartbeat.probes.clone(), link.opened_at))
+    }
+}
+
+impl Standbys {
+    /// Returns whether the standby that forwards `link` has recently stalled, or has no heartbeat link.
+    pub(crate) fn has_stalled(&self, link: NonZeroU64) -> bool {
+        let (open, heartbeats) = (self.client_links.open.locked(), self.client_links.heartbeats.locked());
+        let heartbeat = open.get(&link).and_then(|link| newest(&heartbeats, &link.standby));
+        heartbeat.is_none_or(|heartbeat| heartbeat.stalls.is_recent())
     }
 }
 

@@ -26,7 +26,7 @@ use crate::link::{
 use crate::listeners::{AcceptedStream, CLUSTER};
 use crate::management::{CALL_TIMEOUT, serve_call};
 use crate::mirror;
-use crate::node::{LocalShard, Node, Service, relays};
+use crate::node::{LocalShard, Node, Service, Stalls, relays};
 use crate::shutdown::until_signalled;
 
 /// Serves a link until it closes.
@@ -70,9 +70,10 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(stream.flush().await?);
         }
         Purpose::Heartbeat { standby, is_stopping: false } => {
-            let probes = shard.standbys().client_links.receive_probes(standby.clone());
+            let (probes, stalls) = shard.standbys().client_links.receive_probes(standby.clone());
             let _registration = shard.standbys().register(standby, is_edge);
-            until_signalled(&mut shard.stopped(), pin!(send_heartbeats(node, &shard, stream, probes))).await
+            let heartbeats = pin!(send_heartbeats(node, &shard, stream, probes, &stalls));
+            until_signalled(&mut shard.stopped(), heartbeats).await
         }
         Purpose::FailedLogin(login) => {
             shard.report_failed_login(&login);
@@ -115,6 +116,9 @@ async fn serve_client(
     let Some((standby, link)) = client.standby.take().zip(link) else {
         return serve_until(node, shard, stream, client, shard.draining()).await;
     };
+    if client.has_stalled {
+        shard.standbys().client_links.record_stall(&standby);
+    }
     let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby, link, &mut stream);
     // A WebSocket outlives this call and is cut off by its socket, which a blocked publisher does not touch.
     let served =
@@ -174,14 +178,18 @@ async fn send_heartbeats(
     shard: &LocalShard,
     mut stream: AcceptedStream,
     mut probes: mpsc::Receiver<Probe>,
+    stalls: &Stalls,
 ) -> Result<(), LinkError> {
     let mut waiting: Vec<Probe> = Vec::new();
     let mut prompt_since = Instant::now();
+    let interval = node.lease() / POLLS_PER_LEASE;
+    stalls.beat(interval);
     loop {
         let sent_at = Instant::now();
         stream.write_u8(shard.holds_lease().into()).await?;
         stream.flush().await?;
         timeout(node.lease(), read_echo(shard, &mut stream)).await??;
+        stalls.beat(interval);
         if sent_at.elapsed() > ECHO_TIME_MAX {
             prompt_since = Instant::now();
         }
@@ -189,7 +197,7 @@ async fn send_heartbeats(
             let _ = probe.send(prompt_since);
         }
         // The sender outlives this receiver, so this never returns without a probe.
-        let _ = timeout(node.lease() / POLLS_PER_LEASE, probes.recv_many(&mut waiting, PROBES_MAX)).await;
+        let _ = timeout(interval, probes.recv_many(&mut waiting, PROBES_MAX)).await;
     }
 }
 

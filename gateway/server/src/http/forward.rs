@@ -132,6 +132,7 @@ impl Forwarder {
                     certified: None,
                     logins: 0,
                     standby: Some(node.name.clone()),
+                    has_stalled: false,
                 };
                 *slot = match connect(node, shard, &Purpose::Client(client)).await? {
                     Upstream::Local(shard) => return Ok(Forwarded::Local(shard, request)),

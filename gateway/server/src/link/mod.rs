@@ -109,6 +109,9 @@ pub(crate) struct Client {
     /// The name of the forwarding node. Release 0.1.1 sends none.
     #[serde(default)]
     pub(crate) standby: Option<String>,
+    /// Whether the forwarding node has just stalled or waited for an owner. It is set when the link is opened.
+    #[serde(default)]
+    pub(crate) has_stalled: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -78,6 +78,7 @@ impl StreamDispatcher {
             certified: certificate_name.clone(),
             logins: handshake.logins,
             standby: Some(node.name.clone()),
+            has_stalled: false,
         });
         let index = node.config.shard_of(&vhost);
         match connect(node, index, &purpose).await {

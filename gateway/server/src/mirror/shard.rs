@@ -60,6 +60,8 @@ impl MirrorShard {
                 .with_login_log(Arc::clone(&node.login_log))
                 .mirrored()
         });
+        let stalls = Arc::clone(&node.stalls);
+        state.get::<Connections>().set_stall_check(move |_| stalls.is_recent());
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         state.get_or_init(|| broker.limit_refusals().clone());
         identity.install(&state);

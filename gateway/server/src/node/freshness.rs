@@ -108,12 +108,14 @@ impl Node {
             return Ok(());
         }
         Box::pin(async {
+            let since = tokio::time::Instant::now();
             let (mut latest, mut stopping) = (self.poll_identity.latest.subscribe(), self.stopping.clone());
             let fresh = async { while self.check_directory().is_err() && latest.changed().await.is_ok() {} };
             tokio::select! {
                 _ = timeout(self.owner_timeout(), fresh) => {}
                 () = signalled(&mut stopping) => {}
             }
+            self.stalls.record_wait(since);
         })
         .await;
         self.check_directory()

@@ -6,6 +6,7 @@ mod freshness;
 pub(crate) mod identity;
 pub(crate) mod relays;
 mod shard;
+mod stalls;
 mod table;
 mod upstream;
 
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 pub(crate) use self::exclusive::ExclusiveShards;
 pub(crate) use self::freshness::{DIRECTORY_AGE_MAX, IdentityPolls};
 pub(crate) use self::shard::{LocalShard, Service};
+pub(crate) use self::stalls::{Stalls, watch_stalls};
 pub(crate) use self::table::{LinkStatus, Location, RemoteShard, ShardTable};
 pub(crate) use self::upstream::{Upstream, connect};
 use crate::auth::Logins;
@@ -58,6 +60,7 @@ pub(crate) struct Node {
     /// Connections that all shards together may open to webhook receivers and agents.
     pub(crate) outbound_max: usize,
     pub(crate) shards: ShardTable,
+    pub(crate) stalls: Arc<Stalls>,
     pub(crate) spreading: Spreading,
     /// The stand-ins for the shards of other nodes, which serve this node's subscribers.
     pub(crate) mirrors: Mirrors,

@@ -123,7 +123,7 @@ impl LocalShard {
         let users = Arc::downgrade(&node.users);
         broker.set_login_restorer(move |reference| users.upgrade()?.restore_login(reference));
         let standbys = Standbys::default();
-        Ok(Arc::new(Self {
+        let shard = Arc::new(Self {
             index,
             broker,
             store,
@@ -137,7 +137,15 @@ impl LocalShard {
             draining,
             stopped,
             abort,
-        }))
+        });
+        let (stalls, checked) = (Arc::clone(&node.stalls), Arc::downgrade(&shard));
+        shard.state.get::<Connections>().set_stall_check(move |link| {
+            stalls.is_recent()
+                || link.is_some_and(|link| {
+                    checked.upgrade().is_some_and(|shard| shard.standbys.has_stalled(link))
+                })
+        });
+        Ok(shard)
     }
 
     pub(crate) fn index(&self) -> u16 {

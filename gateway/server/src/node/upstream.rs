@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{LinkStatus, LocalShard, Location, Node};
 use crate::link::{Link, LinkError, Purpose};
@@ -36,7 +36,12 @@ pub(crate) async fn connect(node: &Node, index: u16, purpose: &Purpose) -> Resul
 
 async fn wait_for_owner(node: &Node, index: u16, purpose: &Purpose) -> Result<Upstream, String> {
     let mut locations = node.shards.watch(index);
+    let (since, mut purpose) = (Instant::now(), purpose.clone());
     loop {
+        if let Purpose::Client(client) = &mut purpose {
+            node.stalls.record_wait(since);
+            client.has_stalled = node.stalls.is_recent();
+        }
         let location = locations.borrow_and_update().clone();
         match (&location, &node.links) {
             (Location::Local(shard), _) if !shard.is_draining() => {
@@ -45,7 +50,8 @@ async fn wait_for_owner(node: &Node, index: u16, purpose: &Purpose) -> Result<Up
             (Location::Remote(_, LinkStatus::Refused(_)), _) => location.check_ready()?,
             (Location::Remote(shard, LinkStatus::Up { .. }), Some(links)) => {
                 let mut replaced = shard.replaced();
-                match until_signalled(&mut replaced, Box::pin(links.open(index, &shard.owner, purpose))).await
+                match until_signalled(&mut replaced, Box::pin(links.open(index, &shard.owner, &purpose)))
+                    .await
                 {
                     Some(Ok(link)) => return Ok(Upstream::Remote(link, replaced)),
                     Some(Err(LinkError::Refused(reason))) => return Err(reason),

@@ -2,6 +2,7 @@
 //!
 //! Its publishes are still stored, but it must not take a session from its successor or consume with automatic
 //! acks. Before those steps, the driver reads the input that has already arrived, to see whether it ends.
+//! Without a recent stall, a peer whose input ends has only finished sending, and is served.
 
 use std::task::Context;
 
@@ -37,8 +38,11 @@ where
         }
     }
 
-    /// Reads until the input ends, would block or exceeds `bytes_max`. Returns whether it has ended.
+    /// After a stall, reads until the input ends, would block or exceeds `bytes_max`. Returns whether it has ended.
     fn has_peer_left(&mut self, cx: &mut Context<'_>, bytes_max: usize, now: Instant) -> bool {
+        if !self.uplink.registration.has_stalled() {
+            return false;
+        }
         let mut bytes = self.transport.buffered_bytes();
         for _ in 0..READS_AHEAD_MAX {
             let may_read = matches!(self.phase, Phase::Open)

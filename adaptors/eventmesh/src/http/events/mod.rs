@@ -39,10 +39,11 @@ pub(crate) async fn handle(state: Arc<HttpState>, path: &[&str], request: Reques
     let request = RequestContext::new(&state.context, request).await?;
     let waits = matches!(path, [.., "poll" | "poll-bytes"]) && request.query.get("timeoutMs") != Some("0");
     // The poll of a lite topic acknowledges what it returns.
-    if waits || matches!(path, ["lite", "poll" | "poll-bytes"]) {
+    if !waits && matches!(path, ["lite", "poll" | "poll-bytes"]) {
         LongPoll::cancel_if_abandoned(&request.head.extensions, state.context.state()).await;
     }
     if waits {
+        LongPoll::cancel_if_ended(&request.head.extensions, state.context.state()).await;
         LongPoll::begin(&request.head.extensions);
         let tracked = request.track(Transport::LongPoll)?;
         return tracked.run(Box::pin(dispatch(state, path, request))).await?;
