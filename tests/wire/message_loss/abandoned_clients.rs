@@ -19,6 +19,7 @@ use serde_json::json;
 pub(crate) type Stall<'a> = &'a dyn Fn(&mut dyn FnMut());
 
 /// Makes a stall last long enough for the server to assume that clients have given up.
+#[expect(clippy::disallowed_methods, reason = "the length of the stall is the input of the test")]
 pub(crate) fn prolong_stall() {
     std::thread::sleep(Duration::from_millis(1200));
 }
