@@ -26,7 +26,7 @@ use tokio::sync::{Notify, watch};
 use tower::BoxError;
 
 use super::detect::{HttpStream, Version, detect_version};
-use super::drain::{PendingWork, peer_stalled};
+use super::drain::{PendingWork, linger, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
 use super::half_close::HalfClose;
 use super::http2_body::Http2Body;
@@ -199,7 +199,7 @@ impl Shared {
 
     async fn http2(
         &self,
-        stream: HttpStream,
+        mut stream: HttpStream,
         slot: Arc<ConnectionSlot>,
         endpoint: Endpoint,
     ) -> hyper::Result<()> {
@@ -228,7 +228,7 @@ impl Shared {
                 Ok::<_, Infallible>(response.map(|body| work.count(body)))
             }
         });
-        let mut connection = pin!(self.http2.serve_connection(TokioIo::new(stream), service));
+        let mut connection = Box::pin(self.http2.serve_connection(TokioIo::new(&mut stream), service));
         let mut stopping = self.stopping.clone();
         tokio::select! {
             served = connection.as_mut() => return served,
@@ -238,9 +238,14 @@ impl Shared {
         connection.as_mut().graceful_shutdown();
         let may_cut = || work.is_done() && !(has_consumer.load(Ordering::Relaxed) && *stopping.borrow());
         tokio::select! {
-            served = connection => served,
-            () = peer_stalled(&output, may_cut) => Ok(()),
+            served = connection.as_mut() => served?,
+            () = peer_stalled(&output, may_cut) => return Ok(()),
         }
+        drop(connection);
+        if has_consumer.load(Ordering::Relaxed) {
+            linger(stream.into_socket(), output.written()).await;
+        }
+        Ok(())
     }
 }
 
@@ -529,6 +534,43 @@ mod tests {
             assert!(upload_completes(fields, &last_data).await, "{fields:?}");
             assert!(upload_completes(fields, &data_and_trailers).await, "{fields:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn window_updates_do_not_truncate_an_http2_consumer_at_shutdown() {
+        // Opens the windows of the stream and the connection to 16 MiB, so that only the socket holds output back.
+        const WINDOWS: &[u8] = b"\0\0\x06\x04\0\0\0\0\0\0\x04\x01\0\0\0\0\0\x04\x08\0\0\0\0\0\x01\0\0\0";
+        const WINDOW_UPDATE: &[u8] = b"\0\0\x04\x08\0\0\0\0\0\0\0\x40\0";
+        const PING_ACK_HEADER: &[u8] = b"\0\0\x08\x06\x01\0\0\0\0";
+        let events = || async {
+            let mut response = Response::new(Body::from("x".repeat(LARGE)));
+            response.extensions_mut().insert(AcksOnWrite);
+            response
+        };
+        let server = start(Router::new().route("/large", get(events)), HttpSection::default()).await;
+        let mut client = TcpStream::connect(server.addr).await.expect("connect failed");
+        client.write_all(&[LARGE_OVER_HTTP2, WINDOWS].concat()).await.expect("write failed");
+        let consume = async {
+            let mut received = 0;
+            while received < LARGE {
+                let mut header = [0_u8; 9];
+                client.read_exact(&mut header).await.expect("a frame header");
+                let mut payload = vec![0_u8; usize::from(u16::from_be_bytes([header[1], header[2]]))];
+                client.read_exact(&mut payload).await.expect("a frame payload");
+                if header[3] == 0 {
+                    received += payload.len();
+                    server.stop.send_replace(true);
+                    client.write_all(WINDOW_UPDATE).await.expect("write failed");
+                } else if header[3] == 6 {
+                    let ack = [PING_ACK_HEADER, payload.as_slice()].concat();
+                    client.write_all(&ack).await.expect("write failed");
+                }
+                tokio::task::yield_now().await;
+            }
+            client.shutdown().await.expect("half-closed");
+            server.limiter.all_closed().await;
+        };
+        tokio::time::timeout(Duration::from_secs(60), consume).await.expect("the connection closed in time");
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Detects peers that stop reading during graceful shutdown.
+//! Waits for slow peers during graceful shutdown, and detects those that stop reading.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use axum::Error;
 use axum::body::{Body, Bytes, HttpBody};
+use framegate_adaptor_api::sharding::Linger;
 use hyper::body::{Frame, SizeHint};
-use tokio::time::sleep;
+use tokio::io::{copy, sink};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::detect::Output;
+use crate::listeners::AcceptedStream;
 
 /// How long a stalled peer may delay shutdown.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,6 +29,15 @@ pub(super) async fn peer_stalled(output: &Output, is_waiting_for_peer: impl Fn()
             return;
         }
     }
+}
+
+/// Discards input until the peer closes its side, or has had the time to read `written` bytes. A closed socket
+/// would answer an HTTP/2 window update with a reset, and discard the output that the peer has not received.
+pub(super) async fn linger(mut socket: AcceptedStream, written: u64) {
+    let now = Instant::now();
+    let mut estimate = Linger::new(now);
+    estimate.add(usize::try_from(written).unwrap_or(usize::MAX), now);
+    let _ = timeout_at(estimate.deadline(now), copy(&mut socket, &mut sink())).await;
 }
 
 /// Counts the responses and body frames that the server is still producing. HTTP/2 flow control can hold
