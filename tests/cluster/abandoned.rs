@@ -6,7 +6,9 @@ mod clients;
 use harness::Gateway;
 use harness::matrix::with_optional_listeners;
 
-use self::clients::{Stall, check_consumers, check_half_closes, check_takeovers, freeze, prolong_stall};
+use self::clients::{
+    Stall, check_consumers, check_half_closes, check_queues_are_kept, check_takeovers, freeze, prolong_stall,
+};
 use crate::fencing::partition::Partition;
 use crate::gateways::{options, wait_until_unready, with_short_lease};
 use crate::nats::Nats;
@@ -34,6 +36,7 @@ fn clients_that_abandon_a_frozen_edge_take_nothing() {
     let stall: Stall<'_> = &|meanwhile| freeze(&edge, meanwhile);
     check_takeovers(&edge, stall);
     check_consumers(&edge, stall);
+    check_queues_are_kept(&edge, stall);
 }
 
 #[test]
@@ -51,4 +54,5 @@ fn clients_that_give_up_during_a_stall_of_nats_take_nothing() {
     };
     check_takeovers(&owner, stall);
     check_consumers(&owner, stall);
+    check_queues_are_kept(&owner, stall);
 }

@@ -4,7 +4,9 @@ use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{PUBREC, Packet, message, v3};
 use harness::{Gateway, Options};
 
-use super::abandoned_clients::{check_consumers, check_half_closes, check_takeovers, freeze};
+use super::abandoned_clients::{
+    check_consumers, check_half_closes, check_queues_are_kept, check_takeovers, freeze,
+};
 
 fn start() -> Gateway {
     Gateway::start_with(with_optional_listeners(Options::default()))
@@ -25,6 +27,12 @@ fn a_connection_that_was_abandoned_during_a_freeze_takes_no_session() {
 fn a_request_that_was_abandoned_during_a_freeze_consumes_nothing() {
     let gateway = start();
     check_consumers(&gateway, &|meanwhile| freeze(&gateway, meanwhile));
+}
+
+#[test]
+fn a_consumer_that_was_abandoned_during_a_freeze_deletes_no_queue() {
+    let gateway = start();
+    check_queues_are_kept(&gateway, &|meanwhile| freeze(&gateway, meanwhile));
 }
 
 #[test]

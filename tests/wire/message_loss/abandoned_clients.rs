@@ -196,3 +196,37 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
         wait_until(queue, || owner.get(queue));
     }
 }
+
+/// Abandons the only consumer of several durable auto-delete queues, and a poll with explicit acks.
+pub(crate) fn check_queues_are_kept(gateway: &Gateway, stall: Stall<'_>) {
+    let queues = ["kept-stomp", "kept-sse", "kept-explicit-sse", "kept-poll"];
+    let mut publisher = Amqp::connect(&gateway.address("amqp"));
+    for queue in queues {
+        publisher.send_declare(1, queue, DURABLE | AUTO_DELETE, &[]);
+        publisher.expect_method(QUEUE_DECLARE_OK);
+        publisher.publish(1, "", queue, 0, PERSISTENT, b"kept");
+        wait_until(queue, || (stored_messages(gateway, queue) == Some(1)).then_some(()));
+    }
+    let mut sockets = Vec::new();
+    stall(&mut || {
+        let stomp =
+            b"CONNECT\naccept-version:1.2\n\n\0SUBSCRIBE\nid:1\ndestination:/amq/queue/kept-stomp\n\n\0";
+        sockets.push(send_and_give_up(gateway, "stomp", stomp));
+        for route in [
+            "GET /v1/sse?queue=kept-sse",
+            "GET /v1/sse?queue=kept-explicit-sse&ack=explicit",
+            "GET /v1/queues/kept-poll/events?ack=explicit",
+        ] {
+            sockets.push(send_and_give_up(gateway, "http", http_request(route).as_bytes()));
+        }
+    });
+    for socket in sockets {
+        let output = String::from_utf8_lossy(&read_to_close(socket)).into_owned();
+        assert!(!output.contains("framegateackid"), "{output}");
+    }
+    let mut successor = MessageX::connect(&gateway.address("messagex"));
+    for queue in queues {
+        assert_eq!(stored_messages(gateway, queue), Some(1), "{queue}");
+        wait_until(queue, || successor.get(queue));
+    }
+}

@@ -65,10 +65,6 @@ impl PollRequest {
         Duration::from_millis(self.wait_ms)
     }
 
-    pub(crate) fn is_auto_ack(&self) -> bool {
-        self.auto_ack
-    }
-
     /// Returns whether the query parameter `name` affects this poll.
     pub(crate) fn uses(&self, name: &str) -> bool {
         matches!(

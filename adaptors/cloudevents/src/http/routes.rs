@@ -178,7 +178,7 @@ async fn dispatch(
             if !poll.wait().is_zero() {
                 let checked = LongPoll::cancel_if_ended(request.extensions(), context.http.state());
                 checked.await;
-            } else if poll.is_auto_ack() {
+            } else {
                 let checked = LongPoll::cancel_if_abandoned(request.extensions(), context.http.state());
                 checked.await;
             }
@@ -211,6 +211,9 @@ async fn dispatch(
         Action::Stream => {
             let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
             let tracked = peer.track_stream(&context.http, &client).await?;
+            // The end of an abandoned consumer could delete its queue, or count against a delivery limit.
+            let checked = LongPoll::cancel_if_abandoned(request.extensions(), context.http.state());
+            checked.await;
             sse::open(context, client, tracked, request.headers(), query).await
         }
         Action::StreamHead => sse::head(request.headers(), query),

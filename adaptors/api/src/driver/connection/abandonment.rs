@@ -6,6 +6,7 @@
 
 use std::task::Context;
 
+use framegate_broker::ConnectionEvent;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -34,6 +35,10 @@ where
         // Behind a closed fence, their messages would be removed while the peer may still give up.
         if self.uplink.is_check_due() && !self.uplink.wait_for_fence() {
             let has_left = self.has_peer_left(cx, READ_BUFFER_BYTES, now);
+            if has_left {
+                // The stall has ended this consumer, so a durable auto-delete queue waits for its successor.
+                self.uplink.report(ConnectionEvent::GatewayLost);
+            }
             self.uplink.finish_check(has_left);
         }
     }
