@@ -114,7 +114,7 @@ struct SourceState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stored {
     Nothing,
-    /// Only that it takes one message at a time.
+    /// Only that it takes one message at a time, and waits for bindings.
     Caution,
     /// The message of the window that has this id.
     Probe(u64),
@@ -192,6 +192,10 @@ impl Pump {
     fn restore(&mut self) {
         let Some(probe) = self.relay.probe.borrow().as_deref().map(probe::decode) else { return };
         (self.stored, self.cautious) = (Stored::Caution, self.relay.prefetch.into());
+        // The route was blocked, and its target may still be incomplete.
+        if !self.relay.target.exchange.is_empty() {
+            self.window.expect_bindings();
+        }
         if let Some(probe) = probe {
             self.window.push(probe);
             self.stored = Stored::Probe(0);
@@ -205,7 +209,7 @@ impl Pump {
         let probe = self.window.first().filter(|(id, _)| has_failed || self.stored == Stored::Probe(*id));
         let stored = match probe {
             Some((id, _)) => Stored::Probe(id),
-            None if self.cautious > 0 => Stored::Caution,
+            None if self.cautious > 0 || self.window.expects_bindings() => Stored::Caution,
             None => Stored::Nothing,
         };
         if stored != self.stored {

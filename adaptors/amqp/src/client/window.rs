@@ -123,6 +123,10 @@ impl Window {
         (self.binding_wait, self.allowance) = (BINDING_WAIT, 0);
     }
 
+    pub(super) fn expects_bindings(&self) -> bool {
+        !self.binding_wait.is_zero()
+    }
+
     /// Counts time during which the target was connected.
     pub(super) fn wait_for_bindings(&mut self, elapsed: Duration) {
         self.binding_wait = self.binding_wait.saturating_sub(elapsed);

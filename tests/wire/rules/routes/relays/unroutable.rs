@@ -1,11 +1,11 @@
 //! A relay that has waited for its target does not discard its backlog while that is being set up.
 
 use harness::sharding::TWO_SHARDS;
-use harness::{Gateway, Options};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::waiting::{REFUSED, declare_full};
-use super::{add, admin, connect, contents, fill, numbered, url, wait_for, wait_for_error};
+use super::{add, admin, connect, contents, fill, get, numbered, url, wait_for, wait_for_error};
 
 const UNROUTABLE: &str = "target: no binding of the exchange matches yet";
 
@@ -85,4 +85,32 @@ fn replacing_the_full_queue_that_blocks_a_relay_keeps_its_backlog() {
     bind(&gateway, "/", "amq.fanout", "larger");
     assert_eq!(wait_for(&gateway, "forwarded", 3)["skipped"], 0);
     assert_eq!(contents(connect(&gateway, "/"), "larger"), numbered(3));
+}
+
+#[test]
+fn a_restart_does_not_end_the_wait_for_a_binding() {
+    for has_consumed in [false, true] {
+        let (mut gateway, remote) = (Gateway::start(), Gateway::start());
+        fill(connect(&gateway, "/"), "from", &numbered(3));
+        add(&gateway, json!({"from": "queue:from", "to": "exchange:x", "to_url": url(&remote)}));
+        wait_for_error(&gateway, "target: NOT_FOUND");
+        let declare = || {
+            let exchange = json!({"vhost": "/", "name": "x", "type": "fanout"});
+            admin(&remote, "POST /definitions", json!({"exchanges": [exchange]}));
+        };
+        if has_consumed {
+            declare();
+            wait_for_error(&gateway, UNROUTABLE);
+        }
+        gateway.terminate();
+        assert!(gateway.wait().success());
+        declare();
+        let gateway = gateway.kill_and_restart();
+        wait_for_error(&gateway, UNROUTABLE);
+        bind(&remote, "/", "x", "to");
+        wait_until("the last message", || {
+            contents(connect(&remote, "/"), "to").contains(&numbered(3)[2]).then_some(())
+        });
+        assert_eq!(get(&gateway, "/routes/r")["skipped"], 0);
+    }
 }
