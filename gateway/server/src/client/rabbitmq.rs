@@ -70,6 +70,9 @@ struct Queue {
     message_ttl_ms: u64,
     /// The time after which RabbitMQ deletes the unused queue, or `u64::MAX`.
     expires_ms: u64,
+    /// Whether these limits include those of policies, which not every server lists.
+    is_policy_known: bool,
+    declares_dead_letter_exchange: bool,
     has_single_active_consumer: bool,
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
@@ -355,6 +358,8 @@ impl Queue {
             is_quorum: listed["type"] == "quorum",
             message_ttl_ms: limit("message-ttl"),
             expires_ms: limit("expires"),
+            is_policy_known: !listed["effective_policy_definition"].is_null(),
+            declares_dead_letter_exchange: listed["arguments"]["x-dead-letter-exchange"].is_string(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
             dead_letters_by_own_keys: has("dead-letter-exchange") && !has("dead-letter-routing-key"),
             is_skipped: skipped.is_some(),
@@ -415,10 +420,22 @@ impl Queue {
     }
 
     /// Returns why the target would lose messages that RabbitMQ keeps. The import does not replace a queue that
-    /// a client has already declared.
+    /// a client has already declared, nor remove a policy.
     fn flaw_of_target(&self, admin: &Admin) -> Result<Option<String>, FatalError> {
         let Some(target) = admin.find(&path(&["queues", &self.name]))? else { return Ok(None) };
         let is_below = |key: &str, limit: u64| target[key].as_u64().is_some_and(|ms| ms < limit);
+        let policy = &target["effective_policy"];
+        for (key, limit) in [("message-ttl", self.message_ttl_ms), ("expires", self.expires_ms)] {
+            if self.is_policy_known
+                && let Some(ms) = policy[key].as_u64().filter(|ms| *ms < limit)
+            {
+                return Ok(Some(format!(
+                    "a policy gives framegate's queue a shorter {key} of {ms} ms; change it and repeat"
+                )));
+            }
+        }
+        let dead_letters =
+            target["dead_letter_exchange"].is_string() || policy["dead-letter-exchange"].is_string();
         let flaw = if target["exclusive"] == true {
             Some("exclusive")
         } else if target["auto_delete"] == true {
@@ -427,6 +444,8 @@ impl Queue {
             Some("declared with a shorter x-message-ttl")
         } else if is_below("expires_ms", self.expires_ms) {
             Some("declared with a shorter x-expires")
+        } else if self.declares_dead_letter_exchange && !dead_letters {
+            Some("declared without x-dead-letter-exchange")
         } else if self.is_durable && target["durable"] == false {
             Some("transient")
         } else {

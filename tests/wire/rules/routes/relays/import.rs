@@ -157,6 +157,39 @@ fn messages_are_not_moved_into_a_queue_that_expires_them_sooner() {
 }
 
 #[test]
+fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_exchange() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let limit = |server: &Gateway, queue: &str, key: &str| {
+        let policy = json!({"pattern": format!("^{queue}$"), "definition": {key: 600_000}});
+        admin(server, &format!("PUT /policies/{queue}"), policy);
+    };
+    for key in ["message-ttl", "expires"] {
+        fill(connect(&old, "/"), key, &numbered(2));
+        limit(&gateway, key, key);
+    }
+    fill(connect(&old, "/"), "equal", &numbered(2));
+    limit(&old, "equal", "message-ttl");
+    let retry = json!({"vhost": "/", "name": "retry", "arguments": {"x-dead-letter-exchange": ""}});
+    admin(&old, "POST /definitions", json!({"queues": [retry]}));
+    publish(connect(&old, "/"), "", "retry", &numbered(2));
+    admin(&gateway, "POST /queues", json!({"name": "retry"}));
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    for (queue, flaw) in [
+        ("message-ttl", "a shorter message-ttl of 600000 ms"),
+        ("expires", "a shorter expires of 600000 ms"),
+        ("retry", "declared without x-dead-letter-exchange"),
+    ] {
+        assert!(out.contains(flaw), "{out}");
+        assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
+    }
+    wait_for_ready(&gateway, "equal", 2);
+}
+
+#[test]
 fn a_dry_run_predicts_refused_moves() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
