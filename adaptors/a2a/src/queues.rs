@@ -33,11 +33,14 @@ pub(crate) fn publish(queue: Name, frame: Frame) -> Publish {
     }
 }
 
-/// Returns whether the gateway enqueued this request, and so has checked its caller's access to the task.
+/// Returns whether the gateway enqueued this request for `agent`, and so has checked its caller's access to the
+/// task.
 ///
 /// Every caller may write to the queue, so attributes prove nothing. The publisher is not enough either,
-/// because the gateway also publishes agents' replies to addresses that callers choose.
-pub(crate) fn is_gateway_request(delivery: &Delivery) -> bool {
+/// because the gateway also publishes agents' replies to addresses that callers choose, and the owner of
+/// another agent can dead-letter that agent's requests into this queue.
+pub(crate) fn is_gateway_request(delivery: &Delivery, agent: &str) -> bool {
     delivery.envelope.publisher.as_deref() == Some(USER)
         && delivery.frame.attr(names::REPLYTO) == Some(REPLY_QUEUE)
+        && delivery.frame.attr("targetagent") == Some(agent)
 }

@@ -117,6 +117,21 @@ fn a_message_in_the_queue_never_reaches_an_agent_url_as_json_rpc() {
 }
 
 #[test]
+fn a_request_for_another_agent_never_reaches_an_agent_url_as_json_rpc() {
+    let agent = Receiver::with_all(|_| stream_reply(&json!([])));
+    let gateway = start(&json!({"url": agent.url()}));
+    assert_eq!(request(&gateway, "PUT /a2a/agents/b/card", &json!({})).status, 200);
+    let task = json!({"targetAgent": "b", "message": "x", "contextId": "unchecked"});
+    assert_eq!(request(&gateway, "POST /a2a/tasks", &task).status, 202);
+    let route = "POST /admin/v1/queues/a2a%2Fagents%2Fb%2Frequests/move";
+    assert_eq!(request(&gateway, route, &json!({"target": "a2a/agents/a/requests"})).json()["moved"], 1);
+    let posted = agent.post().json();
+    let message = &posted["params"]["message"];
+    assert!(message["contextId"].is_null(), "{posted}");
+    assert_eq!(message["parts"][0]["data"]["params"]["message"]["contextId"], "unchecked");
+}
+
+#[test]
 fn only_requests_of_the_gateway_name_a_user_and_a_task_to_a_hook() {
     let hook = Receiver::with_all(|_| stream_reply(&json!([])));
     let gateway = start(&json!({}));

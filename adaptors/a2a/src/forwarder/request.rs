@@ -86,7 +86,9 @@ impl ForwardRequest {
             Version::parse(self.delivery.frame.attr("ema2awire").unwrap_or_default()).unwrap_or(Version::V1);
         let result = match &self.forwarder.agent.hook {
             Some(hook) => webhook::deliver(&self, hook).await,
-            None if queues::is_gateway_request(&self.delivery) => self.call(version).await,
+            None if queues::is_gateway_request(&self.delivery, &self.forwarder.agent.name) => {
+                self.call(version).await
+            }
             None => direct::call(&self).await,
         };
         let outcome = match result {

@@ -27,7 +27,7 @@ const VERIFIED_HEADERS: [&str; 5] =
 pub(super) async fn deliver(request: &ForwardRequest, hook: &Webhook) -> Result<(), Failure> {
     let mut headers = HeaderMap::new();
     let mut body = request.forwarder.converter.encode(&request.delivery, &mut headers)?;
-    if !queues::is_gateway_request(&request.delivery) {
+    if !queues::is_gateway_request(&request.delivery, &request.forwarder.agent.name) {
         for name in VERIFIED_HEADERS {
             headers.remove(name);
         }
