@@ -141,6 +141,18 @@ fn any_page_may_use_a_token_but_not_a_password_that_the_browser_remembers() {
 }
 
 #[test]
+fn a_wildcard_in_cors_origins_admits_no_remembered_password() {
+    let user = "[[auth.users]]\nname = 'ann'\npassword = 'a'\npermissions = [{ vhost = '/', read = '.*' }]\n";
+    let origins = "[protocols.cloudevents]\ncors_origins = ['*', 'https://app.example']\n";
+    let gateway = start(&format!("{origins}{LOGINS}{user}"));
+    for (origin, expected) in [("https://app.example", "welcome"), ("https://other.example", "error")] {
+        let headers = [("Origin", origin), ("Authorization", "Basic YW5uOmE=")];
+        let reply = socket(&gateway, "", &headers).expect("a socket").call(json!({"op": "hello"}));
+        assert_eq!(reply["op"], expected, "{origin}: {reply}");
+    }
+}
+
+#[test]
 fn cors_origins_replaces_the_default_and_refusals_are_logged_and_counted() {
     let gateway = start(&format!(
         "[http]\nallowed_origins = ['*', 'https://app.example']\n[protocols.cloudevents]\ncors_origins = {ENTRIES}\n{LOGINS}"

@@ -98,8 +98,9 @@ impl Endpoint {
         }
         let origin = headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default().to_owned());
         let settings = &self.context.settings;
-        let access = match is_origin_allowed(uri, headers, settings) {
-            true => OriginAccess::Listed,
+        // Only the policy reads `cors_origins`, because it tells a listed page from one that `*` admits.
+        let access = match is_origin_allowed(uri, headers, &serde_json::Value::Null) {
+            true => OriginAccess::Own,
             false => origin::check(headers, extensions, settings),
         };
         if access == OriginAccess::Refused {
