@@ -55,7 +55,9 @@ fn stored_guest_is_refused_beyond_loopback_and_to_foreign_pages() {
         http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &headers, b"x").status
     };
     assert_eq!(publish(("X-Forwarded-For", "127.0.0.2")), 202);
-    assert_eq!(publish(("X-Forwarded-For", "192.0.2.1")), 401);
+    for client in ["192.0.2.1", "unknown", "fe80::1%eth0", "unknown, 127.0.0.1"] {
+        assert_eq!(publish(("X-Forwarded-For", client)), 401, "{client}");
+    }
     assert_eq!(publish(("Origin", "https://other.example")), 403);
 
     // Configured credentials do not lift the guard, but it applies only where `guest` could log in.

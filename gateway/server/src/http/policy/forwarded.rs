@@ -1,6 +1,6 @@
 //! Determines the client's address, scheme, host and path prefix, from the connection or a trusted proxy.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -62,12 +62,14 @@ impl TrustedProxies {
 
     /// Finds the rightmost address that is not a trusted proxy. The client controls everything to its left.
     fn client(&self, headers: &HeaderMap) -> Option<SocketAddr> {
-        let parse = |hop: &[u8]| {
+        let parse = |hop: &[u8]| -> Option<SocketAddr> {
             let hop = str::from_utf8(hop).ok()?;
             hop.parse().or_else(|_| hop.parse().map(|ip| SocketAddr::new(ip, 0))).ok()
         };
         let mut client = None;
-        for hop in elements(headers, &FORWARDED_FOR).rev().map_while(parse) {
+        for hop in elements(headers, &FORWARDED_FOR).rev().take_while(|hop| !hop.is_empty()) {
+            // An entry such as `unknown` must not leave the client with the proxy's address, which may be local.
+            let Some(hop) = parse(hop) else { return Some(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))) };
             client = Some(hop);
             if !self.0.contains(hop) {
                 break;
