@@ -130,8 +130,9 @@ pub enum ConnectionEvent {
     /// reply to [`DRAINED`](Self::DRAINED) follows the last one. Its end then deletes no durable auto-delete queue,
     /// counts against no delivery limit, and leaves pulled jobs with their workers.
     Draining,
-    /// The gateway that serves the client has failed. The connection's end then deletes no durable auto-delete queue,
-    /// and counts against no delivery limit. Pulled jobs are requeued, because they may never have reached a worker.
+    /// The gateway that serves the client has failed, or has stalled until the client gave up. The connection's end then
+    /// deletes no durable auto-delete queue, and counts against no delivery limit. Pulled jobs are requeued, because they
+    /// may never have reached a worker.
     #[doc(hidden)]
     GatewayLost,
 }
