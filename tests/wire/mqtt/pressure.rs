@@ -54,6 +54,28 @@ fn absent_clients_leave_room_in_the_index() {
 }
 
 #[test]
+fn drained_sessions_free_their_share_of_the_index() {
+    let gateway = start("limits.look_every_ms = 20");
+    let connects = ["a", "b", "c", "d"].map(|id| v5(id).stored());
+    for connect in &connects {
+        subscriber(&gateway, connect, "t", 1).disconnect();
+    }
+    let mut publisher = v5("").open(&gateway);
+    (0..300).for_each(|_| publisher.publish(&message("t", "x")));
+    let index_bytes = || gateway.metric("framegate_index_bytes");
+    wait_until("the backlog to be counted", || (index_bytes() > 4.0 * 300.0 * 32.0).then_some(()));
+
+    for connect in &connects {
+        let mut client = connect.resume(&gateway);
+        for _ in 0..300 {
+            client.take();
+        }
+        client.disconnect();
+    }
+    wait_until("the index to shrink", || (index_bytes() < 4.0 * 2048.0).then_some(()));
+}
+
+#[test]
 fn subscriptions_of_readers_leave_room_for_writers() {
     let gateway = start(
         "limits.index_bytes_max = 1048576\n\

@@ -19,6 +19,9 @@ use crate::types::policy::Selection;
 const ROUTES_MAX: usize = 4096;
 /// The number of routes that an empty queue keeps. Each of many sessions may see ever new keys.
 const IDLE_ROUTES_MAX: usize = 32;
+/// The memory that an empty queue keeps for slots, which is enough for 16. It counts towards the index, and no
+/// consumer can free it.
+const IDLE_SLOT_BYTES_MAX: u64 = 640;
 
 /// The block position of a body that exists only in memory.
 pub(crate) const NO_BLOCK: u64 = u64::MAX - 1;
@@ -369,6 +372,9 @@ impl QueueState {
             }
             if self.count == 0 && self.routes.len() > IDLE_ROUTES_MAX {
                 (self.routes, self.route_ids) = Default::default();
+            }
+            if self.count == 0 && self.slots.stored_bytes() > IDLE_SLOT_BYTES_MAX {
+                self.slots.shrink();
             }
         }
     }
