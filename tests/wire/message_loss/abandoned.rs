@@ -1,7 +1,10 @@
 //! A client that has given up takes no session and no message, and its publishes are still stored.
 
+use std::io::{Read as _, Write as _};
+use std::net::Shutdown;
+
 use harness::matrix::with_optional_listeners;
-use harness::peers::mqtt::{PUBREC, Packet, message, v3};
+use harness::peers::mqtt::{PUBREC, Packet, framed, message, string, tcp, v3};
 use harness::{Gateway, Options};
 
 use super::abandoned_clients::{
@@ -10,6 +13,49 @@ use super::abandoned_clients::{
 
 fn start() -> Gateway {
     Gateway::start_with(with_optional_listeners(Options::default()))
+}
+
+/// Sends MQTT packets on a connection that ends during a freeze, and waits until the server has closed it.
+fn abandon(gateway: &Gateway, packets: &[Vec<u8>]) {
+    let mut sockets = Vec::new();
+    freeze(gateway, &mut || {
+        let mut socket = tcp(&gateway.address("mqtt"));
+        socket.write_all(&packets.concat()).expect("write");
+        socket.shutdown(Shutdown::Write).expect("shut down");
+        sockets.push(socket);
+    });
+    if let Err(error) = sockets[0].read_to_end(&mut Vec::new()) {
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+}
+
+#[test]
+fn an_abandoned_connection_takes_no_message_of_a_shared_subscription() {
+    let (gateway, connect) = (start(), v3("worker").stored());
+    let mut worker = connect.open(&gateway);
+    worker.subscribe("$share/g/t", 1);
+    worker.disconnect();
+    let mut publisher = v3("publisher").open(&gateway);
+    publisher.publish(&message("t", "waiting"));
+
+    let subscribe = framed(0x82, &[&[0, 1], &string("$share/g/t"), &[0]]);
+    abandon(&gateway, &[v3("gone").encode(), subscribe, message("t", "later").with_id(2).encode(false)]);
+    let mut worker = connect.resume(&gateway);
+    assert_eq!([(); 2].map(|()| worker.take().body()), ["waiting", "later"]);
+}
+
+#[test]
+fn an_abandoned_connection_keeps_the_retained_message_of_its_successor() {
+    let (gateway, connect) = (start(), v3("c").stored());
+    let mut successor = connect.open(&gateway);
+    successor.publish(&message("t", "new").retained());
+    successor.subscribe("t", 1);
+    assert_eq!(successor.take().body(), "new");
+
+    abandon(&gateway, &[connect.encode(), message("t", "old").retained().with_id(1).encode(false)]);
+    assert_eq!(successor.take().body(), "old");
+    successor.subscribe("t", 1);
+    assert_eq!(successor.take().body(), "new");
 }
 
 #[test]

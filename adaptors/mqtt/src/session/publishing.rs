@@ -126,7 +126,9 @@ impl MqttSession {
             self.publishing.received.insert(packet.id);
         }
 
-        if packet.retain || stores_id {
+        // The client repeats an unacknowledged message, and may have retained a newer one since.
+        let is_superseded = packet.qos > 0 && self.writer.is_muted;
+        if (packet.retain && !is_superseded) || stores_id {
             let mut batch = StoreBatch::default();
             if let Some(value) = stored_value {
                 batch.put(&self.stored_key(Stored::Received, packet.id), &value);
