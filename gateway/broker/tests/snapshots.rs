@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::support::{Client, name, start_on, text};
 use bytes::Bytes;
 use framegate_broker::{
     Answer, Broker, ConsumerId, Fetch, HeaderTable, Limits, Outcome, Reply, Request, Startup,
 };
-use framegate_storage::{BodyRef, Caps, Claim, Extent, Lsn, ShardId, ShardStore, StoreError, StoreProxy};
+use framegate_storage::{
+    BodyRef, Caps, Claim, Extent, Lsn, Pos, ShardId, ShardStore, StoreError, StoreProxy,
+};
 use framegate_storage_memory::MemoryStore;
 
 /// Returns limits that trigger snapshots by log length only.
@@ -286,4 +289,64 @@ async fn failed_extent_release_is_retried_without_failing_the_snapshot() {
         let snapshots = metrics.snapshots.load(Ordering::Relaxed);
         force_snapshots(&mut client, &broker, snapshots + 1).await;
     }
+}
+
+/// A store that panics in its first read and in its first snapshot.
+struct PanickingStore {
+    store: MemoryStore,
+    has_read: AtomicBool,
+    has_snapshot: AtomicBool,
+}
+
+impl StoreProxy for PanickingStore {
+    fn behind(&self) -> Result<Arc<dyn ShardStore>, StoreError> {
+        Ok(Arc::new(self.store.clone()))
+    }
+    fn caps(&self) -> Caps {
+        self.store.caps()
+    }
+    fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
+        assert!(self.has_read.swap(true, Ordering::Relaxed), "injected");
+        self.store.fetch(shard, at)
+    }
+    fn put_snapshot(
+        &self,
+        claim: &Claim,
+        upto: Lsn,
+        replay_from: Pos,
+        parts: &mut dyn Iterator<Item = Bytes>,
+    ) -> Result<(), StoreError> {
+        assert!(self.has_snapshot.swap(true, Ordering::Relaxed), "injected");
+        ShardStore::put_snapshot(&self.store, claim, upto, replay_from, parts)
+    }
+}
+
+#[tokio::test]
+async fn reads_and_snapshots_are_retried_after_the_store_panics() {
+    let store = Arc::new(PanickingStore {
+        store: MemoryStore::new(),
+        has_read: AtomicBool::new(false),
+        has_snapshot: AtomicBool::new(false),
+    });
+    let startup = Startup {
+        store: Arc::clone(&store) as Arc<dyn ShardStore>,
+        limits: snapshot_limits(64 * 1024),
+        headers: HeaderTable::default(),
+        vhosts: vec![name("/")],
+    };
+    let broker = Broker::start(startup).expect("start failed");
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.declare("filler").await;
+    for n in 0..5 {
+        client.put("q", &n.to_string()).await;
+    }
+    client.consume(1, "q", None).await;
+    assert_eq!(client.texts(5).await, ["0", "1", "2", "3", "4"]);
+    assert!(store.has_read.load(Ordering::Relaxed), "the read panic was injected");
+
+    let snapshot = force_snapshots(&mut client, &broker, 1);
+    tokio::time::timeout(Duration::from_secs(30), snapshot).await.expect("no snapshot followed the panic");
+    assert_eq!(broker.metrics().snapshot_failures.load(Ordering::Relaxed), 1);
+    broker.stop().await.expect("stop failed");
 }

@@ -5,7 +5,22 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use framegate_storage::{BodyRef, ShardId, ShardStore, StoreError};
+
 use crate::lock::LockExt as _;
+use crate::shard::command::FetchedBody;
+use crate::types::callback::contain;
+
+/// Turns a panic in `call` into an error, because the shard would wait forever for a dead worker's result.
+pub(crate) fn call_store<T>(call: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    contain("storage backend", call)
+        .unwrap_or_else(|| Err(StoreError::Unavailable { detail: "the backend panicked".to_owned() }))
+}
+
+/// Reads bodies. If the store panics, every read fails.
+pub(crate) fn fetch_bodies(store: &dyn ShardStore, shard: ShardId, at: &[BodyRef]) -> Vec<FetchedBody> {
+    call_store(|| Ok(store.fetch(shard, at))).unwrap_or_else(|error| vec![Err(error); at.len()])
+}
 
 /// Threads that process tasks from one channel. Dropping the pool finishes the tasks and joins the threads.
 pub(crate) struct WorkerPool<T> {

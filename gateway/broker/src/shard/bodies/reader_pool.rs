@@ -15,7 +15,7 @@ use crate::lock::LockExt as _;
 use crate::shard::command::{Command, CommandSender, FetchedBody, JobHead, KvRead, PageRequest};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::ShardLog;
-use crate::shard::worker::WorkerPool;
+use crate::shard::worker::{WorkerPool, fetch_bodies};
 use crate::shared::{BodySource, LARGE_BYTES_MIN, Shared};
 use crate::state::StoredValue;
 use crate::types::cursor::Cursor;
@@ -255,7 +255,7 @@ impl Reader {
     }
 
     fn fetch(&self, locations: &[BodyRef]) -> Vec<FetchedBody> {
-        let mut results = self.store.fetch(self.shard, locations);
+        let mut results = fetch_bodies(&*self.store, self.shard, locations);
         for (result, location) in results.iter_mut().zip(locations) {
             if let Ok(body) = result {
                 *body = self.buffers.share(*location, mem::take(body));

@@ -24,7 +24,7 @@ use crate::shard::log::pin::Pins;
 use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::log::{ClosedBlock, ShardLog};
 use crate::shard::timers::{Deadline, Timer};
-use crate::shard::worker::WorkerPool;
+use crate::shard::worker::{WorkerPool, call_store, fetch_bodies};
 
 /// The snapshot interval is divided by this for a follow-up snapshot, which frees released segments.
 const FOLLOW_UP_DIVISOR: u64 = 10;
@@ -77,11 +77,11 @@ impl Compactor {
         let worker = WorkerPool::spawn(&["compactor"], move |task| {
             commands.send(match task {
                 Task::Snapshot(snapshot) => {
-                    Command::SnapshotWritten(snapshot.write(&*store, &claim, &mut previous))
+                    Command::SnapshotWritten(call_store(|| snapshot.write(&*store, &claim, &mut previous)))
                 }
                 Task::Read(batch) => {
                     let locations: Vec<_> = batch.iter().map(|live| live.body).collect();
-                    let bodies = store.fetch(claim.shard, &locations);
+                    let bodies = fetch_bodies(&*store, claim.shard, &locations);
                     Command::RelocationRead(batch.into_iter().zip(bodies).collect())
                 }
             });
