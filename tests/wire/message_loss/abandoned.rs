@@ -59,6 +59,28 @@ fn an_abandoned_connection_keeps_the_retained_message_of_its_successor() {
 }
 
 #[test]
+fn an_abandoned_connection_gets_no_rights_from_the_client_id_of_another_user() {
+    let users = ["ann", "bob"].map(|name| {
+        format!(
+            "[[auth.users]]\nname = '{name}'\npassword = '{name}'\n\
+             permissions = [{{ vhost = '/', write = 'amq.topic', read = 'amq.topic' }}]\n\
+             topic_permissions = [{{ write = '^{{client_id}}$', read = '^{{client_id}}$' }}]\n"
+        )
+    });
+    let gateway = Gateway::start_with(with_optional_listeners(Options {
+        config: users.concat(),
+        ..Options::default()
+    }));
+    let mut device = v3("device").stored().with_login("ann", "ann").open(&gateway);
+    device.subscribe("device", 1);
+
+    let forged = message("device", "forged").with_id(1).encode(false);
+    abandon(&gateway, &[v3("device").with_login("bob", "bob").encode(), forged]);
+    device.publish(&message("device", "own"));
+    assert_eq!(device.take().body(), "own");
+}
+
+#[test]
 fn a_half_closing_client_is_served_without_a_stall() {
     check_half_closes(&start());
 }

@@ -10,7 +10,7 @@ use framegate_broker::ConnectionEvent;
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::driver::lifecycle::Phase;
+use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{LOGIN_READ_AHEAD_BYTES, READ_BUFFER_BYTES, READS_AHEAD_MAX};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -26,7 +26,12 @@ where
             && self.session.client_id().is_some()
             && self.has_peer_left(cx, LOGIN_READ_AHEAD_BYTES, now)
         {
-            self.session.abandoned();
+            // Only opening the session checks that the user owns the client id, and so the rights that it grants.
+            if self.uplink.principal().is_some_and(|(principal, _)| principal.depends_on_client_id()) {
+                self.abort(CloseReason::Peer);
+            } else {
+                self.session.abandoned();
+            }
         }
     }
 

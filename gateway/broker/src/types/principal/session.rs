@@ -22,6 +22,13 @@ impl Principal {
         self
     }
 
+    /// Returns whether the topic permission contains `{client_id}`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn depends_on_client_id(&self) -> bool {
+        self.client_keys.is_some()
+    }
+
     pub(crate) fn has_client_id(&self) -> bool {
         self.has_client_id
     }
