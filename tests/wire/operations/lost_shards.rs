@@ -1,5 +1,7 @@
 //! A missing journal is never taken for a first start.
 
+#[path = "lost_shards/sessions.rs"]
+mod sessions;
 #[path = "lost_shards/shop.rs"]
 mod shop;
 

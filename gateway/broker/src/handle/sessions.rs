@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::Broker;
 use super::connection::store::namespace;
 use crate::limits::SESSION_PAGE_MAX;
-use crate::shard::command::{Command, MonitorRequest};
+use crate::shard::command::{Command, DeletedAccounts, MonitorRequest};
 use crate::types::error::BrokerError;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
@@ -67,5 +67,12 @@ impl Broker {
         self.check_vhost(principal, vhost)?;
         let key = ScopedKey { vhost: vhost.clone(), namespace: namespace(protocol)?, key: id.into() };
         self.ask(|reply| Command::DeleteSession(Box::new((key, principal.clone())), reply)).await.map(drop)
+    }
+
+    /// Durably records that the owners of sessions were deleted, so that no later login resumes those.
+    /// `is_deleted` gets a name and an [account id](Principal::with_account), and runs on the shard.
+    #[doc(hidden)]
+    pub async fn disown_sessions(&self, is_deleted: DeletedAccounts) -> Result<(), BrokerError> {
+        self.ask(|reply| Command::DisownSessions(is_deleted, reply)).await.map(drop)
     }
 }

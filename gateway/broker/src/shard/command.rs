@@ -75,6 +75,8 @@ pub(crate) enum Command {
     },
     /// A connection's window has space again.
     Resume(ConnectionId),
+    /// A connection is about to close, and gets no further delivery.
+    StopDeliveries(ConnectionId),
     /// A topic engine has answered some sends, so their publishes can be confirmed or refused.
     EngineAnswered,
     /// The store reports progress or an error.
@@ -117,6 +119,7 @@ pub(crate) enum Command {
     Store(Box<StoreCommand>),
     /// Ends a session on behalf of its owner or an administrator.
     DeleteSession(Box<(ScopedKey, Principal)>, ReplyTo),
+    DisownSessions(DeletedAccounts, ReplyTo),
     Subscribe {
         vhost: Name,
         request: AuthorizedSubscribe,
@@ -321,6 +324,9 @@ pub(crate) struct SnapshotReport {
     pub(crate) needs_follow_up: bool,
     pub(crate) to_relocate: Vec<LiveBody>,
 }
+
+/// Selects accounts by their name and id.
+pub(crate) type DeletedAccounts = Box<dyn Fn(&str, u64) -> bool + Send + Sync>;
 
 /// Sends commands to a shard and unparks its thread.
 #[derive(Clone)]

@@ -23,6 +23,9 @@ use crate::types::read_filter::{FilterCache, ReadFilter};
 use crate::types::session::{DEFAULT_WINDOW, Retain, SessionSubscription};
 use crate::types::vhost_bytes::VhostBytes;
 
+/// The account of a session whose owner was deleted. No login has it.
+const DELETED_ACCOUNT: u64 = 1 << 54;
+
 /// The most keys that all replays of a shard skip.
 const OVERTAKEN_MAX: usize = 65_536;
 
@@ -30,7 +33,7 @@ pub(crate) struct Session {
     /// The vhost, the protocol's namespace and the id.
     pub(crate) key: ScopedKey,
     pub(crate) user: Name,
-    /// The account that created the session.
+    /// The account that opened the session last.
     pub(crate) account: u64,
     pub(crate) expiry_ms: u64,
     pub(crate) connection: Option<ConnectionId>,
@@ -144,13 +147,23 @@ impl Session {
     }
 
     pub(crate) fn belongs_to(&self, principal: &Principal) -> bool {
-        *principal.name() == self.user && principal.account() == self.account
+        *principal.name() == self.user && !self.is_disowned() && principal.continues_account(self.account)
     }
 
     /// Returns whether a login may use the session's id: it is the owner, or has the name of a deleted owner.
     pub(crate) fn admits(&self, principal: &Principal) -> bool {
         self.belongs_to(principal)
-            || (*principal.name() == self.user && !principal.has_namesake(&self.user, self.account))
+            || (*principal.name() == self.user
+                && (self.is_disowned() || !principal.has_namesake(&self.user, self.account)))
+    }
+
+    /// Records that the owner was deleted.
+    pub(crate) fn disown(&mut self) {
+        self.account = DELETED_ACCOUNT;
+    }
+
+    fn is_disowned(&self) -> bool {
+        self.account == DELETED_ACCOUNT
     }
 
     pub(crate) fn subscriptions(&self) -> &[Subscription] {

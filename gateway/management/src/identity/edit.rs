@@ -89,8 +89,11 @@ impl Editor<'_> {
             Change::PutUser { name, password, tags } => self.put_user(name, password, tags.as_deref()),
             Change::DeleteUser { name } => {
                 // This also deletes a stored user whom a configured one hides.
-                if self.records.users.remove(name.as_str()).is_none() {
-                    self.user(name)?;
+                match self.records.users.remove(name.as_str()) {
+                    Some(user) => {
+                        self.records.settings.record_deletion(name, user.created_at_ms, self.now_ms)
+                    }
+                    None => _ = self.user(name)?,
                 }
                 Ok(Outcome::Deleted)
             }
@@ -123,7 +126,10 @@ impl Editor<'_> {
                 })
             }
             Change::DeleteToken { name } => match self.records.tokens.remove(name.as_str()) {
-                Some(_) => Ok(Outcome::Deleted),
+                Some(token) => {
+                    self.records.settings.record_deletion(name, token.account(), self.now_ms);
+                    Ok(Outcome::Deleted)
+                }
                 None if self.has_configured_token(name) => Err(read_only("token", name)),
                 None => Err(IdentityError::not_found("token", name)),
             },
@@ -170,7 +176,7 @@ impl Editor<'_> {
     fn put_user(&mut self, name: &str, password: &Password, tags: Option<&[String]>) -> Result<Outcome> {
         self.check_login_name("user name", name)?;
         let outcome = if self.records.users.contains_key(name) { Outcome::Updated } else { Outcome::Created };
-        let created_at_ms = self.now_ms;
+        let created_at_ms = self.records.settings.creation_time_ms(name, self.now_ms);
         let new = || Arc::new(User { name: name.to_owned(), created_at_ms, ..User::default() });
         self.records.users.entry(name.into(), new);
         let user = self.user(name)?;
@@ -210,7 +216,7 @@ impl Editor<'_> {
             name: name.clone(),
             source: Source::Stored,
             tags: checked_tags(tags)?,
-            created_at_ms: Some(now_ms),
+            created_at_ms: Some(self.records.settings.creation_time_ms(name, now_ms)),
             expires_at_ms: *expires_at_ms,
             ..Token::default()
         };
@@ -366,7 +372,7 @@ impl Editor<'_> {
         }
         for (access, text) in patterns {
             if self.valid_patterns.insert((*text).clone())
-                && let Err(error) = NamePattern::new(text)
+                && let Err(error) = NamePattern::strict(text)
             {
                 return Err(IdentityError::invalid(&format!("{access} pattern"), text, error.reason()));
             }

@@ -8,6 +8,8 @@ pub(super) const TOKENS_MAX: usize = 10_000;
 pub(super) const VHOSTS_MAX: usize = 10_000;
 /// The newest deletions of vhosts that are kept for shards that have yet to apply them.
 pub(super) const VHOST_DELETIONS_MAX: usize = 256;
+/// The newest deletions of users and tokens that are kept for shards that have yet to apply them.
+pub(super) const ACCOUNT_DELETIONS_MAX: usize = 256;
 /// The permissions and topic permissions of all stored users and tokens together.
 pub(super) const PERMISSIONS_MAX: usize = 100_000;
 pub(super) const TAGS_MAX: usize = 32;

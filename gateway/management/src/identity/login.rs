@@ -40,6 +40,14 @@ struct Validator {
     basis: Basis,
 }
 
+impl Validator {
+    /// Returns the directory if the login is that of a user or token.
+    fn directory_of_account(&self) -> Option<Arc<Directory>> {
+        let has_credentials = matches!(self.basis, Basis::User { .. } | Basis::Token { .. });
+        self.identity.upgrade().filter(|_| has_credentials).map(|identity| identity.directory())
+    }
+}
+
 impl LoginValidator for Validator {
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation> {
         let directory = self.identity.upgrade()?.directory();
@@ -76,11 +84,12 @@ impl LoginValidator for Validator {
     }
 
     fn has_account(&self, principal: &Principal, id: u64) -> bool {
-        let has_credentials = matches!(self.basis, Basis::User { .. } | Basis::Token { .. });
-        let Some(identity) = self.identity.upgrade().filter(|_| has_credentials) else { return false };
-        let (directory, name) = (identity.directory(), principal.name());
-        directory.user(name).is_some_and(|user| user.created_at_ms == id)
-            || directory.tokens_named(name).iter().any(|account| account.id() == id)
+        self.directory_of_account().is_some_and(|directory| directory.reserves_account(principal.name(), id))
+    }
+
+    fn replaces_account(&self, principal: &Principal, id: u64) -> bool {
+        let (name, current) = (principal.name(), principal.account());
+        self.directory_of_account().is_some_and(|directory| directory.replaces_account(name, current, id))
     }
 
     fn reference(&self, principal: &Principal) -> Option<String> {

@@ -5,6 +5,7 @@
 mod account;
 mod change;
 mod configured;
+mod deletions;
 mod directory;
 mod edit;
 mod hasher;

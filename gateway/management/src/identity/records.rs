@@ -41,6 +41,9 @@ pub(super) struct Settings {
     /// The last deletion of each vhost name, oldest first. `None` if the last writer was release 0.1.1, which
     /// ignores and drops this field.
     pub(super) deleted_vhosts: Option<Vec<VhostDeletion>>,
+    /// The last deletion of each user and token name, oldest first. Release 0.1.1 ignores and drops it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) deleted_accounts: Vec<AccountDeletion>,
 }
 
 /// The only thing that makes a shard delete the data of a vhost.
@@ -52,9 +55,25 @@ pub(super) struct VhostDeletion {
     pub(super) time_ms: u64,
 }
 
+/// The deletion of a user or token. It also covers the earlier accounts of that name and kind.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct AccountDeletion {
+    pub(super) name: String,
+    pub(super) account: u64,
+    /// Not earlier than any deletion before it, nor than the creation of the account.
+    pub(super) time_ms: u64,
+}
+
 impl Default for Settings {
     fn default() -> Self {
-        Self { format: FORMAT, revision: 0, requires_login: false, cluster_name: None, deleted_vhosts: None }
+        Self {
+            format: FORMAT,
+            revision: 0,
+            requires_login: false,
+            cluster_name: None,
+            deleted_vhosts: None,
+            deleted_accounts: Vec::new(),
+        }
     }
 }
 

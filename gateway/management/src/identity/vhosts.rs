@@ -13,8 +13,9 @@ use framegate_broker::routes::Routes;
 use framegate_broker::{Broker, KvReplica, KvStore, Name, Principal};
 
 use super::change::IdentityError;
+use super::deletions::disown_sessions;
 use super::directory::Directory;
-use super::records::{Table, VhostRecord, system_vhost};
+use super::records::{Records, Table, VhostRecord, system_vhost};
 
 const NAMESPACE: &str = "vhosts";
 
@@ -55,6 +56,8 @@ pub struct ServedVhosts {
     served: BTreeMap<Name, u64>,
     /// The entries of the last update, if it succeeded.
     applied: Option<Table<VhostRecord>>,
+    /// The newest entries whose deleted users and tokens the shard knows of.
+    accounts: Records,
 }
 
 impl ServedVhosts {
@@ -76,7 +79,15 @@ impl ServedVhosts {
                 recorded.extend(Name::new(&entry.key).ok().zip(Creation::decode(&entry.value)));
             })
             .await?;
-        Ok(Self { broker, routes, store, recorded, served: BTreeMap::new(), applied: None })
+        Ok(Self {
+            broker,
+            routes,
+            store,
+            recorded,
+            served: BTreeMap::new(),
+            applied: None,
+            accounts: Records::default(),
+        })
     }
 
     /// Adds and removes vhosts to match `directory`. `is_placed_here` selects those of this shard.
@@ -102,6 +113,10 @@ impl ServedVhosts {
         directory: &Directory,
         is_placed_here: impl Fn(&str) -> bool,
     ) -> Result<(), IdentityError> {
+        if directory.revision() > self.accounts.settings.revision {
+            disown_sessions(&self.broker, &self.accounts, directory).await?;
+            self.accounts = directory.records.clone();
+        }
         let current = &directory.records.vhosts;
         let mut names = BTreeSet::new();
         match self.applied.take() {

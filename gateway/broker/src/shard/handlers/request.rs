@@ -31,6 +31,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::Call { reply, .. }
         | Command::ChangeVhost { reply, .. }
         | Command::DeleteSession(_, reply)
+        | Command::DisownSessions(_, reply)
             if shard.log.has_failed() =>
         {
             let _ = reply.send(Err(BrokerError::StorageFailed));
@@ -61,6 +62,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::PublisherBlocked(id) => shard.outboxes.register_publisher(id, &shard.flow_control),
         Command::DiskChecked { free } => storage::check_resources(shard, free),
         Command::Resume(id) => connection::resume(shard, id),
+        Command::StopDeliveries(id) => connection::stop_deliveries(shard, id),
         Command::EngineAnswered => external::on_answers(shard),
         Command::Report(report) => storage::on_report(shard, report),
         Command::BodiesRead { queue, bodies, requested_bytes } => {
@@ -77,6 +79,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         Command::KvRead(request) => kv::read(shard, *request),
         Command::Store(command) => super::session_store::handle(shard, *command),
         Command::DeleteSession(request, reply) => session::delete(shard, &request.0, &request.1, reply),
+        Command::DisownSessions(is_deleted, reply) => session::disown(shard, &is_deleted, reply),
         Command::Subscribe { vhost, request, reply } => topic::subscribe(shard, vhost, request, reply),
         Command::Unsubscribe(watch) => shard.topics.unsubscribe(watch, &mut shard.topology),
         Command::Page(request) => topic::read_page(shard, request),

@@ -46,9 +46,14 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
     /// A panic revokes the login.
     fn revocation(&self, principal: &Principal, vhost: &str) -> Option<Revocation>;
 
-    /// Returns whether a current user or token has the name of `principal` and this
-    /// [account id](Principal::with_account).
+    /// Returns whether a user or token with the name of `principal` and this
+    /// [account id](Principal::with_account) exists, or is missing without having been deleted.
     fn has_account(&self, _principal: &Principal, _account: u64) -> bool {
+        false
+    }
+
+    /// Returns whether `principal` replaces a missing account of its name, and so owns its sessions.
+    fn replaces_account(&self, _principal: &Principal, _account: u64) -> bool {
         false
     }
 
@@ -241,6 +246,14 @@ impl Principal {
             contain(VALIDATOR, || known.has_account(self, account)).unwrap_or(false)
         };
         self.name() == user && (self.account() == account || self.validator().is_some_and(has_account))
+    }
+
+    /// Returns whether this login has the id `account`, or [replaces](LoginValidator::replaces_account) it.
+    pub(crate) fn continues_account(&self, account: u64) -> bool {
+        let replaces = |known: &dyn LoginValidator| {
+            contain(VALIDATOR, || known.replaces_account(self, account)).unwrap_or(false)
+        };
+        self.account() == account || self.validator().is_some_and(replaces)
     }
 
     pub(crate) fn login_reference(&self) -> Option<String> {

@@ -23,7 +23,7 @@ use super::publish::PublishOutcome;
 use super::{Shard, consume, define, enqueue, reply};
 use crate::record::{Body, Record};
 use crate::routing::Targets;
-use crate::shard::command::ReplyTo;
+use crate::shard::command::{DeletedAccounts, ReplyTo};
 use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::Queue;
 use crate::shard::queue::death_history::hide_moves;
@@ -134,7 +134,8 @@ fn open(
     shard.sessions.attach(queue, connection);
     audience::update(shard, queue);
     if let Some(session) = shard.sessions.get_mut(queue) {
-        (session.expiry_ms, session.window) = (spec.expiry_ms, spec.window);
+        (session.account, session.expiry_ms, session.window) =
+            (principal.account(), spec.expiry_ms, spec.window);
         session.messages_max = Some(spec.messages_max);
     }
     if resumed.is_some() {
@@ -281,6 +282,25 @@ pub(super) fn delete(shard: &mut Shard, key: &ScopedKey, principal: &Principal, 
         _ => super::not_found(kind, &name, vhost),
     };
     reply::ungated(shard, to, Err(error));
+}
+
+/// Marks the sessions of deleted accounts, so that the shard still knows of a deletion that shard 0 has lost.
+pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: ReplyTo) {
+    let to = shard.outboxes.register_call(reply);
+    if !shard.log.is_writable() {
+        return reply::ungated(shard, to, Err(BrokerError::Stopping));
+    }
+    let owned = shard.sessions.iter().filter(|(_, session)| is_deleted(&session.user, session.account));
+    let (queues, before) = (owned.map(|(queue, _)| queue).collect::<Vec<_>>(), shard.log.last_lsn());
+    for queue in queues {
+        shard.sessions.get_mut(queue).into_iter().for_each(Session::disown);
+        save(shard, queue);
+    }
+    if shard.log.last_lsn() == before {
+        return reply::ungated(shard, to, Ok(Reply::Done));
+    }
+    shard.log.request_sync();
+    reply::send(shard, to, shard.log.last_lsn(), Ok(Reply::Done));
 }
 
 /// Ends the sessions of a vhost that is being deleted, without their wills.

@@ -1,0 +1,124 @@
+//! Tells a deleted user or token from one that is missing because shard 0 was restored or created again.
+//!
+//! An account id is the time of its creation, with [`Principal::TOKEN_ACCOUNT`] for a token. The sessions of a
+//! missing account pass to the one that is added in its place. Those of a deleted account never do: shard 0 records
+//! the deletion, and each shard marks its sessions, in case shard 0 loses that record.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use framegate_broker::{Broker, BrokerError, Principal};
+
+use super::directory::Directory;
+use super::limits::ACCOUNT_DELETIONS_MAX;
+use super::records::{AccountDeletion, Records, Settings, TokenRecord};
+
+fn created_at_ms(account: u64) -> u64 {
+    account & !Principal::TOKEN_ACCOUNT
+}
+
+fn is_same_kind(account: u64, other: u64) -> bool {
+    (account ^ other) < Principal::TOKEN_ACCOUNT
+}
+
+fn covers(deleted: u64, account: u64) -> bool {
+    is_same_kind(deleted, account) && account <= deleted
+}
+
+impl TokenRecord {
+    pub(super) fn account(&self) -> u64 {
+        self.token.created_at_ms.unwrap_or(0) | Principal::TOKEN_ACCOUNT
+    }
+}
+
+impl Settings {
+    pub(super) fn record_deletion(&mut self, name: &str, account: u64, now_ms: u64) {
+        let deletions = &mut self.deleted_accounts;
+        let time_ms = now_ms.max(created_at_ms(account)).max(deletions.last().map_or(0, |last| last.time_ms));
+        deletions.retain(|deletion| deletion.name != name || !covers(account, deletion.account));
+        if deletions.len() >= ACCOUNT_DELETIONS_MAX {
+            deletions.remove(0);
+        }
+        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms });
+    }
+
+    /// Returns the creation time for a new account, which no earlier deletion of its name covers.
+    pub(super) fn creation_time_ms(&self, name: &str, now_ms: u64) -> u64 {
+        let deletions = self.deleted_accounts.iter().filter(|deletion| deletion.name == name);
+        deletions.map(|deletion| created_at_ms(deletion.account) + 1).fold(now_ms, u64::max)
+    }
+
+    /// Returns whether an account was deleted, or is old enough for its deletion to have left the list.
+    fn may_have_deleted(&self, name: &str, account: u64) -> bool {
+        let deletions = &self.deleted_accounts;
+        deletions.iter().any(|deletion| deletion.name == name && covers(deletion.account, account))
+            || (deletions.len() >= ACCOUNT_DELETIONS_MAX && created_at_ms(account) <= deletions[0].time_ms)
+    }
+}
+
+impl Directory {
+    fn has_account(&self, name: &str, account: u64) -> bool {
+        self.user(name).is_some_and(|user| user.created_at_ms == account)
+            || self.tokens_named(name).iter().any(|token| token.id() == account)
+    }
+
+    /// Returns whether an account exists, or is a stored one that is missing without having been deleted.
+    pub(super) fn reserves_account(&self, name: &str, account: u64) -> bool {
+        self.has_account(name, account)
+            || (created_at_ms(account) > 0 && !self.records.settings.may_have_deleted(name, account))
+    }
+
+    /// Returns whether the account `current` replaces the missing `account`. An older one that a backup has
+    /// brought back does not. A configured one has no creation time.
+    pub(super) fn replaces_account(&self, name: &str, current: u64, account: u64) -> bool {
+        is_same_kind(current, account)
+            && (current > account || created_at_ms(current) == 0)
+            && !self.has_account(name, account)
+            && !self.records.settings.may_have_deleted(name, account)
+    }
+}
+
+/// Has a shard mark the sessions of the accounts that were deleted since the entries `applied`.
+pub(super) async fn disown_sessions(
+    broker: &Broker,
+    applied: &Records,
+    directory: &Directory,
+) -> Result<(), BrokerError> {
+    let current = &directory.records;
+    // Each name has the ids of its deleted accounts.
+    let mut deleted = HashMap::<Arc<str>, Vec<u64>>::new();
+    let mut add = |name: &str, account: u64| deleted.entry(name.into()).or_default().push(account);
+    for deletion in &current.settings.deleted_accounts {
+        if !applied.settings.deleted_accounts.contains(deletion) {
+            add(&deletion.name, deletion.account);
+        }
+    }
+    // Release 0.1.1 records no deletions, and one batch may have more than the list holds. A running node never
+    // sees shard 0 go back, so an account that disappears was deleted.
+    for (name, old, new) in current.users.changes_since(&applied.users) {
+        if let Some(old) = old.filter(|old| new.is_none_or(|new| new.created_at_ms != old.created_at_ms)) {
+            add(name, old.created_at_ms);
+        }
+    }
+    for (name, old, new) in current.tokens.changes_since(&applied.tokens) {
+        if let Some(old) = old.filter(|old| new.is_none_or(|new| new.account() != old.account())) {
+            add(name, old.account());
+        }
+    }
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    // A deletion covers the id of a configured namesake too, which keeps its sessions.
+    let mut kept = Vec::new();
+    for name in deleted.keys() {
+        let configured = [0, Principal::TOKEN_ACCOUNT].into_iter();
+        kept.extend(
+            configured.filter(|id| directory.has_account(name, *id)).map(|id| (Arc::clone(name), id)),
+        );
+    }
+    let is_deleted = move |name: &str, account: u64| {
+        deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, account)))
+            && !kept.iter().any(|(known, id)| **known == *name && *id == account)
+    };
+    broker.disown_sessions(Box::new(is_deleted)).await
+}

@@ -1,0 +1,85 @@
+//! The MQTT sessions on an intact shard, after shard 0 has lost their users.
+
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{Connect, message, v5};
+use harness::{Gateway, http};
+use serde_json::{Value, json};
+
+use super::shop::{expect_exit, stop};
+use super::{config, copy_files, remove_journal};
+
+const CONFIG: &str = "shards = 2\nvhosts = ['/', 'shop']\nplacement.shop = 1
+[[auth.tokens]]
+name = 'root'
+token = 'root'
+tags = ['administrator']
+permissions = [{ vhost = '*', configure = '.*', write = '.*', read = '.*' }]";
+
+fn admin(gateway: &Gateway, method: &str, path: &str, body: &Value) {
+    let headers = [("Content-Type", "application/json"), ("Authorization", "Bearer root")];
+    let (path, body) =
+        (format!("/admin/v1/{path}"), if body.is_null() { String::new() } else { body.to_string() });
+    let response = http::request(&gateway.address("http"), method, &path, &headers, body.as_bytes());
+    assert!(response.status < 300, "{}", response.text());
+}
+
+/// Creates a user, and returns its login with this client id.
+fn add_user(gateway: &Gateway, name: &str, id: &str) -> Connect {
+    let permissions = json!([{"vhost": "shop", "configure": "", "write": ".*", "read": ".*"}]);
+    admin(gateway, "PUT", &format!("users/{name}"), &json!({"password": "pw", "permissions": permissions}));
+    v5(id).stored().with_login(&format!("shop:{name}"), "pw")
+}
+
+fn delete_user(gateway: &Gateway, name: &str) {
+    admin(gateway, "DELETE", &format!("users/{name}"), &Value::Null);
+}
+
+/// Leaves a session with one waiting message.
+fn leave_session(gateway: &Gateway, login: &Connect) {
+    let mut client = login.open(gateway);
+    client.subscribe(&login.client_id, 1);
+    client.disconnect();
+    add_user(gateway, "publisher", "publisher").open(gateway).publish(&message(&login.client_id, "kept"));
+}
+
+#[test]
+fn a_user_who_is_added_again_keeps_its_sessions_unless_it_was_deleted() {
+    let mut gateway = Gateway::start_with(with_optional_listeners(config(CONFIG)));
+    for (name, id) in [("ann", "a1"), ("ann", "a2"), ("eve", "e")] {
+        leave_session(&gateway, &add_user(&gateway, name, id));
+    }
+    delete_user(&gateway, "eve");
+    gateway.kill();
+    remove_journal(&gateway.home().join("data"));
+    expect_exit(&gateway, &["recreate-shard", "0"], 0);
+
+    let gateway = gateway.kill_and_restart();
+    assert!(!add_user(&gateway, "eve", "e").open(&gateway).connack.session_present);
+    assert_eq!(add_user(&gateway, "ann", "a1").resume(&gateway).take().body(), "kept");
+    // A deletion also covers the sessions that the user has not resumed yet.
+    delete_user(&gateway, "ann");
+    for id in ["a1", "a2"] {
+        assert!(!add_user(&gateway, "ann", id).open(&gateway).connack.session_present, "{id}");
+    }
+}
+
+#[test]
+fn a_restored_user_neither_gets_nor_discards_the_sessions_of_its_successor() {
+    let mut gateway = Gateway::start_with(with_optional_listeners(config(CONFIG)));
+    let login = add_user(&gateway, "ann", "a");
+    stop(&mut gateway);
+    let (data, older) = (gateway.home().join("data"), gateway.home().join("older"));
+    copy_files(&data, &older);
+    let mut gateway = gateway.kill_and_restart();
+    delete_user(&gateway, "ann");
+    leave_session(&gateway, &add_user(&gateway, "ann", "a"));
+    stop(&mut gateway);
+    remove_journal(&data);
+    copy_files(&older, &data);
+
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(login.code(&gateway), 0x87);
+    // The operator repeats the changes.
+    delete_user(&gateway, "ann");
+    assert_eq!(add_user(&gateway, "ann", "a").resume(&gateway).take().body(), "kept");
+}
