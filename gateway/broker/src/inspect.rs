@@ -81,7 +81,8 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     let shard = ShardId(0);
     let loaded = load(store, shard)?;
     check_bodies(&loaded.state, store, shard)?;
-    let (extents, bodies) = (store.extents(shard), store.bodies(shard));
+    let (mut extents, bodies) = (store.extents(shard), store.bodies(shard));
+    extents.retain(|extent| *extent != Extent::WHOLE_LOG);
     let frozen = loaded.state.freeze();
     let usage = SegmentUsage::new(&extents, &[&frozen]);
     let blob_usage = SegmentUsage::new(&bodies, &[&frozen]);

@@ -5,7 +5,8 @@ use crate::ids::Pos;
 /// Fixed properties of a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caps {
-    /// Maximum size of a block's records, in bytes.
+    /// Maximum size of a block's records, in bytes. A server needs at least 8 KiB. The broker refuses a message,
+    /// job or stored value that does not fit one block, even if the backend has `put_body`.
     pub block_bytes_max: usize,
     /// Bodies of at least this size are stored with `put_body`, so that they do not delay later blocks.
     /// `usize::MAX` disables this.
@@ -27,6 +28,11 @@ pub struct Extent {
     pub end: Pos,
     /// Bytes freed by reclaiming the extent.
     pub bytes: u64,
+}
+
+impl Extent {
+    /// The only extent of a backend that does not divide its log.
+    pub const WHOLE_LOG: Self = Self { first: Pos(0), end: Pos(u64::MAX), bytes: 0 };
 }
 
 /// Space usage and I/O counters of a shard.

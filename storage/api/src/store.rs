@@ -137,10 +137,12 @@ pub trait ShardStore: Send + Sync + 'static {
     /// Marks blocks below the older snapshot as dead. Idempotent; space may be reclaimed later.
     fn release(&self, claim: &Claim, dead: &[Pos]) -> Result<(), StoreError>;
 
-    /// Lists the closed extents of the log, oldest first. A backend without extents reclaims individual
-    /// blocks. Does not block.
+    /// Lists the closed extents of the log, oldest first. Does not block.
+    ///
+    /// The default is [`Extent::WHOLE_LOG`], for which the broker frees space with `trim`. It first appends the
+    /// live bodies again if they are less than half of [`Usage::log_bytes`].
     fn extents(&self, _shard: ShardId) -> Vec<Extent> {
-        Vec::new()
+        vec![Extent::WHOLE_LOG]
     }
 
     /// Marks all of `extent` as dead. Idempotent; space is reclaimed once it lies below the older snapshot.

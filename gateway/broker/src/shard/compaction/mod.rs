@@ -6,6 +6,7 @@
 
 mod relocation;
 mod snapshot;
+mod trim;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::{io, mem};
 use framegate_storage::{Lsn, Pos, StoreError};
 
 use self::snapshot::Snapshot;
+use self::trim::Trimmer;
 use crate::metrics::Metrics;
 use crate::record::Record;
 use crate::shard::command::{Command, CommandSender, FetchedBody, SnapshotReport};
@@ -73,12 +75,12 @@ pub(crate) struct Compactor {
 impl Compactor {
     pub(crate) fn start(log: &ShardLog, commands: CommandSender) -> io::Result<Self> {
         let (store, claim) = (Arc::clone(log.store()), log.claim());
-        let mut previous = None;
+        let (mut previous, mut trimmer) = (None, Trimmer::default());
         let worker = WorkerPool::spawn(&["compactor"], move |task| {
             commands.send(match task {
-                Task::Snapshot(snapshot) => {
-                    Command::SnapshotWritten(call_store(|| snapshot.write(&*store, &claim, &mut previous)))
-                }
+                Task::Snapshot(snapshot) => Command::SnapshotWritten(call_store(|| {
+                    snapshot.write(&*store, &claim, &mut previous, &mut trimmer)
+                })),
                 Task::Read(batch) => {
                     let locations: Vec<_> = batch.iter().map(|live| live.body).collect();
                     let bodies = fetch_bodies(&*store, claim.shard, &locations);
@@ -149,7 +151,8 @@ impl Compactor {
             return;
         }
         let started = Instant::now();
-        let snapshot = Snapshot::freeze(log, self.pins.states(), last_block, ctx.now.wall_ms);
+        let snapshot =
+            Snapshot::freeze(log, self.pins.states(), last_block, self.bytes_since_snapshot, ctx.now.wall_ms);
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
         self.snapshot_running = self.worker.send(Task::Snapshot(Box::new(snapshot)));

@@ -2,6 +2,7 @@
 
 use framegate_storage::{Claim, Extent, Lsn, Pos, ShardStore, StoreError};
 
+use super::trim::Trimmer;
 use crate::clock::system_time_ms;
 use crate::shard::command::SnapshotReport;
 use crate::shard::log::ShardLog;
@@ -22,11 +23,19 @@ pub(super) struct Snapshot {
     /// The first LSN that the snapshot does not cover.
     end: Lsn,
     last_block: Pos,
+    /// The bytes logged since the previous snapshot.
+    new_bytes: u64,
     time_ms: u64,
 }
 
 impl Snapshot {
-    pub(super) fn freeze(log: &ShardLog, pinned: Vec<Frozen>, last_block: Pos, time_ms: u64) -> Self {
+    pub(super) fn freeze(
+        log: &ShardLog,
+        pinned: Vec<Frozen>,
+        last_block: Pos,
+        new_bytes: u64,
+        time_ms: u64,
+    ) -> Self {
         Self {
             durable: log.logged().freeze(),
             volatile: log.volatile().freeze(),
@@ -34,6 +43,7 @@ impl Snapshot {
             blobs: log.store().bodies(log.claim().shard),
             end: log.open_lsn(),
             last_block,
+            new_bytes,
             time_ms,
         }
     }
@@ -44,6 +54,7 @@ impl Snapshot {
         store: &dyn ShardStore,
         claim: &Claim,
         previous: &mut Option<Pos>,
+        trimmer: &mut Trimmer,
     ) -> Result<SnapshotReport, StoreError> {
         let replay_from = store.next_pos(claim.shard, self.last_block)?;
         store.put_snapshot(
@@ -85,7 +96,12 @@ impl Snapshot {
                 report.needs_follow_up = true;
             }
         }
-        report.to_relocate = usage.select_for_relocation(&segments, replay_from, &states);
+        if segments == [Extent::WHOLE_LOG] {
+            let interval = previous.unwrap_or(Pos(0))..replay_from;
+            trimmer.trim((store, claim), (interval, self.new_bytes), (&states[..], &pinned[..]), &mut report);
+        } else {
+            report.to_relocate = usage.select_for_relocation(&segments, replay_from, &states);
+        }
         report.time_ms = system_time_ms();
         *previous = Some(replay_from);
         Ok(report)

@@ -7,7 +7,7 @@ use framegate_storage::{BodyRef, Extent, Pos};
 use crate::state::{BodyOwner, Frozen};
 
 /// The maximum number of bodies to relocate per snapshot.
-const RELOCATIONS_MAX: usize = 256 * 1024;
+pub(crate) const RELOCATIONS_MAX: usize = 256 * 1024;
 
 /// A stored body and the message or event that refers to it.
 #[derive(Debug, Clone, Copy)]
@@ -99,10 +99,14 @@ impl SegmentUsage {
                 }
             });
         }
-        // Disk order makes reads sequential and puts references to the same body next to each other.
-        bodies.sort_by_key(|live| (live.body.block, live.body.offset));
+        sort_by_position(&mut bodies);
         bodies
     }
+}
+
+/// Disk order makes reads sequential and puts references to the same body next to each other.
+pub(crate) fn sort_by_position(bodies: &mut [LiveBody]) {
+    bodies.sort_by_key(|live| (live.body.block, live.body.offset));
 }
 
 /// Returns the index of the segment that contains `block`, trying `hint` first.
