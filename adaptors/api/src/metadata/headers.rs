@@ -9,8 +9,8 @@ use framegate_broker::{HeaderTable, HeaderValue};
 use framegate_frame::names::{CONTEXT, EMCORRELATIONID, EMMQOFFSET, EMMQPARTITION, FRAMEWORK, REPLYTO};
 use framegate_frame::{Frame, is_reserved_from_clients};
 
-use super::EVENT_ADAPTOR;
 use super::binding::strip_event_prefix;
+use super::{EVENT_ADAPTOR, TOPIC};
 
 /// Returns the CloudEvents extension name of a header: its ASCII letters and digits, in lower case and
 /// without a CloudEvents prefix. Returns `None` if that name is empty or has another meaning.
@@ -47,8 +47,8 @@ pub fn visit_headers(frame: &Frame, headers: &HeaderTable, visit: &mut dyn FnMut
     headers.read(frame, &mut |name, value| {
         let unprefixed = strip_event_prefix(name);
         // Skip the reply address and the correlation id. They are either attributes already, or were copied
-        // from another message.
-        if matches!(unprefixed, Some(EMCORRELATIONID | REPLYTO)) {
+        // from another message. Only the server names the topic.
+        if matches!(unprefixed, Some(EMCORRELATIONID | REPLYTO)) || unprefixed.unwrap_or(name) == TOPIC {
             return;
         }
         let name = unprefixed.filter(|name| is_extension(name)).unwrap_or(name);

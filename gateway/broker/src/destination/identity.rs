@@ -1,4 +1,4 @@
-//! Sets the attribute `framegateuser`, and removes whatever a client has sent in its place.
+//! Sets the attribute `framegateuser`, and removes a client's own values of the attributes that the server sets.
 //!
 //! Every message that enters the broker passes through here, so no protocol has to take part. Routes and
 //! dead-lettering move stored frames, which keep the attribute.
@@ -7,6 +7,7 @@ use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private};
 use framegate_frame::{is_reserved_from_clients, unescape_bytes};
 
+use crate::shared::Shared;
 use crate::types::callback::contain;
 use crate::types::definition::HeaderValue;
 use crate::types::error::BrokerError;
@@ -18,14 +19,16 @@ use crate::types::request::{JobChange, JobRequest};
 /// The broker checks its own size limit afterwards.
 const LIMITS: Limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
 
-/// Sets the identity of the messages in a job request. A job whose data is replaced gets a new one.
+/// Sets the identity of the messages in a job request, and checks that the store can hold the results. A job
+/// whose data is replaced gets a new identity.
 pub(crate) fn identify_jobs(
-    headers: &HeaderTable,
+    shared: &Shared,
     principal: &Principal,
     request: &mut JobRequest,
 ) -> Result<(), BrokerError> {
     let user = principal.publisher_identity().map(Name::as_str);
-    let identify = |frame: &mut Frame| identify(headers, frame, user);
+    let identify =
+        |frame: &mut Frame| identify(&shared.headers, frame, user).and_then(|()| shared.check_body(frame));
     match request {
         JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
             jobs.iter_mut().try_for_each(|job| identify(&mut job.frame))
@@ -56,8 +59,8 @@ pub(super) fn identify(
 }
 
 fn replace_identity(headers: &HeaderTable, frame: &mut Frame, user: Option<&str>) -> Result<(), FrameError> {
-    if frame.attrs().any(|(name, _)| is_user_header(name)) {
-        *frame = frame.retain(&LIMITS, |name| !is_user_header(name))?;
+    if frame.attrs().any(|(name, _)| is_set_by_server(name)) {
+        *frame = frame.retain(&LIMITS, |name| !is_set_by_server(name))?;
     }
     let user = user.filter(|_| frame.kind() == FrameKind::Event);
     let Some((adaptor, escaped)) = frame.private() else {
@@ -79,6 +82,13 @@ fn replace_identity(headers: &HeaderTable, frame: &mut Frame, user: Option<&str>
     Ok(())
 }
 
+/// Returns whether an attribute names the publisher or describes a delivery. Consumers trust those.
+fn is_set_by_server(name: &str) -> bool {
+    let describes_delivery =
+        |rest: &str| matches!(rest, "topic" | "cursor" | "offset" | "time" | "ackid" | "attempt");
+    is_user_header(name) || name.strip_prefix("framegate").is_some_and(describes_delivery)
+}
+
 /// Returns `false` if no header name in `private` can be an identity, which is much cheaper than parsing it.
 fn may_contain_name(private: &str) -> bool {
     let mut bytes = private.bytes();
@@ -96,7 +106,7 @@ fn as_attributes(headers: &HeaderTable, frame: &Frame) -> Vec<(String, String)> 
             HeaderValue::Float(number) => number.to_string(),
             HeaderValue::Null | HeaderValue::Bytes(_) | HeaderValue::Time(_) => return,
         };
-        if !is_user_header(name) && !is_reserved_from_clients(name) && frame.attr(name).is_none() {
+        if !is_set_by_server(name) && !is_reserved_from_clients(name) && frame.attr(name).is_none() {
             attributes.push((name.to_owned(), text));
         }
     });

@@ -37,7 +37,7 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
             check_atomic_size(shared, Task::Atomic(tasks))
         }
         Request::Job(mut request) => {
-            let identified = destination::identify_jobs(&shared.headers, principal, &mut request);
+            let identified = destination::identify_jobs(shared, principal, &mut request);
             let forwarding = Forwarding { shared, topology: &shared.topology.load(), principal, vhost };
             if let Err(error) = identified.and_then(|()| forwarding.check_jobs(&request)) {
                 return Task::Refused(error);
@@ -190,9 +190,8 @@ pub(super) async fn route_batch(
     {
         return Ok(Task::Refused(BrokerError::Held { hold }));
     }
-    tasks.extend(
-        writes.into_iter().map(|write| write.map_or_else(Task::Refused, |write| Task::KvWrite(write, None))),
-    );
+    let writes = writes.into_iter().map(|write| shared.check_write(write));
+    tasks.extend(writes.map(|write| write.map_or_else(Task::Refused, |write| Task::KvWrite(write, None))));
     let mut task = Task::Atomic(tasks);
     if let Err(error) = external::send_and_wait(shared, &mut task).await {
         return Ok(Task::Refused(error));

@@ -8,6 +8,7 @@ use framegate_storage::{Claim, ReportFn, ShardStore};
 
 use crate::clock::Clock;
 use crate::limits::Limits;
+use crate::record::body_bytes_max;
 use crate::runtime;
 use crate::runtime::Executor;
 use crate::runtime::executor::ShardDriver;
@@ -65,11 +66,19 @@ pub(super) fn start(
     claim: Claim,
     reports: ReportChannel,
 ) -> Result<Arc<Executor>, StartError> {
-    let Startup { store, limits, headers, vhosts } = startup;
+    let Startup { store, mut limits, headers, vhosts } = startup;
     let ReportChannel { commands, receiver, executor: executor_slot } = reports;
 
+    // A blob is no way around this limit: a transient body, or one for which `put_body` has no room, is inline.
+    let body_bytes_max = body_bytes_max(store.caps().block_bytes_max);
+    if limits.message_bytes_max > body_bytes_max {
+        limits.message_bytes_max = body_bytes_max;
+        let backend = store.name();
+        tracing::warn!(backend, "the block size lowers limits.message_bytes_max to {body_bytes_max}");
+    }
     let stored_vhosts = recovered.state.defined_vhosts();
     let shared = Shared::new(limits, headers, vhosts, stored_vhosts, external, claim.generation, fence);
+    shared.body_bytes_max.store(body_bytes_max, Ordering::Relaxed);
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));

@@ -46,7 +46,7 @@ pub(crate) use packed::{
     JobEntry, JobHome, PackedId, PackedJob, ReplyTo, home_of_packed, index_fields_of_packed, pack_envelope,
     priority_of_packed, unpack_envelope, unpack_extras, unpack_job,
 };
-pub(crate) use parts::{Joiner, PartMap, plan_parts, split_block};
+pub(crate) use parts::{Joiner, PartMap, body_bytes_max, plan_parts, split_block};
 pub(crate) use seqs::SeqSet;
 pub use snapshot::lost_records;
 

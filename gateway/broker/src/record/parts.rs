@@ -19,10 +19,15 @@ use super::{Body, Record, RecordKind};
 /// The largest part header: kind and flags (2), length varint (10), and index and number of parts (8).
 const HEADER_BYTES_MAX: usize = 2 + 10 + 8;
 
+/// Returns the size of the largest body that fits a part.
+pub(crate) fn body_bytes_max(block_bytes_max: usize) -> usize {
+    block_bytes_max.saturating_sub(HEADER_BYTES_MAX).max(1)
+}
+
 /// Returns the byte ranges of the parts of a block of `len` bytes. No part ends inside one of the sorted
 /// `bodies`, because a body is read back from a single block.
 pub(crate) fn plan_parts(len: usize, block_bytes_max: usize, bodies: &[Range<usize>]) -> Vec<Range<usize>> {
-    let capacity = block_bytes_max.saturating_sub(HEADER_BYTES_MAX).max(1);
+    let capacity = body_bytes_max(block_bytes_max);
     let (mut parts, mut start) = (Vec::new(), 0);
     while start < len {
         let mut end = len.min(start + capacity);

@@ -16,11 +16,12 @@ mod vhosts;
 mod window;
 
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use framegate_frame::Frame;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
@@ -41,6 +42,7 @@ use crate::types::error::BrokerError;
 use crate::types::external::ExternalTopics;
 use crate::types::fence::{ClaimEnd, Fence};
 use crate::types::headers::HeaderTable;
+use crate::types::kv::KvWrite;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::refusals::LimitRefusals;
@@ -70,6 +72,8 @@ type LoginRestorer = Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>;
 /// The thread-safe state of one broker.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
+    /// The largest frame that fits a block of the store. `limits.message_bytes_max` does not exceed it.
+    pub(crate) body_bytes_max: AtomicUsize,
     /// Reads the headers of each protocol's frames.
     pub(crate) headers: HeaderTable,
     /// The vhosts of the initial topology: those that are served at startup, and those that have stored data.
@@ -153,6 +157,7 @@ impl Shared {
             admission: Admission::new(&limits),
             space: Space::new(&limits),
             limits,
+            body_bytes_max: AtomicUsize::new(usize::MAX),
             headers,
             vhosts,
             served_vhosts,
@@ -188,6 +193,20 @@ impl Shared {
             failed: AtomicBool::new(false),
             failure: watch::channel(None).0,
         })
+    }
+
+    /// Refuses a frame that the store cannot hold. Publishes have their own, lower limit.
+    pub(crate) fn check_body(&self, frame: &Frame) -> Result<(), BrokerError> {
+        let (bytes, max) =
+            (frame.as_bytes().len() as u64, self.body_bytes_max.load(Ordering::Relaxed) as u64);
+        if bytes > max { Err(BrokerError::TooLarge { bytes, max }) } else { Ok(()) }
+    }
+
+    /// Passes on a write of a batch, unless the store cannot hold its value.
+    pub(crate) fn check_write(&self, write: Result<KvWrite, BrokerError>) -> Result<KvWrite, BrokerError> {
+        let write = write?;
+        write.value.as_ref().map_or(Ok(()), |value| self.check_body(value))?;
+        Ok(write)
     }
 
     /// Waits until `bytes` fit into the admission budget and the store's quota. Zero bytes need no permit.

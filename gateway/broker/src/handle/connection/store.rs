@@ -244,7 +244,8 @@ impl Store<'_> {
                 None => writes.delete(key),
             }
         }
-        writes.into_parts().0.into_iter().map(|write| Ok(Task::KvWrite(write?, None))).collect()
+        let (shared, writes) = (self.submitter.executor.shared(), writes.into_parts().0);
+        writes.into_iter().map(|write| Ok(Task::KvWrite(shared.check_write(write)?, None))).collect()
     }
 
     async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {

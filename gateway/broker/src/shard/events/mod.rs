@@ -70,9 +70,8 @@ impl Events {
             (names::TIME, &time),
         ];
         let attributes = attributes.into_iter().filter(|(_, value)| !value.is_empty());
-        let Ok(frame) = Frame::build(FrameKind::Event, attributes, body.as_bytes(), &Limits::GATEWAY) else {
-            return;
-        };
+        let frame = Frame::build(FrameKind::Event, attributes, body.as_bytes(), &Limits::GATEWAY);
+        let Some(frame) = frame.ok().filter(|frame| ctx.shared.check_body(frame).is_ok()) else { return };
         Metrics::add(&ctx.shared.metrics.events, 1);
         let envelope = Envelope {
             exchange: Name::from_static(AMQ_EVENT),

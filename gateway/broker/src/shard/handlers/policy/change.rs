@@ -120,8 +120,8 @@ fn replace(
         return Err(BrokerError::Limit { what, max: BACKTRACKING_POLICIES_MAX as u64 });
     }
     drop(set);
+    store::write_policies(shard, vhost, &changes)?;
     for (id, new) in &changes {
-        store::write_policy(shard, vhost, id, new.as_ref())?;
         if let Some(keys) = new.as_ref().map(Policy::ignored_keys).filter(|keys| !keys.is_empty()) {
             tracing::warn!(?vhost, policy = ?id.1, ?keys, "these keys of the policy have no effect");
         }

@@ -9,7 +9,7 @@
 //! Each durable object has one key, `KIND/HASH=0,HASH=1/NAME`, and no value, so that loading reads no bodies.
 //! A missing entry only costs time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use framegate_frame::{Frame, Limits};
@@ -39,27 +39,46 @@ fn key_prefix(kind: PolicyKind) -> &'static str {
     }
 }
 
-pub(super) fn write_policy(
+/// Writes all changes, or none if the store cannot hold one.
+pub(super) fn write_policies(
     shard: &mut Shard,
     vhost: &Name,
-    (kind, name): &(PolicyKind, Name),
-    policy: Option<&Policy>,
+    changes: &BTreeMap<(PolicyKind, Name), Option<Policy>>,
 ) -> Result<(), BrokerError> {
-    write(shard, vhost, &format!("{}{name}", key_prefix(*kind)), policy.map(Policy::to_stored))
+    let mut writes = Vec::new();
+    for ((kind, name), policy) in changes {
+        let key = format!("{}{name}", key_prefix(*kind));
+        prepare(shard, vhost, &key, policy.as_ref().map(Policy::to_stored), &mut writes)?;
+    }
+    for write in writes {
+        kv::write(shard, write, None);
+    }
+    Ok(())
 }
 
 pub(super) fn write_max_queues(shard: &mut Shard, vhost: &Name, max: Option<u64>) -> Result<(), BrokerError> {
-    write(shard, vhost, MAX_QUEUES_KEY, max.map(Value::from))
+    let mut writes = Vec::new();
+    prepare(shard, vhost, MAX_QUEUES_KEY, max.map(Value::from), &mut writes)?;
+    for write in writes {
+        kv::write(shard, write, None);
+    }
+    Ok(())
 }
 
-fn write(shard: &mut Shard, vhost: &Name, key: &str, value: Option<Value>) -> Result<(), BrokerError> {
+fn prepare(
+    shard: &Shard,
+    vhost: &Name,
+    key: &str,
+    value: Option<Value>,
+    writes: &mut Vec<KvWrite>,
+) -> Result<(), BrokerError> {
     let mut batch = WriteBatch::new(vhost.clone(), Name::from_static(NAMESPACE));
     match value {
         Some(value) => batch.put(key, value.to_string().as_bytes()),
         None => batch.delete(key),
     }
     for write in batch.into_parts().0 {
-        kv::write(shard, write?, None);
+        writes.push(shard.ctx.shared.check_write(write)?);
     }
     Ok(())
 }
