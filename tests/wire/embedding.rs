@@ -1,20 +1,26 @@
 //! Gateways that run inside the test process.
 
+mod backends;
+
 use std::future::Future;
 use std::net::TcpStream;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use framegate::api::{Authenticator, Client, Credentials, LoginError};
 use framegate::store::{ShardStore, StoragePlugin, StorageSettings, StoreError};
 use framegate::{Builder, ErrorKind, Gateway};
-use framegate_broker::{Name, Principal, Publish, Query, Reply, Request};
+use framegate_broker::{FeedItem, Name, Principal, Publish, Query, Reply, Request, Subscribe, feed};
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage_journal::{Journal, Options};
 use framegate_storage_memory::MemoryStore;
 use harness::http;
 use harness::wait::wait_until;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
+use tokio::sync::Notify;
+use tokio::time::{self, timeout};
 
 const MEMORY: &str = "storage.backend = 'memory'";
 
@@ -160,6 +166,54 @@ async fn supplied_authenticator_decides_every_login() {
     assert_eq!(post_event(&gateway, &[]), 401);
     assert_eq!(post_event(&gateway, &[("authorization", "Bearer other")]), 401);
     assert_eq!(post_event(&gateway, &[("authorization", "Bearer open-sesame")]), 202);
+    gateway.shutdown().await.expect("a clean stop");
+}
+
+/// Announces each login, and never answers it.
+struct Silent(Notify);
+
+impl Authenticator for Silent {
+    fn authenticate<'a>(
+        &'a self,
+        _credentials: &'a Credentials,
+        _anonymous: bool,
+    ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
+        self.0.notify_one();
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test]
+async fn login_fails_if_the_supplied_authenticator_does_not_answer() {
+    let (silent, deadline) = (Arc::new(Silent(Notify::new())), Duration::from_secs(10));
+    let builder = Gateway::builder().config(MEMORY).listen("stomp", "127.0.0.1:0");
+    let gateway = builder.authenticator(silent.clone()).start().await.expect("a start");
+    let address = gateway.address("stomp").expect("a listener").to_string();
+    let mut socket = tokio::net::TcpStream::connect(address).await.expect("a connection");
+    socket.write_all(b"CONNECT\naccept-version:1.2\nlogin:a\npasscode:b\n\n\0").await.expect("a write");
+    timeout(deadline, silent.0.notified()).await.expect("a login");
+    time::pause();
+    time::advance(Duration::from_secs(31)).await;
+    time::resume();
+    let mut answer = String::new();
+    timeout(deadline, socket.read_to_string(&mut answer)).await.expect("a close").expect("a read");
+    assert!(answer.starts_with("ERROR") && answer.contains("try again later"), "{answer}");
+    gateway.shutdown().await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_frame_that_a_plugin_builds_cannot_describe_its_own_delivery() {
+    let gateway = Gateway::builder().config(MEMORY).start().await.expect("a start");
+    let (client, topic) = (gateway.client("/").expect("a client"), Name::from_static("orders"));
+    let subscribe = Subscribe::new([topic.clone()], feed::From::Latest);
+    let mut subscription = client.subscribe(subscribe).await.expect("a subscription");
+    let attributes = [("framegatetopic", "other"), ("region", "eu"), ("framegatecursor", "1")];
+    let frame = Frame::build(FrameKind::Event, attributes, b"x", &Limits::GATEWAY).expect("a frame");
+    client.publish(Publish::to_topic(topic, frame)).await.expect("a confirm");
+    let mut items = Vec::new();
+    timeout(Duration::from_secs(10), subscription.next(&mut items, 1)).await.expect("an event");
+    let [FeedItem::Event(event)] = &items[..] else { panic!("expected one event") };
+    assert_eq!(Vec::from_iter(event.frame.attrs()), [("region", "eu")]);
     gateway.shutdown().await.expect("a clean stop");
 }
 

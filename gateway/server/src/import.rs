@@ -71,7 +71,13 @@ fn with_broker<T>(
     }
     let follower = Follower::new(storage::open_shard(&config, shard, "")?);
     storage::record_shards(&config, Surplus::Keep)?;
-    let broker = storage::start_broker(&config, shard, follower, adaptors.headers().clone())?;
+    let broker = storage::start_broker(
+        &config,
+        shard,
+        config.storage.backend.name(),
+        follower,
+        adaptors.headers().clone(),
+    )?;
     let outcome = action(&broker);
     let stopped = runtime.block_on(broker.stop());
     stopped.map_err(|error| FatalError::storage(failure_message(&error)))?;

@@ -85,7 +85,9 @@ pub enum LoginError {
     #[error("JWT refused: {1}")]
     Token(TokenFault, String),
     /// The credentials cannot be checked now, so the client should keep them and retry.
-    #[error("the token cannot be verified now, because the issuer's keys are unavailable; try again later")]
+    #[error(
+        "the login cannot be verified now, because the issuer's keys or the authenticator are unavailable; try again later"
+    )]
     Unavailable,
 }
 

@@ -4,7 +4,7 @@
 //! [crate documentation](crate) has a complete example. One shared session does the rest:
 //!
 //! - **Login.** A client that has not logged in is logged in at its first use of the broker, with its client
-//!   certificate, the credentials of its WebSocket request, or anonymously if the listener allows that.
+//!   certificate over TCP, the credentials of its WebSocket request, or anonymously if the listener allows that.
 //!   Otherwise the command fails with `login_required`, and the connection closes after 10 seconds.
 //! - **Replies.** Every command gets one [`Event::Done`] or [`Event::Failed`], in the order of the commands.
 //! - **Order.** A subscription's messages are in order, but those of different subscriptions are not, and a

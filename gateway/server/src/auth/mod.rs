@@ -9,15 +9,20 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, now_ms};
 use framegate_broker::{Principal, Revocation};
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 pub(crate) use self::jwt::JwtCommand;
 use self::jwt::JwtLogins;
 pub(crate) use self::settings::{AuthDigests, AuthSettings, defines_logins};
+
+/// How long a login waits for the embedding program's authenticator.
+const SUPPLIED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Passes each login to the embedding program's authenticator, to the JWT verifier or to the directory.
 pub(crate) struct Logins {
@@ -119,6 +124,17 @@ impl Logins {
     }
 }
 
+async fn ask_supplied(
+    supplied: &dyn Authenticator,
+    credentials: &Credentials,
+    anonymous: bool,
+) -> Result<Principal, LoginError> {
+    timeout(SUPPLIED_TIMEOUT, supplied.authenticate(credentials, anonymous)).await.unwrap_or_else(|_| {
+        tracing::warn!("the supplied authenticator did not answer within {SUPPLIED_TIMEOUT:?}");
+        Err(LoginError::Unavailable)
+    })
+}
+
 impl Authenticator for Logins {
     fn authenticate<'a>(
         &'a self,
@@ -127,7 +143,7 @@ impl Authenticator for Logins {
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(async move {
             let principal = match &self.supplied {
-                Some(supplied) => supplied.authenticate(credentials, anonymous).await?,
+                Some(supplied) => ask_supplied(&**supplied, credentials, anonymous).await?,
                 None => self.login(credentials, anonymous).await?,
             };
             Ok(if matches!(credentials, Credentials::Anonymous) {

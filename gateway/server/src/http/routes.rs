@@ -1,6 +1,8 @@
 //! Builds the router of an HTTP listener from the protocols' routes, the health probes and the
 //! middleware. The `http` listener also gets the console. A `Serve::Site` serves its own probes.
 
+mod mounted_paths;
+
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{Authenticator, HttpContext, Serve, problem, websocket_router};
 use framegate_broker::Name;
 
+use self::mounted_paths::MountedPaths;
 use super::fence::ShardFence;
 use super::middleware::Middleware;
 use super::policy::AuditedAuthenticator;
@@ -41,7 +44,7 @@ pub(crate) fn build_routes(
         authenticator: audited_authenticator(node, listener, protocol),
         ..context.clone()
     };
-    let (mut router, mut direct) = (Router::new(), Vec::new());
+    let (mut router, mut direct, mut paths) = (Router::new(), Vec::new(), MountedPaths::default());
     for HttpMount { protocol, mount } in plan.mounts() {
         let context = HttpContext { settings: node.settings(protocol), ..context_of(protocol) };
         direct.extend(VhostRoutes::find(mount.name).and_then(|routes| routes.build_direct(&context)));
@@ -54,6 +57,9 @@ pub(crate) fn build_routes(
             }
             _ => VhostRoutes::find(mount.name).map(|routes| routes.build(&context)),
         };
+        if let Some(routes) = &routes {
+            paths.add(protocol, routes);
+        }
         router = try_merge(router, routes.unwrap_or_default(), plan.name, protocol)?;
     }
     let unlimited = Middleware { fence, ..node_middleware(node, listener) };
@@ -65,6 +71,8 @@ pub(crate) fn build_routes(
         if plan.kind_name == HTTP {
             router = try_merge(router, framegate_web::router(&context_of(ADMIN)), plan.name, "web")?;
         }
+        // Refusing these would keep released plugins from starting.
+        paths.shadowed().for_each(|warning| tracing::warn!(listener = plan.name, "{warning}"));
         let router = router.fallback(not_found).method_not_allowed_fallback(not_allowed);
         let own_routes = unlimited.apply(node_routes(node, listener));
         try_merge(middleware.clone().apply(router), own_routes, plan.name, "health")?

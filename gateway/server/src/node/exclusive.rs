@@ -46,7 +46,9 @@ impl ExclusiveShards {
         }
         for (index, (follower, store)) in (0..).zip(loaded) {
             let (config, headers) = (with_stored_vhosts(config, identity), adaptors.headers().clone());
-            let broker = blocking(move || storage::start_broker(&config, index, follower, headers)).await?;
+            let backend = store.name();
+            let broker =
+                blocking(move || storage::start_broker(&config, index, backend, follower, headers)).await?;
             self.0.push((broker, store));
         }
         Ok(())
@@ -57,13 +59,13 @@ impl ExclusiveShards {
         for (index, (broker, store)) in (0..).zip(&self.0) {
             let shard = LocalShard::start(node, index, broker.clone(), Arc::clone(store)).await?;
             node.shards.set(index, Location::Local(Arc::clone(&shard)));
-            let mut abort = node.abort.clone();
+            let (mut abort, backend) = (node.abort.clone(), store.name());
             tasks.spawn(async move {
                 let result = tokio::select! {
                     error = shard.failed() => Err(error),
                     () = signalled(&mut abort) => shard.stop().await,
                 };
-                result.map_err(|error| FatalError::storage(storage::failure_message(&error)))
+                result.map_err(|error| FatalError::storage(storage::backend_failure(backend, &error)))
             });
         }
         Ok(())

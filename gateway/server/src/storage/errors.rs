@@ -26,6 +26,28 @@ impl From<StartError> for FatalError {
     }
 }
 
+/// Describes an error of the backend with this name. The usual advice applies only to the bundled backends.
+pub(crate) fn backend_error(backend: &str, error: StartError) -> FatalError {
+    match &error {
+        StartError::Store(cause) if !is_bundled(backend) => {
+            FatalError { message: backend_failure(backend, cause), ..error.into() }
+        }
+        _ => error.into(),
+    }
+}
+
+/// Like [`backend_error`], for a running server.
+pub(crate) fn backend_failure(backend: &str, error: &StoreError) -> String {
+    if is_bundled(backend) {
+        return failure_message(error);
+    }
+    format!("{error}; check the storage backend \"{backend}\" and its options")
+}
+
+fn is_bundled(backend: &str) -> bool {
+    matches!(backend, "journal" | "jetstream")
+}
+
 /// Returns whether the path in a storage error names a JetStream stream instead of a file.
 fn is_stream(path: &Path) -> bool {
     path.to_string_lossy().starts_with("stream FG_")

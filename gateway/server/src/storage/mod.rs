@@ -16,7 +16,7 @@ use framegate_broker::{Broker, Follower, HeaderTable, StartError};
 use framegate_storage::{LogStatus, ShardId, ShardStore};
 use framegate_storage_memory::MemoryStore;
 
-pub(crate) use errors::{failure_message, startup_error};
+pub(crate) use errors::{backend_error, backend_failure, failure_message, startup_error};
 pub(crate) use location::{Location, check, shard_directory};
 pub(crate) use placement::{
     check_placement, check_shard_count, read_shard, replay, stored_vhosts, vhosts_with_data, with_vhosts,
@@ -30,6 +30,9 @@ pub(crate) use recreate::{RecreateShardArgs, recreate_shard};
 use crate::config::{Backend, Config};
 use crate::engines;
 use crate::exit::FatalError;
+
+/// A block must hold the values that the broker writes for itself, such as the arguments of a queue.
+const BLOCK_BYTES_MIN: usize = 8 * 1024;
 
 /// Opens or creates the store of a shard. `address` is where other nodes reach this one, or empty.
 /// [`check_presence`] must have passed. Blocks.
@@ -65,6 +68,12 @@ pub(crate) fn load_shard(
     shard: u16,
     store: Arc<dyn ShardStore>,
 ) -> Result<Follower, FatalError> {
+    let (backend, block_bytes) = (store.name(), store.caps().block_bytes_max);
+    if block_bytes < BLOCK_BYTES_MIN {
+        return Err(FatalError::usage(format!(
+            "the storage backend \"{backend}\" has block_bytes_max = {block_bytes}; expected at least {BLOCK_BYTES_MIN}"
+        )));
+    }
     let mut follower = Follower::new(store);
     // Ignore a read error here. Claiming the shard reports it later.
     if config.shards > 1 && follower.catch_up().is_ok() {
@@ -77,12 +86,13 @@ pub(crate) fn load_shard(
 pub(crate) fn start_broker(
     config: &Config,
     shard: u16,
+    backend: &str,
     mut follower: Follower,
     headers: HeaderTable,
 ) -> Result<Broker, FatalError> {
-    follower.claim()?;
+    follower.claim().map_err(|error| backend_error(backend, error))?;
     check_placement(config, shard, &mut follower)?;
-    Ok(promote(config, shard, follower, headers)?)
+    promote(config, shard, follower, headers).map_err(|error| backend_error(backend, error))
 }
 
 /// Starts the broker of a claimed shard. Blocks.

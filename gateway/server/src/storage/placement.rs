@@ -23,7 +23,10 @@ pub(crate) fn check_placement(
     moved.retain(|vhost| config.vhosts.contains(&vhost.to_string()) && config.shard_of(vhost) != shard);
     for vhost in &moved {
         let target = config.shard_of(vhost);
-        let advice = match read_shard(config, target)? {
+        // No migration reaches the shards of a plugin.
+        let is_plugin = config.storage.backend.plugin().is_some();
+        let advice = match if is_plugin { None } else { read_shard(config, target)? } {
+            None if is_plugin => "restore the placement".to_owned(),
             Some(copy) if follower.is_copied_to(&copy, vhost)? => continue,
             Some(original) if original.is_copied_to(follower, vhost)? => {
                 "a migration moved it; start with the configuration that was passed to --to".to_owned()
