@@ -1,6 +1,8 @@
 //! Stored patterns allow the names that they allow in RabbitMQ.
 
 use framegate_broker::NamePattern;
+use harness::{Gateway, http};
+use serde_json::json;
 
 #[test]
 fn syntax_that_rust_reads_differently_has_the_meaning_of_pcre() {
@@ -29,11 +31,72 @@ fn syntax_that_rust_reads_differently_has_the_meaning_of_pcre() {
         ("^[[:^digit:]]$", "a", "1"),
         (r"^[\x41-\x43\]]+$", "B]", "D"),
         (r"^\[a&&b\]", "[a&&b]", "a"),
+        ("^a{,3}$", "a{,3}", "aa"),
+        ("^a{,}$", "a{,}", "aa"),
+        ("(?x)^a{1, 2}$", "a{1,2}", "aa"),
+        (r"(?i)^\p{Lu}$", "A", "a"),
+        (r"(?i)^[x\p{Ll}]$", "X", "A"),
+        (r"(?i)^[^\P{Lu}]$", "A", "a"),
+        (r"^a\b{end}", "a{end}", "a"),
+        (r"\b{start}a", "b{start}a", "a"),
+        ("(?i)^k$", "K", "\u{212a}"),
+        ("(?i)^[r-t]$", "S", "\u{17f}"),
+        ("(?i)^[^Y-b]$", "c", "z"),
+        (r"(?i)^\w$", "K", "\u{212a}"),
+        ("(?i)^[[:^upper:]]$", "1", "a"),
+        ("(?x)^[^ #] # comment", "a", " "),
+        ("(?U)^a++a|^b", "b", "aa"),
+        (r"^a\Z", "a\n", "a\n\n"),
+        ("^(a(?i)b|c)d$", "Cd", "aBD"),
+        (r"^(?<n>a|b)(?i)\k<n>(?P=n)\1$", "aAaA", "abab"),
+        ("^a(?#[)+$", "aa", ""),
     ] {
-        let compiled = NamePattern::new(pattern).expect(pattern);
+        let compiled = NamePattern::strict(pattern).expect(pattern);
         assert_eq!([allowed, refused].map(|name| compiled.is_match(name)), [true, false], "{pattern}");
     }
     for malformed in ["[", "[]", "[a-", "[z-a]", "[a--b]", r"a\", r"[\"] {
-        assert!(NamePattern::new(malformed).is_err(), "{malformed}");
+        assert!(NamePattern::strict(malformed).is_err(), "{malformed}");
+    }
+}
+
+#[test]
+fn other_syntax_is_refused_as_input_but_keeps_its_meaning_in_stored_patterns() {
+    let gateway = Gateway::start();
+    for (pattern, allowed) in [
+        (r"^\u0061$", "a"),
+        ("^(a)?(?(1)b|c)$", "ab"),
+        (r"^(a|b)\g<1>$", "ab"),
+        ("^a{2}{2}$", "aa{2}"),
+        ("(?R)^a$", "a"),
+    ] {
+        let stored = NamePattern::new(pattern).expect(pattern);
+        assert_eq!([allowed, "b"].map(|name| stored.is_match(name)), [true, false], "{pattern}");
+        let permissions = json!([{"vhost": "/", "configure": "", "write": "", "read": pattern}]);
+        for (path, body) in [
+            (
+                "/admin/v1/users/u",
+                json!({"password": "p", "tags": ["administrator"], "permissions": permissions}),
+            ),
+            ("/admin/v1/policies/p", json!({"pattern": pattern, "definition": {"max-length": 1}})),
+        ] {
+            let (headers, body) = ([("Content-Type", "application/json")], body.to_string());
+            let text = http::request(&gateway.address("http"), "PUT", path, &headers, body.as_bytes()).text();
+            assert!(text.contains("unsupported syntax"), "{path} {pattern}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_configured_pattern_keeps_its_meaning_on_other_gateways() {
+    for (pattern, allowed, refused) in [
+        (r"\<a\>", "b.a", "ba"),
+        (r"\b{start}a\b{end}", "a.b", "ab"),
+        (r"\b{start-half}a\b{end-half}", "a", "ba"),
+        (r"^\v$", "\x0B", "\n"),
+        (r"^\\<$", r"\<", r"\"),
+    ] {
+        let local = NamePattern::from(regex_lite::Regex::new(pattern).expect(pattern));
+        let remote = NamePattern::strict(local.as_str()).expect(pattern);
+        assert_eq!([allowed, refused].map(|name| remote.is_match(name)), [true, false], "{pattern}");
     }
 }

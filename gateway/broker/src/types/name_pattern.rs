@@ -63,8 +63,8 @@ pub struct InvalidPattern {
 }
 
 impl InvalidPattern {
-    fn new(text: &str, reason: impl fmt::Display) -> Self {
-        Self { text: text.chars().take(80).collect(), reason: reason.to_string() }
+    fn new(text: &str, reason: String) -> Self {
+        Self { text: text.chars().take(80).collect(), reason }
     }
 
     /// Returns what is wrong, without the pattern.
@@ -77,9 +77,24 @@ impl InvalidPattern {
 impl NamePattern {
     /// Compiles a pattern. The empty pattern matches every name.
     ///
+    /// A pattern that [`strict`](Self::strict) refuses is read as the crate `fancy-regex` reads it, so that the
+    /// patterns of earlier releases stay valid.
+    ///
     /// # Errors
     /// The pattern is malformed, or exceeds a size limit.
     pub fn new(text: &str) -> Result<Self, InvalidPattern> {
+        Self::strict(text).or_else(|error| {
+            let matcher =
+                (text.len() <= TEXT_BYTES_MAX).then(|| Matcher::regex(&pcre::translate_classes(text)));
+            matcher.and_then(Result::ok).map(|matcher| Self::with_matcher(text, matcher)).ok_or(error)
+        })
+    }
+
+    /// Compiles a pattern that has only syntax whose meaning in PCRE is reproduced. Use it for new input.
+    ///
+    /// # Errors
+    /// The pattern is malformed, exceeds a size limit, or has other syntax, such as a conditional group.
+    pub fn strict(text: &str) -> Result<Self, InvalidPattern> {
         Ok(Self::with_matcher(text, Self::compile(text)?))
     }
 
@@ -145,19 +160,15 @@ impl NamePattern {
 
     fn compile(text: &str) -> Result<Matcher, InvalidPattern> {
         if text.len() > TEXT_BYTES_MAX {
-            return Err(InvalidPattern::new(text, format_args!("longer than {TEXT_BYTES_MAX} bytes")));
+            return Err(InvalidPattern::new(text, format!("longer than {TEXT_BYTES_MAX} bytes")));
         }
-        match Matcher::without_regex(text) {
-            Some(matcher) => Ok(matcher),
-            None => fancy_regex::RegexBuilder::new(&pcre::translate(text))
-                .backtrack_limit(BACKTRACKS_MAX)
-                .max_prog_size(INSTRUCTIONS_MAX)
-                .delegate_size_limit(AUTOMATON_BYTES_MAX)
-                .delegate_dfa_size_limit(AUTOMATON_BYTES_MAX)
-                .build()
-                .map(|regex| Matcher::Regex(Box::new(regex)))
-                .map_err(|error| InvalidPattern::new(text, error)),
+        if let Some(matcher) = Matcher::without_regex(text) {
+            return Ok(matcher);
         }
+        let translated = pcre::translate(text).map_err(|rest| {
+            InvalidPattern::new(text, format!("invalid or unsupported syntax at '{rest:.20}'"))
+        })?;
+        Matcher::regex(&translated).map_err(|reason| InvalidPattern::new(text, reason))
     }
 
     /// Compiles the text of any existing pattern, including one from a `Grant` that exceeds the limits.
@@ -195,6 +206,22 @@ impl NamePattern {
 }
 
 impl Matcher {
+    /// Compiles a pattern in the syntax of `fancy_regex`.
+    fn regex(translated: &str) -> Result<Self, String> {
+        let regex = fancy_regex::RegexBuilder::new(translated)
+            .backtrack_limit(BACKTRACKS_MAX)
+            .max_prog_size(INSTRUCTIONS_MAX)
+            .delegate_size_limit(AUTOMATON_BYTES_MAX)
+            .delegate_dfa_size_limit(AUTOMATON_BYTES_MAX)
+            .build();
+        match regex {
+            Ok(regex) => Ok(Self::Regex(Box::new(regex))),
+            // The position is that in the translation.
+            Err(fancy_regex::Error::ParseError(_, reason)) => Err(reason.to_string()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
     /// Recognizes the patterns that a string comparison decides.
     fn without_regex(text: &str) -> Option<Self> {
         if matches!(text, "" | ".*" | "^" | "^.*" | "^.*$") {

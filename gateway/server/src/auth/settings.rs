@@ -178,7 +178,7 @@ impl Entry<'_> {
         if !["{username}", "{vhost}", "{client_id}"].iter().any(|variable| text.contains(variable)) {
             return Ok(self.pattern(text, key)?.map(NamePattern::from));
         }
-        let compiled = NamePattern::new(&anchored(text));
+        let compiled = NamePattern::strict(&anchored(text));
         compiled.map(Some).map_err(|e| self.origins.error(key, format!("{text:?}"), e.reason().to_owned()))
     }
 

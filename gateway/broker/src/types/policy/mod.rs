@@ -12,7 +12,7 @@ pub use self::selection::Applied;
 pub(crate) use self::selection::{ObjectClass, PolicySet, Selection, TopicLimits};
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-use crate::types::name_pattern::NamePattern;
+use crate::types::name_pattern::{InvalidPattern, NamePattern};
 
 /// The maximum number of policies in a vhost, including operator policies.
 pub const POLICIES_MAX: usize = 1024;
@@ -156,13 +156,22 @@ impl Policy {
     /// # Errors
     /// `Invalid` for a bad name, pattern, key or value.
     pub fn from_json(kind: PolicyKind, name: &str, body: &Value) -> Result<Self, PolicyError> {
+        Self::parse(kind, name, body, NamePattern::strict)
+    }
+
+    fn parse(
+        kind: PolicyKind,
+        name: &str,
+        body: &Value,
+        compile: fn(&str) -> Result<NamePattern, InvalidPattern>,
+    ) -> Result<Self, PolicyError> {
         let name = Name::declared(name).map_err(|error| PolicyError::Invalid(format!("policy {error}")))?;
         if !body.is_object() {
             return Err(invalid("policy", body, "an object with pattern and definition"));
         }
         let pattern =
             body["pattern"].as_str().ok_or_else(|| invalid("pattern", &body["pattern"], "a string"))?;
-        let pattern = NamePattern::new(pattern).map_err(|error| PolicyError::Invalid(error.to_string()))?;
+        let pattern = compile(pattern).map_err(|error| PolicyError::Invalid(error.to_string()))?;
         let may_backtrack = may_backtrack(pattern.as_str());
         let apply_to = [&body["apply-to"], &body["apply_to"]].into_iter().find(|value| !value.is_null());
         let apply_to = apply_to.map_or(Ok(ApplyTo::All), ApplyTo::from_json)?;
@@ -203,7 +212,7 @@ impl Policy {
         {
             definition.insert(DELIVERY_LIMIT.to_owned(), limit);
         }
-        let policy = Self::from_json(kind, name, &stored)?;
+        let policy = Self::parse(kind, name, &stored, NamePattern::new)?;
         Ok(if stored[STRICT] == true { policy.strict() } else { policy })
     }
 
@@ -360,5 +369,12 @@ mod tests {
         let loaded = Policy::from_stored(PolicyKind::Regular, "p", &stored).unwrap();
         assert_eq!(loaded.to_json()["definition"], entry["definition"]);
         assert_eq!(loaded.ignored_keys(), ["delivery-limit"]);
+    }
+
+    #[test]
+    fn a_stored_pattern_loads_although_it_is_refused_as_input() {
+        let stored = json!({"pattern": r"^\u0061$", "definition": {"max-length": 1}});
+        assert!(Policy::from_json(PolicyKind::Regular, "p", &stored).is_err());
+        assert!(Policy::from_stored(PolicyKind::Regular, "p", &stored).unwrap().fields.pattern.is_match("a"));
     }
 }
