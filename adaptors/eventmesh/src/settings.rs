@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use framegate_adaptor_api::http::cors::check_origin;
 use framegate_adaptor_api::webhook::IpNetwork;
 use framegate_adaptor_api::{Secret, Setting, read_section};
 use serde_json::Value;
@@ -26,6 +27,7 @@ const KEYS: &[&str] = &[
     "rate_limits",
     "agent_stale_ms",
     "hook_addresses",
+    "cors_origins",
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,6 +109,7 @@ impl Settings {
                     settings.agent_stale = Duration::from_millis(setting.number(100, IDLE_MS_MAX)?);
                 }
                 "hook_addresses" => settings.hook_addresses = parse_networks(setting.value)?,
+                "cors_origins" => check_origins(setting.value)?,
                 _ => settings.rate_limits = rates(setting.value)?,
             }
             Ok(())
@@ -120,6 +123,15 @@ fn parse_networks(value: &Value) -> Result<Vec<IpNetwork>, String> {
     let invalid = || format!("hook_addresses = {value}: must be a list of addresses and blocks");
     let texts = value.as_array().ok_or_else(invalid)?.iter();
     texts.map(|text| text.as_str().ok_or_else(invalid)?.parse()).collect()
+}
+
+/// Validates a list of origins, which the origin policy reads from the section itself.
+fn check_origins(value: &Value) -> Result<(), String> {
+    let invalid = || format!("cors_origins = {value}: must be a list of origins");
+    for origin in value.as_array().ok_or_else(invalid)? {
+        check_origin(origin.as_str().ok_or_else(invalid)?)?;
+    }
+    Ok(())
 }
 
 /// Parses a secret without including its value in the error.

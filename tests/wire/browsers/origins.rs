@@ -153,6 +153,71 @@ fn a_wildcard_in_cors_origins_admits_no_remembered_password() {
 }
 
 #[test]
+fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight() {
+    let user =
+        "[[auth.users]]\nname = 'ann'\npassword = 'a'\npermissions = [{ write = '.*', read = '.*' }]\n";
+    let gateway = start(&format!("[http]\nallowed_origins = ['*', 'https://app.example']\n{LOGINS}{user}"));
+    let status = |listener: &str, route: &str, headers: Headers<'_>| {
+        let (method, path) = route.split_once(' ').expect("a method and a path");
+        let headers = [headers, &[("Authorization", "Basic YW5uOmE=")]].concat();
+        http::open(&gateway.address(listener), method, path, &headers, b"").expect(route).status
+    };
+    let (foreign, own) = (("Origin", "https://other.example"), format!("http://{}", gateway.address("http")));
+    let (publish, poll) = ("POST /v1/topics/t/events", "GET /v1/queues/q/events");
+    for (listener, route) in [
+        ("http", publish),
+        ("http", "POST /v1/acks"),
+        ("http", "POST /a2a/tasks"),
+        ("http", poll),
+        ("http", "GET /v1/sse?queue=q"),
+        ("bunqueue-http", "POST /queues/q/pause"),
+        ("bunqueue-http", "GET /queues/q/jobs"),
+        ("eventmesh-http", "POST /eventmesh/publish/t"),
+        ("eventmesh-http", "GET /events/poll?clientId=c&timeoutMs=0"),
+    ] {
+        assert_eq!(status(listener, route, &[foreign]), 403, "{route}");
+        for headers in
+            [&[][..], &[("Origin", "https://app.example")], &[foreign, ("X-Requested-With", "page")]]
+        {
+            assert_ne!(status(listener, route, headers), 403, "{route} {headers:?}");
+        }
+    }
+    let browser = ("User-Agent", "Mozilla/5.0 (KHTML, like Gecko)");
+    for (route, headers, is_refused) in [
+        (publish, &[foreign, ("Content-Type", "Text/Plain; a=application/json")][..], true),
+        (publish, &[foreign, ("Content-Type", "application/x-www-form-urlencoded")], true),
+        (publish, &[("Origin", "null")], true),
+        (publish, &[foreign, ("Content-Type", "application/json")], false),
+        (publish, &[("Origin", &own)], false),
+        (publish, &[("Origin", "https://proxy.example"), ("Sec-Fetch-Site", "same-origin")], false),
+        (publish, &[browser], false),
+        (poll, &[("Sec-Fetch-Site", "cross-site")], true),
+        (poll, &[browser], true),
+        (poll, &[browser, ("Referer", &own)], false),
+        ("GET /v1/topics/t/history", &[foreign], false),
+        ("GET /v1/sse?topic=t", &[foreign], false),
+    ] {
+        assert_eq!(status("http", route, headers) == 403, is_refused, "{route} {headers:?}");
+    }
+    let refusal = send(&gateway, publish, &[foreign, ("Authorization", "Basic YW5uOmE=")]);
+    assert_eq!(refusal.header("access-control-allow-origin"), Some("*"));
+    assert!(refusal.text().contains("X-Requested-With"), "{}", refusal.text());
+}
+
+#[test]
+fn eventmesh_takes_its_own_list_of_origins() {
+    let gateway = start("[protocols.eventmesh]\ncors_origins = ['https://app.example']\n");
+    for (origin, expected) in [("https://app.example", 200), (LOOPBACK[0], 403)] {
+        let route = "GET /events/poll?clientId=c&timeoutMs=0";
+        assert_eq!(
+            open(&gateway, "eventmesh-http", route, &[("Origin", origin)]).status,
+            expected,
+            "{origin}"
+        );
+    }
+}
+
+#[test]
 fn cors_origins_replaces_the_default_and_refusals_are_logged_and_counted() {
     let gateway = start(&format!(
         "[http]\nallowed_origins = ['*', 'https://app.example']\n[protocols.cloudevents]\ncors_origins = {ENTRIES}\n{LOGINS}"
@@ -223,6 +288,7 @@ fn an_invalid_entry_is_refused_by_name() {
     for (section, key, entry) in [
         ("http", "allowed_origins", "https://*example.org"),
         ("protocols.cloudevents", "cors_origins", "https://a.*.example"),
+        ("protocols.eventmesh", "cors_origins", "https://a.*.example"),
     ] {
         let error = refusal(&format!("[{section}]\n{key} = ['https://app.example', {entry:?}]"));
         assert!(error.contains(&format!("{key} = {entry:?}: expected")), "{error}");

@@ -5,18 +5,34 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::http::{Extensions, HeaderMap, header};
+use axum::http::{Extensions, HeaderMap, Method, header};
 use framegate_broker::Principal;
 use serde_json::Value;
 
+use super::client::credentials_of;
 use super::cors::is_same_origin;
 use super::{host_name, origin_pattern};
-use crate::session::Secret;
+use crate::session::{Credentials, Secret};
 
 /// The user name of the clients that `auth.anonymous_read` admits.
 pub const ANONYMOUS_READER: &str = "(anonymous)";
 /// The `detail` of an `origin_refused` problem.
 pub const REFUSAL_DETAIL: &str = "this origin is not allowed; add it to http.allowed_origins";
+/// The `detail` of an `origin_refused` problem for a request that [may be forged](may_be_forged).
+pub const FORGERY_DETAIL: &str = "a browser may have added this password by itself; send the header X-Requested-With, \
+    or add the page to http.allowed_origins";
+
+/// The media types that a browser sends without a preflight.
+const SIMPLE_TYPES: [&str; 5] = [
+    "text/plain",
+    "multipart/form-data",
+    "application/x-www-form-urlencoded",
+    "text/ping",
+    "application/csp-report",
+];
+/// Prefixes of the request headers that only a script adds, and only after a preflight.
+const SCRIPT_HEADERS: [&str; 8] =
+    ["x-requested-with", "ce-", "hx-", "a2a-", "framegate-", "x-framegate-", "idempotency-key", "prefer"];
 
 /// How the policy treats the page that sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,6 +121,50 @@ pub fn check(headers: &HeaderMap, extensions: &Extensions, settings: &Value) -> 
         (policy.report)(&String::from_utf8_lossy(origin.as_bytes()));
     }
     access
+}
+
+/// Returns whether a page that is not listed may have sent a request with the password that its visitor's browser
+/// remembers. `access` is the result of [`check`]. The caller refuses such a request, so it is logged and counted.
+///
+/// The server applies this to every `POST`. A route applies it to a `GET` that changes something, such as a poll.
+/// A request that needed a preflight is safe, because only listed pages may send credentials after one.
+#[must_use]
+pub fn may_be_forged(
+    method: &Method,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    access: OriginAccess,
+) -> bool {
+    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    let is_foreign = match (text("origin"), text("sec-fetch-site")) {
+        (_, Some("same-origin" | "none")) => false,
+        (Some(_), _) => !matches!(access, OriginAccess::Own | OriginAccess::Listed),
+        (None, Some(_)) => true,
+        // Over plain HTTP, an image has no fetch metadata, and its page can withhold the referrer.
+        (None, None) => {
+            method == Method::GET
+                && text("user-agent").is_some_and(|agent| agent.contains("Gecko"))
+                && text("referer").and_then(|url| url.split('/').nth(2)) != text("host")
+        }
+    };
+    let is_forged = is_foreign
+        && !needs_preflight(method, headers)
+        && matches!(credentials_of(headers, None), Credentials::Password { .. });
+    if is_forged && let (Some(origin), Some(policy)) = (text("origin"), extensions.get::<Arc<OriginPolicy>>())
+    {
+        (policy.report)(origin);
+    }
+    is_forged
+}
+
+/// Returns `true` only if a browser cannot send the request to another origin without a preflight. `Authorization`
+/// does not count, because it looks the same whether a script or the browser has added it.
+fn needs_preflight(method: &Method, headers: &HeaderMap) -> bool {
+    let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = media_type.unwrap_or_default().trim().to_ascii_lowercase();
+    !matches!(*method, Method::GET | Method::HEAD | Method::POST)
+        || !(media_type.is_empty() || SIMPLE_TYPES.iter().any(|simple| media_type.starts_with(simple)))
+        || headers.keys().any(|name| SCRIPT_HEADERS.iter().any(|prefix| name.as_str().starts_with(prefix)))
 }
 
 /// Returns whether `HOST[:PORT]` is a loopback address, `localhost` or a name under it.

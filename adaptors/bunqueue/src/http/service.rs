@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
-use framegate_adaptor_api::http::Query;
+use framegate_adaptor_api::http::{Query, origin};
 use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
@@ -86,6 +86,13 @@ impl HttpService {
             return json(&failure(&error.to_string()), 403);
         }
         let Some(matched) = matched else { return json(&failure("Not found"), 404) };
+        // These are `GET` requests, but they change jobs.
+        if matches!(matched.route.action, Action::Command(Op::Pull) | Action::Socket) {
+            let access = origin::check(&parts.headers, &parts.extensions, &self.context.settings);
+            if origin::may_be_forged(&parts.method, &parts.headers, &parts.extensions, access) {
+                return json(&failure(origin::FORGERY_DETAIL), 403);
+            }
+        }
         let body = self.body(&matched, &parts.headers, body).await;
         let fields = match body.map(|body| command_fields(self.context.state(), &matched, &query, &body)) {
             Ok(Ok(fields)) => fields,

@@ -1,7 +1,9 @@
 //! Admits a request by its origin, and logs it in.
 
-use axum::http::{Extensions, HeaderMap, header};
-use framegate_adaptor_api::http::origin::{self, BrowserApi, DefaultLogin, OriginAccess, REFUSAL_DETAIL};
+use axum::http::{Extensions, HeaderMap, Method, header};
+use framegate_adaptor_api::http::origin::{
+    self, BrowserApi, DefaultLogin, FORGERY_DETAIL, OriginAccess, REFUSAL_DETAIL,
+};
 use framegate_adaptor_api::{Client, Credentials, credentials_of};
 
 use super::Context;
@@ -35,6 +37,19 @@ pub(crate) async fn log_in(
         }
         _ => http.client(headers, token).await?,
     })
+}
+
+/// Refuses a `GET` that takes messages if another site may have forged it.
+pub(crate) fn check_consumer(
+    context: &Context,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<(), Problem> {
+    let access = origin::check(headers, extensions, &context.http.settings);
+    if origin::may_be_forged(&Method::GET, headers, extensions, access) {
+        return Err(Problem::new(403, "origin_refused", FORGERY_DETAIL));
+    }
+    Ok(())
 }
 
 /// Returns the credentials that [`log_in`] checks.

@@ -39,14 +39,20 @@ pub(crate) fn router(context: &HttpContext) -> Router {
 async fn serve(State(state): State<Arc<HttpState>>, request: Request) -> Response<Body> {
     // The legacy routes are not meant for pages, which cannot read their responses.
     let is_legacy = request.uri().path() == "/" || request.uri().path().starts_with("/eventmesh/");
+    if !is_legacy {
+        let (headers, extensions) = (request.headers(), request.extensions());
+        let access = origin::check(headers, extensions, &state.context.settings);
+        if access == OriginAccess::Refused {
+            return HttpError::new(StatusCode::FORBIDDEN, "origin not allowed").response();
+        }
+        // Polls and streams take messages.
+        if origin::may_be_forged(request.method(), headers, extensions, access) {
+            return HttpError::new(StatusCode::FORBIDDEN, origin::FORGERY_DETAIL).response();
+        }
+    }
     let Some(origin) = request.headers().get(header::ORIGIN).filter(|_| !is_legacy).cloned() else {
         return route(state, request).await.unwrap_or_else(HttpError::response);
     };
-    if origin::check(request.headers(), request.extensions(), &state.context.settings)
-        == OriginAccess::Refused
-    {
-        return HttpError::new(StatusCode::FORBIDDEN, "origin not allowed").response();
-    }
     let mut response = if request.method() == Method::OPTIONS && cors::is_preflight(request.headers()) {
         cors::preflight("GET, POST, OPTIONS", "*, Authorization", PREFLIGHT_MAX_AGE_S)
     } else {

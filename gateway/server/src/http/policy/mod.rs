@@ -14,6 +14,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
+use framegate_adaptor_api::http::origin::FORGERY_DETAIL;
 use framegate_adaptor_api::problem;
 use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
@@ -149,6 +150,13 @@ impl ListenerPolicy {
             request.extensions_mut().insert(hosts);
         }
         let visit = if is_public { None } else { pages.prepare(request) };
+        if pages.is_forged_post(request) {
+            let mut refusal = problem(StatusCode::FORBIDDEN, "origin_refused", FORGERY_DETAIL);
+            if let Some(visit) = visit {
+                visit.decorate(refusal.headers_mut());
+            }
+            return Err(Box::new(refusal));
+        }
         Ok(Admitted { peer, visit, is_public, is_script: request.headers().contains_key(REQUESTED_WITH) })
     }
 

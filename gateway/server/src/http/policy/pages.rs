@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
-use framegate_adaptor_api::http::origin::{BrowserApi, DefaultLogin, OriginAccess, OriginPolicy};
+use framegate_adaptor_api::http::origin::{self, BrowserApi, DefaultLogin, OriginAccess, OriginPolicy};
 use framegate_management::identity::Identity;
 use serde_json::Value;
 
@@ -27,6 +27,8 @@ pub(super) struct Pages {
     policy: Arc<OriginPolicy>,
     /// Each API with the settings of its protocol.
     apis: Vec<(&'static BrowserApi, Arc<Value>)>,
+    /// The settings of all protocols.
+    sections: Vec<Arc<Value>>,
     logins: DefaultLogins,
     log: Arc<OriginLog>,
 }
@@ -50,7 +52,8 @@ impl Pages {
         let apis = protocols
             .iter()
             .filter_map(|(name, settings)| Some((BrowserApi::find(name)?, Arc::clone(settings))));
-        Self { policy: Arc::new(policy), apis: apis.collect(), logins, log: Arc::clone(log) }
+        let sections = protocols.iter().map(|(_, settings)| Arc::clone(settings)).collect();
+        Self { policy: Arc::new(policy), apis: apis.collect(), sections, logins, log: Arc::clone(log) }
     }
 
     /// Adds the extensions with which routes check the origin and log in. Returns `None` for other routes than
@@ -81,6 +84,20 @@ impl Pages {
         }
         let origin = origin.map(|origin| (origin, access));
         Some(Visit { exposed_headers: api.exposed_headers, origin, has_cookie })
+    }
+
+    /// Returns whether a [prepared](Self::prepare) request is a `POST` that another site may have forged.
+    pub(super) fn is_forged_post(&self, request: &Request) -> bool {
+        let (method, headers, extensions) = (request.method(), request.headers(), request.extensions());
+        if method != Method::POST || !headers.contains_key(header::ORIGIN) {
+            return false;
+        }
+        // The protocol of any other route than an API for pages is unknown here, so each list counts.
+        let access = extensions.get::<OriginAccess>().copied().or_else(|| {
+            let mut all = self.sections.iter().map(|settings| self.policy.access(headers, settings, true));
+            all.find(|access| matches!(access, OriginAccess::Own | OriginAccess::Listed))
+        });
+        origin::may_be_forged(method, headers, extensions, access.unwrap_or(OriginAccess::Unlisted))
     }
 
     fn default_login(
