@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use framegate_broker::Name;
-use framegate_management::{Connection, Consumer};
+use framegate_management::{Connection, Consumer, Role};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -151,6 +151,10 @@ pub(super) async fn get(call: Call) -> ApiResult {
 }
 
 pub(super) async fn close(call: Call) -> ApiResult {
+    // Other users' connections may be invisible to the caller, and closing none would look like a success.
+    if call.parameter("user").is_some_and(|user| user != call.caller.principal().name().as_str()) {
+        call.caller.require(Role::Administrator)?;
+    }
     let reason = call.headers.get("x-reason").map(|value| String::from_utf8_lossy(value.as_bytes()));
     let reason = reason.as_deref().unwrap_or(CLOSE_REASON);
     for Client { connection, .. } in Client::select(&call).await? {
