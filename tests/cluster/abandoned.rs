@@ -3,14 +3,20 @@
 #[path = "../wire/message_loss/abandoned_clients.rs"]
 mod clients;
 
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
 use harness::Gateway;
 use harness::matrix::with_optional_listeners;
 
 use self::clients::{
-    Stall, check_consumers, check_half_closes, check_queues_are_kept, check_takeovers, freeze, prolong_stall,
+    Stall, check_consumers, check_half_closes, check_queues_are_kept, check_shared_subscriptions,
+    check_takeovers, freeze, prolong_stall,
 };
 use crate::fencing::partition::Partition;
 use crate::gateways::{options, wait_until_unready, with_short_lease};
+use crate::lost_gateways::proxy;
 use crate::nats::Nats;
 
 fn start_owner_and_edge(nats: &Nats) -> [Gateway; 2] {
@@ -39,6 +45,39 @@ fn clients_that_abandon_a_frozen_edge_take_nothing() {
     check_queues_are_kept(&edge, stall);
 }
 
+#[expect(clippy::disallowed_methods, reason = "the delay is the input of the test")]
+fn delay_end() {
+    std::thread::sleep(Duration::from_millis(300));
+}
+
+#[test]
+fn abandoned_clients_take_nothing_if_the_end_of_their_link_arrives_late() {
+    let (nats, listener) = (Nats::single(), TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    let (address, target) = (listener.local_addr().expect("an address").to_string(), Arc::default());
+    let _sockets = proxy(listener, Arc::clone(&target), delay_end);
+    let start = |options| Gateway::start_with(with_optional_listeners(with_short_lease(options)));
+    let owner = start(options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
+    target.get_or_init(|| owner.address("cluster"));
+    let edge = start(options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    let stall: Stall<'_> = &|meanwhile| freeze(&edge, meanwhile);
+    check_consumers(&edge, stall);
+    check_takeovers(&edge, stall);
+    check_shared_subscriptions(&edge, stall);
+}
+
+#[test]
+fn clients_of_an_edge_that_abandon_a_frozen_owner_delete_no_queue() {
+    let nats = Nats::single();
+    let [owner, edge] = start_owner_and_edge(&nats);
+    check_queues_are_kept(&edge, &|meanwhile| {
+        freeze(&owner, &mut || {
+            meanwhile();
+            // The edge measures the stall from when it has read the requests.
+            prolong_stall();
+        });
+    });
+}
+
 #[test]
 fn clients_that_give_up_during_a_stall_of_nats_take_nothing() {
     let nats = Nats::single();
@@ -55,4 +94,5 @@ fn clients_that_give_up_during_a_stall_of_nats_take_nothing() {
     check_takeovers(&owner, stall);
     check_consumers(&owner, stall);
     check_queues_are_kept(&owner, stall);
+    check_shared_subscriptions(&owner, stall);
 }

@@ -153,7 +153,12 @@ fn a_heartbeat_timeout_behind_a_healthy_edge_deletes_queues_and_fails_deliveries
 }
 
 /// Copies the connections of `listener` to `target`, and returns their sockets in the order of arrival.
-fn proxy(listener: TcpListener, target: Arc<OnceLock<String>>) -> Arc<Mutex<Vec<TcpStream>>> {
+/// `before_end` runs before the end of an input is passed on.
+pub(crate) fn proxy(
+    listener: TcpListener,
+    target: Arc<OnceLock<String>>,
+    before_end: fn(),
+) -> Arc<Mutex<Vec<TcpStream>>> {
     let sockets = Arc::<Mutex<Vec<TcpStream>>>::default();
     let list = Arc::downgrade(&sockets);
     thread::spawn(move || {
@@ -163,6 +168,7 @@ fn proxy(listener: TcpListener, target: Arc<OnceLock<String>>) -> Arc<Mutex<Vec<
                 let [mut from, mut to] = sockets.map(|socket| socket.try_clone().expect("a socket"));
                 thread::spawn(move || {
                     let _ = io::copy(&mut from, &mut to);
+                    before_end();
                     let _ = to.shutdown(Shutdown::Write);
                 });
             }
@@ -176,7 +182,7 @@ fn proxy(listener: TcpListener, target: Arc<OnceLock<String>>) -> Arc<Mutex<Vec<
 fn links_that_break_beside_the_heartbeat_link_delete_no_queue_and_fail_no_delivery() {
     let (nats, listener) = (Nats::single(), TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let (address, target) = (listener.local_addr().expect("an address").to_string(), Arc::default());
-    let sockets = proxy(listener, Arc::clone(&target));
+    let sockets = proxy(listener, Arc::clone(&target), || ());
     let owner = Gateway::start_with(options(&nats, "g0", "").env("FRAMEGATE_CLUSTER__ADVERTISE", &address));
     target.get_or_init(|| owner.address("cluster"));
     let edge = Gateway::start_with(options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"));

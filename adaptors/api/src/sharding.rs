@@ -16,6 +16,8 @@ pub use crate::driver::auto_ack::Linger;
 #[doc(hidden)]
 pub use crate::driver::handshake::select_vhost_at;
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
+#[doc(hidden)]
+pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 use crate::http::DirectRoute;
 use crate::http::client::HttpContext;
 

@@ -8,7 +8,8 @@ use harness::peers::mqtt::{PUBREC, Packet, framed, message, string, tcp, v3};
 use harness::{Gateway, Options};
 
 use super::abandoned_clients::{
-    check_consumers, check_half_closes, check_queues_are_kept, check_takeovers, freeze,
+    check_consumers, check_half_closes, check_queues_are_kept, check_shared_subscriptions, check_takeovers,
+    freeze,
 };
 
 fn start() -> Gateway {
@@ -101,6 +102,12 @@ fn a_request_that_was_abandoned_during_a_freeze_consumes_nothing() {
 fn a_consumer_that_was_abandoned_during_a_freeze_deletes_no_queue() {
     let gateway = start();
     check_queues_are_kept(&gateway, &|meanwhile| freeze(&gateway, meanwhile));
+}
+
+#[test]
+fn a_shared_subscription_that_was_abandoned_during_a_freeze_takes_no_message() {
+    let gateway = start();
+    check_shared_subscriptions(&gateway, &|meanwhile| freeze(&gateway, meanwhile));
 }
 
 #[test]

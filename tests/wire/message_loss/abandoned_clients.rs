@@ -6,14 +6,17 @@ use std::time::Duration;
 
 use harness::amqp_spec::*;
 use harness::messagex::MessageX;
-use harness::peers::amqp::{Amqp, args};
-use harness::peers::mqtt::{message, tcp, v3, websocket};
+use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::mqtt::{framed, message, string, tcp, v3, websocket};
 use harness::sharding::get;
 use harness::wait::wait_until_stopped;
 use harness::websocket::Ws;
 use harness::{Gateway, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::json;
+
+/// More than the server reads at once, and less than a new socket buffers.
+const BACKLOG_BYTES: usize = 70_000;
 
 /// Runs its argument while the gateway cannot serve clients.
 pub(crate) type Stall<'a> = &'a dyn Fn(&mut dyn FnMut());
@@ -107,6 +110,9 @@ pub(crate) fn check_takeovers(gateway: &Gateway, stall: Stall<'_>) {
     watcher.subscribe("t", 1);
     let connects = [v3("tcp").stored(), v3("clean"), v3("ws").stored()];
     let mut successors = connects.each_ref().map(|connect| connect.open(gateway));
+    let mut backlog_successor = v3("backlog").open(gateway);
+    let backlog = message("none", "x".repeat(BACKLOG_BYTES)).with_qos(0).encode(false);
+    let backlog = [v3("backlog").encode(), backlog].concat();
     let [stored, clean, over_websocket] = connects.map(|connect| {
         let publishes = [1, 2].map(|qos| {
             let body = format!("{} {qos}", connect.client_id);
@@ -117,11 +123,13 @@ pub(crate) fn check_takeovers(gateway: &Gateway, stall: Stall<'_>) {
     let mut page = websocket(&gateway.address("http"), &[]).expect("an upgrade");
     let mut sockets = Vec::new();
     stall(&mut || {
-        sockets.extend([&stored, &clean].map(|input| send_and_give_up(gateway, "mqtt", input)));
+        sockets.extend([&stored, &clean, &backlog].map(|input| send_and_give_up(gateway, "mqtt", input)));
         page.close_after(over_websocket.clone());
     });
     assert_eq!(read_to_close(&sockets[0]), b"", "a stored session was not resumed");
     assert!(read_to_close(&sockets[1]).starts_with(b"\x20\x02\0\0"));
+    read_to_close(&sockets[2]);
+    backlog_successor.publish(&message("none", "still connected"));
     let mut bodies = [(); 4].map(|()| watcher.take().body());
     bodies.sort();
     assert_eq!(bodies, ["clean 1", "clean 2", "tcp 1", "ws 1"]);
@@ -158,7 +166,7 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
             args().short(0).text("consume").text("c").octet(NO_ACK).table(&[]),
         );
         for client in &mut amqp {
-            client.publish(1, "", "sent", 0, PERSISTENT, b"amqp");
+            client.publish(1, "", "sent", 0, PERSISTENT, &[b'x'; BACKLOG_BYTES]);
             sockets.push(give_up(client.socket()));
         }
         for (client, (command, queue)) in
@@ -197,36 +205,98 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
     }
 }
 
-/// Abandons the only consumer of several durable auto-delete queues, and a poll with explicit acks.
+/// Abandons a shared subscription with QoS 0, whose deliveries the server acknowledges, on an open connection.
+pub(crate) fn check_shared_subscriptions(gateway: &Gateway, stall: Stall<'_>) {
+    let connect = v3("member").stored();
+    let mut member = connect.open(gateway);
+    member.subscribe("$share/g/work", 1);
+    member.disconnect();
+    let mut publisher = v3("producer").open(gateway);
+    publisher.publish(&message("work", "waiting"));
+
+    let mut socket = tcp(&gateway.address("mqtt"));
+    socket.write_all(&v3("leaver").encode()).expect("write");
+    socket.read_exact(&mut [0; 4]).expect("CONNACK");
+    stall(&mut || {
+        socket.write_all(&framed(0x82, &[&[0, 1], &string("$share/g/work"), &[0]])).expect("write");
+        give_up(&socket);
+    });
+    read_to_close(&socket);
+    publisher.publish(&message("work", "later"));
+    assert_eq!(connect.resume(gateway).take().body(), "waiting");
+}
+
+/// Abandons the only consumers of durable auto-delete queues, and of queues that allow no failed delivery.
 pub(crate) fn check_queues_are_kept(gateway: &Gateway, stall: Stall<'_>) {
-    let queues = ["kept-stomp", "kept-sse", "kept-explicit-sse", "kept-poll"];
+    let kinds = ["auto-delete", "limited"];
+    let clients = ["amqp", "get", "mx", "stomp", "client", "bye", "sse", "explicit-sse", "poll", "ws"];
+    let queues: Vec<_> = kinds.iter().flat_map(|kind| clients.map(|name| format!("{kind}-{name}"))).collect();
     let mut publisher = Amqp::connect(&gateway.address("amqp"));
-    for queue in queues {
-        publisher.send_declare(1, queue, DURABLE | AUTO_DELETE, &[]);
+    let limit = [("x-queue-type", Field::Text("quorum")), ("x-delivery-limit", Field::Int(0))];
+    for queue in &queues {
+        match queue.starts_with("limited") {
+            true => publisher.send_declare(1, queue, DURABLE, &limit),
+            false => publisher.send_declare(1, queue, DURABLE | AUTO_DELETE, &[]),
+        }
         publisher.expect_method(QUEUE_DECLARE_OK);
         publisher.publish(1, "", queue, 0, PERSISTENT, b"kept");
+    }
+    for queue in &queues {
         wait_until(queue, || (stored_messages(gateway, queue) == Some(1)).then_some(()));
     }
+    let mut open = kinds.map(|kind| {
+        let mut ws = Ws::connect(&gateway.address("http"));
+        ws.subscribe("greeting", "t");
+        let amqp = [(); 2].map(|()| Amqp::connect(&gateway.address("amqp")));
+        (kind, amqp, MessageX::connect(&gateway.address("messagex")), Some(ws))
+    });
+    let websockets = || get(gateway, "/admin/v1/connections").text().contains("websocket");
+    wait_until("the WebSockets to be listed", || websockets().then_some(()));
+
     let mut sockets = Vec::new();
     stall(&mut || {
-        let stomp =
-            b"CONNECT\naccept-version:1.2\n\n\0SUBSCRIBE\nid:1\ndestination:/amq/queue/kept-stomp\n\n\0";
-        sockets.push(send_and_give_up(gateway, "stomp", stomp));
-        for route in [
-            "GET /v1/sse?queue=kept-sse",
-            "GET /v1/sse?queue=kept-explicit-sse&ack=explicit",
-            "GET /v1/queues/kept-poll/events?ack=explicit",
-        ] {
-            sockets.push(send_and_give_up(gateway, "http", http_request(route).as_bytes()));
+        for (kind, [consumer, getter], messagex, ws) in &mut open {
+            let queue = |client: &str| format!("{kind}-{client}");
+            let consume = args().short(0).text(&queue("amqp")).text("c").octet(0).table(&[]);
+            consumer.send_method(1, BASIC_CONSUME, consume);
+            getter.send_method(1, BASIC_GET, args().short(0).text(&queue("get")).octet(0));
+            messagex.try_send("CONSUME", json!({"queueName": queue("mx"), "autoAck": false})).expect("sent");
+            sockets.extend([
+                give_up(consumer.socket()),
+                give_up(getter.socket()),
+                give_up(messagex.socket()),
+            ]);
+            for (name, ack, end) in
+                [("stomp", "auto", ""), ("client", "client", ""), ("bye", "client", "DISCONNECT\n\n\0")]
+            {
+                let subscribe = format!("SUBSCRIBE\nid:1\nack:{ack}\ndestination:/amq/queue/{}", queue(name));
+                let input = format!("CONNECT\naccept-version:1.2\n\n\0{subscribe}\n\n\0{end}");
+                sockets.push(send_and_give_up(gateway, "stomp", input.as_bytes()));
+            }
+            for route in [
+                format!("GET /v1/sse?queue={kind}-sse"),
+                format!("GET /v1/sse?queue={kind}-explicit-sse&ack=explicit"),
+                format!("GET /v1/queues/{kind}-poll/events?ack=explicit"),
+            ] {
+                sockets.push(send_and_give_up(gateway, "http", http_request(&route).as_bytes()));
+            }
+            if let Some(mut ws) = ws.take() {
+                ws.send(json!({"op": "subscribe", "sub": "s", "queue": queue("ws"), "ack": "explicit"}));
+            }
         }
     });
     for socket in sockets {
         let output = String::from_utf8_lossy(&read_to_close(socket)).into_owned();
         assert!(!output.contains("framegateackid"), "{output}");
     }
+    wait_until("the WebSockets to close", || (!websockets()).then_some(()));
+    wait_until("the end of the consumers", || {
+        get(gateway, "/admin/v1/consumers").json()["consumers"].as_array()?.is_empty().then_some(())
+    });
+    let lost: Vec<_> = queues.iter().filter(|queue| stored_messages(gateway, queue) != Some(1)).collect();
+    assert!(lost.is_empty(), "{lost:?}");
     let mut successor = MessageX::connect(&gateway.address("messagex"));
-    for queue in queues {
-        assert_eq!(stored_messages(gateway, queue), Some(1), "{queue}");
+    for queue in &queues {
         wait_until(queue, || successor.get(queue));
     }
 }

@@ -1,21 +1,31 @@
-//! The links of forwarded clients whose input has ended, while the server withholds that end to find its cause.
+//! The links of forwarded clients whose input has ended, although their readers cannot see that yet.
+//!
+//! The end may still be on its way from the client's gateway, or the server may withhold it to find its cause.
 
 use std::collections::HashSet;
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use framegate_broker::lock::LockExt as _;
+use futures_util::future::BoxFuture;
 
 use super::{Connections, Endpoint};
 
+type GatewayQuery = Box<dyn Fn(NonZeroU64) -> BoxFuture<'static, ()> + Send + Sync>;
+
 #[derive(Default)]
-pub(super) struct EndingLinks(Mutex<HashSet<NonZeroU64>>);
+pub(super) struct EndingLinks {
+    links: Mutex<HashSet<NonZeroU64>>,
+    /// The query only creates a future, so a panic in it cannot expose a broken state.
+    query: AssertUnwindSafe<OnceLock<GatewayQuery>>,
+}
 
 struct Mark(Arc<Connections>, NonZeroU64);
 
 impl Drop for Mark {
     fn drop(&mut self) {
-        self.0.ending_links.0.locked().remove(&self.1);
+        self.0.ending_links.links.locked().remove(&self.1);
     }
 }
 
@@ -24,11 +34,27 @@ impl Connections {
     #[doc(hidden)]
     #[must_use]
     pub fn mark_link_ending(self: Arc<Self>, link: NonZeroU64) -> impl Send + Sync {
-        self.ending_links.0.locked().insert(link);
+        self.ending_links.links.locked().insert(link);
         Mark(self, link)
     }
 
+    /// Sets how to wait until the gateway of a link has reported whether its client has left. Only the first call
+    /// has an effect.
+    #[doc(hidden)]
+    pub fn set_gateway_query(
+        &self,
+        query: impl Fn(NonZeroU64) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) {
+        self.ending_links.query.get_or_init(|| Box::new(query));
+    }
+
+    /// For a forwarded client after a stall, returns the wait until [`Self::is_link_ending`] is up to date.
+    pub(crate) fn ask_gateway(&self, endpoint: &Endpoint) -> Option<BoxFuture<'static, ()>> {
+        let link = endpoint.link.filter(|link| self.has_stalled(Some(*link)))?;
+        Some(self.ending_links.query.get()?(link))
+    }
+
     pub(crate) fn is_link_ending(&self, endpoint: &Endpoint) -> bool {
-        endpoint.link.is_some_and(|link| self.ending_links.0.locked().contains(&link))
+        endpoint.link.is_some_and(|link| self.ending_links.links.locked().contains(&link))
     }
 }

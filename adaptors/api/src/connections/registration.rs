@@ -113,6 +113,11 @@ impl Registration {
         }
     }
 
+    /// Sets the function that stops the connection's deliveries at the moment when its access is lost.
+    pub(crate) fn set_delivery_stopper(&self, stop: Option<Box<dyn Fn() + Send>>) {
+        self.entry.state().stop_deliveries = stop;
+    }
+
     /// Returns the server's check of a connection that has timed out, if another node forwards it.
     pub(crate) fn timeout_check(&self, id: ConnectionId) -> Option<BoxFuture<'static, ()>> {
         Some(self.registry.timeout_check.get()?(self.entry.endpoint.link?, id))
@@ -120,6 +125,10 @@ impl Registration {
 
     pub(crate) fn has_stalled(&self) -> bool {
         self.registry.has_stalled(self.entry.endpoint.link)
+    }
+
+    pub(crate) fn ask_gateway(&self) -> Option<BoxFuture<'static, ()>> {
+        self.registry.ask_gateway(&self.entry.endpoint)
     }
 
     pub(crate) fn is_link_ending(&self) -> bool {
@@ -183,6 +192,7 @@ impl Registration {
             let mut state = self.entry.state();
             state.has_ended = true;
             state.inquiries = Vec::new();
+            state.stop_deliveries = None;
             state.waker = None;
             state.disconnect.is_some()
         };

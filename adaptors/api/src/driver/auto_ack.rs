@@ -56,23 +56,11 @@ pub(super) struct AutoAck {
 }
 
 /// Returns whether `request` takes messages from a queue or group with automatic acks.
-pub(super) fn consumes(request: &Request) -> bool {
+fn consumes(request: &Request) -> bool {
     match request {
         Request::Consume(consume) | Request::ConsumeGroup(consume, _) => consume.auto_ack,
         Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack,
         _ => false,
-    }
-}
-
-/// Makes a request of a peer that has left remove no message. It is still submitted, because the session awaits its
-/// reply. A consumer gets no credit, and what a fetch leases returns when the connection closes.
-pub(super) fn disarm(request: &mut Request) {
-    match request {
-        Request::Consume(consume) | Request::ConsumeGroup(consume, _) if consume.auto_ack => {
-            (consume.auto_ack, consume.prefetch) = (false, Some(0));
-        }
-        Request::Fetch(fetch) | Request::FetchGroup(fetch, _) => fetch.auto_ack = false,
-        _ => {}
     }
 }
 

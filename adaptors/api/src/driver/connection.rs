@@ -11,6 +11,7 @@ mod abandonment;
 mod buffered;
 mod closing;
 mod effects;
+mod ending;
 mod login;
 mod requests;
 mod signals;
@@ -29,6 +30,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::ending::{Cause, Ending};
+use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{
@@ -66,6 +69,7 @@ pub(super) struct Connection<P: Port, W> {
     transport: W,
     out: Outbound,
     phase: Phase,
+    ending: Option<Box<Ending>>,
     /// Why the socket is unusable, while the session handles the input that had already arrived.
     socket_lost: Option<Box<CloseReason>>,
     /// Whether the reason for closing has been reported.
@@ -134,6 +138,7 @@ where
             out: transport.outbound(),
             transport,
             phase: Phase::Open,
+            ending: None,
             socket_lost: None,
             has_ended: false,
             is_woken: false,
@@ -207,6 +212,9 @@ where
 
     /// Runs one round. Each step returns whether it made progress, in which case another round follows.
     fn run_round(&mut self, cx: &mut Context<'_>, now: Instant) -> Step {
+        if self.ending.is_some() {
+            return if self.poll_ending(cx, now) { Step::Busy } else { Step::Idle };
+        }
         let mut busy = self.write(cx, now);
         let was_live = self.is_live();
         busy |= self.handle_timeouts(now);
@@ -222,7 +230,7 @@ where
                 busy |= self.poll_feeds(cx, now);
                 busy |= self.process_buffered(cx, now);
                 busy |= self.read(cx, now);
-                busy = busy || self.finish_half_close(now);
+                busy = busy || self.ending.is_some() || self.finish_half_close(now);
             }
             Phase::Closing { .. } => busy |= self.poll_closing(cx, now),
             Phase::Lingering { ref close, .. } => {
@@ -317,7 +325,7 @@ where
         }
         let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         if due(self.blocked_since.map(|since| since + WRITE_TIMEOUT)) && !due(self.abort_at) {
-            self.close_slow_consumer(now);
+            self.begin_ending(Cause::SlowConsumer, now);
             return true;
         }
         match self.phase {
@@ -360,14 +368,18 @@ where
         if !self.is_live() {
             return false;
         }
-        self.check_auto_acks(cx, now);
+        self.check_consumers(cx, now);
         if !self.is_live() {
             return true;
         }
         match self.uplink.poll(cx) {
             Poll::Pending => return false,
-            Poll::Ready(Event::Submitted) if self.reservation.bytes() > 0 => self.charge_input(),
-            Poll::Ready(Event::Submitted) => {}
+            Poll::Ready(Event::Submitted) => {
+                if self.reservation.bytes() > 0 {
+                    self.charge_input();
+                }
+                self.check_admitted_consumers(cx, now);
+            }
             Poll::Ready(Event::Failed(error)) => self.on_submit_failed(cx, error, now),
             Poll::Ready(Event::LoggedIn { result, user, keeps_access }) => {
                 self.on_logged_in(cx, result, &user, keeps_access, now);
@@ -443,7 +455,9 @@ where
             return false;
         }
         let is_batching = self.uplink.read_paused_until().is_some();
-        if (is_batching || self.uplink.is_submitting()) && self.transport.unwritten() == 0 {
+        // Only a watched socket learns that its peer has closed it, which unchecked requests must know.
+        let is_waiting = self.uplink.is_submitting() && !self.uplink.has_unchecked;
+        if (is_batching || is_waiting) && self.transport.unwritten() == 0 {
             self.transport.unwatch();
         }
         if is_batching {
@@ -530,6 +544,12 @@ where
         }
         self.uplink.hold_acks(self.out.take_acks_after_write());
         let mut before_login = self.out.request_count() > 0 && !self.queue_requests();
+        if let Some(auto_ack) = &self.uplink.auto_ack {
+            self.out.has_acked_deliveries = auto_ack.stage != Stage::Flushed;
+            if std::mem::take(&mut self.out.wants_delivery_flush) && self.ending.is_none() && self.is_live() {
+                self.begin_ending(Cause::Session, now);
+            }
+        }
         for (consumer, request) in std::mem::take(&mut self.out.subscribe) {
             match self.uplink.principal() {
                 Some((principal, vhost)) => {

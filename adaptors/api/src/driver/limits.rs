@@ -31,8 +31,8 @@ pub(super) const FEED_ITEMS_MAX: usize = 128;
 pub(super) const MESSAGES_MAX: usize = 64;
 /// The size at which a batch of WebSocket messages ends. Compressed ones can be far larger than the input.
 pub(super) const MESSAGES_BYTES_MAX: usize = 1024 * 1024;
-/// Input that is read before a takeover, to see whether its client has left. It exceeds a socket's usual buffer.
-pub(super) const LOGIN_READ_AHEAD_BYTES: usize = 256 * 1024;
+/// Input that is read ahead to see whether a peer has left. It exceeds a socket's usual buffer.
+pub(super) const READ_AHEAD_BYTES: usize = 256 * 1024;
 /// Reads per check of whether a peer has left.
 pub(super) const READS_AHEAD_MAX: usize = 256;
 /// Rounds before the task yields.
@@ -46,6 +46,8 @@ pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;
 pub(super) const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a write may stall.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A peer may have given up on a request that took this long to reach the broker.
+pub(super) const SLOW_ADMISSION: Duration = Duration::from_secs(1);
 /// How long a half-closed peer still receives replies.
 pub(super) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a closing connection may take to submit its last requests.

@@ -10,7 +10,8 @@
 //! - Reading also pauses for about a millisecond between the small writes of a fast, pipelining client.
 //! - The output of one round is one vectored write. Blocked output pauses effects and eventually reading, and
 //!   closes the connection after 30 s.
-//! - At a stop, the deliveries that the broker has already acknowledged are written before the session drains.
+//! - When the server stops or closes the connection, the deliveries that the broker has already acknowledged are
+//!   written first.
 //! - The connection is in the [registry](crate::connections) from its start until it begins to close.
 //! - A panic in a session closes only its own connection.
 
@@ -28,6 +29,7 @@ pub(crate) mod loopback;
 mod metrics;
 mod outgoing;
 mod output;
+pub(crate) mod peer_close;
 mod port;
 mod read_batching;
 mod reassembly;

@@ -12,7 +12,7 @@ use crate::connections::{Disconnect, DisconnectCause, Registration};
 /// The number of consecutive commits that are submitted together.
 const COMMITS_PER_STEP: usize = 1024;
 
-enum Step {
+pub(super) enum Step {
     Requests(Vec<(RequestId, Request)>),
     Commits(Vec<(RequestId, StoreBatch)>),
     Store(RequestId, StoreRequest),
@@ -76,6 +76,18 @@ impl StoreQueue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns the next submission.
+    pub(super) fn front(&self) -> Option<&Step> {
+        self.0.as_ref()?.queued.front()
+    }
+
+    /// `change` must keep the number of requests.
+    pub(super) fn for_each_step(&mut self, change: fn(&mut Step)) {
+        if let Some(steps) = &mut self.0 {
+            steps.queued.iter_mut().for_each(change);
+        }
     }
 
     /// Returns whether nothing can be submitted until the session has received a read's reply.

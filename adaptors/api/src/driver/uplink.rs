@@ -1,5 +1,8 @@
 //! The broker side of a connection: login, request batches, effects and the delivery window.
 
+mod consuming;
+mod last_deliveries;
+
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
@@ -12,7 +15,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{Fuse, StreamExt as _};
 use tokio::time::Instant;
 
-use super::auto_ack::{self, AutoAck, Stage};
+pub(super) use self::consuming::PeerCheck;
+use super::auto_ack::{AutoAck, Stage};
 use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
@@ -91,8 +95,9 @@ pub(super) struct Uplink<P: Port> {
     batching: Option<Box<ReadBatching>>,
     /// Created by the first request for deliveries with automatic acks.
     pub(super) auto_ack: Option<Box<AutoAck>>,
-    /// Whether a queued request consumes with automatic acks, and the peer has yet to be checked for it.
+    /// Whether a queued request takes messages, and the peer has yet to be checked for it.
     pub(super) has_unchecked: bool,
+    pub(super) check: PeerCheck,
     /// The kind of the latest login.
     kind: LoginKind,
     /// The stage of the latest login.
@@ -122,6 +127,7 @@ impl<P: Port> Uplink<P> {
             batching: None,
             auto_ack: None,
             has_unchecked: false,
+            check: PeerCheck::None,
             kind: LoginKind::New,
             stage: LoginStage::Final,
             port,
@@ -143,44 +149,27 @@ impl<P: Port> Uplink<P> {
         {
             self.release_acks();
         }
-        let mut bytes = self.waiting_bytes();
+        let (mut bytes, had_auto_ack) = (self.waiting_bytes(), self.auto_ack.is_some());
         let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         for (id, request) in &requests {
             bytes += message_bytes(request);
             self.replies.on_request(*id, request);
             batching.on_request(*id, request);
-            self.has_unchecked |= auto_ack::consumes(request);
+            self.has_unchecked |= consuming::consumes(request);
             if self.auto_ack.is_none() {
                 self.auto_ack = AutoAck::for_request(request);
             }
         }
         self.message_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        if !had_auto_ack {
+            self.register_stopper();
+        }
         if self.queued.is_empty() {
             self.queued = requests;
         } else {
             self.queued.extend(requests);
         }
         true
-    }
-
-    /// Returns whether the unchecked requests are the next to be submitted.
-    pub(super) fn is_check_due(&self) -> bool {
-        self.has_unchecked && self.submitting.is_none() && self.store.is_empty()
-    }
-
-    /// Holds back the queued requests until the fence opens. Returns `false` if it is open.
-    pub(super) fn wait_for_fence(&mut self) -> bool {
-        self.submitting = self.port.closed_fence();
-        self.submitting.is_some()
-    }
-
-    /// Lets the unchecked requests proceed. If the peer has left, they remove no message.
-    pub(super) fn finish_check(&mut self, has_peer_left: bool) {
-        if std::mem::take(&mut self.has_unchecked) && has_peer_left {
-            // The leases then do not count against a delivery limit.
-            self.report(ConnectionEvent::AcksOnWrite);
-            self.queued.iter_mut().for_each(|(_, request)| auto_ack::disarm(request));
-        }
     }
 
     /// Keeps acks until the output has been written.
@@ -216,6 +205,7 @@ impl<P: Port> Uplink<P> {
         }
         self.message_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.replies.on_store_request();
+        self.has_unchecked |= consuming::store_consumes(&request);
         self.store.push(&mut self.queued, id, request);
         true
     }
@@ -488,7 +478,12 @@ impl<P: Port> Uplink<P> {
             Credentials::Certificate(name) => name.chars().take(80).collect(),
             Credentials::Anonymous => "(anonymous)".to_owned(),
         };
-        LoginAttempt { user, vhost, client_id, principal: self.port.authenticate(login.credentials) }
+        let mut principal = self.port.authenticate(login.credentials);
+        // The check before a takeover needs this answer.
+        if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_gateway()) {
+            principal = answered.then(|()| principal).boxed();
+        }
+        LoginAttempt { user, vhost, client_id, principal }
     }
 
     fn finish_login(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {
@@ -513,6 +508,7 @@ impl<P: Port> Uplink<P> {
             let user = principal.name().clone();
             let welcome = Welcome { connection: connection.id(), user, vhost: vhost.clone() };
             self.current = Some(Authenticated { connection, effects: effects.fuse(), principal, vhost });
+            self.register_stopper();
             Ok((welcome, keeps_access))
         });
         // Sessions probe for anonymous access before the client has sent any credentials.

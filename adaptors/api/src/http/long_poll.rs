@@ -88,14 +88,19 @@ impl LongPoll {
         }
     }
 
-    /// Cancels the request, and never completes, if its client's input has already ended. A long poll awaits this
-    /// first, because that end would cancel it after it has taken the available messages.
+    /// Cancels the request, and never completes, if its client's input has already ended. A long poll or an event
+    /// stream awaits this first, because that end would cancel it after it has taken the available messages.
     #[must_use]
     pub fn cancel_if_ended(extensions: &Extensions, state: &ServerState) -> BoxFuture<'static, ()> {
         let input = extensions.get().map(|Self(input)| Arc::clone(input));
         let forwarded = extensions.get::<Endpoint>().filter(|endpoint| endpoint.link.is_some());
         let forwarded = forwarded.map(|endpoint| (*endpoint, state.get::<Connections>()));
+        let answered =
+            forwarded.as_ref().and_then(|(endpoint, connections)| connections.ask_gateway(endpoint));
         Box::pin(async move {
+            if let Some(answered) = answered {
+                answered.await;
+            }
             // The server looks for the end of input, or for the reset of an HTTP/2 stream, between two polls.
             tokio::task::yield_now().await;
             if input.as_ref().is_some_and(|input| input.has_arrived())

@@ -126,6 +126,11 @@ async fn authorize(
 ) -> Result<Client, Problem> {
     let is_read = matches!(action, Action::Stream | Action::StreamHead | Action::History | Action::Presence);
     let mut client = super::access::log_in(context, headers, extensions, query, is_read).await?;
+    if matches!(action, Action::Poll | Action::PollQueue)
+        || (action == Action::Stream && query.get("queue").or(query.get("group")).is_some())
+    {
+        super::access::check_consumer(context, headers, extensions)?;
+    }
     query.warn_misspelled(&context.codec);
     query.warn_unused(&context.codec, |parameter| may_use(action, parameter));
     if let Some(vhost) = query.vhost()? {
@@ -212,7 +217,7 @@ async fn dispatch(
             let peer = HttpPeer::new("cloudevents", request.headers(), request.extensions());
             let tracked = peer.track_stream(&context.http, &client).await?;
             // The end of an abandoned consumer could delete its queue, or count against a delivery limit.
-            let checked = LongPoll::cancel_if_abandoned(request.extensions(), context.http.state());
+            let checked = LongPoll::cancel_if_ended(request.extensions(), context.http.state());
             checked.await;
             sse::open(context, client, tracked, request.headers(), query).await
         }

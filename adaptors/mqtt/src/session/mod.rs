@@ -98,8 +98,6 @@ pub(crate) struct MqttSession {
     is_stored: bool,
     /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
     is_bridge: bool,
-    /// Whether the client gave up before `CONNACK`, and has a temporary session instead of its own.
-    is_detached: bool,
     /// Whether the input ends within a packet.
     has_partial_packet: bool,
     keep_alive: KeepAlive,
@@ -138,7 +136,6 @@ impl MqttSession {
             expiry_seconds: 0,
             is_stored: false,
             is_bridge: false,
-            is_detached: false,
             has_partial_packet: false,
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),
@@ -203,8 +200,6 @@ impl MqttSession {
             Packet::Publish(publish) => self.publish(&publish, out)?,
             Packet::Ack { .. } | Packet::Subscribe { .. } | Packet::Unsubscribe { .. } | Packet::Ping
                 if self.writer.is_muted => {}
-            // A shared subscription with QoS 0 would remove the group's messages for a client that has gone.
-            Packet::Subscribe { .. } if self.is_detached => {}
             Packet::Ack { kind: Ack::Released, id, .. } => self.release(id, out),
             Packet::Ack { kind, id, code } => self.settle(kind, id, code, out)?,
             Packet::Subscribe { id, subscription_id, filters } => {

@@ -4,6 +4,7 @@
 //! A broken link closes just like that of a client that has left, and a frozen standby is as silent as a dead client.
 //! Only the client's own failure may delete an auto-delete queue or count against a delivery limit. The end of a link
 //! and a session's timeout therefore wait for a *probe*: an extra heartbeat, whose echo names the clients that have left.
+//! After a stall, so does a request that takes messages or a session.
 
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU64;
@@ -16,7 +17,7 @@ use framegate_broker::ConnectionId;
 use framegate_broker::lock::LockExt as _;
 use futures_util::future::join3;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::Standbys;
 use crate::link::FLUSH_TIMEOUT;
@@ -35,6 +36,8 @@ const COLLECT_TIME: Duration = Duration::from_millis(20);
 pub(super) const ECHO_TIME_MAX: Duration = Duration::from_millis(500);
 /// For this long after a stall, a client's timeout or disconnect is attributed to the stall.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
+/// How long a request waits for the answer to a probe. By then, the end of its link has had time to arrive.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Is answered when the standby has echoed a later heartbeat, and dropped if it fails to. The answer is the time
 /// since which the standby has been linked without a stall.
@@ -43,8 +46,8 @@ pub(super) type Probe = oneshot::Sender<Instant>;
 struct ClientLink {
     standby: String,
     opened_at: Instant,
-    /// Whether the standby has reported that it ended the link.
-    has_client_left: bool,
+    /// Set once the standby has reported that the client has left. It marks the link as ending.
+    client_left: Option<Box<dyn Send + Sync>>,
 }
 
 struct HeartbeatLink {
@@ -88,9 +91,9 @@ impl ClientLinks {
         }
     }
 
-    pub(super) fn set_client_left(&self, link: NonZeroU64) {
-        if let Some(link) = self.open.locked().get_mut(&link) {
-            link.has_client_left = true;
+    pub(super) fn set_client_left(&self, link: NonZeroU64, connections: Arc<Connections>) {
+        if let Some(entry) = self.open.locked().get_mut(&link) {
+            entry.client_left.get_or_insert_with(|| Box::new(connections.mark_link_ending(link)));
         }
     }
 
@@ -111,26 +114,40 @@ impl Standbys {
     }
 }
 
-/// Probes the standby of `link`, and returns whether it is alive and has not just stalled.
-async fn is_healthy(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
-    let probes = shard.upgrade().and_then(|shard| shard.standbys().client_links.probes_of(link));
-    let Some((probes, opened_at)) = probes else { return false };
+/// Probes the standby of `link`, and returns whether it has not just stalled, or `None` if it gives no answer.
+async fn probe_standby(shard: &Weak<LocalShard>, link: NonZeroU64) -> Option<bool> {
+    let (probes, opened_at) = shard.upgrade()?.standbys().client_links.probes_of(link)?;
     let (probe, echo) = oneshot::channel();
-    probes.send(probe).await.is_ok()
-        && echo.await.is_ok_and(|since| since <= opened_at || since.elapsed() > RECOVERY_TIME)
+    probes.send(probe).await.ok()?;
+    let since = echo.await.ok()?;
+    Some(since <= opened_at || since.elapsed() > RECOVERY_TIME)
+}
+
+/// Waits until the standby of `link` has reported the clients that have left.
+async fn wait_for_answer(shard: Weak<LocalShard>, link: NonZeroU64) {
+    let deadline = Instant::now() + ANSWER_TIME_MAX;
+    if timeout_at(deadline, probe_standby(&shard, link)).await == Ok(None) {
+        sleep_until(deadline).await;
+    }
 }
 
 /// Returns whether the client, and not its standby or the network, has ended `link`.
 async fn has_client_left(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
-    is_healthy(shard, link).await
+    probe_standby(shard, link).await == Some(true)
         && shard.upgrade().is_some_and(|shard| {
-            shard.standbys().client_links.open.locked().get(&link).is_some_and(|link| link.has_client_left)
+            shard
+                .standbys()
+                .client_links
+                .open
+                .locked()
+                .get(&link)
+                .is_some_and(|link| link.client_left.is_some())
         })
 }
 
 /// Excuses a connection that has timed out, unless its standby has been passing on its input.
 async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: ConnectionId) {
-    if timeout(ECHO_TIME_MAX, is_healthy(&shard, link)).await != Ok(true)
+    if timeout(ECHO_TIME_MAX, probe_standby(&shard, link)).await != Ok(Some(true))
         && let Some(shard) = shard.upgrade()
     {
         shard.broker().report_gateway_lost(connection);
@@ -179,10 +196,12 @@ pub(super) fn watch_standby(
     let (mut draining, absence_max) = (shard.draining(), node.lease().max(ABSENCE_MIN));
     let (departed, absent) =
         (shard.standbys().departed(&standby), shard.standbys().absent(standby.clone(), absence_max));
-    let entry = ClientLink { standby, opened_at: Instant::now(), has_client_left: false };
+    let entry = ClientLink { standby, opened_at: Instant::now(), client_left: None };
     shard.standbys().client_links.open.locked().insert(link, entry);
     let (checked, connections) = (Arc::downgrade(shard), shard.state().get::<Connections>());
     connections.set_timeout_check(move |link, id| Box::pin(check_timeout(checked.clone(), link, id)));
+    let asked = Arc::downgrade(shard);
+    connections.set_gateway_query(move |link| Box::pin(wait_for_answer(asked.clone(), link)));
     let shard = Arc::downgrade(shard);
     let ((end, ended), (release, released)) = (oneshot::channel(), oneshot::channel());
     stream.tcp().supervise(link, abandoned.subscribe(), async move {

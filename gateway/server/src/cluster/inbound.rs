@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
+use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::sharding::{Handshake, with_client_stopping};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
@@ -52,6 +53,16 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
         let error = LinkError::Failed(format!("it does not serve the shard in epoch {}", preamble.epoch));
         return Ok(responder.reply(&mut stream, Err(error)).await?);
     };
+    // Before the reply, because the standby may then report at once that the client has left.
+    let signals = match (&preamble.purpose, preamble.id) {
+        (Purpose::Client(Client { standby: Some(standby), has_stalled, .. }), Some(link)) => {
+            if *has_stalled {
+                shard.standbys().client_links.record_stall(standby);
+            }
+            Some(watch_standby(node, &shard, standby.clone(), link, &mut stream))
+        }
+        _ => None,
+    };
     responder.reply(&mut stream, Ok(())).await?;
     let _peer = match &preamble.purpose {
         Purpose::Heartbeat { standby, is_stopping: false } => {
@@ -62,7 +73,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     let is_edge = preamble.is_from_edge();
     let result = match preamble.purpose {
         Purpose::Client(client) => {
-            shard.track_connection(Box::pin(serve_client(node, &shard, stream, client, preamble.id))).await
+            shard.track_connection(Box::pin(serve_client(node, &shard, stream, client, signals))).await
         }
         Purpose::Heartbeat { standby, is_stopping: true } => {
             shard.standbys().announce_departure(standby);
@@ -108,18 +119,14 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
 
 async fn serve_client(
     node: &Node,
-    shard: &Arc<LocalShard>,
-    mut stream: AcceptedStream,
-    mut client: Client,
-    link: Option<NonZeroU64>,
+    shard: &LocalShard,
+    stream: AcceptedStream,
+    client: Client,
+    signals: Option<ClientSignals>,
 ) -> Result<(), LinkError> {
-    let Some((standby, link)) = client.standby.take().zip(link) else {
+    let Some(ClientSignals { stopping, mut abandoned }) = signals else {
         return serve_until(node, shard, stream, client, shard.draining()).await;
     };
-    if client.has_stalled {
-        shard.standbys().client_links.record_stall(&standby);
-    }
-    let ClientSignals { stopping, mut abandoned } = watch_standby(node, shard, standby, link, &mut stream);
     // A WebSocket outlives this call and is cut off by its socket, which a blocked publisher does not touch.
     let served =
         until_signalled(&mut abandoned, pin!(serve_until(node, shard, stream, client, stopping))).await;
@@ -205,7 +212,7 @@ async fn send_heartbeats(
 async fn read_echo(shard: &LocalShard, stream: &mut AcceptedStream) -> io::Result<()> {
     while stream.read_u8().await? == LINK_ENDED {
         if let Some(link) = NonZeroU64::new(stream.read_u64().await?) {
-            shard.standbys().client_links.set_client_left(link);
+            shard.standbys().client_links.set_client_left(link, shard.state().get::<Connections>());
         }
     }
     Ok(())

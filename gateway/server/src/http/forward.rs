@@ -30,7 +30,7 @@ use tokio::time::timeout;
 use super::connection::HTTP2_STREAMS_MAX;
 use super::drain::PendingWork;
 use super::half_close::HalfClose;
-use crate::link::{Client, Link, Purpose, tunnel};
+use crate::link::{Client, Link, LinkEnd, Purpose, tunnel};
 use crate::node::{LocalShard, Node, Upstream, connect};
 use crate::shutdown::until_signalled;
 
@@ -64,6 +64,7 @@ struct Channel {
     replaced: watch::Receiver<bool>,
     /// A channel that closes when the connection's task ends.
     ended: watch::Receiver<bool>,
+    link_end: LinkEnd,
 }
 
 enum Sender {
@@ -142,6 +143,7 @@ impl Forwarder {
             let Some(channel) = &mut *slot else { continue };
             let mut pending = channel.send(request);
             let mut ended = channel.ended.clone();
+            let upgrade = upgrade.clone().map(|client| (client, channel.link_end.clone()));
             drop(slot);
             let result = match until_signalled(&mut ended, &mut pending).await {
                 Some(result) => result,
@@ -156,11 +158,11 @@ impl Forwarder {
             };
             match result {
                 Ok(mut response) => {
-                    if let Some(client) =
+                    if let Some((client, end)) =
                         upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
                     {
                         let owner = hyper::upgrade::on(&mut response);
-                        self.spawn_tunnel(client, owner, node.input_ended(shard));
+                        self.spawn_tunnel(client, owner, end, node.input_ended(shard));
                     }
                     return Ok(Forwarded::Response(response.map(Body::new)));
                 }
@@ -191,6 +193,7 @@ impl Forwarder {
         link: Link,
         replaced: watch::Receiver<bool>,
     ) -> hyper::Result<Channel> {
+        let link_end = link.end.clone();
         let io = TokioIo::new(LinkIo {
             link: link.drained_after(replaced.clone()),
             shard,
@@ -216,14 +219,20 @@ impl Forwarder {
             LinkExecutor.execute(async move { (connection.await, running) });
             Sender::Http2(sender)
         };
-        Ok(Channel { sender, replaced, ended })
+        Ok(Channel { sender, replaced, ended, link_end })
     }
 
-    fn spawn_tunnel(&self, client: OnUpgrade, owner: OnUpgrade, stopping: watch::Receiver<bool>) {
+    fn spawn_tunnel(
+        &self,
+        client: OnUpgrade,
+        owner: OnUpgrade,
+        end: LinkEnd,
+        stopping: watch::Receiver<bool>,
+    ) {
         let guard = self.unsent.begin();
         task::spawn(async move {
             if let Ok((client, owner)) = tokio::try_join!(client, owner) {
-                tunnel(TokioIo::new(client), TokioIo::new(owner), stopping).await;
+                tunnel(TokioIo::new(client), TokioIo::new(owner), end, stopping).await;
             }
             drop(guard);
         });
@@ -278,7 +287,7 @@ impl AsyncWrite for LinkIo {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if self.client.as_ref().is_some_and(EndOfInput::has_arrived) {
-            self.link.cork.set();
+            self.link.end.record();
         }
         Pin::new(&mut self.link.io).poll_write(context, bytes).map(|result| ignore_close(result, bytes.len()))
     }

@@ -2,11 +2,15 @@
 //!
 //! To the owner, a link that the network has closed looks the same. The node therefore names these links before its
 //! next heartbeat echo, and the owner blames no client for the end of any other.
+//!
+//! A link is named as soon as its client is known to have left, before its last input is sent. After a stall, the owner
+//! waits for an echo before it lets that input consume, so it does not depend on when the end of the link arrives.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZeroU64;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
@@ -25,9 +29,11 @@ const UNREPORTED_MAX: usize = 64 * 1024;
 pub(crate) struct EndedLinks(Arc<Mutex<BTreeMap<u16, Vec<NonZeroU64>>>>);
 
 impl EndedLinks {
-    /// Records `id` when `io` is shut down or dropped, unless it has failed or reached its end before.
-    pub(super) fn watch(&self, shard: u16, id: NonZeroU64, io: Box<dyn Io>) -> Box<dyn Io> {
-        Box::new(Watched { io, shard, id: Some(id), ended: self.clone() })
+    /// Records `id` when `io` is shut down or dropped, unless it has failed or reached its end before. The returned
+    /// handle records it earlier.
+    pub(super) fn watch(&self, shard: u16, id: NonZeroU64, io: Box<dyn Io>) -> (Box<dyn Io>, LinkEnd) {
+        let end = LinkEnd(Some(Arc::new(OpenLink { shard, id: id.get().into(), ended: self.clone() })));
+        (Box::new(Watched { io, end: end.clone() }), end)
     }
 
     /// Removes the links of a shard, and encodes them for its heartbeat link.
@@ -41,32 +47,47 @@ impl EndedLinks {
     }
 }
 
-struct Watched {
-    io: Box<dyn Io>,
+/// Records that the client of one link has left. The default is for a link without a client, and does nothing.
+#[derive(Clone, Default)]
+pub(crate) struct LinkEnd(Option<Arc<OpenLink>>);
+
+struct OpenLink {
     shard: u16,
-    /// `None` once either side has ended the link.
-    id: Option<NonZeroU64>,
+    /// Zero once either side has ended the link.
+    id: AtomicU64,
     ended: EndedLinks,
 }
 
-impl Watched {
-    fn record_end(&mut self) {
-        let Some(id) = self.id.take() else { return };
-        let mut ended = self.ended.0.locked();
-        let ids = ended.entry(self.shard).or_default();
+impl LinkEnd {
+    /// Only the first call has an effect.
+    pub(crate) fn record(&self) {
+        let Some((link, id)) = self.0.as_ref().zip(self.take_id()) else { return };
+        let mut ended = link.ended.0.locked();
+        let ids = ended.entry(link.shard).or_default();
         if ids.len() < UNREPORTED_MAX {
             ids.push(id);
         }
     }
 
-    fn check<T>(&mut self, result: io::Result<T>) -> Poll<io::Result<T>> {
-        Poll::Ready(result.inspect_err(|_| self.id = None))
+    fn take_id(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.0.as_ref()?.id.swap(0, Ordering::Relaxed))
+    }
+}
+
+struct Watched {
+    io: Box<dyn Io>,
+    end: LinkEnd,
+}
+
+impl Watched {
+    fn check<T>(&self, result: io::Result<T>) -> Poll<io::Result<T>> {
+        Poll::Ready(result.inspect_err(|_| _ = self.end.take_id()))
     }
 }
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        self.record_end();
+        self.end.record();
     }
 }
 
@@ -79,7 +100,7 @@ impl AsyncRead for Watched {
         let space = buffer.remaining();
         let result = ready!(Pin::new(&mut self.io).poll_read(context, buffer));
         if space > 0 && buffer.remaining() == space {
-            self.id = None;
+            self.end.take_id();
         }
         self.check(result)
     }
@@ -101,7 +122,7 @@ impl AsyncWrite for Watched {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.record_end();
+        self.end.record();
         Pin::new(&mut self.io).poll_shutdown(context)
     }
 }

@@ -2,7 +2,6 @@
 
 pub(crate) mod call;
 pub(crate) mod channel;
-mod cork;
 mod departure;
 mod ended;
 mod fingerprint;
@@ -28,10 +27,9 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use self::cork::{Cork, LinkSocket};
 pub(crate) use self::departure::{DEPARTURE_ACCEPTED, announce_departure};
 use self::ended::EndedLinks;
-pub(crate) use self::ended::LINK_ENDED;
+pub(crate) use self::ended::{LINK_ENDED, LinkEnd};
 use self::fingerprint::Fingerprint;
 pub(crate) use self::handshake::{Responder, read_frame, read_json, write_frame, write_json};
 use self::peers::Peers;
@@ -145,7 +143,7 @@ impl From<tokio::time::error::Elapsed> for LinkError {
 /// An open link to an owner.
 pub(crate) struct Link {
     pub(crate) io: Box<dyn Io>,
-    pub(crate) cork: Cork,
+    pub(crate) end: LinkEnd,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -257,14 +255,14 @@ impl Links {
         let id = if matches!(purpose, Purpose::Client(_)) { random_id() } else { None };
         let preamble = Preamble { shard, epoch: owner.epoch.0, purpose: purpose.clone(), id, fingerprint };
         let open = async {
-            let cork = Cork::default();
-            let mut io = self.connect(address, cork.clone()).await?;
+            let mut io = self.connect(address).await?;
             handshake::initiate(&mut io, &credentials.key, &preamble).await?;
             self.peers.mark_joined();
-            if let Some(id) = id {
-                io = self.ended.watch(shard, id, io);
-            }
-            Ok(Link { io, cork, _permit: permit })
+            let (io, end) = match id {
+                Some(id) => self.ended.watch(shard, id, io),
+                None => (io, LinkEnd::default()),
+            };
+            Ok(Link { io, end, _permit: permit })
         };
         timeout(HANDSHAKE_TIMEOUT, open).await?.inspect_err(|error| self.count_refusal(error))
     }
@@ -286,7 +284,7 @@ impl Links {
         timeout(HANDSHAKE_TIMEOUT, accept).await?.inspect_err(|error| self.count_refusal(error))
     }
 
-    async fn connect(&self, address: &str, cork: Cork) -> Result<Box<dyn Io>, LinkError> {
+    async fn connect(&self, address: &str) -> Result<Box<dyn Io>, LinkError> {
         let credentials = self.credentials.load_full();
         let tls = credentials.tls.as_ref();
         let resolved: Vec<SocketAddr> = lookup_host(address).await?.collect();
@@ -297,7 +295,6 @@ impl Links {
         }
         let stream = TcpStream::connect(&resolved[..]).await?;
         set_options(&stream)?;
-        let stream = LinkSocket { stream, cork };
         match tls {
             Some(tls) => Ok(Box::new(tls.connect(address, stream).await?)),
             None => Ok(Box::new(stream)),

@@ -9,10 +9,10 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::BoxError;
 
-use super::cork::LinkSocket;
 use crate::config::TlsSection;
 use crate::listeners::read_pem;
 
@@ -47,11 +47,7 @@ impl LinkTls {
     }
 
     /// Performs the handshake with the node that advertises `address`.
-    pub(super) async fn connect(
-        &self,
-        address: &str,
-        stream: LinkSocket,
-    ) -> io::Result<TlsStream<LinkSocket>> {
+    pub(super) async fn connect(&self, address: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         Box::pin(self.0.connect(name, stream)).await

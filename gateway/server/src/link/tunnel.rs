@@ -1,17 +1,16 @@
 //! Copies bytes between a client and a link, the connection to the node that owns the client's shard.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use framegate_adaptor_api::sharding::Linger;
-use futures_util::FutureExt as _;
+use framegate_adaptor_api::sharding::{Linger, detect_peer_close};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, sink, split};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Link;
-use super::cork::Cork;
+use super::LinkEnd;
 use crate::listeners::Io;
 use crate::shutdown::until_signalled;
 
@@ -21,40 +20,26 @@ const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// How long a write to the client may block. Meanwhile, the tunnel cannot notice that the link has closed.
 const CLIENT_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs until the owner closes the link. At `stopping`, the owner sees the end of the client's input, so it
-/// sends its outstanding replies and closes.
-pub(crate) fn tunnel(
-    client: impl Io,
-    link: impl Io,
-    stopping: watch::Receiver<bool>,
-) -> impl Future<Output = ()> {
-    run(client, link, Cork::default(), stopping)
-}
-
-impl Link {
-    /// Like [`tunnel`], and corks the link for the last input of a client that has left.
-    pub(crate) fn tunnel(
-        &mut self,
-        client: impl Io,
-        stopping: watch::Receiver<bool>,
-    ) -> impl Future<Output = ()> {
-        run(client, &mut self.io, self.cork.clone(), stopping)
-    }
-}
-
 /// The direction of a copy.
 enum Towards<'a> {
-    Owner(&'a Cork),
+    Owner(&'a LinkEnd),
     Client(&'a mut Linger),
 }
 
-async fn run(client: impl Io, link: impl Io, cork: Cork, mut stopping: watch::Receiver<bool>) {
+/// Runs until the owner closes the link. At `stopping`, the owner sees the end of the client's input, so it
+/// sends its outstanding replies and closes.
+pub(crate) async fn tunnel(
+    client: impl Io,
+    link: impl Io,
+    end: LinkEnd,
+    mut stopping: watch::Receiver<bool>,
+) {
     let ((mut from_client, mut to_client), (mut from_owner, mut to_owner)) = (split(client), split(link));
     let input = async {
         // No write timeout: under flow control, the owner may stop reading from a publisher indefinitely.
         until_signalled(
             &mut stopping,
-            pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, Towards::Owner(&cork))),
+            pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, Towards::Owner(&end))),
         )
         .await;
         let _ = to_owner.shutdown().await;
@@ -80,22 +65,23 @@ async fn copy(
     mut towards: Towards<'_>,
 ) -> io::Result<()> {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES_MIN);
-    while from.read_buf(&mut buffer).await? > 0 {
-        let mut is_last = false;
-        if let Towards::Owner(cork) = &towards
-            && read_available(from, &mut buffer)
-        {
-            is_last = true;
-            cork.set();
+    loop {
+        let (bytes, is_closed) = poll_fn(|context| {
+            let (read, is_closed) = detect_peer_close(|| pin!(from.read_buf(&mut buffer)).poll(context));
+            read.map_ok(|bytes| (bytes, is_closed))
+        })
+        .await?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        if is_closed && let Towards::Owner(end) = &towards {
+            end.record();
         }
         let write = async {
             to.write_all(&buffer).await?;
             to.flush().await
         };
         timeout(write_timeout, write).await??;
-        if is_last {
-            break;
-        }
         if let Towards::Client(linger) = &mut towards {
             linger.add(buffer.len(), Instant::now());
         }
@@ -104,19 +90,6 @@ async fn copy(
         }
         buffer.clear();
     }
-    Ok(())
-}
-
-/// Appends the input that has already arrived, up to the buffer's limit. Returns whether the input ends there.
-fn read_available(from: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> bool {
-    while buffer.len() < BUFFER_BYTES_MAX {
-        match from.read_buf(buffer).now_or_never() {
-            None => break,
-            Some(Ok(0) | Err(_)) => return true,
-            Some(Ok(_)) => {}
-        }
-    }
-    false
 }
 
 #[cfg(test)]
@@ -131,14 +104,14 @@ mod tests {
         let (_stop, stopping) = watch::channel(false);
         owner.write_all(&[0; 64]).await.unwrap();
         let start = Instant::now();
-        tunnel(client_side, link, stopping).await;
+        tunnel(client_side, link, LinkEnd::default(), stopping).await;
         assert_eq!(start.elapsed().as_secs(), CLIENT_WRITE_TIMEOUT.as_secs() + 1);
     }
 
     #[tokio::test]
     async fn outstanding_replies_arrive_after_shutdown_begins() {
         let ((mut client, client_side), (mut owner, link)) = (duplex(64), duplex(64));
-        tokio::spawn(tunnel(client_side, link, watch::channel(true).1));
+        tokio::spawn(tunnel(client_side, link, LinkEnd::default(), watch::channel(true).1));
         assert_eq!(owner.read(&mut [0]).await.unwrap(), 0);
         owner.write_all(b"reply").await.unwrap();
         drop(owner);

@@ -9,11 +9,10 @@ use framegate_adaptor_api::sharding::{Handshake, select_vhost_at};
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError, SessionContext};
 use framegate_broker::{BrokerError, Name, Principal};
 use futures_util::future::BoxFuture;
-use tokio::io::AsyncReadExt as _;
 
 use super::plan::OpenSession;
 use super::socket::AcceptedStream;
-use crate::link::{Client, Purpose, write_frame};
+use crate::link::{Client, Purpose, tunnel, write_frame};
 use crate::node::{Listener, Node, Service, Upstream, connect};
 use crate::shutdown::until_signalled;
 
@@ -68,7 +67,7 @@ impl StreamDispatcher {
         if let Err(reason) = node.wait_for_directory().await {
             return tracing::debug!(listener, %peer, "connection closed: {reason}");
         }
-        let Some((vhost, mut handshake)) = Box::pin(self.select_vhost(&mut stream, peer)).await else {
+        let Some((vhost, handshake)) = Box::pin(self.select_vhost(&mut stream, peer)).await else {
             return;
         };
         let certificate_name = stream.certificate_name();
@@ -93,10 +92,7 @@ impl StreamDispatcher {
             }
             Ok(Upstream::Remote(link, mut replaced)) => {
                 if stream.tcp().is_closed_by_peer() {
-                    // The owner reads the whole replay before it acts, and then finds the end of the input.
-                    let space = Handshake::INPUT_BYTES_MAX.saturating_sub(handshake.input.len());
-                    let _ = (&mut stream).take(space as u64).read_to_end(&mut handshake.input).await;
-                    link.cork.set();
+                    link.end.record();
                 }
                 let mut link = link.drained_after(replaced.clone());
                 let replay = Box::pin(write_frame(&mut link.io, &handshake.input));
@@ -104,7 +100,7 @@ impl StreamDispatcher {
                     return;
                 }
                 drop(handshake);
-                Box::pin(link.tunnel(stream, node.input_ended(index))).await;
+                Box::pin(tunnel(stream, &mut link.io, link.end.clone(), node.input_ended(index))).await;
             }
             Err(reason) => tracing::debug!(listener, %peer, "connection closed: {reason}"),
         }

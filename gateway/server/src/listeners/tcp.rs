@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::{fmt, mem};
 
+use framegate_adaptor_api::sharding::report_peer_close;
 use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -179,6 +180,9 @@ impl AsyncRead for Tcp {
             Some(read) => Poll::Ready(read),
             None => self.watched()?.poll_read(cx, buffer),
         };
+        if read.is_ready() {
+            report_peer_close(|| self.is_closed_by_peer());
+        }
         let is_end_of_input = read.is_ready() && space > 0 && buffer.remaining() == space;
         self.unless_cut_off(cx, read, is_end_of_input)
     }
@@ -227,6 +231,7 @@ impl AsyncWrite for Tcp {
 
 #[cfg(test)]
 mod tests {
+    use framegate_adaptor_api::sharding::detect_peer_close;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
@@ -249,6 +254,24 @@ mod tests {
         assert!(matches!(server.0, State::Watched(_)));
         let (read, _) = tokio::join!(server.read_u8(), client.write_u8(2));
         assert_eq!(read.expect("read"), 2);
+    }
+
+    #[tokio::test]
+    async fn a_read_reports_a_close_behind_unread_input() {
+        let (mut server, mut client) = pair().await;
+        client.write_all(&[1, 2, 3, 4]).await.expect("write");
+        assert_eq!(server.read_u8().await.expect("read"), 1);
+        let read = |server: &mut Tcp| detect_peer_close(|| server.read_u8().now_or_never()?.ok());
+        assert_eq!(read(&mut server), (Some(2), false));
+
+        drop(client);
+        let closed = async {
+            while !server.is_closed_by_peer() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(10), closed).await.expect("the close");
+        assert_eq!(read(&mut server), (Some(3), true));
     }
 
     #[tokio::test]

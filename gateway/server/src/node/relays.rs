@@ -43,7 +43,7 @@ async fn dial(node: Weak<Node>, vhost: Name) -> Result<Box<dyn Stream>, String> 
         match upstream {
             Upstream::Local(shard) => serve(&node, &shard, Box::new(server)).await,
             Upstream::Remote(mut link, mut replaced) => {
-                let forward = tunnel(server, &mut link.io, node.input_ended(index));
+                let forward = tunnel(server, &mut link.io, link.end.clone(), node.input_ended(index));
                 until_signalled(&mut replaced, Box::pin(forward)).await;
             }
         }

@@ -55,6 +55,8 @@ struct Client {
     settles_leases: bool,
     /// Whether the session has reported [`ConnectionEvent::AcksOnWrite`].
     acks_on_write: bool,
+    /// Whether the session has reported [`ConnectionEvent::GatewayLost`].
+    is_abandoned: bool,
     /// The connection's id on the owner, if it is open there.
     owner_id: Option<ConnectionId>,
     /// Whether an owner may have opened a connection, which must then be closed.
@@ -171,6 +173,9 @@ impl Client {
         }
         if self.acks_on_write {
             link.send(id, &ToOwner::Report(ConnectionEvent::AcksOnWrite));
+        }
+        if self.is_abandoned {
+            link.send(id, &ToOwner::Report(ConnectionEvent::GatewayLost));
         }
     }
 
@@ -378,6 +383,7 @@ impl RemoteShard for Requests {
             outbox: Some(outbox),
             settles_leases: false,
             acks_on_write: false,
+            is_abandoned: false,
             owner_id: None,
             is_announced,
             session: None,
@@ -420,6 +426,7 @@ impl RemoteShard for Requests {
             match event {
                 ConnectionEvent::SafeDeliverySize { .. } => client.settles_leases = true,
                 ConnectionEvent::AcksOnWrite => client.acks_on_write = true,
+                ConnectionEvent::GatewayLost => client.is_abandoned = true,
                 ConnectionEvent::Draining => {
                     client.send_draining(id, link);
                     // The deliveries that are on their way are leased, so the session need not wait for them.
