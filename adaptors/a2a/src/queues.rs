@@ -8,6 +8,7 @@ use framegate_frame::{Frame, names};
 
 /// Where agents reply. Protocols that publish to topics treat names with this prefix as queues.
 pub(crate) const REPLY_QUEUE: &str = "framegate.reply.a2a";
+/// The broker [reserves](InternalQueue::exists) this publisher, because an internal queue has the same name.
 const USER: &str = "framegate.a2a";
 
 inventory::submit! { InternalQueue::write_only(REPLY_QUEUE) }
@@ -36,9 +37,8 @@ pub(crate) fn publish(queue: Name, frame: Frame) -> Publish {
 /// Returns whether the gateway enqueued this request for `agent`, and so has checked its caller's access to the
 /// task.
 ///
-/// Every caller may write to the queue, so attributes prove nothing. The publisher is not enough either,
-/// because the gateway also publishes agents' replies to addresses that callers choose, and the owner of
-/// another agent can dead-letter that agent's requests into this queue.
+/// Every caller may write to the queue, so attributes alone prove nothing. Earlier releases also set the publisher
+/// on agents' replies to addresses that callers chose.
 pub(crate) fn is_gateway_request(delivery: &Delivery, agent: &str) -> bool {
     delivery.envelope.publisher.as_deref() == Some(USER)
         && delivery.frame.attr(names::REPLYTO) == Some(REPLY_QUEUE)

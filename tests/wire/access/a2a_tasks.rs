@@ -5,7 +5,7 @@ use harness::{Gateway, Options, http};
 use serde_json::{Value, json};
 
 /// Starts an agent that puts its nth request into the task `tN` and the context `cN`, and answers the text `chat`
-/// with a message. `ann` and `bob` may only call it.
+/// with a message and `fail` with an error. `ann` and `bob` may only call it.
 fn start() -> (Gateway, Receiver) {
     let mut config = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n".to_owned();
     for (name, rest) in [("root", ".*"), ("ann", ""), ("bob", "")] {
@@ -18,12 +18,15 @@ fn start() -> (Gateway, Receiver) {
     let agent = Receiver::with_all(move |request| {
         count += 1;
         let (id, context) = (format!("t{count}"), format!("c{count}"));
-        let result = if request.json()["params"]["message"]["parts"][0]["text"] == "chat" {
+        let text = request.json()["params"]["message"]["parts"][0]["text"].take();
+        let result = if text == "chat" {
             json!({"message": {"messageId": id, "contextId": context, "role": "ROLE_AGENT", "parts": []}})
         } else {
             json!({"task": {"id": id, "contextId": context, "status": {"state": "TASK_STATE_COMPLETED"}}})
         };
-        let body = json!({"jsonrpc": "2.0", "id": 1, "result": result}).to_string();
+        let error = json!({"code": -32603, "message": format!("failure {count}")});
+        let (member, value) = if text == "fail" { ("error", error) } else { ("result", result) };
+        let body = json!({"jsonrpc": "2.0", "id": 1, member: value}).to_string();
         Reaction::Respond(200, "Content-Type: application/json\r\n".to_owned(), body.into_bytes())
     });
     let gateway = Gateway::start_with(Options::default().config(&config));
@@ -82,6 +85,24 @@ fn another_users_context_is_refused_also_after_a_restart() {
         let response = send(&gateway, user, context, json!({"contextId": context}));
         assert!(response["result"].is_object(), "{response}");
     }
+}
+
+#[test]
+fn a_context_is_reserved_although_the_agent_answered_with_an_error() {
+    let (gateway, _agent) = start();
+    // The retry reaches the agent too.
+    for expected in ["failure 1", "failure 2"] {
+        assert_eq!(send(&gateway, "ann", "fail", json!({"contextId": "own"}))["error"]["message"], expected);
+    }
+    let assert_reserved = |gateway: &Gateway| {
+        let response = send(gateway, "bob", "task", json!({"contextId": "own"}));
+        assert!(response["error"].to_string().contains("belongs to another user"), "{response}");
+        assert_eq!(request(gateway, "ann", "GET", "/tasks", "")["tasks"], json!([]));
+    };
+    assert_reserved(&gateway);
+    let gateway = gateway.restart();
+    assert_reserved(&gateway);
+    assert!(send(&gateway, "ann", "task", json!({"contextId": "own"}))["result"].is_object());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Isolation between users and between vhosts, and limits on what one client can consume.
 
 mod a2a_limits;
+mod a2a_queues;
 mod a2a_tasks;
 mod ack_ids;
 mod before_login;

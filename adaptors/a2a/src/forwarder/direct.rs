@@ -109,6 +109,8 @@ async fn publish(
             let publish = Publish {
                 create_queue: by_name,
                 needs_queue: by_name,
+                // The address may be another agent's queue, whose consumer trusts the gateway's name.
+                publisher: None,
                 ..queues::publish(address.clone(), frame.clone())
             };
             match http.broker.call(principal, &http.vhost, Request::Publish(publish)).await {

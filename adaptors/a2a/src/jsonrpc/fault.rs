@@ -165,6 +165,7 @@ impl From<BrokerError> for Fault {
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } => FaultKind::Limit,
             BrokerError::Engine { failure: EngineFailure::Unavailable, .. } => FaultKind::Unavailable,
             BrokerError::Engine { .. } => FaultKind::Params,
+            BrokerError::Inequivalent { .. } | BrokerError::Locked { .. } => FaultKind::Unsupported,
             _ => FaultKind::Internal,
         };
         Self::new(kind, error.to_string())

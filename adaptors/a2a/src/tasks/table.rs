@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::contexts::{ContextIndex, Membership};
@@ -353,7 +353,7 @@ impl TaskTable {
         entry.reindex(usage, lists, contexts);
         let owner = &entry.task.record().owner;
         if outcome == ReplyOutcome::Rejected {
-            inner.remove(&key);
+            inner.keep_only_context(&key, now);
         } else if usage.shortage(Budget::Output, owner, 0).is_some() {
             let owner = owner.clone();
             if inner.enforce_output_budget(&key, &owner, now) {
@@ -438,6 +438,19 @@ impl Inner {
         for (call, sent) in record.calls.iter().zip(&record.sent) {
             self.unindex_request(record, call, sent);
         }
+    }
+
+    /// Replaces a rejected task with a hidden record that reserves its context, in which the agent may have kept
+    /// the message. The record has no request, so a retry is not a duplicate.
+    fn keep_only_context(&mut self, key: &str, now: Now) {
+        let Some(old) = self.entries.get(key).map(|entry| entry.task.record()) else { return };
+        let record = TaskRecord {
+            account: old.account,
+            answer: Some(json!({"messageId": old.id(), "role": "ROLE_AGENT", "parts": []})),
+            ..TaskRecord::new(key.to_owned(), &old.agent, &old.owner, old.id(), old.context(), now)
+        };
+        self.remove(key);
+        self.insert(Task::new(record, MergeState::default(), now));
     }
 
     fn unindex_request(&mut self, record: &TaskRecord, call: &Call, sent: &SentMessage) {

@@ -63,7 +63,7 @@ pub(crate) enum ReplyOutcome {
     Applied,
     /// Applied, and the task must now be stored.
     Checkpoint,
-    /// The agent rejected the request before the client saw the task, so the task is removed.
+    /// The agent rejected the request before the client saw the task, so only its context is kept.
     Rejected,
     /// The request or the task has already ended.
     Late,

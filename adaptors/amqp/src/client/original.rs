@@ -1,6 +1,7 @@
 //! Keeps the values that a target would refuse or act on, as `x-original-` headers.
 
 use bytes::BytesMut;
+use framegate_broker::InternalQueue;
 
 use crate::adaptor::REPLY_TO;
 use crate::codec::{Entry, Properties, Table, TableWriter};
@@ -11,7 +12,10 @@ use crate::incoming::is_key_list;
 pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
     let mut properties = Properties::parse(encoded).ok()?;
     let headers = properties.headers.unwrap_or_default();
-    let other_user = properties.user_id.take_if(|id| user.is_some_and(|user| id.0 != user.as_bytes()));
+    let other_user = properties.user_id.take_if(|id| {
+        user.is_some_and(|user| id.0 != user.as_bytes())
+            || str::from_utf8(id.0).is_ok_and(InternalQueue::exists)
+    });
     let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
     let new_name = |entry: &Entry<'_>| match entry.key {
         b"CC" if user.is_some() || !is_key_list(&entry.value) => Some("x-original-cc"),

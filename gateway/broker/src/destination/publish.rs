@@ -65,6 +65,7 @@ pub(crate) fn resolve_publish(
     vhost: &Name,
     mut publish: Publish,
 ) -> Result<RoutedPublish, BrokerError> {
+    internal::check_publisher(principal, publish.publisher.as_ref())?;
     identify(&shared.headers, &mut publish.frame, principal.publisher_identity().map(Name::as_str))?;
     if publish.delay_by_exchange && publish.delay_ms > 0 {
         let topology = shared.topology.load();

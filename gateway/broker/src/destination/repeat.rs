@@ -8,6 +8,7 @@ use crate::routing::Targets;
 use crate::shared::Shared;
 use crate::types::external::MessageSource;
 use crate::types::ids::QueueId;
+use crate::types::internal::check_publisher;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Publish;
@@ -43,6 +44,7 @@ impl RepeatedRoute {
         plain_key(publish) == Some(&self.key)
             && publish.exchange == self.exchange
             && publish.refuse_held == self.refuse_held
+            && check_publisher(principal, publish.publisher.as_ref()).is_ok()
             && identify(&shared.headers, &mut publish.frame, user).is_ok()
             && publish.frame.as_bytes().len() <= shared.limits.message_bytes_max
     }

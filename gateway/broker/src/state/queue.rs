@@ -247,7 +247,7 @@ impl QueueState {
             }
         }
         *flags |= FULL_ENVELOPE;
-        self.has_reply_copies |= envelope.deaths.iter().any(|death| death.reply_topic().is_some());
+        self.has_reply_copies |= envelope.reply_topic().is_some();
         self.envelopes.insert(seq.0, envelope, &self.spec.name);
         0
     }
@@ -258,7 +258,7 @@ impl QueueState {
         if !self.has_reply_copies {
             return None;
         }
-        self.envelope(seq)?.deaths.iter().find_map(|death| death.reply_topic().cloned())
+        self.envelope(seq)?.reply_topic().cloned()
     }
 
     /// Rebuilds a message's envelope.

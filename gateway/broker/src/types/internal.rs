@@ -1,6 +1,7 @@
 //! Internal queues: queues in which plugins store their own state, and which clients cannot reach.
 
-use crate::types::error::Access;
+use crate::types::error::{Access, BrokerError};
+use crate::types::name::Name;
 use crate::types::principal::Principal;
 
 /// Reserves a queue name, in every vhost, for [`Principal::internal`](crate::Principal::internal).
@@ -42,6 +43,15 @@ impl InternalQueue {
     #[must_use]
     pub const fn write_only(name: &'static str) -> Self {
         Self { name, accepts_publishes: true }
+    }
+
+    /// Returns whether an internal queue has this name.
+    ///
+    /// Such a name is also reserved as the [publisher](crate::Envelope::publisher) of a message. Only the gateway
+    /// can set it, and consumers see it only in the queue to which the gateway published the message.
+    #[must_use]
+    pub fn exists(name: &str) -> bool {
+        is_internal(name)
     }
 }
 
@@ -90,4 +100,17 @@ pub(crate) fn is_private(queue: &str) -> bool {
 /// Whether `access` to the queue is denied to clients, whatever their permissions.
 pub(crate) fn denies(queue: &str, access: Access) -> bool {
     find(queue).is_some_and(|internal| !(internal.accepts_publishes && access == Access::Write))
+}
+
+/// Refuses a [reserved](InternalQueue::exists) publisher, which consumers trust, even from a user of that name.
+#[inline]
+pub(crate) fn check_publisher(principal: &Principal, publisher: Option<&Name>) -> Result<(), BrokerError> {
+    match publisher {
+        Some(name) if !principal.is_internal() && is_internal(name) => Err(BrokerError::Invalid {
+            what: "user id",
+            value: name.to_string(),
+            reason: "is reserved for the server",
+        }),
+        _ => Ok(()),
+    }
 }

@@ -6,6 +6,7 @@ use framegate_frame::Frame;
 use smallvec::SmallVec;
 
 use crate::types::ids::{ConsumerId, Offset, Seq, Token, TopicId};
+use crate::types::internal::is_internal;
 use crate::types::job_group::JobGroup;
 use crate::types::name::Name;
 
@@ -61,6 +62,26 @@ impl Envelope {
     #[must_use]
     pub fn key(&self) -> &str {
         self.keys.first().map_or("", Name::as_str)
+    }
+
+    /// Returns whether the publisher is [the gateway](crate::InternalQueue::exists).
+    #[inline]
+    pub(crate) fn is_from_gateway(&self) -> bool {
+        self.publisher.as_deref().is_some_and(is_internal)
+    }
+
+    /// Returns whether the publisher sent the message to this queue by name, before any dead-lettering.
+    pub(crate) fn was_sent_to(&self, queue: &Name) -> bool {
+        let (exchange, keys) = match Death::first(&self.deaths) {
+            Some(death) => (&death.exchange, &death.keys),
+            None => (&self.exchange, &self.keys),
+        };
+        exchange.is_empty() && keys.first() == Some(queue)
+    }
+
+    /// Returns the topic of a reply copy.
+    pub(crate) fn reply_topic(&self) -> Option<&Name> {
+        self.deaths.iter().find_map(Death::reply_topic)
     }
 }
 

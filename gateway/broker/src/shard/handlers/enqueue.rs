@@ -99,8 +99,9 @@ fn direct_consumer(
 ) -> Option<ConsumerKey> {
     if (envelope.persistent && !is_volatile(queue))
         || Times::of(envelope) != Times::default()
-        // A dispatch checks whether the consumer may read a reply copy.
-        || envelope.deaths.iter().any(|death| death.reply_topic().is_some())
+        // A dispatch checks whether the consumer may read a reply copy, and may see the gateway as the publisher.
+        || envelope.reply_topic().is_some()
+        || envelope.is_from_gateway()
         || shard.topology.has_event_binding(EventKind::MessageDelivered)
         || shard.log.kind(queue) != QueueKind::Plain
         || !shard.queues.get_mut(queue)?.allows_direct_delivery(shard.log.queue(queue)?, &shard.log)

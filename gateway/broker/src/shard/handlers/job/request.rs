@@ -33,6 +33,7 @@ use crate::shard::job::bulk::BulkSpec;
 use crate::shard::job::{Finish, authorize, dlq, flows, messages, validate};
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::internal::check_publisher;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -202,7 +203,7 @@ pub(crate) fn handle_request(
     }
 }
 
-/// Checks the keys with which a job would be dead-lettered, if the request replaces its data.
+/// Checks the publisher that a job keeps, and the keys with which it would be dead-lettered, if the request replaces its data.
 fn authorize_new_data(
     shard: &Shard,
     vhost: &Name,
@@ -215,6 +216,7 @@ fn authorize_new_data(
             state.jobs.find(vhost, id).or_else(|| messages::find(state, vhost, id))
         && let Some(envelope) = state.queue(queue).and_then(|queue| queue.envelope(seq))
     {
+        check_publisher(principal, envelope.publisher.as_ref())?;
         Forwarding { shared: &shard.ctx.shared, topology, principal, vhost }
             .check_publish(&envelope.keys, topology.queue(vhost, home).as_slice())?;
     }
