@@ -10,7 +10,6 @@ use framegate_broker::{HeaderTable, JobInfo};
 use framegate_frame::Frame;
 
 use super::attributes::Attributes;
-use super::put_bytes_header;
 use crate::adaptor::{ADAPTOR, DataFormat, join_value, wire_fields};
 use crate::commands::Fields;
 use crate::settings::Settings;
@@ -82,24 +81,17 @@ impl JobCodec {
         Ok(self.adaptor.decode(WireRef::new(&[], data).with_fields(&fields))?.frame)
     }
 
-    /// Returns a job's data as one MessagePack value, or no bytes for `undefined`.
-    pub(crate) fn data(&self, frame: &Frame) -> Bytes {
-        let (header, body) = self.data_parts(frame);
-        join_value(&header, body)
+    /// Returns a job's data as one MessagePack value, or no bytes for `undefined`. Fails only if an `AdaptorLayer`
+    /// refuses the job.
+    pub(crate) fn data(&self, frame: &Frame) -> Result<Bytes, AdaptError> {
+        self.data_parts(frame).map(|(header, body)| join_value(&header, body))
     }
 
     /// Like `data`, but returns a header and a body, so that the body can share the frame's memory.
-    pub(crate) fn data_parts(&self, frame: &Frame) -> (BytesMut, Bytes) {
+    pub(crate) fn data_parts(&self, frame: &Frame) -> Result<(BytesMut, Bytes), AdaptError> {
         let mut format =
             DataFormat { converter: self.converter.clone(), accept: self.accept, header: BytesMut::new() };
-        // The conversion fails only if an `AdaptorLayer` rejects it. Send the data as binary then, because
-        // omitting it would let a worker complete the job without its data.
-        let body = self.adaptor.encode_data(frame, &mut format).unwrap_or_else(|error| {
-            tracing::error!(%error, "failed to convert job data; sending it as binary");
-            format.header.clear();
-            put_bytes_header(&mut format.header, frame.data().len());
-            frame.data_bytes()
-        });
-        (format.header, body)
+        let body = self.adaptor.encode_data(frame, &mut format)?;
+        Ok((format.header, body))
     }
 }

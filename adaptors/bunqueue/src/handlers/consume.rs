@@ -2,6 +2,7 @@
 //!
 //! A *late outcome* is an ACK or FAIL that the broker ignored because the attempt had already ended.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -66,33 +67,54 @@ pub(super) fn pull(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Replies to a pull. A job whose data a layer refuses fails its attempt instead, and so ends in the DLQ.
 pub(super) fn reply_pulled(
+    in_progress: &mut InProgress,
     codec: &JobCodec,
     req_id: &ReqId,
     pending: &Pending,
-    jobs: &[JobInfo],
+    pulled: &[JobInfo],
     out: &mut Outbound,
 ) {
+    let mut jobs = Vec::with_capacity(pulled.len());
+    for job in pulled {
+        match codec.data_parts(&job.frame) {
+            Ok(data) => jobs.push((job, data)),
+            Err(error) => {
+                out.log_error(format_args!("job '{}' {error}", job.job.id));
+                let request = JobFail {
+                    id: JobId::clone(&job.job.id),
+                    token: job.token,
+                    error: Some(error.to_string().into()),
+                    stack: Vec::new(),
+                    is_final: false,
+                    // No worker has seen the job, so `removeOnFail` must not discard it.
+                    remove: Some(false),
+                };
+                in_progress.send(JobRequest::Fail(request), out);
+            }
+        }
+    }
     let is_locked = matches!(pending.context, ReplyContext::Locked);
     if pending.op == Op::Pull {
         return put_ok_spliced(req_id, out, |map, splices| {
-            match jobs.first() {
-                Some(job) => put_pulled_job(map.name("job"), job, codec, splices),
+            match jobs.first_mut() {
+                Some((job, data)) => put_pulled_job(map.name("job"), job, take(data), codec, splices),
                 None => map.nil("job"),
             }
             if is_locked {
-                put_token(map.name("token"), jobs.first());
+                put_token(map.name("token"), jobs.first().map(|(job, _)| *job));
             }
         });
     }
     put_ok_spliced(req_id, out, |map, splices| {
         let buffer = map.name("jobs");
         put_array_header(buffer, jobs.len());
-        jobs.iter().for_each(|job| put_pulled_job(buffer, job, codec, splices));
+        jobs.iter_mut().for_each(|(job, data)| put_pulled_job(buffer, job, take(data), codec, splices));
         if is_locked {
             let buffer = map.name("tokens");
             put_array_header(buffer, jobs.len());
-            jobs.iter().for_each(|job| put_token(buffer, Some(job)));
+            jobs.iter().for_each(|(job, _)| put_token(buffer, Some(*job)));
         }
     });
 }

@@ -153,7 +153,11 @@ pub(super) fn continue_update(
     };
     let private = stored_options(&job.frame);
     let options = parse_fields(&private);
-    let merged = match preserve_links(&codec.data(&job.frame), data) {
+    let current = match codec.data(&job.frame) {
+        Ok(current) => current,
+        Err(error) => return put_error(req_id, &error.to_string(), out),
+    };
+    let merged = match preserve_links(&current, data) {
         Ok(merged) => merged,
         Err(error) => return put_error(req_id, &error.to_string(), out),
     };

@@ -285,7 +285,7 @@ fn put_page(codec: &JobCodec, req_id: &ReqId, page: &Page, out: &mut Outbound) {
         for info in dead {
             let mut entry = MapWriter::begin(buffer);
             entry.text("id", &info.job.id);
-            let data = codec.data(&info.frame);
+            let data = codec.data(&info.frame).unwrap_or_default();
             if !data.is_empty() {
                 entry.raw("data", &data);
             }

@@ -119,7 +119,7 @@ pub(super) fn complete(
 ) {
     match reply {
         JobReply::Pushed(ids) => produce::reply_pushed(req_id, pending, &ids, out),
-        JobReply::Pulled(jobs) => consume::reply_pulled(codec, req_id, pending, &jobs, out),
+        JobReply::Pulled(jobs) => consume::reply_pulled(in_progress, codec, req_id, pending, &jobs, out),
         JobReply::Ignored(indices) if !indices.is_empty() && matches!(pending.op, Op::Ack | Op::Fail) => {
             consume::check_late_outcome(in_progress, req_id, pending, out);
         }

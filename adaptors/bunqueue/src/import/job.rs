@@ -246,7 +246,8 @@ mod tests {
         let parsed = parse_job(&codec(), &parse_fields(&buffer), &StoredState::Queued).expect("read");
         let job = &parsed.job;
         assert_eq!((&*job.id, &*job.queue, job.phase), ("j1", "mails", JobPhase::Queued));
-        assert_eq!((job_name(&parsed.frame), &codec().data(&parsed.frame)[..]), ("welcome", &[5][..]));
+        let data = codec().data(&parsed.frame).expect("convert");
+        assert_eq!((job_name(&parsed.frame), &data[..]), ("welcome", &[5][..]));
         assert_eq!((job.created_ms, job.run_ms), (1_700_000_000_000, 1_700_000_005_000));
         assert_eq!((job.attempts, job.terms.priority, job.started_ms), (2, 7, Some(1_700_000_001_000)));
         let active = parse_job(&codec(), &parse_fields(&buffer), &StoredState::Active).expect("read");

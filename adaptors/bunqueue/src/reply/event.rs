@@ -71,8 +71,11 @@ pub(crate) fn put_job_event(codec: &JobCodec, event: &JobEvent, out: &mut Outbou
                 if let Some(error) = error {
                     map.text("error", error);
                 }
-                if let Some(data) =
-                    event.frame.as_ref().map(|frame| codec.data(frame)).filter(|data| !data.is_empty())
+                if let Some(data) = event
+                    .frame
+                    .as_ref()
+                    .and_then(|frame| codec.data(frame).ok())
+                    .filter(|data| !data.is_empty())
                 {
                     map.raw("data", &data);
                 }

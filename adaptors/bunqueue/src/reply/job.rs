@@ -1,6 +1,6 @@
 //! Encodes jobs and DLQ entries for replies. Clients expect every field, so unset fields are written as nil.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use framegate_broker::{
     BackoffStrategy, ChildFailurePolicy, JOB_GROUP_HEADER, JobInfo, JobReason, JobRepeat, JobState, JobStep,
     Timing,
@@ -73,9 +73,9 @@ pub(crate) fn to_i64(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Appends a job.
+/// Appends a job, without its data if a layer refuses that.
 pub(crate) fn put_job(buffer: &mut BytesMut, info: &JobInfo, detail: JobDetail, codec: &JobCodec) {
-    encode_job(buffer, info, detail, codec, None);
+    encode_job(buffer, info, codec.data_parts(&info.frame).unwrap_or_default(), detail, codec, None);
 }
 
 /// Appends a pulled job. Large data is spliced in, so that the workers of a fanned-out message share one
@@ -83,16 +83,18 @@ pub(crate) fn put_job(buffer: &mut BytesMut, info: &JobInfo, detail: JobDetail, 
 pub(crate) fn put_pulled_job(
     buffer: &mut BytesMut,
     info: &JobInfo,
+    data: (BytesMut, Bytes),
     codec: &JobCodec,
     splices: &mut Vec<Splice>,
 ) {
     let is_large = info.frame.data().len() >= SPLICE_BYTES_MIN;
-    encode_job(buffer, info, JobDetail::Basic, codec, is_large.then_some(splices));
+    encode_job(buffer, info, data, JobDetail::Basic, codec, is_large.then_some(splices));
 }
 
 fn encode_job(
     buffer: &mut BytesMut,
     info: &JobInfo,
+    data: (BytesMut, Bytes),
     detail: JobDetail,
     codec: &JobCodec,
     splices: Option<&mut Vec<Splice>>,
@@ -109,7 +111,7 @@ fn encode_job(
     let has_attributes = job.is_passing || message.attr(names::FRAMEGATEUSER).is_some();
     let attributes = has_attributes.then(|| codec.attributes(&message));
     map.text("name", job_name(&message));
-    put_data(&mut map, info, &options, attributes.as_ref(), codec, splices);
+    put_data(&mut map, info, data, &options, attributes.as_ref(), codec, splices);
     if let Some(attributes) = &attributes {
         attributes.put(map.name("attributes"));
     }
@@ -251,6 +253,7 @@ fn completed_ms(info: &JobInfo) -> Option<u64> {
 fn put_data(
     map: &mut MapWriter<'_>,
     info: &JobInfo,
+    (header, bytes): (BytesMut, Bytes),
     options: &Fields<'_>,
     attributes: Option<&Attributes>,
     codec: &JobCodec,
@@ -258,7 +261,6 @@ fn put_data(
 ) {
     let name_in_data = codec.is_legacy && options.is_truthy(LEGACY);
     let changed = info.ties.as_deref().filter(|dependencies| dependencies.is_changed);
-    let (header, bytes) = codec.data_parts(&info.frame);
     let changed_data = codec.attributes_key.as_deref().filter(|_| header.is_empty()).and_then(|key| {
         attributes.and_then(|attributes| attributes.insert_into(&bytes, key)).or_else(|| {
             Some((

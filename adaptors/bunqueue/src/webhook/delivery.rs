@@ -48,7 +48,7 @@ impl Notification {
                 "job.completed"
             }
             JobEventKind::Failed { error, .. } => {
-                put("data", event.frame.as_ref().and_then(|frame| value(&codec.data(frame))));
+                put("data", event.frame.as_ref().and_then(|frame| value(&codec.data(frame).ok()?)));
                 put("error", error.as_deref().map(|error| json!(error).to_string()));
                 "job.failed"
             }
