@@ -7,6 +7,7 @@ mod counting;
 mod lines;
 #[path = "../../docs/examples/redis.rs"]
 mod redis;
+mod refusing;
 mod reversed;
 #[path = "../../docs/examples/sequence.rs"]
 mod sequence;

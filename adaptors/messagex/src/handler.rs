@@ -211,7 +211,7 @@ impl Handler {
     }
 
     /// Settles a delivery on behalf of the client: one that was not sent, or an auto-ack delivery with a
-    /// token, which the broker leased because it might not fit a packet.
+    /// token, which the broker leased because it might be undeliverable.
     pub(crate) fn settle_for_client(&mut self, delivery: &Delivery, outcome: Outcome, out: &mut Outbound) {
         if let Position::Queue(seq) = delivery.position {
             let lease = Lease::Positions(delivery.consumer, vec![seq]);

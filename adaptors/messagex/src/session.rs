@@ -52,7 +52,7 @@ enum PacketOutcome {
     Consumed,
     /// The packet must be read again after the login.
     RetryAfterLogin,
-    /// The packet must be read again once the commands in progress have completed.
+    /// The packet must be read again once the commands or deliveries in progress have completed.
     RetryWhenIdle,
 }
 
@@ -60,6 +60,7 @@ pub(crate) struct MessagexSession {
     state: State,
     /// Whether anonymous logins are allowed.
     anonymous: bool,
+    has_layers: bool,
     /// The limit that refused an implicit login, for the command that is read again.
     refusal: Option<Box<Failure>>,
     settings: Settings,
@@ -85,6 +86,7 @@ impl MessagexSession {
         Self {
             state: State::AwaitingAuth,
             anonymous: context.anonymous,
+            has_layers: context.adaptors.has_layers(),
             // The settings were validated at startup.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
             handler: Handler::new(context, Uuid::new_v4().as_u64_pair().0),
@@ -104,6 +106,10 @@ impl MessagexSession {
         let envelope = match envelope::parse(payload) {
             Ok(envelope) => envelope,
             Err(mut invalid) => {
+                let is_fatal = invalid.failure.code == Code::InvalidJson && self.bad_json >= BAD_JSON_MAX;
+                if is_fatal && out.flush_deliveries() {
+                    return Ok(PacketOutcome::RetryWhenIdle);
+                }
                 if self.handler.dialect == Dialect::Sdk && invalid.failure.code == Code::UnknownCommand {
                     invalid.failure.sdk_code = Some("ERR_UNKNOWN_COMMAND");
                 }
@@ -287,6 +293,7 @@ impl Session for MessagexSession {
                     }
                 }
                 Ok(ParsedPacket::Partial { need }) => return Ok(Progress { consumed, need }),
+                Err(_) if out.flush_deliveries() => return Ok(Progress { consumed, need: 0 }),
                 Err(failure) => {
                     put_failure(None, &failure, out);
                     return Err(SessionError::new(failure.to_string()));
@@ -461,7 +468,7 @@ impl Session for MessagexSession {
     }
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
-        Some(SAFE_DELIVERY_BYTES)
+        Some(if self.has_layers { (0, 0) } else { SAFE_DELIVERY_BYTES })
     }
 
     fn drain(&mut self, out: &mut Outbound) {

@@ -5,6 +5,8 @@ mod abandoned_clients;
 mod amqp;
 mod dropped_children;
 mod group_attempts;
+mod lagging_consumers;
+mod layers;
 mod outages;
 mod stream_limits;
 mod undeliverable;

@@ -204,9 +204,25 @@ impl Channel {
         if self.phase != Phase::Open {
             return;
         }
-        self.release(connection, out);
-        self.phase = Phase::Failing;
+        self.begin_failing(connection, out);
         self.reply(LocalReply::Fail(failure), out);
+    }
+
+    /// Releases the channel's resources, except that no-ack consumers stay until their cancellation is answered.
+    /// The broker has already removed the messages that are on their way to them.
+    fn begin_failing(&mut self, connection: &mut ConnectionState, out: &mut Outbound) {
+        let is_no_ack = |id: &mut ConsumerId| {
+            connection.consumers.get(id).is_some_and(|c| c.no_ack && c.stream.is_none())
+        };
+        let no_ack: Vec<_> = self.consumers.extract_if(.., is_no_ack).collect();
+        self.release(connection, out);
+        let mut last = None;
+        for consumer in &no_ack {
+            last = Some(connection.request(self.number, Request::Cancel(*consumer), out));
+        }
+        let (method, continuation) = (MethodId::NONE, Continuation::Flushed);
+        self.pending.extend(last.map(|id| Pending::Broker { id, method, continuation }));
+        (self.consumers, self.phase) = (no_ack, Phase::Failing);
     }
 
     /// Closes the channel for a rejected publish. The error replaces the reply to a later `basic.qos`.
@@ -223,14 +239,16 @@ impl Channel {
         self.fail(connection, failure, out);
     }
 
-    /// Closes the channel immediately, dropping the replies to later methods.
-    fn fail_now(&mut self, connection: &mut ConnectionState, failure: &Failure, out: &mut Outbound) {
+    /// Closes the channel after its last no-ack delivery, dropping the replies to later methods.
+    fn fail_now(&mut self, connection: &mut ConnectionState, failure: Failure, out: &mut Outbound) {
         match self.phase {
-            Phase::Open => drop(self.release(connection, out)),
+            Phase::Open => self.begin_failing(connection, out),
             Phase::Failing => {}
             Phase::Closing | Phase::ClientClosing | Phase::Closed => return,
         }
-        self.put_close(failure, out);
+        self.pending
+            .retain(|pending| matches!(pending, Pending::Broker { continuation: Continuation::Flushed, .. }));
+        self.reply(LocalReply::Fail(failure), out);
     }
 
     /// Handles the client's `channel.close`.
@@ -248,6 +266,7 @@ impl Channel {
                 }
             }
             Phase::Failing | Phase::Closing => {
+                self.release(connection, out);
                 self.pending.clear();
                 self.reply(LocalReply::CloseOk, out);
             }
@@ -354,7 +373,7 @@ impl Channel {
             _ => self.complete(connection, method, continuation, result, out),
         };
         match outcome {
-            Err(failure) if failure.scope == Scope::Channel => self.fail_now(connection, &failure, out),
+            Err(failure) if failure.scope == Scope::Channel => self.fail_now(connection, failure, out),
             Err(failure) => return Err(failure),
             Ok(()) => {}
         }
@@ -496,6 +515,7 @@ impl Channel {
                 result.map_err(|error| connection.failure(error, method))?;
                 self.put(&Method::TxCommitOk {}, out);
             }
+            Continuation::Flushed => drop(self.release(connection, out)),
             Continuation::Closed => {
                 self.pending.clear();
                 self.write_local(LocalReply::CloseOk, out);

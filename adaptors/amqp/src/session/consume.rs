@@ -481,7 +481,7 @@ impl Channel {
         self.ack_provisional(connection, delivery, out);
     }
 
-    /// Acknowledges a no-ack delivery that the broker leased because it might not fit a frame.
+    /// Acknowledges a no-ack delivery that the broker leased because it might be undeliverable.
     fn ack_provisional(&self, connection: &mut ConnectionState, delivery: &Delivery, out: &mut Outbound) {
         if let (Position::Queue(seq), Some(_)) = (delivery.position, delivery.token) {
             connection.settle(self.number, delivery.consumer, (Outcome::Ack, None), [seq], out);
@@ -526,7 +526,7 @@ impl Channel {
         };
     }
 
-    /// Settles a leased delivery as undeliverable, after its properties did not fit a frame.
+    /// Settles a leased delivery as undeliverable, after the adaptor has rejected it.
     fn undeliverable(
         &mut self,
         connection: &mut ConnectionState,

@@ -102,6 +102,9 @@ pub(crate) struct AmqpSession {
     credentials: Option<Credentials>,
     /// Whether reading waits for the result of `connection.update-secret`.
     is_renewing: bool,
+    /// The connection error that waits for the last no-ack delivery.
+    failure: Option<Box<Failure>>,
+    has_layers: bool,
     /// The encoded table from `connection.start-ok`.
     client_properties: Box<[u8]>,
     /// The name in the client's certificate.
@@ -129,6 +132,8 @@ impl AmqpSession {
             dispatcher: Dispatcher::new(ConnectionState::new(context)),
             credentials: None,
             is_renewing: false,
+            failure: None,
+            has_layers: context.adaptors.has_layers(),
             client_properties: Box::default(),
             certificate_name: None,
             blocked: false,
@@ -272,6 +277,10 @@ impl AmqpSession {
 
     /// Logs a connection error and closes the connection with it.
     fn fail(&mut self, failure: &Failure, out: &mut Outbound) {
+        if self.state == State::Open && out.flush_deliveries() {
+            self.failure.get_or_insert_with(|| Box::new(failure.clone()));
+            return;
+        }
         if failure.code != Code::ConnectionForced {
             out.log_error(format_args!("connection closed with {} {}", failure.code.number(), failure.text));
         }
@@ -291,7 +300,7 @@ impl AmqpSession {
         if self.state == State::Open {
             self.dispatcher.abandon(out);
         }
-        self.state = State::Closing { until: None };
+        (self.state, self.failure) = (State::Closing { until: None }, None);
     }
 
     fn notify_blocked(&mut self, out: &mut Outbound) {
@@ -329,7 +338,7 @@ impl AmqpSession {
                     return Ok(Progress { consumed, need: 0 });
                 }
                 State::Closed => return Ok(Progress { consumed: input.len(), need: 0 }),
-                _ if self.is_renewing || self.dispatcher.is_paused() => {
+                _ if self.is_renewing || self.failure.is_some() || self.dispatcher.is_paused() => {
                     return Ok(Progress { consumed, need: 0 });
                 }
                 _ => {}
@@ -341,6 +350,9 @@ impl AmqpSession {
             let (kind, channel, payload, bytes) = match next_frame(rest, self.frame_max()) {
                 ParsedFrame::Complete { kind, channel, payload, bytes } => (kind, channel, payload, bytes),
                 ParsedFrame::Partial { need } => return Ok(Progress { consumed, need }),
+                ParsedFrame::Invalid(_) if self.state == State::Open && out.flush_deliveries() => {
+                    return Ok(Progress { consumed, need: 0 });
+                }
                 ParsedFrame::Invalid(error) => {
                     let failure = Failure::from_framing(error);
                     if !matches!(self.state, State::Closing { .. }) {
@@ -427,6 +439,7 @@ impl Session for AmqpSession {
             self.blocked = blocked;
             self.notify_blocked(out);
         } else if self.state == State::Open
+            && self.failure.is_none()
             && let Err(failure) = self.dispatcher.effect(effect, out)
         {
             self.fail(&failure, out);
@@ -457,6 +470,14 @@ impl Session for AmqpSession {
         let has_credit = self.state == State::Open && self.dispatcher.item(consumer, item, out);
         self.end_call(out);
         Ok(has_credit)
+    }
+
+    fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
+        if let Some(failure) = self.failure.take() {
+            self.fail(&failure, out);
+            self.end_call(out);
+        }
+        Ok(())
     }
 
     fn unread(&mut self) {
@@ -519,7 +540,10 @@ impl Session for AmqpSession {
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
         // The frame size is not negotiated yet at the first of the two logins.
-        (self.state == State::Opening).then(|| (usize::MAX, consume::safe_attribute_bytes(self.frame_max())))
+        (self.state == State::Opening).then(|| match self.has_layers {
+            true => (0, 0),
+            false => (usize::MAX, consume::safe_attribute_bytes(self.frame_max())),
+        })
     }
 
     fn drain(&mut self, out: &mut Outbound) {

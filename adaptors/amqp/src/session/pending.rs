@@ -64,6 +64,8 @@ pub(super) enum Continuation {
     QosBarrier,
     /// A `tx.commit`.
     Committed,
+    /// The cancellation of a failing channel's last no-ack consumer.
+    Flushed,
     /// The last requeue of a closing channel.
     Closed,
 }

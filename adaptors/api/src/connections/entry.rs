@@ -39,6 +39,8 @@ pub(super) struct State {
     /// Whether the login counts towards the connection limit of its vhost.
     pub(super) is_counted_in_vhost: bool,
     pub(super) broker_connection: Option<ConnectionId>,
+    /// Stops the deliveries of a connection with automatic acks.
+    pub(super) stop_deliveries: Option<Box<dyn Fn() + Send>>,
     pub(super) waker: Option<Waker>,
     /// The first order to close.
     pub(super) disconnect: Option<Box<Disconnect>>,
@@ -103,6 +105,10 @@ impl Entry {
                 cause: disconnect.cause,
                 reason: disconnect.reason.clone(),
             });
+        }
+        // The client still gets what the broker has acknowledged, so the cut must not wait for its task.
+        if let Some(stop) = state.stop_deliveries.as_ref().filter(|_| disconnect.is_access_lost()) {
+            stop();
         }
         state.disconnect = Some(Box::new(disconnect));
         let stream = state.stream.upgrade();

@@ -69,6 +69,10 @@ pub(super) trait BrokerConnection: Send {
     fn written(&self, bytes: usize);
     /// Reports why the connection is closing.
     fn report(&self, _event: ConnectionEvent) {}
+    /// See [`Connection::delivery_stopper`].
+    fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {
+        None
+    }
     fn set_principal(&mut self, _principal: Principal) {}
     fn require_takeover(&self, _error: BrokerError) {}
     fn submit_store(
@@ -211,6 +215,10 @@ impl BrokerConnection for Connection {
 
     fn report(&self, event: ConnectionEvent) {
         Connection::report(self, event);
+    }
+
+    fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {
+        Connection::delivery_stopper(self)
     }
 
     fn publish_check(&self) -> Option<PublishCheck> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod adaptor;
 pub(crate) mod bundled;
+mod contained;
 pub(crate) mod counters;
 mod descriptors;
 pub(crate) mod import;

@@ -11,6 +11,7 @@ use crate::metadata::EVENT_ADAPTOR;
 use crate::payload::Converter;
 use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
 use crate::plugin::bundled::registered;
+use crate::plugin::contained::Contained;
 use crate::plugin::state::ServerState;
 use crate::session::{Session, SessionContext};
 
@@ -118,6 +119,9 @@ type WrapAdaptor = fn(Arc<dyn FrameAdaptor>, &ServerState) -> Arc<dyn FrameAdapt
 ///
 /// A wrapper must forward the provided methods of [`FrameAdaptor`] too: their defaults reject the parsed
 /// forms and output formats that only the inner adaptor knows.
+///
+/// A panic counts as an error of that conversion. While any adaptor is wrapped, the broker leases deliveries with
+/// automatic acks until they are encoded, which is slower. Return the inner adaptor to leave it unwrapped.
 pub struct AdaptorLayer {
     name: &'static str,
     wrap: WrapAdaptor,
@@ -164,6 +168,7 @@ pub struct Adaptors {
     by_name: Arc<BTreeMap<&'static str, Arc<dyn FrameAdaptor>>>,
     headers: HeaderTable,
     converter: Converter,
+    has_layers: bool,
     state: ServerState,
 }
 
@@ -179,8 +184,15 @@ impl Adaptors {
         crate::compat::register_server(&state);
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
         layers.shared_sort_by_key(|layer| layer.name);
+        let mut has_layers = false;
         for plugin in registered::<AdaptorPlugin>() {
-            let adaptor = layers.iter().fold((plugin.build)(), |inner, layer| (layer.wrap)(inner, &state));
+            let own = (plugin.build)();
+            let mut adaptor =
+                layers.iter().fold(Arc::clone(&own), |inner, layer| (layer.wrap)(inner, &state));
+            if !Arc::ptr_eq(&adaptor, &own) {
+                adaptor = Arc::new(Contained(adaptor));
+                has_layers = true;
+            }
             if by_name.insert(plugin.name, adaptor).is_some() {
                 return Err(RegistryError(format!("two adaptors are named '{}'", plugin.name)));
             }
@@ -188,7 +200,7 @@ impl Adaptors {
         }
         let headers = HeaderTable::new(headers);
         let converter = Converter::new(by_name.get(EVENT_ADAPTOR).cloned(), headers.clone());
-        Ok(Self { by_name: Arc::new(by_name), headers, converter, state })
+        Ok(Self { by_name: Arc::new(by_name), headers, converter, has_layers, state })
     }
 
     /// Sets whether consumers that state no preference receive JSON. Earlier clones are not affected.
@@ -196,6 +208,12 @@ impl Adaptors {
     pub fn with_prefer_json(mut self, prefer_json: bool) -> Self {
         self.converter.set_prefer_json(prefer_json);
         self
+    }
+
+    /// Returns whether an [`AdaptorLayer`] wraps an adaptor, and may therefore refuse any message.
+    #[must_use]
+    pub fn has_layers(&self) -> bool {
+        self.has_layers
     }
 
     /// Returns the server's payload converter.
@@ -211,6 +229,7 @@ impl Adaptors {
             by_name: Arc::new(by_name),
             headers: HeaderTable::default(),
             converter: Converter::default(),
+            has_layers: false,
             state: ServerState::default(),
         }
     }

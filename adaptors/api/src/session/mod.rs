@@ -330,7 +330,8 @@ pub trait Session: Send {
     /// Starts a graceful shutdown. The session notifies its client and closes when it is done.
     fn drain(&mut self, out: &mut Outbound);
 
-    /// Called after [`ConnectionHandle::wake`], once earlier output has been written.
+    /// Called after [`ConnectionHandle::wake`], once earlier output has been written, and at the end of
+    /// [`Outbound::flush_deliveries`].
     ///
     /// # Errors
     /// An error closes the connection.
@@ -408,7 +409,8 @@ pub trait Session: Send {
     /// Called after each successful login.
     ///
     /// Implement this if an auto-ack consumer may be unable to carry a message. The broker then leases
-    /// larger messages instead of removing them; see [`ConnectionEvent::SafeDeliverySize`].
+    /// larger messages instead of removing them; see [`ConnectionEvent::SafeDeliverySize`]. If the server
+    /// [has layers](Adaptors::has_layers), no size is safe, so return zeros.
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
         None
     }

@@ -71,6 +71,9 @@ pub struct Outbound {
     /// Whether `login` only replaces the credentials.
     is_renewal: bool,
     wants_feed_positions: bool,
+    /// Set by the driver while deliveries that the broker has acknowledged may be on their way.
+    pub(crate) has_acked_deliveries: bool,
+    pub(crate) wants_delivery_flush: bool,
     extras: Option<Box<Extras>>,
     /// Set by the driver at each login.
     pub(crate) account: Option<Arc<Account>>,
@@ -228,6 +231,17 @@ impl Outbound {
         if let Some(account) = &self.account {
             account.check.prefetch_present_users(after, limit);
         }
+    }
+
+    /// Keeps a fatal error from losing deliveries with automatic acks. Call it before writing the error.
+    ///
+    /// If it returns `true`, postpone the error. The driver stops all deliveries and passes on those that are on
+    /// their way. It then calls [`Session::woken`](crate::Session::woken) and offers unconsumed input again, and
+    /// this method returns `false` from then on.
+    #[must_use]
+    pub fn flush_deliveries(&mut self) -> bool {
+        self.wants_delivery_flush = self.has_acked_deliveries;
+        self.has_acked_deliveries
     }
 
     /// Closes after writing.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use framegate_adaptor_api::broker::{
-    ConsumerId, Delivery, FeedEvent, Lease, Outcome, Position, Request, Seq, Settle,
+    ConsumerId, Delivery, FeedEvent, Lease, Outcome, Position, Request, RequestId, Seq, Settle,
 };
 use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Outbound, SessionContext, Unacked};
 
@@ -12,6 +12,9 @@ use super::streams::OFFSET;
 use super::subscriptions::{AckMode, Source, Subscription, Subscriptions};
 use crate::codec::{Headers, Version, invalid, put_header};
 use crate::destination;
+
+/// The id of the settlements that no command waits for.
+pub(super) const OWN_SETTLEMENT: RequestId = RequestId(u64::MAX);
 
 pub(super) struct Deliveries {
     context: SessionContext,
@@ -52,13 +55,8 @@ impl Deliveries {
         (self.id_prefix, self.version) = (format!("{session}-"), version);
     }
 
-    /// Writes a queue's message. Returns a request that releases it if it cannot be converted.
-    pub(super) fn deliver(
-        &mut self,
-        delivery: &Delivery,
-        subscription: &Subscription,
-        out: &mut Outbound,
-    ) -> Option<Request> {
+    /// Writes a queue's message. Settles its lease if it cannot be converted, or if the client will not.
+    pub(super) fn deliver(&mut self, delivery: &Delivery, subscription: &Subscription, out: &mut Outbound) {
         let tag = match delivery.position {
             Position::Queue(seq) if subscription.ack != AckMode::Auto => {
                 self.unacked.push(delivery.consumer, seq)
@@ -74,12 +72,18 @@ impl Deliveries {
         let source_header =
             (subscription.is_quorum && failures > 0).then_some(("x-delivery-count", failures));
         let delivered = Delivered { tag, redelivered: delivery.redelivered, source_header };
-        let error = self.put_message(message, subscription, &delivered, out).err()?;
-        out.log_error(error);
-        let (consumer, seq) = self.unacked.take(tag).ok()?;
-        Some(Request::Settle(
-            Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Undeliverable).with_reply(),
-        ))
+        let is_provisional = subscription.ack == AckMode::Auto && delivery.token.is_some();
+        let (must_settle, outcome) = match self.put_message(message, subscription, &delivered, out) {
+            Ok(()) => (is_provisional, Outcome::Ack),
+            Err(error) => {
+                out.log_error(error);
+                (is_provisional || self.unacked.take(tag).is_ok(), Outcome::Undeliverable)
+            }
+        };
+        if must_settle && let Position::Queue(seq) = delivery.position {
+            let lease = Lease::Positions(delivery.consumer, vec![seq]);
+            out.request(OWN_SETTLEMENT, Request::Settle(Settle::new(lease, outcome)));
+        }
     }
 
     /// Writes an event of a topic or a stream. Returns whether the subscription may receive another.

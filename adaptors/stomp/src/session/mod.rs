@@ -23,7 +23,7 @@ use framegate_adaptor_api::{
 };
 
 use self::arguments::{Declarations, SendDeclaration};
-use self::deliveries::Deliveries;
+use self::deliveries::{Deliveries, OWN_SETTLEMENT};
 use self::receipts::{Receipts, Status};
 use self::subscriptions::Subscriptions;
 use self::topic_access::TopicAccess;
@@ -165,6 +165,7 @@ impl StompSession {
     /// Answers the commands that have finished, in order.
     fn answer(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
         while self.state != State::Closed
+            && !(self.receipts.has_failed() && out.flush_deliveries())
             && let Some((status, receipt)) = self.receipts.pop_finished()
         {
             if let (Status::Done | Status::Disconnect, Some(receipt)) = (&status, &receipt) {
@@ -269,13 +270,12 @@ impl Session for StompSession {
             return Ok(());
         }
         match self.subscriptions.filter(effect) {
+            // It fails only if the message is gone, as after the deletion of its queue.
+            Some(Effect::Reply(OWN_SETTLEMENT, _)) => {}
             Some(Effect::Reply(id, result)) => self.handle_reply(id, result, out),
             Some(Effect::Delivery(delivery)) => {
-                if let Some(subscription) = self.subscriptions.get(delivery.consumer)
-                    && let Some(release) = self.deliveries.deliver(&delivery, subscription, out)
-                {
-                    let status = self.submit(Some(release), out);
-                    self.push(status, None);
+                if let Some(subscription) = self.subscriptions.get(delivery.consumer) {
+                    self.deliveries.deliver(&delivery, subscription, out);
                 }
             }
             Some(Effect::Cancelled { consumer, .. }) => {
@@ -319,7 +319,12 @@ impl Session for StompSession {
             FeedItem::Lost { .. } => "they were removed before it read them".to_owned(),
         };
         let message = format!("subscription {:?} lost messages: {reason}", subscription.id);
-        Err(self.fail(message, None, out))
+        self.push(Status::Failed(message), None);
+        self.answer(out).map(|()| false)
+    }
+
+    fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
+        self.answer(out)
     }
 
     fn unread(&mut self) {
@@ -359,6 +364,10 @@ impl Session for StompSession {
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         self.fail(disconnect, None, out);
+    }
+
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        self.context.adaptors.has_layers().then_some((0, 0))
     }
 
     fn is_byte_stream(&self) -> bool {

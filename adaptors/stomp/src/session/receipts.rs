@@ -45,6 +45,11 @@ impl Receipts {
         }
     }
 
+    /// Returns whether the oldest command has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.commands.front(), Some((Status::Failed(_), _)))
+    }
+
     /// Removes the oldest command if it has finished.
     pub(super) fn pop_finished(&mut self) -> Option<(Status, Option<String>)> {
         let command = self.commands.pop_front_if(|(status, _)| !matches!(status, Status::Pending))?;

@@ -238,6 +238,18 @@ impl Connection {
         self.submitter.executor.send(Command::ConnectionEvent(self.id(), event));
     }
 
+    /// Returns a function that stops this connection's deliveries for good, and never blocks. After each call, a reply
+    /// to [`ConnectionEvent::DRAINED`] follows the last delivery. Returns `None` on a mirror.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn delivery_stopper(&self) -> Option<Box<dyn Fn() + Send>> {
+        if self.shared().remote.get().is_some() {
+            return None;
+        }
+        let (executor, id) = (Arc::clone(&self.submitter.executor), self.id());
+        Some(Box::new(move || _ = executor.send(Command::StopDeliveries(id))))
+    }
+
     /// Returns bytes to the delivery window after they have been written to the client.
     pub fn written(&self, bytes: usize) {
         if let Some(remote) = self.shared().remote.get() {

@@ -1,13 +1,12 @@
 //! The ways in which a connection closes.
 
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
-use framegate_broker::{BrokerError, Effect};
+use framegate_broker::BrokerError;
 use tokio::time::Instant;
 
 use super::Connection;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
-use crate::driver::auto_ack::Stage;
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
     CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT,
@@ -108,9 +107,7 @@ where
     /// Tells the session that the server or its broker is stopping.
     pub(super) fn drain(&mut self, now: Instant) {
         (self.stop, self.tick_at) = (None, Some(now));
-        if let Some(auto_ack) = &mut self.uplink.auto_ack {
-            auto_ack.stage = Stage::Flushed;
-        }
+        self.set_flushed();
         // A stop waits for the output, so requeueing its messages would only repeat them.
         self.uplink.release_acks();
         self.feeds.report_positions(&mut *self.session, &mut self.out);
@@ -205,13 +202,7 @@ where
         if !self.is_live() {
             return;
         }
-        // Held acks mean that the output is still leased, so the broker requeues what is not written.
-        let is_output_acked =
-            self.uplink.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.held_acks.is_empty());
-        if is_output_acked && matches!(disconnect.cause, DisconnectCause::Operator | DisconnectCause::Expired)
-        {
-            self.pass_waiting_deliveries();
-        }
+        let is_output_acked = self.uplink.is_output_acked();
         self.session.disconnect(&disconnect, &mut self.out);
         let close = self.out.close.take();
         let close = close.unwrap_or_else(|| Close { code: 1008, reason: disconnect.reason.clone() });
@@ -229,24 +220,6 @@ where
             *until = Some(now + flush_timeout);
         }
         self.abort_at = Some(now + if is_output_acked { LINGER_TIMEOUT_MAX } else { close_timeout });
-    }
-
-    /// Gives the session the deliveries that wait behind its output, which the broker may have acknowledged.
-    /// The delivery window limits their size. One with a token is leased, and is left to be requeued.
-    fn pass_waiting_deliveries(&mut self) {
-        let cx = &mut Context::from_waker(Waker::noop());
-        while self.socket_lost.is_none()
-            && let Poll::Ready(Some(effects)) = self.uplink.poll_effects(cx)
-        {
-            for effect in effects {
-                self.uplink.on_effect(&effect);
-                if matches!(&effect, Effect::Delivery(delivery) if delivery.token.is_none())
-                    && self.session.effect(effect, &mut self.out).is_err()
-                {
-                    return;
-                }
-            }
-        }
     }
 
     /// Reports the first reason for closing to the broker, the log and the session. Returns whether the

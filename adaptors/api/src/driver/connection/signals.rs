@@ -5,6 +5,7 @@ use std::task::Context;
 use tokio::time::Instant;
 
 use super::Connection;
+use super::ending::Cause;
 use crate::connections::ConnectionDetails;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -25,7 +26,7 @@ where
             self.uplink.registration.answer(&details);
         }
         if let Some(disconnect) = signals.disconnect {
-            self.force_close(disconnect, Instant::now());
+            self.begin_ending(Cause::Order(disconnect), Instant::now());
         }
     }
 

@@ -32,7 +32,7 @@ where
         if filter.poll(cx, |cx| self.run_rounds(cx)).is_ready() {
             return Poll::Ready(());
         }
-        if matches!(self.phase, Phase::Open) && !self.forward_events(cx) {
+        if matches!(self.phase, Phase::Open) && self.ending.is_none() && !self.forward_events(cx) {
             filter.wake();
         }
         self.round_filter = Some(filter);
@@ -60,6 +60,7 @@ where
             || self.transport.unwritten() > 0
             || !self.uplink.idle()
             || self.retry_input
+            || self.ending.is_some()
             || self.tick_at.is_some_and(|at| at <= now)
             || self.session.has_pending_work()
     }

@@ -83,6 +83,9 @@ impl FakeSession {
                 self.next += 1;
                 out.request(RequestId(self.next), Request::Query(Query::Stats));
             }
+            ("mailbox", _) => {
+                out.request(RequestId(0), Request::Mailbox { consumer: ConsumerId(1), prefix: "r" })
+            }
             // Stops consuming input until the next reply.
             ("wait", _) => self.awaits_reply = true,
             ("login", user) => out.login = login(user),

@@ -173,6 +173,17 @@ async fn request_before_login_closes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stalled_reader_with_automatic_acks_gets_the_waiting_deliveries_if_it_resumes() {
+    let mut fixture = Fixture::new(100, 1 << 20, FakeSession::default());
+    fixture.send("mailbox\nflood 1\n").await;
+    fixture.broker.batch().await;
+    fixture.broker.emit(vec![delivery("waiting")]);
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    assert_eq!(fixture.broker.open_connections(), 0);
+    fixture.expect_end(&format!("{}waiting\n", "x".repeat(1024))).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_reader_that_makes_progress_is_not_closed() {
     let mut fixture = Fixture::new(1000, 1 << 20, FakeSession::default());
     fixture.send("flood 100\nquit\n").await;

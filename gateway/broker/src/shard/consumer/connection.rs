@@ -94,7 +94,9 @@ pub(super) struct ConnectionConsumers {
     pub(super) safe_size: Option<SafeSize>,
     /// Whether every lease is [provisional](LeaseEntry::is_provisional).
     pub(super) acks_on_write: bool,
-    /// Whether the server is about to close the connection, which therefore gets no further delivery.
+    /// Whether the connection is about to close, and therefore gets no further delivery.
+    pub(super) is_stopped: bool,
+    /// Whether the server is about to close the connection because it stops.
     pub(super) is_draining: bool,
     /// Whether the gateway that serves the client has failed.
     pub(super) is_gateway_lost: bool,
@@ -113,6 +115,7 @@ impl ConnectionConsumers {
             window,
             safe_size: None,
             acks_on_write: false,
+            is_stopped: false,
             is_draining: false,
             is_gateway_lost: false,
             has_refused: false,
@@ -173,7 +176,7 @@ impl ConnectionConsumers {
         let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| consumer.is_active) else {
             return false;
         };
-        if !self.is_draining && consumer.has_credit(&self.pools) {
+        if !self.is_stopped && consumer.has_credit(&self.pools) {
             if self.window.has_space() {
                 return true;
             }

@@ -1,4 +1,4 @@
-//! Marks the connections that the server is about to close because it stops, or has lost their gateway.
+//! Marks the connections that the server is about to close, and those whose gateway it has lost.
 
 use std::sync::atomic::Ordering;
 
@@ -8,7 +8,16 @@ use crate::shard::ids::DETACHED;
 use crate::types::ids::ConnectionId;
 
 impl Consumers {
-    /// Stops all deliveries to a connection.
+    pub(crate) fn stop_deliveries(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
+            connection.is_stopped = true;
+        }
+    }
+
+    pub(crate) fn is_stopped(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|connection| connection.is_stopped)
+    }
+
     pub(crate) fn set_draining(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
             connection.is_draining = true;

@@ -83,10 +83,16 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         ConnectionEvent::GatewayLost => shard.consumers.set_gateway_lost(id),
         ConnectionEvent::Draining => {
             shard.consumers.set_draining(id);
-            let drained = Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done));
-            shard.outboxes.push_ordered(id, Lsn(0), drained, &shard.log);
+            stop_deliveries(shard, id);
         }
     }
+}
+
+/// Stops all deliveries to a connection, and sends the reply that follows the last one.
+pub(super) fn stop_deliveries(shard: &mut Shard, id: ConnectionId) {
+    shard.consumers.stop_deliveries(id);
+    let drained = Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done));
+    shard.outboxes.push_ordered(id, Lsn(0), drained, &shard.log);
 }
 
 /// Cancels a connection's pulls and consumers, requeues its messages and deletes its exclusive queues.

@@ -122,10 +122,10 @@ pub(super) fn finish(shard: &mut Shard, key: ConsumerKey) {
     }
 }
 
-/// Returns whether a pull can be served now. Ends it if its caller is gone or its connection is draining.
+/// Returns whether a pull can be served now. Ends it if its caller is gone or its connection is closing.
 pub(super) fn is_waiting(shard: &mut Shard, id: PullId) -> bool {
     let is_waiting = shard.consumers.pull(id).is_some_and(|pull| {
-        shard.outboxes.is_caller_waiting(pull.to) && !shard.consumers.is_draining(pull.key.0)
+        shard.outboxes.is_caller_waiting(pull.to) && !shard.consumers.is_stopped(pull.key.0)
     });
     if !is_waiting {
         reply_empty(shard, id);

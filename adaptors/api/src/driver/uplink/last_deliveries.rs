@@ -1,0 +1,54 @@
+//! Stops the deliveries of a connection with automatic acks, and collects those that are on their way.
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll, ready};
+
+use framegate_broker::{ConnectionEvent, Effect};
+use futures_util::stream::StreamExt as _;
+
+use super::Uplink;
+use crate::driver::port::{BrokerConnection as _, Port};
+
+impl<P: Port> Uplink<P> {
+    fn stopper(&self) -> Option<Box<dyn Fn() + Send>> {
+        self.current.as_ref()?.connection.delivery_stopper()
+    }
+
+    /// Lets a revocation stop the deliveries, if the connection has automatic acks.
+    pub(super) fn register_stopper(&self) {
+        if self.auto_ack.is_some() {
+            self.registration.set_delivery_stopper(self.stopper());
+        }
+    }
+
+    /// Returns whether the broker will report the last delivery.
+    pub(in crate::driver) fn stop_deliveries(&self) -> bool {
+        self.stopper().inspect(|stop| stop()).is_some()
+    }
+
+    /// Moves effects to the backlog, up to the last delivery. The delivery window limits their size.
+    pub(in crate::driver) fn poll_last_delivery(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while let Some(current) = &mut self.current
+            && let Some(mut effects) = ready!(current.effects.poll_next_unpin(cx))
+        {
+            let count = effects.len();
+            effects.retain(|effect| !matches!(effect, Effect::Reply(ConnectionEvent::DRAINED, _)));
+            let is_last = effects.len() < count;
+            self.backlog.push_back(effects);
+            if is_last {
+                break;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    pub(in crate::driver) fn take_backlog(&mut self) -> VecDeque<Vec<Effect>> {
+        std::mem::take(&mut self.backlog)
+    }
+
+    /// Returns whether the broker may have acknowledged deliveries that are not written yet. Held acks mean that the
+    /// output is still leased, so the broker requeues what is not written.
+    pub(in crate::driver) fn is_output_acked(&self) -> bool {
+        self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.held_acks.is_empty())
+    }
+}
