@@ -41,6 +41,7 @@ pub(super) struct Output(Arc<Progress>);
 struct Progress {
     is_unflushed: AtomicBool,
     follows_input: AtomicBool,
+    has_input: AtomicBool,
     written: AtomicU64,
 }
 
@@ -53,6 +54,11 @@ impl Output {
     /// Returns `true` if output was written after the last input, which means that no new request has started.
     pub(super) fn follows_input(&self) -> bool {
         self.0.follows_input.load(Ordering::Relaxed)
+    }
+
+    /// Returns `true` if input has arrived since the last call.
+    pub(super) fn take_has_input(&self) -> bool {
+        self.0.has_input.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the number of bytes that the socket has accepted.
@@ -117,6 +123,7 @@ impl AsyncRead for HttpStream {
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
             if buffer.remaining() < capacity {
                 self.output.0.follows_input.store(false, Ordering::Relaxed);
+                self.output.0.has_input.store(true, Ordering::Relaxed);
             } else if capacity > 0 {
                 ready!(self.half_close.poll_eof(context));
             }

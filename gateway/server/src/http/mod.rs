@@ -12,6 +12,7 @@ mod half_close;
 mod handover;
 mod health;
 mod http2_body;
+mod http2_ping;
 mod idle;
 mod middleware;
 mod policy;

@@ -1,0 +1,35 @@
+//! Detects dead HTTP/2 peers. hyper sends the pings, but its fixed timeout would also close a slow reader, which
+//! finds a ping only behind the output in the socket buffers.
+
+use std::time::Duration;
+
+use framegate_adaptor_api::sharding::Linger;
+use tokio::time::{Instant, sleep};
+
+use super::detect::Output;
+
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(60);
+/// hyper's timeout, which is left for a peer that sends other frames but answers no ping.
+pub(super) const PING_TIMEOUT_MAX: Duration = Duration::from_secs(15 * 60);
+/// How long a peer has to answer a ping once it has read it.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Completes if the peer has sent nothing, although it has had the time to read and answer a ping.
+pub(super) async fn peer_silent(output: &Output) {
+    let mut heard_at = Instant::now();
+    let (mut unread, mut written, mut deadline) = (Linger::new(heard_at), 0, None);
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let (now, total) = (Instant::now(), output.written());
+        unread.add(usize::try_from(total - written).unwrap_or(usize::MAX), now);
+        written = total;
+        if output.take_has_input() {
+            (heard_at, deadline) = (now, None);
+        } else if now >= heard_at + PING_INTERVAL
+            && now >= *deadline.get_or_insert(unread.deadline(now) + PING_TIMEOUT)
+        {
+            return;
+        }
+    }
+}
