@@ -31,8 +31,8 @@ const SIMPLE_TYPES: [&str; 5] = [
     "application/csp-report",
 ];
 /// Prefixes of the request headers that only a script adds, and only after a preflight.
-const SCRIPT_HEADERS: [&str; 8] =
-    ["x-requested-with", "ce-", "hx-", "a2a-", "framegate-", "x-framegate-", "idempotency-key", "prefer"];
+const SCRIPT_HEADERS: [&str; 7] =
+    ["x-requested-with", "ce-", "hx-", "framegate-", "x-framegate-", "idempotency-key", "prefer"];
 
 /// How the policy treats the page that sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
