@@ -50,6 +50,8 @@ fn syntax_that_rust_reads_differently_has_the_meaning_of_pcre() {
         ("^(a(?i)b|c)d$", "Cd", "aBD"),
         (r"^(?<n>a|b)(?i)\k<n>(?P=n)\1$", "aAaA", "abab"),
         ("^a(?#[)+$", "aa", ""),
+        ("^(a)?(?(1)b|c)$", "ab", "b"),
+        (r"^(a|b)\g<1>$", "ab", "b"),
     ] {
         let compiled = NamePattern::strict(pattern).expect(pattern);
         assert_eq!([allowed, refused].map(|name| compiled.is_match(name)), [true, false], "{pattern}");
@@ -62,13 +64,7 @@ fn syntax_that_rust_reads_differently_has_the_meaning_of_pcre() {
 #[test]
 fn other_syntax_is_refused_as_input_but_keeps_its_meaning_in_stored_patterns() {
     let gateway = Gateway::start();
-    for (pattern, allowed) in [
-        (r"^\u0061$", "a"),
-        ("^(a)?(?(1)b|c)$", "ab"),
-        (r"^(a|b)\g<1>$", "ab"),
-        ("^a{2}{2}$", "aa{2}"),
-        ("(?R)^a$", "a"),
-    ] {
+    for (pattern, allowed) in [(r"^\u0061$", "a"), ("^a{2}{2}$", "aa{2}"), ("(?R)^a$", "a")] {
         let stored = NamePattern::new(pattern).expect(pattern);
         assert_eq!([allowed, "b"].map(|name| stored.is_match(name)), [true, false], "{pattern}");
         let permissions = json!([{"vhost": "/", "configure": "", "write": "", "read": pattern}]);

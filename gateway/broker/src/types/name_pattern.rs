@@ -90,10 +90,10 @@ impl NamePattern {
         })
     }
 
-    /// Compiles a pattern that has only syntax whose meaning in PCRE is reproduced. Use it for new input.
+    /// Compiles a pattern that has no syntax which PCRE would refuse or read differently. Use it for new input.
     ///
     /// # Errors
-    /// The pattern is malformed, exceeds a size limit, or has other syntax, such as a conditional group.
+    /// The pattern is malformed, exceeds a size limit, or has other syntax, such as `\u0061`.
     pub fn strict(text: &str) -> Result<Self, InvalidPattern> {
         Ok(Self::with_matcher(text, Self::compile(text)?))
     }
@@ -165,9 +165,16 @@ impl NamePattern {
         if let Some(matcher) = Matcher::without_regex(text) {
             return Ok(matcher);
         }
-        let translated = pcre::translate(text).map_err(|rest| {
-            InvalidPattern::new(text, format!("invalid or unsupported syntax at '{rest:.20}'"))
-        })?;
+        let translated = match pcre::translate(text) {
+            Ok(translated) => translated,
+            Err(rest) if pcre::is_untranslated(rest) => pcre::translate_classes(text),
+            Err(rest) => {
+                return Err(InvalidPattern::new(
+                    text,
+                    format!("invalid or unsupported syntax at '{rest:.20}'"),
+                ));
+            }
+        };
         Matcher::regex(&translated).map_err(|reason| InvalidPattern::new(text, reason))
     }
 

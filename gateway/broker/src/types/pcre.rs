@@ -1,7 +1,7 @@
 //! Translates PCRE into the syntax of `fancy_regex`.
 //!
 //! The dialects share much syntax that has different meanings, so no text is copied unread. Each supported
-//! construct is rewritten without flags, and any other is refused.
+//! construct is rewritten without flags. A few rare ones leave the whole pattern as it is, and any other is refused.
 
 use std::fmt::Write as _;
 
@@ -57,7 +57,14 @@ pub(super) fn translate(text: &str) -> Result<String, &str> {
     Ok(translator.out)
 }
 
-/// Rewrites only the escaped classes, as release 0.1.1 did, for stored patterns that [`translate`] refuses.
+/// Returns whether `rest` starts with PCRE syntax that release 0.1.1 accepts, although it has no translation: a
+/// conditional, a subroutine call, a verb or a forward reference.
+pub(super) fn is_untranslated(rest: &str) -> bool {
+    ["(?(", r"\g", "(?P>", "(?&", "(*", r"\k", "(?P="].iter().any(|start| rest.starts_with(start))
+        || matches!(rest.as_bytes(), [b'\\', b'1'..=b'9', ..])
+}
+
+/// Rewrites only the escaped classes, as release 0.1.1 did, for patterns that [`translate`] refuses.
 pub(super) fn translate_classes(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
