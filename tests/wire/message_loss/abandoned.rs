@@ -9,7 +9,7 @@ use harness::{Gateway, Options};
 
 use super::abandoned_clients::{
     check_consumers, check_half_closes, check_queues_are_kept, check_shared_subscriptions, check_takeovers,
-    freeze,
+    freeze, prolong_stall,
 };
 
 fn start() -> Gateway {
@@ -57,6 +57,31 @@ fn an_abandoned_connection_keeps_the_retained_message_of_its_successor() {
     assert_eq!(successor.take().body(), "old");
     successor.subscribe("t", 1);
     assert_eq!(successor.take().body(), "new");
+}
+
+#[test]
+fn an_abandoned_connection_replaces_only_retained_messages_that_are_older_than_itself() {
+    let gateway = start();
+    v3("first").open(&gateway).publish(&message("older", "kept").retained());
+    prolong_stall();
+    let mut socket = tcp(&gateway.address("mqtt"));
+    // The listener accepts this connection after the previous one.
+    let mut other = v3("other").open(&gateway);
+    other.publish(&message("newer", "kept").retained());
+
+    freeze(&gateway, &mut || {
+        let [older, newer] = ["older", "newer"].map(|topic| message(topic, "late").retained());
+        let packets = [v3("c").encode(), older.with_qos(0).encode(false), newer.with_id(1).encode(false)];
+        socket.write_all(&packets.concat()).expect("write");
+        socket.shutdown(Shutdown::Write).expect("shut down");
+    });
+    let mut output = Vec::new();
+    socket.read_to_end(&mut output).expect("read");
+    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01", "CONNACK and PUBACK");
+    for (topic, body) in [("older", "late"), ("newer", "kept")] {
+        other.subscribe(topic, 0);
+        assert_eq!(other.take().body(), body, "{topic}");
+    }
 }
 
 #[test]

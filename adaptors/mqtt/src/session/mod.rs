@@ -7,6 +7,7 @@ mod deliveries;
 mod inflight;
 mod keep_alive;
 mod publishing;
+mod retained_order;
 mod sent_qos;
 mod subscribing;
 mod subscriptions;
@@ -33,6 +34,7 @@ pub(crate) use self::inflight::INFLIGHT_MAX;
 use self::inflight::Inflight;
 use self::keep_alive::KeepAlive;
 use self::publishing::Publishing;
+use self::retained_order::RetainedOrder;
 use self::sent_qos::SentQos;
 use self::subscribing::Change;
 use self::subscriptions::Subscriptions;
@@ -77,6 +79,7 @@ struct Services {
     converter: Converter,
     clock: SteadyClock,
     counters: Arc<Counters>,
+    retained_order: RetainedOrder,
 }
 
 pub(crate) struct MqttSession {
@@ -98,6 +101,10 @@ pub(crate) struct MqttSession {
     is_stored: bool,
     /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
     is_bridge: bool,
+    /// Whether the client gave up before `CONNACK`, and has a temporary session instead of its own.
+    is_detached: bool,
+    /// When the connection was accepted, for [`RetainedOrder`].
+    accepted_ms: u32,
     /// Whether the input ends within a packet.
     has_partial_packet: bool,
     keep_alive: KeepAlive,
@@ -118,8 +125,10 @@ impl MqttSession {
             converter: context.adaptors.converter().clone(),
             clock: state.clock(),
             counters: state.get(),
+            retained_order: RetainedOrder::new(),
         });
         Self {
+            accepted_ms: services.clock.now_ms() as u32,
             services,
             adaptor: context.adaptors.resolve(crate::NAME),
             settings: Settings::read(&context.settings).unwrap_or_default(),
@@ -136,6 +145,7 @@ impl MqttSession {
             expiry_seconds: 0,
             is_stored: false,
             is_bridge: false,
+            is_detached: false,
             has_partial_packet: false,
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),

@@ -94,6 +94,19 @@ pub(super) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
 }
 
 impl MqttSession {
+    /// Returns whether a publish may change the retained message of its topic, and records that change.
+    fn admit_retained(&self, publish: &Publish, qos: u8) -> bool {
+        let order = &self.services.retained_order;
+        let Some(key) = publish.keys.first() else { return true };
+        if !self.is_detached {
+            order.record(&self.vhost, key, self.services.clock.now_ms() as u32);
+            return true;
+        }
+        // A stored session repeats an unacknowledged message, and may have retained a newer one on any gateway.
+        let is_repeated = qos > 0 && self.writer.is_muted;
+        !is_repeated && !order.is_newer(&self.vhost, key, self.accepted_ms)
+    }
+
     pub(super) fn publish(&mut self, packet: &PublishPacket<'_>, out: &mut Outbound) -> Result<(), Fault> {
         let key = self.publishing.resolve(packet)?;
         let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);
@@ -126,9 +139,7 @@ impl MqttSession {
             self.publishing.received.insert(packet.id);
         }
 
-        // The client repeats an unacknowledged message, and may have retained a newer one since.
-        let is_superseded = packet.qos > 0 && self.writer.is_muted;
-        if (packet.retain && !is_superseded) || stores_id {
+        if (packet.retain && self.admit_retained(&publish, packet.qos)) || stores_id {
             let mut batch = StoreBatch::default();
             if let Some(value) = stored_value {
                 batch.put(&self.stored_key(Stored::Received, packet.id), &value);
