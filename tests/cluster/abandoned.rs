@@ -79,6 +79,25 @@ fn clients_of_an_edge_that_abandon_a_frozen_owner_delete_no_queue() {
 }
 
 #[test]
+fn clients_of_an_edge_that_give_up_during_a_stall_of_nats_delete_no_queue() {
+    let nats = Nats::single();
+    let partition = Partition::new(&nats);
+    let [owner, edge] =
+        [options(&nats, "g0", ""), options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true")].map(
+            |options| {
+                Gateway::start_with(partition.route(with_optional_listeners(with_short_lease(options))))
+            },
+        );
+    check_queues_are_kept(&edge, &|meanwhile| {
+        partition.cut_all();
+        wait_until_unready(&owner, "lease");
+        meanwhile();
+        prolong_stall();
+        partition.heal();
+    });
+}
+
+#[test]
 fn clients_that_give_up_during_a_stall_of_nats_take_nothing() {
     let nats = Nats::single();
     let partition = Partition::new(&nats);

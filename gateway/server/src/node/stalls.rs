@@ -10,7 +10,7 @@ use framegate_adaptor_api::task;
 use framegate_broker::lock::LockExt as _;
 use tokio::time::{Instant, sleep};
 
-use super::Node;
+use super::{LinkStatus, Location, Node};
 
 /// The shortest wait that is a stall.
 const STALL_MIN: Duration = Duration::from_secs(1);
@@ -59,12 +59,21 @@ impl Stalls {
     }
 }
 
-/// Beats while the process runs and the fences of its shards are open, until the node is dropped.
+/// Returns whether clients wait at the fence of a shard, on this node or another, or at that of a mirror.
+fn holds_back_clients(node: &Node) -> bool {
+    let is_fenced = |(_, location): (u16, Location)| match location {
+        Location::Local(shard) => !shard.broker().fence().is_open(),
+        location => matches!(location, Location::Remote(_, LinkStatus::Up { holds_lease: false })),
+    };
+    node.shards.iter().any(is_fenced) || node.mirrors.iter().any(|mirror| !mirror.broker().fence().is_open())
+}
+
+/// Beats while the process runs and holds back no clients, until the node is dropped.
 pub(crate) fn watch_stalls(node: &Arc<Node>) {
     let node = Arc::downgrade(node);
     task::spawn(async move {
         while let Some(node) = node.upgrade() {
-            if node.shards.local().all(|shard| shard.broker().fence().is_open()) {
+            if !holds_back_clients(&node) {
                 node.stalls.beat(BEAT_INTERVAL);
             }
             drop(node);

@@ -24,6 +24,7 @@ use crate::routing::Targets;
 use crate::shared::{LARGE_BYTES_MIN, RemotePeer, UserQuery, mailbox};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind};
+use crate::types::fence::Fence;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::message::Keys;
 use crate::types::name::Name;
@@ -38,6 +39,7 @@ pub type FindLogin = Box<dyn Fn(&str) -> Result<Option<Principal>, Revocation> +
 struct Host {
     filter_context: Arc<dyn Any + Send + Sync>,
     find_login: FindLogin,
+    fence: Fence,
 }
 
 type Context = Arc<Host>;
@@ -51,7 +53,8 @@ pub fn serve_requests(
     find_login: FindLogin,
     channel: Channel,
 ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-    Box::pin(dispatch(broker, Arc::new(Host { filter_context: context, find_login }), channel))
+    let host = Host { filter_context: context, find_login, fence: broker.fence().clone() };
+    Box::pin(dispatch(broker, Arc::new(host), channel))
 }
 
 async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, outgoing }: Channel) {
@@ -110,9 +113,10 @@ async fn serve_client(
     let result = match opened {
         Ok((connection, outbox)) => {
             let _listed = connection.shared().remote_connections.insert(id, connection.id());
-            let mut client = Client::new(connection, context);
+            let mut client = Client::new(connection, Arc::clone(&context));
             let result = client.run(id, inbox, outbox, &outgoing).await;
-            client.is_closed |= result.is_err();
+            // Behind a closed fence, the client has probably given up on a reply.
+            client.is_closed = (client.is_closed || result.is_err()) && context.fence.is_open();
             result
         }
         Err(error) => Err(error),
@@ -131,7 +135,7 @@ struct Client {
     login: Option<Principal>,
     /// Whether a request may have taken effect.
     has_submitted: bool,
-    /// Whether the gateway has closed the connection, or the broker has ended it.
+    /// Whether the gateway has closed the connection, or the broker has ended it, without a stall.
     is_closed: bool,
     /// The batches that have not been submitted yet.
     batches: VecDeque<Vec<(RequestId, Call)>>,
@@ -317,7 +321,7 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // Otherwise the channel has ended, which is no failure of the client.
+        // Otherwise the channel has ended or the shard has stalled, which is no failure of the client.
         if !self.is_closed {
             self.connection.report(ConnectionEvent::GatewayLost);
         }
