@@ -22,7 +22,7 @@ use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::message::Delivery;
 use crate::types::request::JobError;
-use crate::types::route::{Endpoint, RouteAction};
+use crate::types::route::RouteAction;
 
 const BATCH_MAX: u32 = 256;
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
@@ -182,12 +182,6 @@ impl Forwarder {
         let shared = self.session.shared();
         if self.filter.as_ref().is_some_and(|matches| !matches(message, &shared.headers)) {
             return Ok(if self.route.has_backlog() { RouteAction::Discard } else { RouteAction::Skip });
-        }
-        if let Endpoint::Topic(target) = &self.route.spec.to
-            && message.envelope.reply_topic().is_some_and(|topic| topic != target)
-        {
-            self.warn("the message is an event of another topic, whose permissions would be lost; it stays in the source");
-            return Ok(RouteAction::Skip);
         }
         if is_dead_letter_loop(&message.envelope.deaths) {
             self.warn("the message is in a dead-letter loop, and stays in the source");

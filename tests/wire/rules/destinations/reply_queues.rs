@@ -135,62 +135,27 @@ fn a_dead_letter_is_still_withheld_but_a_bound_event_is_not() {
     assert_eq!(get(&mut connect(&server, "root"), "dead").as_deref(), Some("secret"));
 }
 
-/// Sends a message that is not a reply copy to a queue.
-fn send_public(server: &Server, queue: &str) {
-    assert_eq!(server.status("root", &format!("POST /v1/queues/{queue}/events"), json!("public")), 202);
-}
-
 #[test]
-fn a_dead_letter_reaches_no_topic_subscriber_or_relay() {
-    let server = start();
-    let mut subscriber = server.events("ann", "topic=news.*");
-    server.admin("POST /topics", json!({"name": "news.dead"}));
-    for queue in ["dead", "relayed"] {
-        server.admin("POST /queues", json!({"name": queue}));
-    }
-    for (exchange, queue) in [("amq.topic", "dead"), ("amq.fanout", "relayed")] {
-        server.admin("POST /bindings", json!({"exchange": exchange, "queue": queue, "key": "news.dead"}));
-    }
-    server.admin("POST /routes", json!({"from": "topic:news.dead", "to": "exchange:amq.fanout"}));
+fn a_relay_does_not_forward_the_marker_of_a_dead_letter() {
+    let (server, remote) = (start(), Gateway::start());
+    let mut reader = Amqp::connect(&remote.address("amqp"));
+    reader.declare("to");
+    let to_url = format!("amqp://{}", remote.address("amqp"));
+    server.admin("POST /routes", json!({"from": "topic:dead", "to": "queue:to", "to_url": to_url}));
     let arguments = [
         ("x-dead-letter-exchange", Field::Text("amq.topic")),
-        ("x-dead-letter-routing-key", Field::Text("news.dead")),
+        ("x-dead-letter-routing-key", Field::Text("dead")),
         ("x-max-length", Field::Int(0)),
     ];
     server.amqp("root", |client| client.send_declare(1, "pay", DURABLE, &arguments));
-    reply(&server, "pay", "secret");
-    send_public(&server, "pay");
-
-    assert_eq!(next_data(&mut subscriber), "public");
-    assert_eq!(server.admin("GET /topics/news.dead", Value::Null)["events"], 1);
-    let mut reader = connect(&server, "ann");
-    assert_eq!(harness::wait_until("the relayed message", || get(&mut reader, "relayed")), "\"public\"");
-    assert_eq!(get(&mut connect(&server, "root"), "dead").as_deref(), Some("secret"));
-}
-
-#[test]
-fn a_route_to_another_topic_and_a_relay_leave_the_copy_in_its_queue() {
-    for to in ["topic:news.all", "exchange:amq.fanout"] {
-        let server = start();
-        for queue in ["pay", "target"] {
-            server.admin("POST /queues", json!({"name": queue}));
-        }
-        for exchange in ["amq.topic", "amq.fanout"] {
-            server
-                .admin("POST /bindings", json!({"exchange": exchange, "queue": "target", "key": "news.all"}));
-        }
-        reply(&server, "pay", "secret");
-        send_public(&server, "pay");
-        server.admin("POST /routes", json!({"from": "queue:pay", "to": to}));
-        let mut reader = connect(&server, "ann");
-        assert_eq!(harness::wait_until("a message", || get(&mut reader, "target")), "\"public\"", "{to}");
-        let mut reader = connect(&server, "root");
-        assert_eq!(harness::wait_until("the copy", || get(&mut reader, "pay")), "secret", "{to}");
-    }
+    reply(&server, "pay", "1");
+    let (_, message) = harness::wait_until("the relayed message", || reader.get("to"));
+    let headers = String::from_utf8_lossy(&message.properties);
+    assert!(headers.contains("maxlen") && !headers.contains("expired"), "{headers:?}");
 }
 
 #[tokio::test]
-async fn a_dead_letter_reaches_no_engine() {
+async fn a_dead_letter_reaches_an_engine_without_its_marker() {
     use framegate_broker::external::ExternalTopics;
     use framegate_broker::{
         AMQ_TOPIC, ConsumerId, DeathReason, Define, Fetch, Follower, Limits, Name, Principal, Publish,
@@ -215,14 +180,9 @@ async fn a_dead_letter_reaches_no_engine() {
     let spec = QueueSpec { name: name("pay"), durable: true, properties, ..QueueSpec::default() };
     broker.call(&bridge, &vhost, Request::Define(Define::Queue(spec))).await.expect("a queue");
     let limits = framegate_frame::Limits::GATEWAY;
-    let frame = |data: &[u8]| {
-        Frame::build(FrameKind::Event, [("emcorrelationid", "c")], data, &limits).expect("a frame")
-    };
-    let to_queue = Publish::new(Name::default(), name("pay"), frame(b"public"));
-    for publish in [Publish::to_topic(name("pay"), frame(b"secret")), to_queue] {
-        let root = Principal::unrestricted(name("root"));
-        broker.call(&root, &vhost, Request::Publish(publish)).await.expect("a confirm");
-    }
+    let frame = Frame::build(FrameKind::Event, [("emcorrelationid", "c")], b"", &limits).expect("a frame");
+    let publish = Request::Publish(Publish::to_topic(name("pay"), frame));
+    broker.call(&Principal::unrestricted(name("root")), &vhost, publish).await.expect("a confirm");
 
     let fetch = Fetch {
         consumer: ConsumerId(1),
@@ -235,7 +195,6 @@ async fn a_dead_letter_reaches_no_engine() {
     };
     let reply = broker.call(&bridge, &vhost, Request::Fetch(fetch)).await;
     let Ok(Reply::Fetched { messages, .. }) = reply else { panic!("{reply:?}") };
-    assert_eq!(messages[0].frame.data(), b"public");
     let deaths: Vec<_> = messages[0].envelope.deaths.iter().map(|d| (d.queue.as_str(), d.reason)).collect();
     assert_eq!(deaths, [("pay", DeathReason::Expired)]);
 }

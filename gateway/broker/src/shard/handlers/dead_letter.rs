@@ -4,9 +4,7 @@ use std::cell::Cell;
 
 use smallvec::SmallVec;
 
-use super::{
-    Shard, bodies, enqueue, group, job, overflow, publish, removal, reply_copy, restrictions, undeliverable,
-};
+use super::{Shard, bodies, enqueue, group, job, overflow, publish, removal, restrictions, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
 use crate::routing::{RoutingInput, Targets};
@@ -197,9 +195,6 @@ fn send(
     accepted: Option<&mut AcceptedTargets>,
 ) -> Result<RemovalReason, NeedsFrame> {
     let Some(mut targets) = route(shard, &dead_letter)? else { return Ok(RemovalReason::NoRoute) };
-    if dead_letter.envelope.reply_topic().is_some() {
-        reply_copy::restrict_targets(shard, &mut targets);
-    }
     let had_queues = !targets.queues.is_empty();
     targets.queues.retain(|id| {
         shard.log.queue(*id).is_some_and(|state| !is_cycle(&state.spec.name, &dead_letter.envelope.deaths))

@@ -17,7 +17,7 @@ use crate::shard::consumer::{DeliveryMode, WaitEntry, Waiter, new_delivery};
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::QueueKind;
 use crate::shard::queue::Queue;
-use crate::shard::queue::death_history::hide_moves;
+use crate::shard::queue::death_history::{hide_moves, unmark_reply_copy};
 use crate::state::QueueState;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::is_private;
@@ -224,16 +224,18 @@ fn lease(
 ) -> Option<()> {
     let (state, queue) = shard.log.queue(id).zip(shard.queues.get_mut(id))?;
     let (seq, envelope) = (Seq(delivery.origin.seq), &mut delivery.envelope);
-    // Routes and the readers of private queues pass the message on, so they need its whole envelope.
-    if (!envelope.deaths.is_empty() || envelope.is_from_gateway())
-        && !shard.route_pulls.contains(key.0)
-        && !is_private(&state.spec.name)
-    {
-        // The gateway's checks hold only for the queue that it chose, to which the message may still return.
-        if envelope.is_from_gateway() && !envelope.was_sent_to(&state.spec.name) {
-            envelope.publisher = None;
+    // Routes and the readers of private queues pass the message on, so they need its moves. Only a route
+    // can keep the reply marker: an engine or a relay would send it as a death.
+    if (!envelope.deaths.is_empty() || envelope.is_from_gateway()) && !shard.route_pulls.contains(key.0) {
+        if is_private(&state.spec.name) {
+            unmark_reply_copy(envelope);
+        } else {
+            // The gateway's checks hold only for the queue that it chose, to which the message may still return.
+            if envelope.is_from_gateway() && !envelope.was_sent_to(&state.spec.name) {
+                envelope.publisher = None;
+            }
+            hide_moves(envelope);
         }
-        hide_moves(envelope);
     }
     let is_pull = mode.is_some();
     let mode = shard.consumers.lease(key, mode, kind, delivery, &mut shard.ctx)?;

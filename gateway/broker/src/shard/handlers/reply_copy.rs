@@ -3,8 +3,6 @@
 //! No binding authorizes such a *reply copy*, so it must not reach a user who is barred from the topic. A queue
 //! gets none if its declarer or all of its consumers are barred. Any other reader may come later, so each copy has
 //! a marker in its history, and is checked against the reader in this queue and in those that it moves to.
-//!
-//! Topics, sessions, engines and relays cannot keep the marker, so a copy does not reach them.
 
 use std::sync::Arc;
 
@@ -17,7 +15,6 @@ use crate::shard::queue::death_history::mark_reply_copy;
 use crate::state::QueueState;
 use crate::types::arguments::NO_TOPIC_EVENTS;
 use crate::types::ids::{QueueId, Seq};
-use crate::types::internal::{RELAY_QUEUE_PREFIX, is_private, is_relay};
 use crate::types::message::Envelope;
 use crate::types::principal::Principal;
 
@@ -51,24 +48,8 @@ pub(super) fn resolve_candidate(shard: &Shard, routed: &mut RoutedPublish) {
     }
 }
 
-/// Returns whether a reader must not get the copies of a topic's events. Unlike other routes, which keep the
-/// marker, a relay connects through a protocol.
-pub(super) fn is_barred(reader: &Principal, topic: &str, vhost: &str) -> bool {
-    (is_relay(reader) && reader.protocol().is_some()) || reader.is_barred_from_topic(topic, vhost)
-}
-
-/// Keeps only the targets of a dead-lettered reply copy that check their readers.
-pub(super) fn restrict_targets(shard: &Shard, targets: &mut Targets) {
-    let mut queues = std::mem::take(&mut targets.queues);
-    queues.retain(|id| {
-        let name = shard.log.queue(*id).map_or("", |queue| queue.spec.name.as_str());
-        !is_private(name) && !name.starts_with(RELAY_QUEUE_PREFIX)
-    });
-    *targets = Targets { queues, version: targets.version, ..Targets::default() };
-}
-
 fn has_only_barred_consumers(shard: &Shard, queue: &QueueState) -> bool {
-    let is_barred = |reader: &Principal| is_barred(reader, &queue.spec.name, &queue.vhost);
+    let is_barred = |reader: &Principal| reader.is_barred_from_topic(&queue.spec.name, &queue.vhost);
     shard.consumers.active_count(queue.id) > 0
         && shard
             .consumers
@@ -91,7 +72,7 @@ pub(super) fn envelope_for(
 /// Returns whether a message is a reply copy that the sender of a request must not see.
 pub(super) fn is_hidden(shard: &Shard, to: AnswerTo, state: &QueueState, seq: Seq) -> bool {
     state.reply_topic(seq).is_some_and(|topic| {
-        shard.outboxes.reader(to).is_some_and(|reader| is_barred(&reader, &topic, &state.vhost))
+        shard.outboxes.reader(to).is_some_and(|reader| reader.is_barred_from_topic(&topic, &state.vhost))
     })
 }
 
@@ -109,7 +90,7 @@ pub(super) fn reader_of(shard: &Shard, waiter: Waiter) -> Option<Arc<Principal>>
 pub(super) fn skip_for(shard: &mut Shard, waiter: Waiter, id: QueueId, seq: Seq) -> bool {
     let Some(state) = shard.log.queue(id) else { return false };
     let Some(topic) = state.reply_topic(seq) else { return false };
-    let reader = reader_of(shard, waiter).filter(|reader| is_barred(reader, &topic, &state.vhost));
+    let reader = reader_of(shard, waiter).filter(|reader| reader.is_barred_from_topic(&topic, &state.vhost));
     let (Some(reader), Some(queue)) = (reader, shard.queues.get_mut(id)) else { return false };
     if shard.ctx.should_warn("reply_copy") {
         let (queue, user) = (&state.spec.name, reader.name());

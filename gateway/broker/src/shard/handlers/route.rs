@@ -256,7 +256,7 @@ fn forward(
     } else {
         let exchange = std::mem::replace(&mut envelope.exchange, Name::from_static(AMQ_TOPIC));
         envelope.keys = smallvec![target.name().clone()];
-        // A route forwards a reply copy to no topic but its own, whose permissions then apply.
+        // The message becomes an event of the target, whose permissions apply from now on.
         unmark_reply_copy(&mut envelope);
         let targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
         // The exchange marks a broker event, whose delivery must not cause another event.

@@ -88,9 +88,8 @@ pub(super) fn reveal_for(shard: &mut Shard, id: QueueId, waiter: Waiter) {
         }
     };
     let reader = reply_copy::reader_of(shard, waiter);
-    let is_barred = |topic: &Name| {
-        reader.as_ref().is_some_and(|reader| reply_copy::is_barred(reader, topic, &state.vhost))
-    };
+    let is_barred =
+        |topic: &Name| reader.as_ref().is_some_and(|reader| reader.is_barred_from_topic(topic, &state.vhost));
     if let Some(queue) = shard.queues.get_mut(id) {
         queue.reveal_skipped(recipient, &is_barred, count);
     }

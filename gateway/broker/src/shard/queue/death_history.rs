@@ -73,7 +73,7 @@ pub(crate) fn mark_reply_copy(mut envelope: Envelope) -> Envelope {
     envelope
 }
 
-/// Removes the reply marker from a message that returns to its topic.
+/// Removes the reply marker from a message that leaves the queues of its vhost.
 pub(crate) fn unmark_reply_copy(envelope: &mut Envelope) {
     envelope.deaths.retain(|death| death.reply_topic().is_none());
 }
