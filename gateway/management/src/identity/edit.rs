@@ -91,7 +91,7 @@ impl Editor<'_> {
                 // This also deletes a stored user whom a configured one hides.
                 match self.records.users.remove(name.as_str()) {
                     Some(user) => {
-                        self.records.settings.record_deletion(name, user.created_at_ms, self.now_ms)
+                        self.records.settings.record_deletion(name, user.created_at_ms, self.now_ms);
                     }
                     None => _ = self.user(name)?,
                 }

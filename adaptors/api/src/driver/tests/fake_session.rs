@@ -84,7 +84,7 @@ impl FakeSession {
                 out.request(RequestId(self.next), Request::Query(Query::Stats));
             }
             ("mailbox", _) => {
-                out.request(RequestId(0), Request::Mailbox { consumer: ConsumerId(1), prefix: "r" })
+                out.request(RequestId(0), Request::Mailbox { consumer: ConsumerId(1), prefix: "r" });
             }
             // Stops consuming input until the next reply.
             ("wait", _) => self.awaits_reply = true,
