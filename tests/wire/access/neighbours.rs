@@ -261,3 +261,14 @@ fn dotted_names_do_not_share_a_private_group() {
     );
     assert!(own[0]["deliveryId"].is_string(), "{own}");
 }
+
+#[test]
+fn an_alternate_exchange_needs_read_on_its_source() {
+    let fixture = Fixture::empty();
+    let scopes = "configure:exchange:orders write:exchange:mine";
+    let exchange = json!({"name": "orders", "type": "direct", "arguments": {"alternateExchange": "mine"}});
+    let mut client = fixture.messagex(&jwt("ann", scopes, 3600.0));
+    assert_eq!(client.fails("EXCHANGE_DECLARE", exchange.clone()), "FORBIDDEN");
+    let reader = jwt("ann", &format!("{scopes} read:exchange:orders"), 3600.0);
+    fixture.messagex(&reader).ok("EXCHANGE_DECLARE", exchange);
+}

@@ -163,7 +163,10 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
             Define::Exchange(spec) => {
                 require(Access::Configure, Kind::Exchange, &spec.name)?;
                 match &spec.alternate {
-                    Some(alternate) => require_publish(alternate, None),
+                    Some(alternate) => {
+                        require(Access::Read, Kind::Exchange, &spec.name)?;
+                        require_publish(alternate, None)
+                    }
                     None => Ok(()),
                 }
             }
