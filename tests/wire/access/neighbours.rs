@@ -272,3 +272,18 @@ fn an_alternate_exchange_needs_read_on_its_source() {
     let reader = jwt("ann", &format!("{scopes} read:exchange:orders"), 3600.0);
     fixture.messagex(&reader).ok("EXCHANGE_DECLARE", exchange);
 }
+
+#[test]
+fn a_publisher_cannot_cancel_a_plain_message_as_a_job() {
+    let fixture = Fixture::empty();
+    fixture.messagex("alice").ok("QUEUE_DECLARE", json!({"name": "alice.inbox", "durable": true}));
+    fixture.ok("alice", "http", "POST /v1/queues/alice.inbox/events", json!({}));
+    let list = || fixture.ok("alice", "bunqueue-http", "GET /queues/alice.inbox/jobs/list", Value::Null);
+    let cancel = format!("DELETE /jobs/{}", list()["jobs"][0]["id"].as_str().expect("an id"));
+
+    let publisher = jwt("ann", "write:queue:alice.inbox", 3600.0);
+    let refusal = text(&fixture, &publisher, "bunqueue-http", &cancel, &Value::Null);
+    assert!(refusal.contains("no read permission"), "{refusal}");
+    fixture.ok("alice", "bunqueue-http", &cancel, Value::Null);
+    assert_eq!(list()["jobs"], json!([]));
+}

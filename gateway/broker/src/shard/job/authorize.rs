@@ -31,11 +31,17 @@ pub(crate) fn authorize(
     let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
     let check_stored = |access, queue: &Name| principal.check_indirect(access, queue, vhost);
     let may_read_all = principal.read_scope(vhost) == ReadScope::Everything;
-    let check_job =
-        |access, id: &JobId| match state.jobs.find(vhost, id).or_else(|| messages::find(state, vhost, id)) {
-            Some((_, queue)) => check_stored(access, queue),
-            None => Ok(()),
-        };
+    let check_job = |access, id: &JobId| {
+        if let Some((_, queue)) = state.jobs.find(vhost, id) {
+            return check_stored(access, queue);
+        }
+        let Some((_, queue)) = messages::find(state, vhost, id) else { return Ok(()) };
+        // The id of a plain message is predictable, and its publishers may not remove it on other protocols.
+        if access == Access::Write {
+            check_stored(Access::Read, queue)?;
+        }
+        check_stored(access, queue)
+    };
     let check_schedule = |name: &Arc<str>| match state.schedules.get(&(vhost.clone(), Arc::clone(name))) {
         Some(schedule) => check_stored(Access::Write, &schedule.what.queue),
         None => Ok(()),
