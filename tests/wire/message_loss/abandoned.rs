@@ -2,10 +2,13 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
+use std::time::Duration;
 
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{PUBREC, Packet, framed, message, string, tcp, v3};
+use harness::wait::wait_until_stopped;
 use harness::{Gateway, Options};
+use nix::sys::signal::Signal;
 
 use super::abandoned_clients::{
     check_consumers, check_half_closes, check_queues_are_kept, check_shared_subscriptions, check_takeovers,
@@ -82,6 +85,32 @@ fn an_abandoned_connection_replaces_only_retained_messages_that_are_older_than_i
         other.subscribe(topic, 0);
         assert_eq!(other.take().body(), body, "{topic}");
     }
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the time between two clients is the input of the test")]
+fn a_client_that_connects_after_a_stall_replaces_the_retained_message_of_another() {
+    let gateway = start();
+    let mut other = v3("other").open(&gateway);
+    freeze(&gateway, &mut || {});
+    other.publish(&message("t", "old").retained());
+    // The server orders the publish and the next connection in milliseconds.
+    std::thread::sleep(Duration::from_millis(20));
+
+    // Stopping the server makes the end of the input arrive before the `CONNECT` is served.
+    gateway.signal(Signal::SIGSTOP);
+    wait_until_stopped(gateway.pid());
+    let mut socket = tcp(&gateway.address("mqtt"));
+    let packets = [v3("c").encode(), message("t", "new").retained().with_id(1).encode(false)];
+    socket.write_all(&packets.concat()).expect("write");
+    socket.shutdown(Shutdown::Write).expect("shut down");
+    gateway.signal(Signal::SIGCONT);
+
+    let mut output = Vec::new();
+    socket.read_to_end(&mut output).expect("read");
+    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01", "CONNACK and PUBACK");
+    other.subscribe("t", 0);
+    assert_eq!(other.take().body(), "new");
 }
 
 #[test]

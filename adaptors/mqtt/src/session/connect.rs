@@ -164,7 +164,7 @@ impl MqttSession {
         let Some(spec) = &mut handshake.spec else { return };
         // A client that is still reading would take the replies for those of its stored session.
         self.writer.is_muted = !spec.is_fresh || spec.expiry_ms > 0;
-        self.is_detached = true;
+        self.detached_from = Some(self.services.retained_order.client(&self.client_id));
         (spec.id, spec.is_fresh, spec.expiry_ms, spec.will) = (generate_client_id(), true, 0, None);
         (self.client_id, self.expiry_seconds) = (spec.id.as_str().into(), 0);
     }

@@ -101,8 +101,8 @@ pub(crate) struct MqttSession {
     is_stored: bool,
     /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
     is_bridge: bool,
-    /// Whether the client gave up before `CONNACK`, and has a temporary session instead of its own.
-    is_detached: bool,
+    /// The hash of the client's own id, if it gave up before `CONNACK` and has a temporary session instead.
+    detached_from: Option<u32>,
     /// When the connection was accepted, for [`RetainedOrder`].
     accepted_ms: u32,
     /// Whether the input ends within a packet.
@@ -145,7 +145,7 @@ impl MqttSession {
             expiry_seconds: 0,
             is_stored: false,
             is_bridge: false,
-            is_detached: false,
+            detached_from: None,
             has_partial_packet: false,
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),

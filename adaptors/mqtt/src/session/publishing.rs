@@ -98,13 +98,14 @@ impl MqttSession {
     fn admit_retained(&self, publish: &Publish, qos: u8) -> bool {
         let order = &self.services.retained_order;
         let Some(key) = publish.keys.first() else { return true };
-        if !self.is_detached {
-            order.record(&self.vhost, key, self.services.clock.now_ms() as u32);
+        let Some(client) = self.detached_from else {
+            let now_ms = self.services.clock.now_ms() as u32;
+            order.record(&self.vhost, key, order.client(&self.client_id), now_ms);
             return true;
-        }
+        };
         // A stored session repeats an unacknowledged message, and may have retained a newer one on any gateway.
         let is_repeated = qos > 0 && self.writer.is_muted;
-        !is_repeated && !order.is_newer(&self.vhost, key, self.accepted_ms)
+        !is_repeated && !order.is_newer(&self.vhost, key, client, self.accepted_ms)
     }
 
     pub(super) fn publish(&mut self, packet: &PublishPacket<'_>, out: &mut Outbound) -> Result<(), Fault> {
