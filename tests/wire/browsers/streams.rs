@@ -1,7 +1,8 @@
 //! Control messages, positions and encodings of event streams and WebSockets.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use framegate_adaptor_api::now_ms;
 use harness::messagex::MessageX;
@@ -126,6 +127,13 @@ struct Http2Stream(TcpStream);
 impl Http2Stream {
     /// Returns once the response has begun.
     fn open(address: &str, path: &str) -> Self {
+        let mut stream = Self::request(address, path);
+        let (opening, _) = stream.data();
+        assert!(opening.starts_with("retry:"), "{opening}");
+        stream
+    }
+
+    fn request(address: &str, path: &str) -> Self {
         let mut block = Vec::new();
         for (name, value) in
             [(":method", "GET"), (":scheme", "http"), (":authority", address), (":path", path)]
@@ -142,8 +150,6 @@ impl Http2Stream {
         let mut stream = Self(TcpStream::connect(address).expect("a connection"));
         stream.0.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
         stream.0.write_all(&[&preface_and_settings[..], &header, &block].concat()).expect("a request");
-        let (opening, _) = stream.data();
-        assert!(opening.starts_with("retry:"), "{opening}");
         stream
     }
 
@@ -171,6 +177,29 @@ impl Http2Stream {
             }
         }
     }
+}
+
+#[test]
+fn a_stop_waits_for_the_http2_reader_of_a_poll_with_automatic_acks() {
+    /// Adds 1 MiB to the windows of the connection and of stream 1.
+    const WINDOW_UPDATES: &[u8] = b"\0\0\x04\x08\0\0\0\0\0\0\x10\0\0\0\0\x04\x08\0\0\0\0\x01\0\x10\0\0";
+    let mut site = Site::start(Options::default());
+    // The event exceeds the initial window of 64 KiB.
+    site.request("POST", "/v1/queues/work/events", "text/plain", "x".repeat(100_000).as_bytes());
+    let path = format!("/v1/queues/work/events?ack=auto&access_token={ADMIN}");
+    let mut poll = Http2Stream::request(&site.address, &path);
+    assert!(poll.data().0.starts_with('['));
+
+    site.gateway.terminate();
+    // A stop closes other stalled connections within two seconds.
+    poll.0.set_read_timeout(Some(Duration::from_secs(3))).expect("a timeout");
+    let stalled = poll.0.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+    assert_eq!(stalled, Err(ErrorKind::WouldBlock), "the connection was closed");
+
+    poll.0.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    poll.0.write_all(WINDOW_UPDATES).expect("window updates");
+    assert!(poll.finish().ends_with("}]"));
+    assert!(site.gateway.wait().success());
 }
 
 /// One client of every kind.

@@ -11,7 +11,8 @@ use futures_util::stream::{self, Stream, StreamExt as _};
 use crate::http::clocks::{Clocks, Tick};
 use crate::payload::has_media_prefix;
 
-/// The extension of a response whose body acknowledges the events of a chunk when it is polled for the next.
+/// The extension of a response whose events are acknowledged before the client has read them. A stream
+/// acknowledges those of a chunk when it is polled for the next, and a long poll before it responds.
 #[derive(Debug, Clone, Copy)]
 pub struct AcksOnWrite;
 
