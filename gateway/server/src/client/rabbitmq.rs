@@ -109,14 +109,14 @@ pub(crate) fn import(
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
-    let list = || list_queues(&rabbit, scope.as_deref().unwrap_or_default());
+    let list = |with_policies| list_queues(&rabbit, scope.as_deref().unwrap_or_default(), with_policies);
     let mut moves = None;
     if args.move_messages {
         let url = match &args.broker_url {
             Some(url) => with_password(url),
             None => broker_url(&read("overview")?, scheme == "https", login, address)?,
         };
-        moves = Some((url, list()?));
+        moves = Some((url, list(true)?));
     }
 
     warn_about_routing(&file, vhost.as_deref(), moves.as_ref().map_or(&[][..], |(_, queues)| queues));
@@ -148,7 +148,7 @@ pub(crate) fn import(
         }
     } else {
         move_queues(&admin, &url, &mut queues);
-        if let Err(error) = count_left(&list, &mut queues) {
+        if let Err(error) = count_left(&|| list(false), &mut queues) {
             terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
             queues.iter_mut().for_each(|queue| queue.left = None);
         }
@@ -197,9 +197,20 @@ fn warn_about_routing(file: &Value, vhost: Option<&str>, queues: &[Queue]) {
 }
 
 /// Lists RabbitMQ's queues. Its statistics lag, so the counts are requested from the queues themselves.
-fn list_queues(rabbit: &Api, scope: &str) -> Result<Vec<Queue>, FatalError> {
+fn list_queues(rabbit: &Api, scope: &str, with_policies: bool) -> Result<Vec<Queue>, FatalError> {
     let listed = read(rabbit, &format!("/api/queues{scope}?disable_stats=true&enable_queue_totals=true"))?;
     let mut queues: Vec<Queue> = items(&listed).iter().map(Queue::new).collect();
+    // Without statistics, RabbitMQ shows the policy of a classic queue only when asked for that queue.
+    for (queue, row) in queues.iter_mut().zip(items(&listed)) {
+        if with_policies && !queue.is_skipped && !queue.is_policy_known {
+            let path = format!("/api/queues/{}/{}", segment(&queue.vhost), segment(&queue.name));
+            let mut row = row.clone();
+            // If the request fails, assume that there is no policy, so that any limit of the target stops the move.
+            row["effective_policy_definition"] = read(rabbit, &format!("{path}?disable_stats=true"))
+                .map_or_else(|_| json!({}), |details| details["effective_policy_definition"].clone());
+            *queue = Queue::new(&row);
+        }
+    }
     // Only the statistics count the messages of a stream.
     for queue in queues.iter_mut().filter(|queue| queue.is_skipped && queue.left.is_none()) {
         let path = format!("/api/queues/{}/{}", segment(&queue.vhost), segment(&queue.name));

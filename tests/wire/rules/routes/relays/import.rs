@@ -2,6 +2,7 @@
 
 use harness::amqp_spec::{AUTO_DELETE, DURABLE, EXCLUSIVE, QUEUE_DECLARE_OK};
 use harness::gateway::run;
+use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
@@ -187,6 +188,45 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
     }
     wait_for_ready(&gateway, "equal", 2);
+}
+
+#[test]
+fn policies_are_compared_although_the_list_of_queues_omits_them() {
+    let gateway = Gateway::start();
+    let expected = [
+        ("equal", "would be drained"),
+        ("longer", "a shorter message-ttl"),
+        ("none", "a shorter message-ttl"),
+        ("unreadable", "a shorter message-ttl"),
+    ];
+    let queues = expected.map(|(name, _)| json!({"vhost": "/", "name": name, "messages": 1}));
+    for (name, _) in expected {
+        admin(&gateway, "POST /queues", json!({"name": name}));
+    }
+    admin(&gateway, "PUT /policies/ttl", json!({"pattern": ".", "definition": {"message-ttl": 1000}}));
+    // RabbitMQ 4.2 answers like this for classic queues.
+    let rabbit = Receiver::with(move |request| {
+        let body = match request.path.split('?').next().unwrap_or_default() {
+            "/api/definitions" => json!({"queues": []}),
+            "/api/queues" => json!(queues),
+            "/api/queues/%2F/equal" => json!({"effective_policy_definition": {"message-ttl": 1000}}),
+            "/api/queues/%2F/longer" => json!({"effective_policy_definition": {"message-ttl": 1001}}),
+            "/api/queues/%2F/none" => json!({"effective_policy_definition": []}),
+            _ => return Reaction::status(500),
+        };
+        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
+    });
+    let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+    let args =
+        ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--dry-run", "--json"];
+    let unused = format!("amqp://guest:guest@{}", rabbit.address());
+    let (code, out, error) = run(&[&args[..], &["--broker-url", &unused]].concat(), &[], gateway.home());
+    assert_eq!(code, Some(0), "{out} {error}");
+    let report: Value = serde_json::from_str(&out).expect("a report");
+    for (queue, result) in expected {
+        let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
+        assert!(row.is_some_and(|row| row["result"].to_string().contains(result)), "{queue}: {out}");
+    }
 }
 
 #[test]
