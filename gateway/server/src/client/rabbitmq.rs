@@ -72,7 +72,8 @@ struct Queue {
     expires_ms: u64,
     /// Whether these limits include those of policies, which not every server lists.
     is_policy_known: bool,
-    declares_dead_letter_exchange: bool,
+    /// The dead-letter exchange and routing key in RabbitMQ, from an argument or a policy.
+    dead_letter_target: [Option<String>; 2],
     has_single_active_consumer: bool,
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
@@ -350,10 +351,10 @@ impl Queue {
         // A queue that is down reports no messages.
         let is_down = matches!(listed["state"].as_str(), Some("down" | "crashed" | "stopped" | "minority"));
         let left = listed["messages"].as_u64().filter(|_| !is_down);
-        let has = |key: &str| {
-            listed["arguments"][format!("x-{key}")].is_string()
-                || listed["effective_policy_definition"][key].is_string()
-        };
+        let [exchange, routing_key] = ["dead-letter-exchange", "dead-letter-routing-key"].map(|key| {
+            let declared = listed["arguments"][format!("x-{key}")].as_str();
+            declared.or(listed["effective_policy_definition"][key].as_str()).map(str::to_owned)
+        });
         let limit = |key: &str| {
             let values =
                 [&listed["arguments"][format!("x-{key}")], &listed["effective_policy_definition"][key]];
@@ -370,9 +371,9 @@ impl Queue {
             message_ttl_ms: limit("message-ttl"),
             expires_ms: limit("expires"),
             is_policy_known: !listed["effective_policy_definition"].is_null(),
-            declares_dead_letter_exchange: listed["arguments"]["x-dead-letter-exchange"].is_string(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
-            dead_letters_by_own_keys: has("dead-letter-exchange") && !has("dead-letter-routing-key"),
+            dead_letters_by_own_keys: exchange.is_some() && routing_key.is_none(),
+            dead_letter_target: [exchange, routing_key],
             is_skipped: skipped.is_some(),
             moved: 0,
             counted: 0,
@@ -445,8 +446,21 @@ impl Queue {
                 )));
             }
         }
-        let dead_letters =
-            target["dead_letter_exchange"].is_string() || policy["dead-letter-exchange"].is_string();
+        let exchange = target["dead_letter_exchange"].as_str().or(policy["dead-letter-exchange"].as_str());
+        let key = target["dead_letter_key"].as_str().or(policy["dead-letter-routing-key"].as_str());
+        let wanted = self.dead_letter_target.each_ref().map(Option::as_deref);
+        if wanted[0].is_some() && wanted != [exchange, key] {
+            let describe = |[exchange, key]: [Option<&str>; 2]| match (exchange, key) {
+                (None, _) => "no exchange".to_owned(),
+                (Some(exchange), None) => format!("exchange {exchange:?}"),
+                (Some(exchange), Some(key)) => format!("exchange {exchange:?} with key {key:?}"),
+            };
+            return Ok(Some(format!(
+                "framegate's queue dead-letters to {} instead of {}; delete it or change its policy, and repeat",
+                describe([exchange, key]),
+                describe(wanted)
+            )));
+        }
         let flaw = if target["exclusive"] == true {
             Some("exclusive")
         } else if target["auto_delete"] == true {
@@ -455,8 +469,6 @@ impl Queue {
             Some("declared with a shorter x-message-ttl")
         } else if is_below("expires_ms", self.expires_ms) {
             Some("declared with a shorter x-expires")
-        } else if self.declares_dead_letter_exchange && !dead_letters {
-            Some("declared without x-dead-letter-exchange")
         } else if self.is_durable && target["durable"] == false {
             Some("transient")
         } else {

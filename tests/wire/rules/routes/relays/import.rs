@@ -182,9 +182,40 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
     for (queue, flaw) in [
         ("message-ttl", "a shorter message-ttl of 600000 ms"),
         ("expires", "a shorter expires of 600000 ms"),
-        ("retry", "declared without x-dead-letter-exchange"),
+        ("retry", "dead-letters to no exchange instead of exchange"),
     ] {
         assert!(out.contains(flaw), "{out}");
+        assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
+    }
+    wait_for_ready(&gateway, "equal", 2);
+}
+
+#[test]
+fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let refused = ["other-exchange", "no-key", "other-policy"];
+    for queue in refused.into_iter().chain(["equal"]) {
+        fill(connect(&old, "/"), queue, &numbered(2));
+    }
+    let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "work"});
+    admin(&old, "PUT /policies/retry", json!({"pattern": ".", "definition": definition}));
+    for (name, definition) in [
+        ("no-key", json!({"dead-letter-exchange": "amq.direct"})),
+        ("other-policy", json!({"max-length": 100})),
+    ] {
+        let policy = json!({"pattern": name, "priority": 1, "definition": definition});
+        admin(&gateway, &format!("PUT /policies/{name}"), policy);
+    }
+    let queue =
+        json!({"vhost": "/", "name": "other-exchange", "arguments": {"x-dead-letter-exchange": "gone"}});
+    admin(&gateway, "POST /definitions", json!({"queues": [queue]}));
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    assert_eq!(out.matches("queue dead-letters to").count(), refused.len(), "{out}");
+    for queue in refused {
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
     }
     wait_for_ready(&gateway, "equal", 2);
