@@ -11,7 +11,9 @@ use framegate_broker::HeaderValue;
 use framegate_frame::Frame;
 use framegate_frame::names::CONTEXT;
 
-use crate::event::{self, BinaryFormat, Data, DataFormat, Event, EventError, Hints, JsonFormat, Scalar};
+use crate::event::{
+    self, BareData, BinaryFormat, Data, DataFormat, Event, EventError, Hints, JsonFormat, Scalar,
+};
 
 /// The registry name. The private attribute is `~cloudevents`.
 pub(crate) const NAME: &str = "cloudevents";
@@ -78,6 +80,9 @@ impl FrameAdaptor for CloudEventsAdaptor {
             Ok(binary.encode(message))
         } else if let Some(data) = format.downcast_mut::<DataFormat>() {
             data.encode(message.frame)
+        } else if let Some(bare) = format.downcast_mut::<Option<BareData>>() {
+            *bare = Some(BareData::new(message.frame)?);
+            Ok(Bytes::new())
         } else if let Some(converter) = format.downcast_ref::<Converter>() {
             let mut json = JsonFormat { allows_chunks: true, ..JsonFormat::default() };
             out.extend_from_slice(&json.encode(message)?);

@@ -14,7 +14,7 @@ use framegate_frame::Frame;
 use framegate_frame::names::{DATASCHEMA, EMTTL, FRAMEGATEUSER, SOURCE};
 
 use crate::adaptor::{NAME, NOW_MS};
-use crate::event::{DataChunks, DataFormat, Event, JsonFormat, LogPosition, Receipt};
+use crate::event::{BareData, DataChunks, DataFormat, Event, JsonFormat, LogPosition, Receipt};
 use crate::metrics::Counters;
 
 /// Converts messages through the registry's adaptor and counts lossy conversions.
@@ -171,6 +171,13 @@ impl Codec {
         let separator = if data.is_empty() { "" } else { "," };
         let head = format!("\"user\":{}{separator}", serde_json::Value::from(user));
         Ok(SplitJson { head: head.into(), tail: data })
+    }
+
+    /// Encodes the data without its event.
+    pub(crate) fn bare_data(&self, message: Egress<'_>) -> Result<BareData, AdaptError> {
+        let mut bare: Option<BareData> = None;
+        self.encode(Egress { frame: &self.to_event(message.frame), ..message }, &mut bare)?;
+        bare.ok_or_else(|| AdaptError::Undeliverable { reason: "the adaptor produced no data".to_owned() })
     }
 
     fn data_only(&self, message: Egress<'_>) -> Result<Bytes, AdaptError> {

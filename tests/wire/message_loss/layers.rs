@@ -7,6 +7,7 @@ use harness::messagex::MessageX;
 use harness::peers::amqp::args;
 use harness::peers::stomp::Stomp;
 use harness::receiver::Receiver;
+use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
@@ -92,4 +93,19 @@ fn webhook_continues_after_a_panic() {
         assert_eq!(http::publish(&gateway.address("http"), "t", &event).status, 202);
     }
     assert_eq!(receiver.post().json()["data"], "last");
+}
+
+#[test]
+fn bare_data_streams_withhold_refused_messages() {
+    let gateway = start();
+    let address = gateway.address("http");
+    declare(&mut connect(&gateway), "work", &[]);
+    for (kind, name) in [("topic", "page"), ("queue", "work")] {
+        let mut stream = Sse::open(&address, &format!("{kind}={name}&encoding=data"), &[]);
+        let (path, headers) = (format!("/v1/{kind}s/{name}/events"), [("Content-Type", "text/plain")]);
+        for body in BODIES {
+            assert_eq!(http::request(&address, "POST", &path, &headers, body.as_bytes()).status, 202);
+        }
+        assert_eq!([(); 2].map(|()| stream.next_event().data), ["first", "last"], "{kind}");
+    }
 }

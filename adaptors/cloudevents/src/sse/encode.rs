@@ -60,7 +60,7 @@ impl Format {
             let _ = write!(id, "{}", event.cursor);
             let name = self.name(&event.frame, codec);
             let encoded = if self.is_bare {
-                BareData::new(&codec.to_event(&event.frame)).map(|BareData { chunks, is_json }| {
+                codec.bare_data(codec.feed_event(event)).map(|BareData { chunks, is_json }| {
                     builder(is_json, &id, name.as_deref()).encode(&chunks.collect::<Vec<_>>().concat())
                 })
             } else {
@@ -87,7 +87,7 @@ impl Format {
         let name = self.name(message.frame, codec);
         let event = |is_json| builder(is_json, id, name.as_deref());
         if self.is_bare {
-            let BareData { chunks, is_json } = BareData::new(&codec.to_event(message.frame))?;
+            let BareData { chunks, is_json } = codec.bare_data(message)?;
             if DataChunks::applies_to(message.frame) {
                 output.push_chunks(event(is_json).encode_chunks(chunks));
             } else {
