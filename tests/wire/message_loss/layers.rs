@@ -109,3 +109,15 @@ fn bare_data_streams_withhold_refused_messages() {
         assert_eq!([(); 2].map(|()| stream.next_event().data), ["first", "last"], "{kind}");
     }
 }
+
+#[test]
+fn refused_unroutable_message_is_returned_empty_before_its_confirm() {
+    let gateway = start();
+    let mut publisher = connect(&gateway);
+    for (body, returned) in BODIES.into_iter().zip(["first", "", "", "last"]) {
+        publisher.publish(1, "", "missing", MANDATORY, PERSISTENT, body.as_bytes());
+        publisher.expect_method(BASIC_RETURN);
+        assert_eq!(publisher.content().body, returned.as_bytes());
+        publisher.expect_method(BASIC_ACK);
+    }
+}

@@ -1,7 +1,9 @@
 //! Handles `basic.qos`, `basic.consume`, `basic.cancel` and `basic.get`, and writes deliveries.
 
 use std::borrow::Cow;
+use std::convert::Infallible;
 
+use bytes::Bytes;
 use framegate_adaptor_api::{AdaptError, Egress, Outbound};
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Credit, Define, Delivery, Fetch, Kind, Name, Outcome, PoolId, Position,
@@ -553,7 +555,14 @@ impl Channel {
         // The publisher sent these properties itself, so their size is not checked.
         let format = DeliveryFormat::new(QueueHeaders::default(), usize::MAX);
         if let Err(error) = self.put_message(connection, &returned, message, format, out) {
-            tracing::warn!(%error, "failed to return an unroutable message");
+            // Without a return, the publisher would take the confirm to mean that a queue has the message.
+            tracing::warn!(%error, "returning an unroutable message without its properties and body");
+            self.put(&returned, out);
+            let Ok(()) = put_content::<Infallible>(out, self.number, connection.frame_max, |buffer| {
+                let no_property_flags = 0_u16;
+                buffer.extend_from_slice(&no_property_flags.to_be_bytes());
+                Ok(Bytes::new())
+            });
         }
     }
 }
