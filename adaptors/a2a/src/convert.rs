@@ -111,8 +111,12 @@ impl Converter {
             .payloads
             .convert(&delivery.frame, if is_untyped_text { Accept::Original } else { Accept::Default });
         let message = Egress { frame, ..Egress::from_delivery(delivery, &self.headers) };
-        self.adaptor.encode(message, &mut reply, &mut BytesMut::new()).ok()?;
-        reply
+        match self.adaptor.encode(message, &mut reply, &mut BytesMut::new()) {
+            Ok(_) => reply,
+            // A layer has refused the reply. Dropping it would leave the task waiting.
+            Err(error) => AgentReply::parse(frame, &self.headers)
+                .map(|refused| refused.into_failure(&format!("The agent's reply was refused: {error}"))),
+        }
     }
 
     pub(crate) fn to_artifact(&self, event: &FeedEvent, accept: Accept) -> Result<Value, AdaptError> {

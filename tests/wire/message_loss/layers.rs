@@ -121,3 +121,33 @@ fn refused_unroutable_message_is_returned_empty_before_its_confirm() {
         publisher.expect_method(BASIC_ACK);
     }
 }
+
+#[test]
+fn refused_reply_of_an_agent_fails_its_task() {
+    let gateway = start();
+    let (address, mut agent) = (gateway.address("http"), connect(&gateway));
+    let send = |method: &str, path: &str, body: serde_json::Value| {
+        let headers = [("Content-Type", "application/json")];
+        http::request(&address, method, path, &headers, body.to_string().as_bytes())
+    };
+    let call = |method: &str, params: serde_json::Value| {
+        let request = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
+        send("POST", "/a2a/agents/a", request).json()["result"].take()
+    };
+    let card = json!({"name": "a", "description": "An agent"});
+    assert_eq!(send("PUT", "/a2a/agents/a/card?via=queue", card).status, 200);
+    for (id, reply) in [("1", "REFUSE"), ("2", "PANIC")] {
+        let message = json!({"messageId": id, "role": "ROLE_USER", "parts": [{"text": "hi"}]});
+        let sent =
+            call("SendMessage", json!({"message": message, "configuration": {"returnImmediately": true}}));
+        let (_, request) = wait_until("the request", || agent.get("a2a/agents/a/requests"));
+        let text = |flag| request.text(flag).expect("a property of the request");
+        let properties = args().short(property::CORRELATION_ID).text(&text(property::CORRELATION_ID)).0;
+        publish(&mut agent, &text(property::REPLY_TO), &properties, reply.as_bytes());
+        let task = wait_until("the failure", || {
+            let task = call("GetTask", json!({"id": sent["task"]["id"]}));
+            (task["status"]["state"] == "TASK_STATE_FAILED").then_some(task)
+        });
+        assert!(!task.to_string().contains(reply), "{task}");
+    }
+}

@@ -117,6 +117,12 @@ impl AgentReply {
         let instance = frame.attr(REPLYTO).filter(|queue| !queue.is_empty()).map(str::to_owned);
         Some(Self { call, content, done, seq, instance })
     }
+
+    /// Replaces the content with a status update that fails the task.
+    pub(crate) fn into_failure(self, reason: &str) -> Self {
+        let status = failed_status(json!({"error": reason}).to_string().as_bytes());
+        Self { content: ReplyContent::parse(None, &status), done: true, ..self }
+    }
 }
 
 /// Converts the error of a failed job to a status update.
