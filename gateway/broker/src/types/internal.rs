@@ -62,7 +62,8 @@ pub(crate) const RESERVED_PREFIX: &str = "amq.";
 pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
 
 /// The name of every hidden queue that holds the messages of a session or of a shared subscription.
-pub(crate) const SESSION_QUEUE: &str = "amq.framegate.session";
+/// Its [prefix](OUTBOUND_QUEUE_PREFIX) makes release 0.1.1 keep clients and policies away from it too.
+pub(crate) const SESSION_QUEUE: &str = "framegate.engine-outbound.(session)";
 
 /// The prefix of the private queues that hold topic events until a route forwards them.
 pub(crate) const ROUTE_BACKLOG_PREFIX: &str = "framegate.route-backlog.";
@@ -80,9 +81,6 @@ fn find(queue: &str) -> Option<&'static InternalQueue> {
     }
     if queue.starts_with(OUTBOUND_QUEUE_PREFIX) {
         return Some(&InternalQueue { name: OUTBOUND_QUEUE_PREFIX, accepts_publishes: false });
-    }
-    if queue == SESSION_QUEUE {
-        return Some(&InternalQueue { name: SESSION_QUEUE, accepts_publishes: false });
     }
     inventory::iter::<InternalQueue>.into_iter().find(|internal| internal.name == queue)
 }
