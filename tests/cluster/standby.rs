@@ -1,7 +1,8 @@
 //! Gateways that share a log: forwarding, failover, handover and the link between nodes.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
 
 use harness::matrix::{check_all_pairs, with_optional_listeners};
 use harness::peers::amqp::{Amqp, args};
@@ -97,32 +98,73 @@ fn end_of_input_cancels_long_polls_but_not_other_requests() {
     assert_eq!(get(&standby, &format!("{poll}&wait=25")).json()[0]["id"], id);
 }
 
+/// The preface and empty settings (RFC 9113).
+const HTTP2_OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+/// Encodes a `GET` on an HTTP/2 stream (RFC 7541).
+fn http2_get(stream: u8, path: &str) -> Vec<u8> {
+    let fields = [&[0x82, 0x86, 4, path.len() as u8], path.as_bytes(), b"\x01\x09localhost"].concat();
+    [&[0, 0, fields.len() as u8, 1, 5, 0, 0, 0, stream][..], &fields].concat()
+}
+
+fn read_http2_frame(socket: &mut TcpStream) -> ([u8; 9], Vec<u8>) {
+    let mut head = [0; 9];
+    socket.read_exact(&mut head).expect("a frame");
+    let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+    socket.read_exact(&mut payload).expect("a payload");
+    (head, payload)
+}
+
 #[test]
 fn http2_streams_share_one_link() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, "");
-    // The preface and empty settings, then a GET on each stream (RFC 9113, RFC 7541).
-    let mut socket = send_raw(&standby, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
+    let mut socket = send_raw(&standby, HTTP2_OPENING);
     let mut waiting = vec![1, 3, 5];
     for stream in &waiting {
         // The standby would serve a stream without explicit acks itself.
         let path = format!("/v1/sse?topic=t&group=g{stream}&ack=explicit&from=earliest");
-        let fields = [&[0x82, 0x86, 4, path.len() as u8], path.as_bytes(), b"\x01\x09localhost"].concat();
-        socket
-            .write_all(&[&[0, 0, fields.len() as u8, 1, 5, 0, 0, 0, *stream][..], &fields].concat())
-            .expect("write failed");
+        socket.write_all(&http2_get(*stream, &path)).expect("write failed");
     }
     let id = publish(&owner).to_string();
     while !waiting.is_empty() {
-        let mut head = [0; 9];
-        socket.read_exact(&mut head).expect("a frame");
-        let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
-        socket.read_exact(&mut payload).expect("a payload");
+        let (head, payload) = read_http2_frame(&mut socket);
         waiting.retain(|stream| *stream != head[8] || !String::from_utf8_lossy(&payload).contains(&id));
     }
     assert_eq!(standby.metric("framegate_cluster_links_open"), 1.0);
     drop(socket);
     wait_for_no_links(&standby);
+}
+
+#[test]
+fn a_stopping_standby_waits_for_the_http2_reader_of_a_poll_with_automatic_acks() {
+    /// Adds 1 MiB to the windows of the connection and of stream 1.
+    const WINDOW_UPDATES: &[u8] = b"\0\0\x04\x08\0\0\0\0\0\0\x10\0\0\0\0\x04\x08\0\0\0\0\x01\0\x10\0\0";
+    const DATA: u8 = 0;
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, "");
+    // The event exceeds the initial window of 64 KiB.
+    let (path, headers) = ("/v1/queues/work/events", [("Content-Type", "text/plain")]);
+    let body = "x".repeat(100_000);
+    assert_eq!(http::request(&owner.address("http"), "POST", path, &headers, body.as_bytes()).status, 202);
+    let request = http2_get(1, &format!("{path}?ack=auto"));
+    let mut socket = send_raw(&standby, &[HTTP2_OPENING, &request].concat());
+    while read_http2_frame(&mut socket).0[3] != DATA {}
+
+    standby.signal(Signal::SIGTERM);
+    // A stop closes other stalled connections within two seconds.
+    socket.set_read_timeout(Some(Duration::from_secs(3))).expect("a timeout");
+    let stalled = socket.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+    assert_eq!(stalled, Err(ErrorKind::WouldBlock), "the connection was closed");
+
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    socket.write_all(WINDOW_UPDATES).expect("window updates");
+    let mut rest = Vec::new();
+    while !rest.ends_with(b"}]") {
+        if let ([_, _, _, DATA, ..], payload) = read_http2_frame(&mut socket) {
+            rest.extend(payload);
+        }
+    }
 }
 
 #[test]

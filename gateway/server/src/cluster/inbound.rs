@@ -12,6 +12,7 @@ use axum::Router;
 use axum::extract::Request;
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::sharding::{Handshake, with_client_stopping};
+use futures_util::TryFutureExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -19,7 +20,7 @@ use tower::ServiceExt as _;
 
 use super::POLLS_PER_LEASE;
 use super::forwarded::{ClientSignals, ECHO_TIME_MAX, PROBES_MAX, Probe, watch_standby};
-use crate::http::{Role, Server};
+use crate::http::{Role, Server, to_link_response};
 use crate::link::{
     Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LINK_ENDED, LinkError, Purpose, call, read_frame,
     write_json,
@@ -158,6 +159,7 @@ async fn serve_until(
             let router = routes.router().clone();
             let service = tower::service_fn(move |request: Request| {
                 with_client_stopping(stopping.clone(), router.clone().oneshot(request))
+                    .map_ok(to_link_response)
             });
             // The connection stays open for the requests that a stopping standby still forwards.
             let routes = routes.with_router(Router::new().fallback_service(service));

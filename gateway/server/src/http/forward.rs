@@ -13,9 +13,10 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use framegate_adaptor_api::http::EndOfInput;
+use framegate_adaptor_api::http::sse::AcksOnWrite;
 use framegate_adaptor_api::{problem, task};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -38,6 +39,16 @@ use crate::shutdown::until_signalled;
 const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// Attempts to send a request over links that close first. A request that was written is never repeated.
 const ATTEMPTS_MAX: usize = 3;
+/// Carries [`AcksOnWrite`] over a link. A gateway of release 0.1.1 passes it on to the client.
+const ACKS_ON_WRITE: &str = "framegate-acks-on-write";
+
+/// Prepares the owner's response for a link.
+pub(crate) fn to_link_response(mut response: Response) -> Response {
+    if response.extensions().get::<AcksOnWrite>().is_some() {
+        response.headers_mut().insert(ACKS_ON_WRITE, HeaderValue::from_static("1"));
+    }
+    response
+}
 
 pub(super) enum Forwarded {
     Response(Response),
@@ -163,6 +174,9 @@ impl Forwarder {
                     {
                         let owner = hyper::upgrade::on(&mut response);
                         self.spawn_tunnel(client, owner, end, node.input_ended(shard));
+                    }
+                    if response.headers_mut().remove(ACKS_ON_WRITE).is_some() {
+                        response.extensions_mut().insert(AcksOnWrite);
                     }
                     return Ok(Forwarded::Response(response.map(Body::new)));
                 }

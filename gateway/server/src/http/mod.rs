@@ -28,6 +28,7 @@ use framegate_adaptor_api::problem;
 pub(crate) use connection::{Role, Server};
 pub(crate) use dispatch::dispatching_routes;
 pub(crate) use fence::ShardFence;
+pub(crate) use forward::to_link_response;
 pub(crate) use policy::Policy;
 pub(crate) use routes::{build_mirror_routes, build_routes, console_url};
 pub(crate) use service::Routes;
