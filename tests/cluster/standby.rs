@@ -143,8 +143,9 @@ fn a_stopping_standby_waits_for_the_http2_reader_of_a_poll_with_automatic_acks()
     const DATA: u8 = 0;
     let nats = Nats::single();
     let [owner, standby] = start(&nats, "");
+    log_in(&owner, "/").declare("q");
     // The event exceeds the initial window of 64 KiB.
-    let (path, headers) = ("/v1/queues/work/events", [("Content-Type", "text/plain")]);
+    let (path, headers) = ("/v1/queues/q/events", [("Content-Type", "text/plain")]);
     let body = "x".repeat(100_000);
     assert_eq!(http::request(&owner.address("http"), "POST", path, &headers, body.as_bytes()).status, 202);
     let request = http2_get(1, &format!("{path}?ack=auto"));

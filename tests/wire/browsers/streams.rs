@@ -184,9 +184,10 @@ fn a_stop_waits_for_the_http2_reader_of_a_poll_with_automatic_acks() {
     /// Adds 1 MiB to the windows of the connection and of stream 1.
     const WINDOW_UPDATES: &[u8] = b"\0\0\x04\x08\0\0\0\0\0\0\x10\0\0\0\0\x04\x08\0\0\0\0\x01\0\x10\0\0";
     let mut site = Site::start(Options::default());
+    site.messagex().ok("QUEUE_DECLARE", json!({"name": "q"}));
     // The event exceeds the initial window of 64 KiB.
-    site.request("POST", "/v1/queues/work/events", "text/plain", "x".repeat(100_000).as_bytes());
-    let path = format!("/v1/queues/work/events?ack=auto&access_token={ADMIN}");
+    site.request("POST", "/v1/queues/q/events", "text/plain", "x".repeat(100_000).as_bytes());
+    let path = format!("/v1/queues/q/events?ack=auto&access_token={ADMIN}");
     let mut poll = Http2Stream::request(&site.address, &path);
     assert!(poll.data().0.starts_with('['));
 
