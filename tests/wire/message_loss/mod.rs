@@ -4,6 +4,7 @@ mod abandoned;
 mod abandoned_clients;
 mod amqp;
 mod dropped_children;
+mod failed_publishes;
 mod group_attempts;
 mod lagging_consumers;
 mod layers;

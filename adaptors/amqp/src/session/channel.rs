@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use framegate_adaptor_api::{Held, Outbound, Unacked};
-use framegate_broker::{BrokerError, ConsumerId, Kind, Name, PoolId, Query, Reply, Request, RequestId};
+use framegate_broker::{
+    BrokerError, ConsumerId, Credit, Kind, Name, PoolId, Query, Reply, Request, RequestId,
+};
 
 use super::ack_timeout::{AckTimeouts, check_interval};
 use super::connection::{ConnectionState, NO_CONSUMER, split_id};
@@ -132,6 +134,23 @@ impl Channel {
         let id = connection.request(self.number, request, out);
         self.pending.push_back(Pending::Broker { id, method, continuation });
         id
+    }
+
+    /// Sends a no-op request, whose reply follows the errors of earlier publishes.
+    pub(super) fn request_barrier(
+        &mut self,
+        connection: &mut ConnectionState,
+        method: MethodId,
+        continuation: Continuation,
+        out: &mut Outbound,
+    ) -> RequestId {
+        self.request(
+            connection,
+            method,
+            continuation,
+            Request::Credit(Credit::Consumer(NO_CONSUMER, None)),
+            out,
+        )
     }
 
     /// Sends a reply after all pending ones.
@@ -511,6 +530,7 @@ impl Channel {
                 self.on_get(connection, method, consumer, no_ack, result, out)?;
             }
             Continuation::QosBarrier => self.put(&Method::BasicQosOk {}, out),
+            Continuation::PublishBarrier => {}
             Continuation::Committed => {
                 result.map_err(|error| connection.failure(error, method))?;
                 self.put(&Method::TxCommitOk {}, out);

@@ -95,13 +95,7 @@ impl Channel {
     /// request.
     fn qos_ok(&mut self, connection: &mut ConnectionState, method: MethodId, out: &mut Outbound) {
         if std::mem::take(&mut self.needs_barrier) {
-            self.request(
-                connection,
-                method,
-                Continuation::QosBarrier,
-                Request::Credit(Credit::Consumer(NO_CONSUMER, None)),
-                out,
-            );
+            self.request_barrier(connection, method, Continuation::QosBarrier, out);
         } else {
             self.reply(LocalReply::Send(Method::BasicQosOk {}), out);
         }

@@ -62,6 +62,8 @@ pub(super) enum Continuation {
     Get { consumer: ConsumerId, no_ack: bool },
     /// A no-op that orders `basic.qos-ok` after the errors of earlier publishes.
     QosBarrier,
+    /// A no-op that follows the error of a publish. Reading pauses until then.
+    PublishBarrier,
     /// A `tx.commit`.
     Committed,
     /// The cancellation of a failing channel's last no-ack consumer.

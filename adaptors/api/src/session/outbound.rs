@@ -193,6 +193,13 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
     }
 
+    /// Returns whether the broker will probably refuse a publish. If that ends the session's channel or connection,
+    /// it should read no acknowledgement before the reply, because the client may have acknowledged its input.
+    #[must_use]
+    pub fn expects_refusal(&self, publish: &Publish) -> bool {
+        self.account.as_ref().is_some_and(|account| account.check.refusal(publish).is_some())
+    }
+
     /// If publishers are blocked, returns a future that completes when they may continue. A publish that is
     /// submitted before then stops the connection's input, so a session may prefer to keep it.
     #[must_use]

@@ -147,6 +147,10 @@ impl Deliveries {
         Ok(())
     }
 
+    pub(super) fn has_unacked(&self) -> bool {
+        !self.unacked.is_empty()
+    }
+
     /// Returns the delivery tag that an `ACK` or `NACK` names.
     pub(super) fn parse_tag(&self, headers: &Headers) -> Result<u64, String> {
         let name = if self.version == Version::V1_2 { "id" } else { "message-id" };

@@ -60,6 +60,8 @@ pub(crate) struct StompSession {
     receipts: Receipts,
     subscriptions: Subscriptions,
     declaration: SendDeclaration,
+    /// A `SEND` that will probably fail. Reading pauses until its reply, so that no later `ACK` takes effect.
+    doubtful_send: Option<RequestId>,
     topic_access: TopicAccess,
     deliveries: Deliveries,
     transactions: Transactions,
@@ -79,6 +81,7 @@ impl StompSession {
             receipts: Receipts::default(),
             subscriptions: Subscriptions::default(),
             declaration: SendDeclaration::default(),
+            doubtful_send: None,
             topic_access: TopicAccess::default(),
             deliveries: Deliveries::new(context),
             transactions: Transactions::default(),
@@ -89,6 +92,7 @@ impl StompSession {
         !matches!(self.state, State::New | State::Connected)
             || self.subscriptions.changing().is_some()
             || self.declaration.request().is_some()
+            || self.doubtful_send.is_some()
             || self.receipts.len() >= COMMANDS_MAX
     }
 
@@ -132,6 +136,7 @@ impl StompSession {
     }
 
     fn handle_reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
+        self.doubtful_send.take_if(|send| *send == id);
         match result {
             _ if self.declaration.request() == Some(id) => {
                 let status = self.declaration.advance(id, result, out);
