@@ -193,8 +193,8 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
     }
 
-    /// Returns whether the broker will probably refuse a publish. If that ends the session's channel or connection,
-    /// it should read no acknowledgement before the reply, because the client may have acknowledged its input.
+    /// Returns whether the broker will probably refuse a publish. If a refusal closes the channel or connection,
+    /// the session should pause reading until the reply, so that an ack behind the failed publish has no effect.
     #[must_use]
     pub fn expects_refusal(&self, publish: &Publish) -> bool {
         self.account.as_ref().is_some_and(|account| account.check.refusal(publish).is_some())
