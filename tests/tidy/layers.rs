@@ -24,8 +24,8 @@ const BROKER: Layers<'_> = &[
 #[rustfmt::skip]
 const SHARD: Layers<'_> = &[
     "ids", "timers", "context", "log", "command", "worker", "compaction", "flow_control", "pacing",
-    "bodies", "queue", "consumer", "route_pulls", "claims", "sessions", "outbox", "events", "topic", "group", "job",
-    "policy", "work", "handlers",
+    "bodies", "queue", "consumer", "route_pulls", "claims", "sessions", "failed_channels", "outbox", "events",
+    "topic", "group", "job", "policy", "work", "handlers",
 ];
 
 #[rustfmt::skip]

@@ -28,6 +28,7 @@ fn connected(headers: &str) -> (SessionScript, String) {
     let mut script = open();
     script.feed(format!("CONNECT\n{headers}\n\0").as_bytes());
     let reply = output(&mut script);
+    script.take_requests();
     (script, reply)
 }
 

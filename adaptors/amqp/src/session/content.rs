@@ -5,11 +5,10 @@
 use std::borrow::Cow;
 
 use framegate_adaptor_api::{AdaptError, Outbound, PartialInbound, WireField, WireRef};
-use framegate_broker::{Answer, Keys, Name, Publish, Request};
+use framegate_broker::{Answer, Keys, Name, Publish};
 
 use super::channel::{Channel, LastQueue, Mode};
 use super::connection::{ConnectionState, name};
-use super::pending::Continuation;
 use super::queue::is_reply_to;
 use crate::adaptor::{REPLY_QUEUE_FIELD, REPLY_TO};
 use crate::codec::{BASIC, ContentHeader, Method, MethodId, Properties, Short};
@@ -190,13 +189,6 @@ impl Channel {
         let id = connection.publish(self.number, build, out);
         if is_confirmed {
             connection.unconfirmed.push_back(id);
-        }
-        // A worker acknowledges its input after publishing the result, which must not take effect if that fails.
-        if !self.unacked.is_empty()
-            && matches!(out.requests.last(), Some((_, Request::Publish(publish))) if out.expects_refusal(publish))
-        {
-            let barrier = self.request_barrier(connection, PUBLISH, Continuation::PublishBarrier, out);
-            connection.paused_for_request = Some(barrier);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use framegate_adaptor_api::connections::VHOST_CONNECTIONS;
 use framegate_adaptor_api::{LoginError, Outbound, SessionError, Welcome};
-use framegate_broker::BrokerError;
+use framegate_broker::{BrokerError, ConnectionEvent};
 
 use super::{AmqpSession, State, handshake};
 use crate::client::place;
@@ -89,6 +89,7 @@ impl AmqpSession {
         let place =
             connection.capabilities.place.then(|| place::token(connection.state(), &connection.vhost));
         let place = place.unwrap_or_default();
+        connection.report(0, ConnectionEvent::StopsAtFailedPublish { channel_mask: u16::MAX.into() }, out);
         self.heartbeat.set(self.heartbeat_s, self.now);
         self.state = State::Open;
         put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(place.as_bytes()) });

@@ -243,7 +243,10 @@ fn channel_events_and_settle_verbs_are_reported() {
     let mut script = opened();
     let opening = script.take_requests().into_iter().map(|(_, request)| request);
     let reported = |request| if let Request::Report(event) = request { Some(event) } else { None };
-    assert_eq!(opening.filter_map(reported).collect::<Vec<_>>(), [ConnectionEvent::ChannelOpened(1)]);
+    assert_eq!(
+        opening.filter_map(reported).collect::<Vec<_>>(),
+        [ConnectionEvent::StopsAtFailedPublish { channel_mask: 0xffff }, ConnectionEvent::ChannelOpened(1)]
+    );
     script.feed(&consume("t"));
     for seq in 1..=3 {
         script.effect(delivery(1, seq));

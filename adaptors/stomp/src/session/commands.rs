@@ -149,10 +149,6 @@ impl StompSession {
         if let Some(transaction) = headers.get("transaction") {
             return self.transactions.add(transaction, action, out).map(|()| Status::Done);
         }
-        if matches!(&action, Action::Publish(publish) if self.deliveries.has_unacked() && out.expects_refusal(publish))
-        {
-            self.doubtful_send = Some(self.receipts.next_id());
-        }
         let request = match self.resolve(action, out) {
             [Some(first), Some(second)] => Some(Request::Atomic(vec![first, second])),
             [first, second] => first.or(second),

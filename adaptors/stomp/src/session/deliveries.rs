@@ -13,7 +13,7 @@ use super::subscriptions::{AckMode, Source, Subscription, Subscriptions};
 use crate::codec::{Headers, Version, invalid, put_header};
 use crate::destination;
 
-/// The id of the settlements that no command waits for.
+/// The id of the settlements and reports that no command waits for.
 pub(super) const OWN_SETTLEMENT: RequestId = RequestId(u64::MAX);
 
 pub(super) struct Deliveries {
@@ -145,10 +145,6 @@ impl Deliveries {
         out.put(b"\0");
         out.end_packet();
         Ok(())
-    }
-
-    pub(super) fn has_unacked(&self) -> bool {
-        !self.unacked.is_empty()
     }
 
     /// Returns the delivery tag that an `ACK` or `NACK` names.

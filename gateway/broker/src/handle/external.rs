@@ -29,12 +29,8 @@ pub(super) async fn send(executor: &Arc<Executor>, task: &mut Task) {
         Task::Publish(routed) if routed.targets.external.len() == 1 => send_one(executor, routed).await,
         _ => {
             let Err(error) = send_and_wait(executor.shared(), task).await else { return };
-            *task = match task {
-                Task::Publish(routed) if routed.publish.answer == Answer::Watermark => {
-                    Task::RefusedPublish(error)
-                }
-                _ => Task::Refused(error),
-            };
+            let answer = if let Task::Publish(routed) = task { routed.publish.answer } else { Answer::Reply };
+            *task = Task::RefusedPublish(error, answer);
         }
     }
 }
@@ -93,7 +89,7 @@ fn collect_publishes<'t>(
     match task {
         Task::Publish(routed) => publishes.push(routed),
         Task::Atomic(tasks) => tasks.iter_mut().try_for_each(|task| collect_publishes(task, publishes))?,
-        Task::Refused(error) | Task::RefusedPublish(error) => return Err(error.clone()),
+        Task::Refused(error) | Task::RefusedPublish(error, _) => return Err(error.clone()),
         _ => {}
     }
     Ok(())

@@ -76,7 +76,7 @@ impl PublishCheck {
     pub fn refusal(&self, publish: &Publish) -> Option<BrokerError> {
         let (shared, principal) = (self.executor.shared(), self.principal.load());
         match route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone())) {
-            Task::Refused(error) | Task::RefusedPublish(error) => Some(error),
+            Task::Refused(error) | Task::RefusedPublish(error, _) => Some(error),
             _ => None,
         }
     }

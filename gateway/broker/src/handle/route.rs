@@ -25,11 +25,10 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
     }
     match request {
         Request::Publish(publish) => {
-            let watermark = publish.answer == Answer::Watermark;
+            let answer = publish.answer;
             match destination::resolve_publish(shared, principal, vhost, publish) {
                 Ok(routed) => Task::Publish(routed),
-                Err(error) if watermark => Task::RefusedPublish(error),
-                Err(error) => Task::Refused(error),
+                Err(error) => Task::RefusedPublish(error, answer),
             }
         }
         Request::Atomic(requests) => {
@@ -104,7 +103,7 @@ pub(super) fn route_repeats(
 fn check_atomic_size(shared: &Shared, task: Task) -> Task {
     let max = shared.limits.message_bytes_max.max(shared.limits.admission_bytes_max) as u64;
     let bytes = admission_bytes(&task) as u64;
-    if bytes > max { Task::Refused(BrokerError::TooLarge { bytes, max }) } else { task }
+    if bytes > max { Task::RefusedPublish(BrokerError::TooLarge { bytes, max }, Answer::Reply) } else { task }
 }
 
 /// Returns whether a request waits, rather than fails or proceeds, while publishers are blocked.

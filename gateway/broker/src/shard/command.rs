@@ -28,7 +28,7 @@ use crate::types::kv::{KeyRange, KvEntry, KvWrite, ScopedKey};
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
-use crate::types::request::{Browsed, Effect, JobRequest, Reply, Request};
+use crate::types::request::{Answer, Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
 use crate::types::session::{SessionPage, SessionRequest, SessionSpec, SessionTotals};
 use crate::types::session_store::Eviction;
@@ -217,8 +217,8 @@ pub(crate) enum Task {
     KvWrite(KvWrite, Option<StoredBody>),
     /// A rejected request. It passes through the shard so that replies stay in order.
     Refused(BrokerError),
-    /// Like `Refused`, for a publish that expects a cumulative confirm (`Answer::Watermark`), not a reply.
-    RefusedPublish(BrokerError),
+    /// Like `Refused`, for a publish or an atomic request, with the confirm that it expects.
+    RefusedPublish(BrokerError, Answer),
     /// A job request with its principal and, for each of its jobs, the blob that holds the body.
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>),
     Route(Authorized<RouteTask>),

@@ -20,6 +20,7 @@
 //! | `consumer` | consumers, pulls, credit and leases |
 //! | `route_pulls` | ordering between the routes of one queue |
 //! | `claims`, `sessions` | the names that connections have claimed, and stored sessions |
+//! | `failed_channels` | the channels that a failed publish has ended |
 //! | `outbox` | ordered effects that wait for durability |
 //! | `events` | broker events |
 //! | `topic` | subscriptions, replay and retention |
@@ -34,6 +35,7 @@ mod compaction;
 mod consumer;
 mod context;
 mod events;
+mod failed_channels;
 mod flow_control;
 mod group;
 mod handlers;

@@ -135,6 +135,16 @@ pub enum ConnectionEvent {
     /// may never have reached a worker.
     #[doc(hidden)]
     GatewayLost,
+    /// A publish or an atomic request that fails ends its channel, so the broker skips the channel's later requests
+    /// until [`ChannelClosed`](Self::ChannelClosed). Those that expect an answer get an error. `Cancel`, `Recover`,
+    /// `Credit`, `Report` and a `Settle` without a reply still run.
+    ///
+    /// Unless a publish expects a reply, a full queue, a duplicate and a failed store or engine end no channel.
+    #[doc(hidden)]
+    StopsAtFailedPublish {
+        /// The bits of a request id that hold its channel number. Zero treats the connection as one channel.
+        channel_mask: u32,
+    },
 }
 
 impl ConnectionEvent {

@@ -6,14 +6,16 @@ use std::collections::{BTreeSet, HashMap};
 
 use framegate_storage::Lsn;
 
-use super::{Shard, external, kv, overflow, publish, reply, reply_copy, request, session, session_store};
+use super::{
+    Shard, external, failure, kv, overflow, publish, reply, reply_copy, request, session, session_store,
+};
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::types::error::BrokerError;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
-use crate::types::request::{Outcome, Publish, Reply, Request};
+use crate::types::request::{Answer, Outcome, Publish, Reply, Request};
 use crate::types::session::Retain;
 
 const UNSUPPORTED: BrokerError =
@@ -34,13 +36,14 @@ pub(super) fn handle(
     if let Err(error) = validate(shard, connection, vhost, &tasks)
         .and_then(|()| create_targets(shard, connection, vhost, &mut tasks))
     {
-        return reply::ungated(shard, to, Err(error));
+        return failure::refuse(shard, to, Answer::Reply, error);
     }
     let mut gate = Lsn(0);
-    let mut published = Vec::new();
+    let (mut published, mut is_superseded) = (Vec::new(), false);
     for task in tasks {
         match task {
             Task::Publish(mut routed) => {
+                is_superseded |= session::retained::supersede(shard, connection, &mut routed);
                 session::retained::reroute(shard, vhost, &mut routed);
                 if let Ok(outcome) = publish::apply(shard, to, connection, vhost, &mut routed) {
                     gate = gate.max(outcome.gate);
@@ -57,7 +60,12 @@ pub(super) fn handle(
             _ => {}
         }
     }
-    reply::send(shard, to, gate, Ok(Reply::Atomic(published)));
+    reply::send(
+        shard,
+        to,
+        gate,
+        Ok(if is_superseded { Reply::Superseded } else { Reply::Atomic(published) }),
+    );
 }
 
 fn validate(
@@ -72,7 +80,7 @@ fn validate(
     let (mut growth, mut retained_growth) = (0, 0);
     for task in tasks {
         match task {
-            Task::Refused(error) | Task::RefusedPublish(error) => return Err(error.clone()),
+            Task::Refused(error) | Task::RefusedPublish(error, _) => return Err(error.clone()),
             Task::Publish(RoutedPublish { publish, targets, retain, .. }) => {
                 if let Some(key) = publish.keys.first().filter(|_| *retain == Retain::Replace) {
                     session::retained::admit(

@@ -60,6 +60,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
             shard.emit().channel(EventKind::ChannelOpen, id, channel.into());
         }
         ConnectionEvent::ChannelClosed(channel) => {
+            shard.failed_channels.remove(id, channel);
             shard.ctx.shared.churn.close_channel(id);
             shard.emit().channel(EventKind::ChannelClose, id, channel.into());
         }
@@ -81,6 +82,11 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
         ConnectionEvent::AcksOnWrite => shard.consumers.set_acks_on_write(id),
         ConnectionEvent::GatewayLost => shard.consumers.set_gateway_lost(id),
+        ConnectionEvent::StopsAtFailedPublish { channel_mask } => {
+            if shard.outboxes.peer(id).is_some() {
+                shard.failed_channels.add_connection(id, channel_mask);
+            }
+        }
         ConnectionEvent::Draining => {
             shard.consumers.set_draining(id);
             stop_deliveries(shard, id);
@@ -102,6 +108,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
         return;
     }
     shard.route_pulls.unregister(id);
+    shard.failed_channels.remove_connection(id);
     for pull in shard.consumers.find_pulls(|pull| pull.key.0 == id) {
         pull::reply_empty(shard, pull);
     }

@@ -19,6 +19,7 @@ mod enqueue;
 mod exchange;
 mod expiry;
 mod external;
+mod failure;
 mod group;
 mod job;
 mod kv;
@@ -63,6 +64,7 @@ use crate::shard::compaction::Compactor;
 use crate::shard::consumer::Consumers;
 use crate::shard::context::Context;
 use crate::shard::events::{Emitter, Events};
+use crate::shard::failed_channels::FailedChannels;
 use crate::shard::flow_control::FlowControl;
 use crate::shard::group::Groups;
 use crate::shard::job::Jobs;
@@ -89,6 +91,7 @@ pub(crate) struct Shard {
     consumers: Consumers,
     route_pulls: RoutePulls,
     claims: Claims,
+    failed_channels: FailedChannels,
     sessions: Sessions,
     bodies: BodyCache,
     deferred_reads: DeferredReads,

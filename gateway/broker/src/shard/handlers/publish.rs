@@ -8,8 +8,8 @@ use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
 use super::{
-    Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, reply_copy, route, session,
-    storage, topic,
+    Shard, define, delayed_exchange, enqueue, failure, group, job, overflow, reply, reply_copy, route,
+    session, storage, topic,
 };
 use crate::destination::Creator;
 use crate::metrics::{Metrics, add_in_pass};
@@ -66,8 +66,7 @@ pub(super) fn handle(
     let outcome =
         match check_space(shard, to, routed).and_then(|()| apply(shard, to, connection, vhost, routed)) {
             Ok(outcome) => outcome,
-            Err(error) if answer == Answer::Watermark => return reply::refuse_publish(shard, to, error),
-            Err(error) => return reply::ungated(shard, to, Err(error)),
+            Err(error) => return failure::refuse(shard, to, answer, error),
         };
     if let (Some(receipt), AnswerTo::Request(_, id)) = (routed.receipt.take(), to)
         && outcome.rejected_by.is_empty()
@@ -86,14 +85,13 @@ pub(super) fn handle(
         (Answer::Reply, None) => {
             reply::send(shard, to, outcome.gate, Ok(Reply::Published(outcome.published)));
         }
-        (Answer::Reply, Some(&queue)) => reply::ungated(shard, to, Err(overflow::full_error(shard, queue))),
         (Answer::Watermark, None) => {
             if let AnswerTo::Request(_, upto) = to {
                 shard.outboxes.push_ordered(connection, outcome.gate, Effect::Confirmed { upto }, &shard.log);
             }
         }
-        (Answer::Watermark, Some(&queue)) => {
-            reply::refuse_publish(shard, to, overflow::full_error(shard, queue));
+        (Answer::Reply | Answer::Watermark, Some(&queue)) => {
+            failure::refuse(shard, to, answer, overflow::full_error(shard, queue));
         }
         _ => {}
     }
@@ -271,7 +269,7 @@ pub(super) fn distribute(
     for &queue in &targets.queues {
         let marked = reply_copy::envelope_for(shard, queue, &envelope, targets);
         let envelope = marked.as_ref().unwrap_or(&envelope);
-        if !targets.has_space && overflow::rejects(shard, queue, envelope, frame).is_some() {
+        if !targets.has_space && overflow::rejects(shard, queue, envelope, frame, body).is_some() {
             outcome.rejected_by.push(queue);
         }
     }

@@ -35,14 +35,3 @@ pub(super) fn send(shard: &mut Shard, to: AnswerTo, gate: Lsn, result: Result<Re
 pub(super) fn ungated(shard: &mut Shard, to: AnswerTo, result: Result<Reply, BrokerError>) {
     send(shard, to, Lsn(0), result);
 }
-
-/// Rejects a publish that would have been confirmed cumulatively (`Answer::Watermark`).
-pub(super) fn refuse_publish(shard: &mut Shard, to: AnswerTo, error: BrokerError) {
-    match to {
-        AnswerTo::Request(connection, id) => {
-            shard.ctx.shared.refusals.observe(&error);
-            shard.outboxes.push_ordered(connection, Lsn(0), Effect::Refused { id, error }, &shard.log);
-        }
-        _ => ungated(shard, to, Err(error)),
-    }
-}

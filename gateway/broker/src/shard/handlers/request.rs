@@ -3,7 +3,7 @@
 use std::mem;
 
 use super::{
-    Shard, atomic, bodies, browse, connection, consume, define, external, group, job, kv, not_found,
+    Shard, atomic, bodies, browse, connection, consume, define, external, failure, group, job, kv, not_found,
     overflow, policy, publish, pull, query, reply, route, session, settle, statistics, storage, topic, vhost,
 };
 use crate::destination::{Authorized, may_settle};
@@ -102,6 +102,10 @@ fn handle_batch(shard: &mut Shard, batch: Batch) {
     if let Some(vhost) = shard.outboxes.peer(connection).map(|peer| peer.vhost.clone()) {
         for index in 0..tasks.len() {
             let (id, task) = &mut tasks[index];
+            if shard.failed_channels.contains(connection, *id) && failure::skip(shard, connection, *id, task)
+            {
+                continue;
+            }
             if !policy::prepare_task(shard, &vhost, task) {
                 tasks.drain(..index);
                 let rest = Batch { connection, tasks, permit, slot, applied };
@@ -161,7 +165,7 @@ pub(super) fn handle_task(
         Task::Atomic(tasks) => atomic::handle(shard, to, connection, vhost, tasks),
         Task::KvWrite(..) => atomic::handle(shard, to, connection, vhost, vec![task]),
         Task::Refused(error) => reply::ungated(shard, to, Err(error)),
-        Task::RefusedPublish(error) => reply::refuse_publish(shard, to, error),
+        Task::RefusedPublish(error, answer) => failure::refuse(shard, to, answer, error),
         Task::Job(request, principal, blobs) => {
             shard.outboxes.set_reader(to, &principal, vhost);
             job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);

@@ -12,6 +12,7 @@ use crate::shard::claims::Claims;
 use crate::shard::command::CommandSender;
 use crate::shard::compaction::Compactor;
 use crate::shard::context::Context;
+use crate::shard::failed_channels::FailedChannels;
 use crate::shard::log::ShardLog;
 use crate::shard::log::recovery::StartError;
 use crate::shard::queue::{Queue, is_hidden};
@@ -42,6 +43,7 @@ pub(super) fn recover(
         consumers: Default::default(),
         route_pulls: Default::default(),
         claims: Claims::default(),
+        failed_channels: FailedChannels::default(),
         sessions: Default::default(),
         deferred_reads: Default::default(),
         outboxes: Default::default(),

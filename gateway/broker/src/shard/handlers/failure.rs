@@ -1,0 +1,72 @@
+//! Refuses a publish, and skips the requests behind it if it ends its channel.
+//!
+//! A session submits requests without waiting for the outcome of a publish, so only the shard can keep a later
+//! ack or purge from taking effect.
+
+use framegate_storage::Lsn;
+
+use super::{Shard, reply, settle};
+use crate::shard::command::Task;
+use crate::shard::ids::AnswerTo;
+use crate::types::error::BrokerError;
+use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::request::{Answer, Effect, Lease, Request, Settle};
+
+/// Reports the failure of a publish or an atomic request.
+#[cold]
+pub(super) fn refuse(shard: &mut Shard, to: AnswerTo, answer: Answer, error: BrokerError) {
+    use BrokerError::{Conflict, Engine, QueueFull, StorageFailed};
+    let AnswerTo::Request(connection, id) = to else { return reply::ungated(shard, to, Err(error)) };
+    let is_nack = matches!(error, QueueFull { .. } | Engine { .. } | Conflict | StorageFailed);
+    if answer == Answer::Reply || !is_nack {
+        shard.failed_channels.insert(connection, id);
+    }
+    shard.ctx.shared.refusals.observe(&error);
+    send_error(shard, connection, id, answer, error);
+}
+
+/// Skips a request of a failed channel. Returns `false` for those with which a session releases the channel, or
+/// settles an automatically acknowledged delivery.
+#[cold]
+pub(super) fn skip(shard: &mut Shard, connection: ConnectionId, id: RequestId, task: &Task) -> bool {
+    let answer = match task {
+        Task::Publish(routed) => routed.publish.answer,
+        Task::RefusedPublish(_, answer) => *answer,
+        Task::Request(request) => match &**request {
+            Request::Cancel(_)
+            | Request::Recover(_)
+            | Request::Credit(_)
+            | Request::Report(_)
+            | Request::Settle(Settle { answer: false, .. }) => return false,
+            Request::SettleAs(Settle { lease: Lease::Positions(consumer, _), answer: false, .. }, _) => {
+                // The session requeues the messages of its consumers, but may have forgotten a fetch or a
+                // cancelled consumer with this settlement.
+                if !shard.consumers.is_active((connection, *consumer)) {
+                    settle::recover(shard, AnswerTo::Discard, connection, Some(*consumer));
+                }
+                Answer::None
+            }
+            _ => Answer::Reply,
+        },
+        _ => Answer::Reply,
+    };
+    if answer != Answer::None {
+        let (value, reason) = (id.0.to_string(), "follows a publish that failed");
+        send_error(shard, connection, id, answer, BrokerError::Invalid { what: "request", value, reason });
+    }
+    true
+}
+
+fn send_error(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    id: RequestId,
+    answer: Answer,
+    error: BrokerError,
+) {
+    let effect = match answer {
+        Answer::Watermark => Effect::Refused { id, error },
+        _ => Effect::Reply(id, Err(error)),
+    };
+    shard.outboxes.push_ordered(connection, Lsn(0), effect, &shard.log);
+}
