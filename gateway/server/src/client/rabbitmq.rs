@@ -3,6 +3,8 @@
 //! The server moves each queue with a route that stops at an empty source. The routes are durable and have
 //! fixed names, so they outlive this command, and a second run takes them over.
 
+mod targets;
+
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -66,6 +68,7 @@ struct Queue {
     is_count_late: bool,
     is_durable: bool,
     is_quorum: bool,
+    arguments: Value,
     /// The message TTL in RabbitMQ, or `u64::MAX`.
     message_ttl_ms: u64,
     /// The time after which RabbitMQ deletes the unused queue, or `u64::MAX`.
@@ -128,7 +131,7 @@ pub(crate) fn import(
     let mut report = match vhost.as_deref() {
         Some(vhost) if server.find(&path(&["vhosts", vhost]))?.is_none() => {
             if dry_run {
-                definitions::send(&server, &with_vhost(file, vhost), true)?
+                definitions::send(&server, &with_vhost(file.clone(), vhost), true)?
             } else {
                 server.put(&path(&["vhosts", vhost]), &json!({}))?;
                 definitions::send(&admin, &file, false)?
@@ -141,12 +144,7 @@ pub(crate) fn import(
     };
     let admin = admin.or_login(login);
     if dry_run {
-        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
-            // The lookup fails if the import has yet to create the vhost, or the permissions on it.
-            if let Ok(Some(flaw)) = queue.flaw_of_target(&admin.in_vhost(&queue.vhost)) {
-                queue.result = Some(Ok(format!("would fail: {flaw}")));
-            }
-        }
+        targets::predict(&admin, &server.get("definitions")?, &file, vhost.as_deref(), &mut queues);
     } else {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&|| list(false), &mut queues) {
@@ -368,6 +366,7 @@ impl Queue {
             is_count_late: listed["type"] == "quorum" || left.is_none(),
             is_durable: listed["durable"] == true,
             is_quorum: listed["type"] == "quorum",
+            arguments: listed["arguments"].clone(),
             message_ttl_ms: limit("message-ttl"),
             expires_ms: limit("expires"),
             is_policy_known: !listed["effective_policy_definition"].is_null(),
@@ -431,58 +430,11 @@ impl Queue {
         Ok(route)
     }
 
-    /// Returns why the target would lose messages that RabbitMQ keeps. The import does not replace a queue that
-    /// a client has already declared, nor remove a policy.
-    fn flaw_of_target(&self, admin: &Admin) -> Result<Option<String>, FatalError> {
-        let Some(target) = admin.find(&path(&["queues", &self.name]))? else { return Ok(None) };
-        let is_below = |key: &str, limit: u64| target[key].as_u64().is_some_and(|ms| ms < limit);
-        let policy = &target["effective_policy"];
-        for (key, limit) in [("message-ttl", self.message_ttl_ms), ("expires", self.expires_ms)] {
-            if self.is_policy_known
-                && let Some(ms) = policy[key].as_u64().filter(|ms| *ms < limit)
-            {
-                return Ok(Some(format!(
-                    "a policy gives framegate's queue a shorter {key} of {ms} ms; change it and repeat"
-                )));
-            }
-        }
-        let exchange = target["dead_letter_exchange"].as_str().or(policy["dead-letter-exchange"].as_str());
-        let key = target["dead_letter_key"].as_str().or(policy["dead-letter-routing-key"].as_str());
-        let wanted = self.dead_letter_target.each_ref().map(Option::as_deref);
-        if wanted[0].is_some() && wanted != [exchange, key] {
-            let describe = |[exchange, key]: [Option<&str>; 2]| match (exchange, key) {
-                (None, _) => "no exchange".to_owned(),
-                (Some(exchange), None) => format!("exchange {exchange:?}"),
-                (Some(exchange), Some(key)) => format!("exchange {exchange:?} with key {key:?}"),
-            };
-            return Ok(Some(format!(
-                "framegate's queue dead-letters to {} instead of {}; delete it or change its policy, and repeat",
-                describe([exchange, key]),
-                describe(wanted)
-            )));
-        }
-        let flaw = if target["exclusive"] == true {
-            Some("exclusive")
-        } else if target["auto_delete"] == true {
-            Some("auto-delete")
-        } else if is_below("message_ttl_ms", self.message_ttl_ms) {
-            Some("declared with a shorter x-message-ttl")
-        } else if is_below("expires_ms", self.expires_ms) {
-            Some("declared with a shorter x-expires")
-        } else if self.is_durable && target["durable"] == false {
-            Some("transient")
-        } else {
-            // Only a quorum queue stores transient messages.
-            (self.is_quorum && target["arguments"]["x-queue-type"] != "quorum")
-                .then_some("not a quorum queue")
-        };
-        Ok(flaw.map(|flaw| format!("framegate's queue of this name is {flaw}; delete it and repeat")))
-    }
-
     /// Starts the queue's route or reads its progress, and deletes it when it has finished.
     fn poll(&mut self, admin: &Admin, url: &str) -> Result<(), FatalError> {
         if !self.is_started
-            && let Some(flaw) = self.flaw_of_target(admin)?
+            && let Some(target) = admin.find(&path(&["queues", &self.name]))?
+            && let Some(flaw) = self.flaw_of(&target)
         {
             self.result = Some(Err(flaw));
             return Ok(());

@@ -79,6 +79,22 @@ pub struct Applied {
     pub definition: Map<String, Value>,
 }
 
+impl Applied {
+    /// Returns what would apply to a queue if its vhost had `policies`. A policy replaces an earlier one of the
+    /// same kind and name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_queue(policies: &[Policy], name: &str, is_quorum: bool) -> Self {
+        let mut set = PolicySet::default();
+        for policy in policies {
+            set.policies.insert((policy.kind(), policy.name().clone()), policy.clone());
+        }
+        let class = if is_quorum { ObjectClass::QuorumQueue } else { ObjectClass::ClassicQueue };
+        let selection = set.select_with(class, &mut |policy| policy.matches_name(name));
+        selection.map(|selection| selection.describe()).unwrap_or_default()
+    }
+}
+
 /// The retention limits that policies set for a topic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TopicLimits {

@@ -170,7 +170,7 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
         limit(&gateway, key, key);
     }
     fill(connect(&old, "/"), "equal", &numbered(2));
-    limit(&old, "equal", "message-ttl");
+    limit(&old, "equal", "expires");
     let retry = json!({"vhost": "/", "name": "retry", "arguments": {"x-dead-letter-exchange": ""}});
     admin(&old, "POST /definitions", json!({"queues": [retry]}));
     publish(connect(&old, "/"), "", "retry", &numbered(2));
@@ -225,7 +225,7 @@ fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
 fn policies_are_compared_although_the_list_of_queues_omits_them() {
     let gateway = Gateway::start();
     let expected = [
-        ("equal", "would be drained"),
+        ("equal", "older than the policy"),
         ("longer", "a shorter message-ttl"),
         ("none", "a shorter message-ttl"),
         ("unreadable", "a shorter message-ttl"),
@@ -285,6 +285,72 @@ fn a_dry_run_predicts_refused_moves() {
         let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
         assert!(row.is_some_and(|row| row["result"].to_string().contains(result)), "{queue}: {out}");
     }
+}
+
+#[test]
+fn messages_are_not_moved_under_a_ttl_policy_that_may_be_newer_than_they_are() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let declared = json!({"vhost": "/", "name": "declared", "arguments": {"x-message-ttl": 600_000}});
+    admin(&old, "POST /definitions", json!({"queues": [declared, {"vhost": "/", "name": "empty"}]}));
+    publish(connect(&old, "/"), "", "declared", &numbered(2));
+    for queue in ["late", "operator", "retry"] {
+        fill(connect(&old, "/"), queue, &numbered(2));
+    }
+    let policy = |pattern: &str| json!({"pattern": pattern, "definition": {"message-ttl": 600_000}});
+    admin(&old, "PUT /policies/ttl", policy("late|empty|declared"));
+    admin(&old, "PUT /operator-policies/ttl", policy("operator"));
+    let definition = json!({"message-ttl": 600_000, "dead-letter-exchange": "amq.direct"});
+    admin(&old, "PUT /policies/retry", json!({"pattern": "retry", "definition": definition}));
+
+    assert_eq!(refused_queues(&old, &gateway, &["--dry-run"]), ["late", "operator"]);
+    assert_eq!(refused_queues(&old, &gateway, &[]), ["late", "operator"]);
+    for queue in ["late", "operator"] {
+        wait_for_ready(&old, queue, 2);
+    }
+    for server in [&old, &gateway] {
+        admin(server, "DELETE /policies/ttl", Value::Null);
+        admin(server, "DELETE /operator-policies/ttl", Value::Null);
+    }
+    assert_eq!(refused_queues(&old, &gateway, &[]), [""; 0]);
+    for queue in ["declared", "late", "operator", "retry"] {
+        wait_for_ready(&gateway, queue, 2);
+    }
+}
+
+#[test]
+fn a_dry_run_applies_the_policies_of_both_servers_to_new_and_existing_queues() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    for queue in ["displaced", "existing", "replaced", "shorter"] {
+        fill(connect(&old, "/"), queue, &numbered(2));
+    }
+    let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "work"});
+    admin(&old, "PUT /policies/dead", json!({"pattern": "displaced|existing", "definition": definition}));
+    admin(&old, "PUT /policies/replaced", json!({"pattern": "replaced", "definition": {"max-length": 9}}));
+    for (name, key) in [("displaced", "max-length"), ("replaced", "expires"), ("shorter", "expires")] {
+        let policy = json!({"pattern": name, "priority": 1, "definition": {key: 600_000}});
+        admin(&gateway, &format!("PUT /policies/{name}"), policy);
+    }
+    for queue in ["existing", "replaced"] {
+        admin(&gateway, "POST /queues", json!({"name": queue}));
+    }
+    for flags in [&["--dry-run"][..], &["--dry-run", "--vhost", "/"], &[]] {
+        assert_eq!(refused_queues(&old, &gateway, flags), ["displaced", "shorter"], "{flags:?}");
+    }
+}
+
+/// Moves the messages of `old`, and returns the sorted names of the queues that were not or would not be drained.
+fn refused_queues(old: &Gateway, gateway: &Gateway, flags: &[&str]) -> Vec<String> {
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--json"];
+    let (_, out, error) = run(&[&args[..], flags].concat(), &[], gateway.home());
+    let report: Value = serde_json::from_str(&out).expect(&error);
+    let rows = report["queues"].as_array().expect("rows").iter();
+    let refused = rows.filter(|row| row["result"] != "drained" && row["result"] != "would be drained");
+    let mut names = Vec::from_iter(refused.map(|row| row["queue"].as_str().unwrap_or_default().to_owned()));
+    names.sort();
+    names
 }
 
 #[test]

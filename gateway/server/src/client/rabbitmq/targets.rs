@@ -1,0 +1,128 @@
+//! Checks whether framegate's queue would lose messages that RabbitMQ's keeps.
+
+use std::collections::HashMap;
+
+use framegate_broker::policy::{Applied, Policy, PolicyError, PolicyKind};
+use serde_json::{Value, json};
+
+use super::Queue;
+use crate::client::admin::{Admin, path};
+use crate::client::output::items;
+
+/// Marks the queues whose move would be refused after the import of `file`, which belongs to `vhost` or else to
+/// the whole server. `existing` holds framegate's definitions.
+pub(super) fn predict(
+    admin: &Admin,
+    existing: &Value,
+    file: &Value,
+    vhost: Option<&str>,
+    queues: &mut [Queue],
+) {
+    let mut by_vhost = HashMap::new();
+    for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
+        let policies = by_vhost.entry(queue.vhost.clone()).or_insert_with(|| {
+            let mut policies = policies_in(existing, &queue.vhost, false)?;
+            policies.extend(policies_in(file, &queue.vhost, vhost.is_some())?);
+            Ok::<_, PolicyError>(policies)
+        });
+        let policies = match policies {
+            Ok(policies) => policies,
+            Err(error) => {
+                queue.result = Some(Ok(format!("cannot be predicted: a policy has an {error}")));
+                continue;
+            }
+        };
+        // The lookup fails if the import has yet to create the vhost, or the permissions on it.
+        let found = admin.in_vhost(&queue.vhost).find(&path(&["queues", &queue.name])).ok().flatten();
+        let mut target = found.unwrap_or_else(|| queue.as_imported());
+        let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
+        target["effective_policy"] = Applied::for_queue(policies, &queue.name, is_quorum).definition.into();
+        queue.result = queue.flaw_of(&target).map(|flaw| Ok(format!("would fail: {flaw}")));
+    }
+}
+
+/// Parses the policies and operator policies of a vhost. The entries of a scoped file need not name it.
+fn policies_in(definitions: &Value, vhost: &str, is_scoped: bool) -> Result<Vec<Policy>, PolicyError> {
+    let regular = items(&definitions["policies"]).iter().map(|entry| (PolicyKind::Regular, entry, entry));
+    let operator = items(&definitions["parameters"])
+        .iter()
+        .filter(|entry| entry["component"] == "operator_policy")
+        .map(|entry| (PolicyKind::Operator, entry, &entry["value"]));
+    let mut policies = Vec::new();
+    for (kind, entry, body) in regular.chain(operator) {
+        if is_scoped || entry["vhost"] == vhost {
+            let policy = Policy::from_json(kind, entry["name"].as_str().unwrap_or_default(), body)?;
+            policies.push(if entry["framegate_lenient"] == true { policy } else { policy.strict() });
+        }
+    }
+    Ok(policies)
+}
+
+impl Queue {
+    /// Returns what [`Self::flaw_of`] needs of the queue that the import creates.
+    fn as_imported(&self) -> Value {
+        json!({
+            "arguments": {"x-queue-type": self.is_quorum.then_some("quorum")},
+            "dead_letter_exchange": self.arguments["x-dead-letter-exchange"],
+            "dead_letter_key": self.arguments["x-dead-letter-routing-key"],
+        })
+    }
+
+    /// Returns why the target would lose messages that RabbitMQ keeps. The import does not replace a queue that
+    /// a client has already declared, nor remove a policy.
+    pub(super) fn flaw_of(&self, target: &Value) -> Option<String> {
+        let is_below = |key: &str, limit: u64| target[key].as_u64().is_some_and(|ms| ms < limit);
+        let policy = &target["effective_policy"];
+        for (key, limit) in [("message-ttl", self.message_ttl_ms), ("expires", self.expires_ms)] {
+            if self.is_policy_known
+                && let Some(ms) = policy[key].as_u64().filter(|ms| *ms < limit)
+            {
+                return Some(format!(
+                    "a policy gives framegate's queue a shorter {key} of {ms} ms; change it and repeat"
+                ));
+            }
+        }
+        let exchange = target["dead_letter_exchange"].as_str().or(policy["dead-letter-exchange"].as_str());
+        let key = target["dead_letter_key"].as_str().or(policy["dead-letter-routing-key"].as_str());
+        let wanted = self.dead_letter_target.each_ref().map(Option::as_deref);
+        if wanted[0].is_some() && wanted != [exchange, key] {
+            let describe = |[exchange, key]: [Option<&str>; 2]| match (exchange, key) {
+                (None, _) => "no exchange".to_owned(),
+                (Some(exchange), None) => format!("exchange {exchange:?}"),
+                (Some(exchange), Some(key)) => format!("exchange {exchange:?} with key {key:?}"),
+            };
+            return Some(format!(
+                "framegate's queue dead-letters to {} instead of {}; delete it or change its policy, and repeat",
+                describe([exchange, key]),
+                describe(wanted)
+            ));
+        }
+        let flaw = if target["exclusive"] == true {
+            Some("exclusive")
+        } else if target["auto_delete"] == true {
+            Some("auto-delete")
+        } else if is_below("message_ttl_ms", self.message_ttl_ms) {
+            Some("declared with a shorter x-message-ttl")
+        } else if is_below("expires_ms", self.expires_ms) {
+            Some("declared with a shorter x-expires")
+        } else if self.is_durable && target["durable"] == false {
+            Some("transient")
+        } else {
+            // Only a quorum queue stores transient messages.
+            (self.is_quorum && target["arguments"]["x-queue-type"] != "quorum")
+                .then_some("not a quorum queue")
+        };
+        if let Some(flaw) = flaw {
+            return Some(format!("framegate's queue of this name is {flaw}; delete it and repeat"));
+        }
+        // RabbitMQ applies a policy's TTL only to later messages, and does not reveal which those are.
+        let declared_ms = self.arguments["x-message-ttl"].as_u64().unwrap_or(u64::MAX);
+        let ms = policy["message-ttl"].as_u64().filter(|ms| *ms < declared_ms)?;
+        (exchange.is_none() && self.left != Some(0)).then(|| {
+            format!(
+                "a policy's message-ttl of {ms} ms would discard messages that are older than the policy; remove \
+                 it in both servers and repeat"
+            )
+        })
+    }
+}
