@@ -239,12 +239,14 @@ impl MessagexSession {
         Ok(())
     }
 
-    /// Closes a draining connection once no command is in progress.
+    /// Closes a draining connection once no command is in progress, and no auto-ack delivery is on its way.
     fn close_when_done(&mut self, out: &mut Outbound) {
         if !self.handler.in_progress.is_empty() {
             return;
         }
-        if let State::Draining { disconnect_id, .. } = &self.state {
+        if let State::Draining { disconnect_id, .. } = &self.state
+            && !out.flush_deliveries()
+        {
             if let Some(request_id) = disconnect_id {
                 put_success(request_id, out, &json!({}));
             }
@@ -404,6 +406,11 @@ impl Session for MessagexSession {
     /// Makes the driver wait for TOPIC_SUBSCRIBE and the commands behind it if the client has half-closed.
     fn has_pending_work(&self) -> bool {
         self.handler.topics.starting.is_some()
+    }
+
+    fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
+        self.close_when_done(out);
+        Ok(())
     }
 
     fn unread(&mut self) {

@@ -1,13 +1,14 @@
-//! When the server ends a consumer with automatic acks that is behind, each message is delivered or stays queued.
+//! When a consumer with automatic acks ends while it is behind, each message is delivered or stays queued.
 
 use std::io::Write as _;
+use std::net::Shutdown;
 
 use harness::amqp_spec::*;
 use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
 use harness::peers::stomp::Stomp;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
 use super::{bind, connect, declare};
@@ -32,7 +33,16 @@ struct Fixture {
 
 impl Fixture {
     fn start(queues: &[&str]) -> Self {
-        let gateway = Gateway::start_with(with_optional_listeners(Options::default().config(GUEST)));
+        Self::start_with(queues, GUEST)
+    }
+
+    /// At most two messages wait for a socket, so the server keeps reading the input of a stalled consumer.
+    fn with_small_window(queues: &[&str]) -> Self {
+        Self::start_with(queues, &format!("[limits]\nwindow_bytes = 150000\n{GUEST}"))
+    }
+
+    fn start_with(queues: &[&str], config: &str) -> Self {
+        let gateway = Gateway::start_with(with_optional_listeners(Options::default().config(config)));
         let mut publisher = connect(&gateway);
         for queue in queues {
             declare(&mut publisher, queue, &[]);
@@ -60,8 +70,14 @@ impl Fixture {
     }
 
     fn stomp(&self) -> Stomp {
+        self.stomp_with_heartbeats("0,0")
+    }
+
+    fn stomp_with_heartbeats(&self, intervals: &str) -> Stomp {
         let mut client = Stomp::open(&self.gateway.address("stomp"));
-        client.send("CONNECT", &[("accept-version", "1.2"), ("login", "ann"), ("passcode", "secret")], b"");
+        let headers =
+            [("accept-version", "1.2"), ("login", "ann"), ("passcode", "secret"), ("heart-beat", intervals)];
+        client.send("CONNECT", &headers, b"");
         client.expect("CONNECTED");
         client.call("SUBSCRIBE", &[("id", "s"), ("destination", "/amq/queue/stomp")], b"");
         client
@@ -80,6 +96,13 @@ impl Fixture {
             self.publisher.publish(1, "amq.fanout", "", 0, &properties, &vec![b'x'; MESSAGE_BYTES]);
             self.publisher.expect_method(BASIC_ACK);
         }
+    }
+
+    fn wait_until_unused(&mut self, queue: &str) {
+        wait_until("the consumer to end", || {
+            self.publisher.send_declare(1, queue, DURABLE, &[]);
+            (self.publisher.expect_method(QUEUE_DECLARE_OK).long_at(5 + queue.len()) == 0).then_some(())
+        });
     }
 
     /// Checks that a queue has exactly the messages that its consumer did not receive.
@@ -106,8 +129,17 @@ fn read_amqp(client: &mut Amqp, close: &str) -> u32 {
     }
 }
 
-fn read_stomp(client: &mut Stomp) -> u32 {
-    std::iter::repeat_with(|| client.receive()).take_while(|packet| packet.command != "ERROR").count() as u32
+/// Returns the number of deliveries before the end of the connection.
+fn read_amqp_to_end(client: &mut Amqp) -> u32 {
+    std::iter::from_fn(|| client.next_frame()).filter(|(kind, ..)| *kind == FRAME_BODY).count() as u32
+}
+
+fn read_stomp(client: &mut Stomp, last: &str) -> u32 {
+    std::iter::repeat_with(|| client.receive()).take_while(|packet| packet.command != last).count() as u32
+}
+
+fn send_close(client: &mut Amqp, channel: u16, method: MethodId) {
+    client.send_method(channel, method, args().short(200).text("").short(0).short(0));
 }
 
 fn read_messagex(client: &mut MessageX) -> u32 {
@@ -128,7 +160,7 @@ fn revocation_loses_no_message_and_delivers_no_later_one() {
     assert_eq!(read_amqp(&mut idle, "connection 320"), 0);
     fixture.assert_rest("idle", 0, 1);
     fixture.assert_rest("amqp", read_amqp(&mut amqp, "connection 320"), MESSAGES + 1);
-    fixture.assert_rest("stomp", read_stomp(&mut stomp), MESSAGES + 1);
+    fixture.assert_rest("stomp", read_stomp(&mut stomp, "ERROR"), MESSAGES + 1);
     fixture.assert_rest("messagex", read_messagex(&mut messagex), MESSAGES + 1);
 }
 
@@ -157,7 +189,7 @@ fn stomp_error_loses_no_message() {
     fixture.publish(MESSAGES);
     client.send("UNSUBSCRIBE", &[("id", "unknown")], b"");
     fixture.publish(1);
-    fixture.assert_rest("stomp", read_stomp(&mut client), MESSAGES + 1);
+    fixture.assert_rest("stomp", read_stomp(&mut client, "ERROR"), MESSAGES + 1);
 }
 
 #[test]
@@ -168,4 +200,84 @@ fn messagex_framing_error_loses_no_message() {
     client.socket().write_all(&u32::MAX.to_be_bytes()).expect("write");
     fixture.publish(1);
     fixture.assert_rest("messagex", read_messagex(&mut client), MESSAGES + 1);
+}
+
+#[test]
+fn amqp_channel_close_loses_no_message() {
+    let mut fixture = Fixture::with_small_window(&["open", "failing"]);
+    let (mut open, mut failing) = (fixture.amqp("open"), fixture.amqp("failing"));
+    fixture.publish(MESSAGES);
+    send_close(&mut open, 1, CHANNEL_CLOSE);
+    failing.ack(9999, false);
+    send_close(&mut failing, 1, CHANNEL_CLOSE);
+    fixture.wait_until_unused("open");
+    fixture.wait_until_unused("failing");
+    fixture.assert_rest("open", read_amqp(&mut open, "20.41"), MESSAGES);
+    // Either `channel.close` or `close-ok` comes first.
+    fixture.assert_rest("failing", read_amqp(&mut failing, ""), MESSAGES);
+    open.open(1);
+    open.consume("open", "c", NO_ACK);
+}
+
+#[test]
+fn amqp_connection_close_loses_no_message() {
+    let mut fixture = Fixture::with_small_window(&["amqp"]);
+    let mut client = fixture.amqp("amqp");
+    fixture.publish(MESSAGES);
+    send_close(&mut client, 0, CONNECTION_CLOSE);
+    fixture.wait_until_unused("amqp");
+    fixture.assert_rest("amqp", read_amqp(&mut client, "10.51"), MESSAGES);
+}
+
+#[test]
+fn stomp_disconnect_loses_no_message() {
+    let mut fixture = Fixture::with_small_window(&["stomp"]);
+    let mut client = fixture.stomp();
+    fixture.publish(MESSAGES);
+    client.send("DISCONNECT", &[("receipt", "last")], b"");
+    fixture.wait_until_unused("stomp");
+    fixture.assert_rest("stomp", read_stomp(&mut client, "RECEIPT"), MESSAGES);
+}
+
+#[test]
+fn messagex_disconnect_loses_no_message() {
+    let mut fixture = Fixture::with_small_window(&["messagex"]);
+    let mut client = fixture.messagex();
+    fixture.publish(MESSAGES);
+    let id = client.try_send("DISCONNECT", json!({})).expect("write");
+    fixture.wait_until_unused("messagex");
+    let packets = std::iter::repeat_with(|| client.read_message().expect("a packet"));
+    let received = packets.take_while(|packet| packet["requestId"] != id.as_str()).count() as u32;
+    fixture.assert_rest("messagex", received, MESSAGES);
+}
+
+#[test]
+fn half_close_loses_no_message() {
+    let mut fixture = Fixture::with_small_window(&["amqp"]);
+    let mut client = fixture.amqp("amqp");
+    fixture.publish(MESSAGES);
+    client.socket().shutdown(Shutdown::Write).expect("shut down");
+    fixture.wait_until_unused("amqp");
+    fixture.assert_rest("amqp", read_amqp_to_end(&mut client), MESSAGES);
+}
+
+#[test]
+fn heartbeat_timeout_loses_no_message() {
+    let mut fixture = Fixture::with_small_window(&["amqp", "stomp"]);
+    let mut amqp = Amqp::raw(&fixture.gateway.address("amqp"));
+    amqp.expect_method(CONNECTION_START);
+    let start_ok = args().table(&[]).text("PLAIN").long_text(b"\0ann\0secret").text("en_US");
+    amqp.send_method(0, CONNECTION_START_OK, start_ok);
+    amqp.expect_method(CONNECTION_TUNE);
+    amqp.send_method(0, CONNECTION_TUNE_OK, args().short(2047).long(131_072).short(1));
+    amqp.send_method(0, CONNECTION_OPEN, args().text("/").text("").octet(0));
+    amqp.expect_method(CONNECTION_OPEN_OK);
+    amqp.open(1);
+    amqp.consume("amqp", "c", NO_ACK);
+    let mut stomp = fixture.stomp_with_heartbeats("1000,0");
+    fixture.publish(MESSAGES);
+    fixture.wait_until_unused("amqp");
+    fixture.wait_until_unused("stomp");
+    fixture.assert_rest("amqp", read_amqp_to_end(&mut amqp), MESSAGES);
+    fixture.assert_rest("stomp", read_stomp(&mut stomp, "ERROR"), MESSAGES);
 }

@@ -84,8 +84,8 @@ pub(super) struct Channel {
     pub(super) reply_queue: Option<Name>,
     /// The exchange whose existence was last checked for a transactional publish.
     pub(super) checked_exchange: Option<Name>,
-    /// Whether the next `basic.qos-ok` must wait for the broker. It is set by a publish, whose error would
-    /// have to be sent first.
+    /// Whether the next `basic.qos-ok` or `channel.close-ok` must wait for the broker. It is set by a publish,
+    /// whose error would have to be sent first.
     pub(super) needs_barrier: bool,
     /// Counts the channel against its user's limit.
     _permit: Permit,
@@ -191,7 +191,11 @@ impl Channel {
                 self.put(&Method::ChannelCloseOk {}, out);
                 self.phase = Phase::Closed;
             }
-            LocalReply::Fail(failure) => self.put_close(&failure, out),
+            LocalReply::Fail(failure) => {
+                self.put_close(&failure, out);
+                self.phase = Phase::Closing;
+                self.pending.clear();
+            }
         }
     }
 
@@ -204,7 +208,7 @@ impl Channel {
         }
     }
 
-    fn put_close(&mut self, failure: &Failure, out: &mut Outbound) {
+    fn put_close(&self, failure: &Failure, out: &mut Outbound) {
         let Failure { code, text, method, .. } = failure;
         let close = Method::ChannelClose {
             code: code.number(),
@@ -214,8 +218,6 @@ impl Channel {
         };
         self.put(&close, out);
         out.log_error(format_args!("channel {} closed with {} {text}", self.number, code.number()));
-        self.phase = Phase::Closing;
-        self.pending.clear();
     }
 
     /// Releases the channel's resources, and closes it after the pending replies.
@@ -227,39 +229,21 @@ impl Channel {
         self.reply(LocalReply::Fail(failure), out);
     }
 
-    /// Releases the channel's resources, except that no-ack consumers stay until their cancellation is answered.
-    /// The broker has already removed the messages that are on their way to them.
+    /// Releases the channel's resources, and holds back the error until the last no-ack delivery.
     fn begin_failing(&mut self, connection: &mut ConnectionState, out: &mut Outbound) {
-        let is_no_ack = |id: &mut ConsumerId| {
-            connection.consumers.get(id).is_some_and(|c| c.no_ack && c.stream.is_none())
-        };
-        let no_ack: Vec<_> = self.consumers.extract_if(.., is_no_ack).collect();
-        self.release(connection, out);
-        let mut last = None;
-        for consumer in &no_ack {
-            last = Some(connection.request(self.number, Request::Cancel(*consumer), out));
-        }
+        let last = self.release(connection, out).filter(|_| !self.consumers.is_empty());
         let (method, continuation) = (MethodId::NONE, Continuation::Flushed);
         self.pending.extend(last.map(|id| Pending::Broker { id, method, continuation }));
-        (self.consumers, self.phase) = (no_ack, Phase::Failing);
-    }
-
-    /// Closes the channel for a rejected publish. The error replaces the reply to a later `basic.qos`.
-    pub(super) fn fail_publish(
-        &mut self,
-        connection: &mut ConnectionState,
-        publish: RequestId,
-        failure: Failure,
-        out: &mut Outbound,
-    ) {
-        self.pending.pop_back_if(
-            |last| matches!(last, Pending::Broker { id, continuation: Continuation::QosBarrier, .. } if *id > publish),
-        );
-        self.fail(connection, failure, out);
+        self.phase = Phase::Failing;
     }
 
     /// Closes the channel after its last no-ack delivery, dropping the replies to later methods.
-    fn fail_now(&mut self, connection: &mut ConnectionState, failure: Failure, out: &mut Outbound) {
+    pub(super) fn fail_now(
+        &mut self,
+        connection: &mut ConnectionState,
+        failure: Failure,
+        out: &mut Outbound,
+    ) {
         match self.phase {
             Phase::Open => self.begin_failing(connection, out),
             Phase::Failing => {}
@@ -273,23 +257,17 @@ impl Channel {
     /// Handles the client's `channel.close`.
     pub(super) fn on_client_close(&mut self, connection: &mut ConnectionState, out: &mut Outbound) {
         match self.phase {
-            Phase::Open => {
-                let last = self.release(connection, out);
-                self.phase = Phase::ClientClosing;
-                match last {
-                    Some(id) => {
-                        let (method, continuation) = (MethodId::NONE, Continuation::Closed);
-                        self.pending.push_back(Pending::Broker { id, method, continuation });
-                    }
-                    None => self.reply(LocalReply::CloseOk, out),
-                }
+            Phase::Open => {}
+            Phase::Failing | Phase::Closing => self.pending.clear(),
+            Phase::ClientClosing | Phase::Closed => return,
+        }
+        self.phase = Phase::ClientClosing;
+        match self.release(connection, out) {
+            Some(id) => {
+                let (method, continuation) = (MethodId::NONE, Continuation::Closed);
+                self.pending.push_back(Pending::Broker { id, method, continuation });
             }
-            Phase::Failing | Phase::Closing => {
-                self.release(connection, out);
-                self.pending.clear();
-                self.reply(LocalReply::CloseOk, out);
-            }
-            Phase::ClientClosing | Phase::Closed => {}
+            None => self.reply(LocalReply::CloseOk, out),
         }
     }
 
@@ -332,7 +310,8 @@ impl Channel {
 
     /// Cancels consumers, requeues unacknowledged deliveries and discards incomplete work.
     ///
-    /// Returns the id of the last requeue request, if any.
+    /// Returns the id of the last requeue request, if any. No-ack consumers stay until its reply, because the
+    /// broker has already removed the messages that are on their way to them.
     pub(super) fn release(
         &mut self,
         connection: &mut ConnectionState,
@@ -346,8 +325,13 @@ impl Channel {
         }
         let mut holders = std::mem::take(&mut self.consumers);
         holders.retain(|consumer| {
-            let removed_consumer = connection.consumers.remove(consumer);
-            let is_stream = removed_consumer.is_some_and(|c| c.stream.is_some());
+            let entry = connection.consumers.get(consumer);
+            let is_stream = entry.is_some_and(|c| c.stream.is_some());
+            if !is_stream && entry.is_some_and(|c| c.no_ack) {
+                self.consumers.push(*consumer);
+            } else {
+                connection.consumers.remove(consumer);
+            }
             if is_stream {
                 out.unsubscribe.push(*consumer);
                 // A cancelled subscription produces no start result, so stop waiting for one.
@@ -368,6 +352,13 @@ impl Channel {
             last = Some(connection.request(self.number, Request::Recover(Some(consumer)), out));
         }
         last
+    }
+
+    /// Removes the no-ack consumers that [`Self::release`] has kept.
+    fn remove_released_consumers(&mut self, connection: &mut ConnectionState) {
+        for consumer in self.consumers.drain(..) {
+            connection.consumers.remove(&consumer);
+        }
     }
 
     /// Handles a reply from the broker.
@@ -412,16 +403,28 @@ impl Channel {
             Ok(_) | Err(BrokerError::UnknownDelivery | BrokerError::QueueFull { .. }) => Ok(()),
             // Without confirms there is no way to report it. The bridge logs and counts the failure.
             Err(BrokerError::Engine { .. }) => Ok(()),
+            // Without confirms, nothing else tells a closing client that its later publishes were skipped.
+            Err(error) if self.phase == Phase::ClientClosing && self.has_barrier_after(id) => {
+                self.put_close(&connection.failure(error, super::content::PUBLISH), out);
+                Ok(())
+            }
             Err(_) if self.phase != Phase::Open => Ok(()),
             Err(error) => {
                 let failure = connection.failure(error, super::content::PUBLISH);
                 if failure.scope == Scope::Connection {
                     return Err(failure);
                 }
-                self.fail_publish(connection, id, failure, out);
+                self.fail_now(connection, failure, out);
                 Ok(())
             }
         }
+    }
+
+    fn has_barrier_after(&self, publish: RequestId) -> bool {
+        use Continuation::{PublishBarrier, QosBarrier};
+        self.pending.iter().any(
+            |p| matches!(p, Pending::Broker { id, continuation: PublishBarrier | QosBarrier, .. } if *id > publish),
+        )
     }
 
     /// Continues the operation that waited for `result`: sends its reply, or its next broker request.
@@ -535,8 +538,9 @@ impl Channel {
                 result.map_err(|error| connection.failure(error, method))?;
                 self.put(&Method::TxCommitOk {}, out);
             }
-            Continuation::Flushed => drop(self.release(connection, out)),
+            Continuation::Flushed => self.remove_released_consumers(connection),
             Continuation::Closed => {
+                self.remove_released_consumers(connection);
                 self.pending.clear();
                 self.write_local(LocalReply::CloseOk, out);
             }

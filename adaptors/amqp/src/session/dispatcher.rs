@@ -7,10 +7,10 @@ use framegate_adaptor_api::{Egress, Outbound, Subscribed};
 use framegate_broker::{ConnectionEvent, ConsumerId, Delivery, Effect, FeedItem, Origin, RequestId};
 
 use super::ack_timeout::check_interval;
-use super::channel::{Channel, Phase, open_ok};
+use super::channel::{Channel, Mode, Phase, open_ok};
 use super::connection::{ConnectionState, split_id};
 use super::consume::ConsumeArgs;
-use super::pending::LocalReply;
+use super::pending::{Continuation, LocalReply, Pending};
 use super::quota::Permit;
 use crate::codec::{FrameType, Method, MethodId};
 use crate::failure::{Code, Failure, Scope};
@@ -62,6 +62,13 @@ impl Dispatcher {
         };
         let connection = &mut self.connection;
         if channel.phase != Phase::Open {
+            // A client may reuse the number without waiting for `close-ok`.
+            if channel.phase == Phase::ClientClosing
+                && kind == FrameType::Method
+                && matches!(Method::decode(payload), Ok(Method::ChannelOpen { .. }))
+            {
+                return Ok(FrameOutcome::Retry);
+            }
             handle_closing(channel, connection, kind, payload, out);
             if channel.phase == Phase::Closed {
                 self.remove_channel(number, out);
@@ -147,7 +154,10 @@ impl Dispatcher {
     pub(super) fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
         // The deliveries of a removed consumer have already been requeued.
         let number = self.connection.consumers.get(&delivery.consumer).map(|c| c.channel);
-        if let Some(channel) = number.and_then(|n| self.channels.get_mut(&n)) {
+        // So have the leased deliveries of a channel that is closing.
+        if let Some(channel) = number.and_then(|n| self.channels.get_mut(&n))
+            && (channel.phase == Phase::Open || delivery.token.is_none())
+        {
             channel.deliver(&mut self.connection, delivery, out);
         }
     }
@@ -266,7 +276,7 @@ impl Dispatcher {
         if failure.scope == Scope::Connection {
             return Err(failure);
         }
-        channel.fail_publish(&mut self.connection, id, failure, out);
+        channel.fail_now(&mut self.connection, failure, out);
         Ok(())
     }
 
@@ -318,6 +328,9 @@ fn method(
 ) -> Result<FrameOutcome, Failure> {
     let id = MethodId::from_payload(payload);
     let method = Method::decode(payload).map_err(|error| Failure::from_decode(error, id))?;
+    if must_defer(channel, &method) {
+        return Ok(FrameOutcome::Retry);
+    }
     let id = method.id();
     let consumed = match method {
         Method::BasicPublish { exchange, routing_key, mandatory, immediate, .. } => {
@@ -359,6 +372,9 @@ fn method(
             return Err(Failure::new(Code::ChannelError, id, "second 'channel.open' seen"));
         }
         Method::ChannelClose { .. } => {
+            if channel.needs_barrier && matches!(channel.mode, Mode::Plain) {
+                channel.request_barrier(connection, id, Continuation::PublishBarrier, out);
+            }
             channel.on_client_close(connection, out);
             true
         }
@@ -384,6 +400,35 @@ fn method(
         },
     };
     Ok(if consumed { FrameOutcome::Consumed } else { FrameOutcome::Retry })
+}
+
+/// Returns whether a method has to wait for the outcome of earlier ones, because it would remove messages
+/// although one of them closes the channel. The broker does the same for a failed publish.
+fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
+    let is_nowait_definition = |pending: &Pending| match pending {
+        // A transactional publish checks its exchange, but so does the commit.
+        Pending::Broker { method, continuation: Continuation::Plain { ok: None, .. }, .. } => {
+            *method != super::content::PUBLISH
+        }
+        Pending::Broker { continuation: Continuation::Declared { nowait, .. }, .. } => *nowait,
+        _ => false,
+    };
+    match method {
+        _ if channel.pending.is_empty() => false,
+        Method::QueuePurge { .. }
+        | Method::QueueDelete { .. }
+        | Method::QueueUnbind { .. }
+        | Method::ExchangeDelete { .. }
+        | Method::ExchangeUnbind { .. }
+        | Method::BasicConsume { .. }
+        | Method::BasicGet { .. } => true,
+        // A client that depends on any other method has waited for its reply.
+        Method::BasicAck { .. }
+        | Method::BasicNack { .. }
+        | Method::BasicReject { .. }
+        | Method::TxCommit {} => channel.pending.iter().any(is_nowait_definition),
+        _ => false,
+    }
 }
 
 /// Returns whether `method` is a request. In AMQP, the ids of requests are multiples of 10, and those of

@@ -13,6 +13,7 @@ mod connection;
 mod consume;
 mod content;
 mod dispatcher;
+mod ending;
 mod exchange;
 mod handshake;
 mod heartbeat;
@@ -37,6 +38,7 @@ use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem, Name};
 
 use self::connection::ConnectionState;
 use self::dispatcher::{Dispatcher, FrameOutcome};
+use self::ending::Ending;
 pub(crate) use self::handshake::VERSION;
 use self::heartbeat::{Heartbeat, HeartbeatAction};
 pub(crate) use self::status::{ChannelStatus, SessionStatus};
@@ -102,8 +104,8 @@ pub(crate) struct AmqpSession {
     credentials: Option<Credentials>,
     /// Whether reading waits for the result of `connection.update-secret`.
     is_renewing: bool,
-    /// The connection error that waits for the last no-ack delivery.
-    failure: Option<Box<Failure>>,
+    /// The close that waits for the last no-ack delivery.
+    ending: Option<Box<Ending>>,
     has_layers: bool,
     /// The encoded table from `connection.start-ok`.
     client_properties: Box<[u8]>,
@@ -132,7 +134,7 @@ impl AmqpSession {
             dispatcher: Dispatcher::new(ConnectionState::new(context)),
             credentials: None,
             is_renewing: false,
-            failure: None,
+            ending: None,
             has_layers: context.adaptors.has_layers(),
             client_properties: Box::default(),
             certificate_name: None,
@@ -200,10 +202,7 @@ impl AmqpSession {
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         match (&self.state, *method) {
-            (_, Method::ConnectionClose { .. }) if channel == 0 => {
-                put_method(out.buffer(), 0, &Method::ConnectionCloseOk {});
-                self.close(out);
-            }
+            (_, Method::ConnectionClose { .. }) if channel == 0 => self.on_client_close(out),
             (
                 State::AwaitingStartOk,
                 Method::ConnectionStartOk { client_properties, mechanism, response, .. },
@@ -261,10 +260,7 @@ impl AmqpSession {
         }
         match Method::decode(payload) {
             Ok(Method::ConnectionCloseOk {}) => self.close(out),
-            Ok(Method::ConnectionClose { .. }) => {
-                put_method(out.buffer(), 0, &Method::ConnectionCloseOk {});
-                self.close(out);
-            }
+            Ok(Method::ConnectionClose { .. }) => self.on_client_close(out),
             _ => {}
         }
     }
@@ -273,18 +269,6 @@ impl AmqpSession {
         self.state = State::Closed;
         // 1000 is the WebSocket code of a normal closure.
         out.close(1000, "");
-    }
-
-    /// Logs a connection error and closes the connection with it.
-    fn fail(&mut self, failure: &Failure, out: &mut Outbound) {
-        if self.state == State::Open && out.flush_deliveries() {
-            self.failure.get_or_insert_with(|| Box::new(failure.clone()));
-            return;
-        }
-        if failure.code != Code::ConnectionForced {
-            out.log_error(format_args!("connection closed with {} {}", failure.code.number(), failure.text));
-        }
-        self.send_close(failure, out);
     }
 
     /// Sends `connection.close` and releases all channels. Failed logins and session errors are logged by the
@@ -300,7 +284,7 @@ impl AmqpSession {
         if self.state == State::Open {
             self.dispatcher.abandon(out);
         }
-        (self.state, self.failure) = (State::Closing { until: None }, None);
+        (self.state, self.ending) = (State::Closing { until: None }, None);
     }
 
     fn notify_blocked(&mut self, out: &mut Outbound) {
@@ -338,7 +322,7 @@ impl AmqpSession {
                     return Ok(Progress { consumed, need: 0 });
                 }
                 State::Closed => return Ok(Progress { consumed: input.len(), need: 0 }),
-                _ if self.is_renewing || self.failure.is_some() || self.dispatcher.is_paused() => {
+                _ if self.is_renewing || self.ending.is_some() || self.dispatcher.is_paused() => {
                     return Ok(Progress { consumed, need: 0 });
                 }
                 _ => {}
@@ -439,7 +423,7 @@ impl Session for AmqpSession {
             self.blocked = blocked;
             self.notify_blocked(out);
         } else if self.state == State::Open
-            && self.failure.is_none()
+            && self.ending.is_none()
             && let Err(failure) = self.dispatcher.effect(effect, out)
         {
             self.fail(&failure, out);
@@ -473,11 +457,7 @@ impl Session for AmqpSession {
     }
 
     fn woken(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
-        if let Some(failure) = self.failure.take() {
-            self.fail(&failure, out);
-            self.end_call(out);
-        }
-        Ok(())
+        self.finish_ending(out)
     }
 
     fn unread(&mut self) {
@@ -512,7 +492,7 @@ impl Session for AmqpSession {
                 until.saturating_sub(now)
             }
             State::Open => match self.heartbeat.tick(now) {
-                HeartbeatAction::TimedOut => return Err(SessionError::new("missed heartbeats from client")),
+                HeartbeatAction::TimedOut => return self.time_out(out).map(|()| TICK_MAX),
                 action => {
                     if action == HeartbeatAction::Send {
                         out.put(&HEARTBEAT);

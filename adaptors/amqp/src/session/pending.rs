@@ -62,11 +62,11 @@ pub(super) enum Continuation {
     Get { consumer: ConsumerId, no_ack: bool },
     /// A no-op that orders `basic.qos-ok` after the errors of earlier publishes.
     QosBarrier,
-    /// A no-op that follows the error of a publish. Reading pauses until then.
+    /// A no-op that orders `channel.close-ok` after the errors of earlier publishes.
     PublishBarrier,
     /// A `tx.commit`.
     Committed,
-    /// The cancellation of a failing channel's last no-ack consumer.
+    /// The last requeue of a failing channel that has no-ack consumers.
     Flushed,
     /// The last requeue of a closing channel.
     Closed,

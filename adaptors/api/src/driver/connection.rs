@@ -220,6 +220,8 @@ where
         busy |= self.handle_timeouts(now);
         if was_live && !self.is_live() {
             self.on_timed_out(now);
+        } else if let Some(ending) = &mut self.ending {
+            ending.is_timeout = true;
         }
         match self.phase {
             Phase::Open | Phase::HalfClosed { .. } => {
@@ -330,7 +332,7 @@ where
         }
         match self.phase {
             Phase::HalfClosed { until } if until <= now => {
-                self.close(CloseReason::Peer, Close::normal(), now);
+                self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now);
             }
             Phase::Closing { until, .. } if due(until) => self.uplink.disconnect(),
             Phase::Lingering { until, .. } | Phase::Aborting { until } if until <= now => {
@@ -347,14 +349,15 @@ where
         if due(self.unfinished_deadline()) {
             DriverMetrics::add(&self.metrics.stalled_closed_total, 1);
             let close = Close { code: 1008, reason: "message not finished in time".to_owned() };
-            self.close(CloseReason::Unfinished { bytes: self.unfinished_bytes() }, close, now);
+            let reason = CloseReason::Unfinished { bytes: self.unfinished_bytes() };
+            self.begin_ending(Cause::Input(reason, close), now);
             return true;
         }
         if due(self.transport.deadline()) {
             let polled_input = std::mem::take(&mut self.polled_input);
             if let Some(close) = self.transport.expired(now, polled_input) {
                 DriverMetrics::add(&self.metrics.stalled_closed_total, 1);
-                self.close(CloseReason::ProtocolError(close.reason.clone()), close, now);
+                self.begin_ending(Cause::Input(CloseReason::ProtocolError(close.reason.clone()), close), now);
                 return true;
             }
         }

@@ -193,13 +193,6 @@ impl Outbound {
         self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
     }
 
-    /// Returns whether the broker will probably refuse a publish. If a refusal closes the channel or connection,
-    /// the session should pause reading until the reply, so that an ack behind the failed publish has no effect.
-    #[must_use]
-    pub fn expects_refusal(&self, publish: &Publish) -> bool {
-        self.account.as_ref().is_some_and(|account| account.check.refusal(publish).is_some())
-    }
-
     /// If publishers are blocked, returns a future that completes when they may continue. A publish that is
     /// submitted before then stops the connection's input, so a session may prefer to keep it.
     #[must_use]
@@ -240,9 +233,9 @@ impl Outbound {
         }
     }
 
-    /// Keeps a fatal error from losing deliveries with automatic acks. Call it before writing the error.
+    /// Keeps a close from losing deliveries with automatic acks. Call it before writing the last packet.
     ///
-    /// If it returns `true`, postpone the error. The driver stops all deliveries and passes on those that are on
+    /// If it returns `true`, postpone the close. The driver stops all deliveries and passes on those that are on
     /// their way. It then calls [`Session::woken`](crate::Session::woken) and offers unconsumed input again, and
     /// this method returns `false` from then on.
     #[must_use]

@@ -15,7 +15,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Effect, FeedItem, Principal, Reply, RequestId};
+use framegate_adaptor_api::broker::{
+    BrokerError, ConnectionEvent, ConsumerId, Effect, FeedItem, Principal, Reply, Request, RequestId,
+};
 use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionContext, SessionError,
@@ -60,8 +62,6 @@ pub(crate) struct StompSession {
     receipts: Receipts,
     subscriptions: Subscriptions,
     declaration: SendDeclaration,
-    /// A `SEND` that will probably fail. Reading pauses until its reply, so that no later `ACK` takes effect.
-    doubtful_send: Option<RequestId>,
     topic_access: TopicAccess,
     deliveries: Deliveries,
     transactions: Transactions,
@@ -81,7 +81,6 @@ impl StompSession {
             receipts: Receipts::default(),
             subscriptions: Subscriptions::default(),
             declaration: SendDeclaration::default(),
-            doubtful_send: None,
             topic_access: TopicAccess::default(),
             deliveries: Deliveries::new(context),
             transactions: Transactions::default(),
@@ -92,7 +91,6 @@ impl StompSession {
         !matches!(self.state, State::New | State::Connected)
             || self.subscriptions.changing().is_some()
             || self.declaration.request().is_some()
-            || self.doubtful_send.is_some()
             || self.receipts.len() >= COMMANDS_MAX
     }
 
@@ -136,7 +134,6 @@ impl StompSession {
     }
 
     fn handle_reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        self.doubtful_send.take_if(|send| *send == id);
         match result {
             _ if self.declaration.request() == Some(id) => {
                 let status = self.declaration.advance(id, result, out);
@@ -170,7 +167,7 @@ impl StompSession {
     /// Answers the commands that have finished, in order.
     fn answer(&mut self, out: &mut Outbound) -> Result<(), SessionError> {
         while self.state != State::Closed
-            && !(self.receipts.has_failed() && out.flush_deliveries())
+            && !(self.receipts.is_ending() && out.flush_deliveries())
             && let Some((status, receipt)) = self.receipts.pop_finished()
         {
             if let (Status::Done | Status::Disconnect, Some(receipt)) = (&status, &receipt) {
@@ -258,6 +255,8 @@ impl Session for StompSession {
         if self.state == State::LoggingIn {
             self.state = State::Connected;
             self.deliveries.start(&session, self.version);
+            let stops = ConnectionEvent::StopsAtFailedPublish { channel_mask: 0 };
+            out.request(OWN_SETTLEMENT, Request::Report(stops));
             let heartbeat = self.heartbeat.header();
             let headers = [
                 ("version", self.version.as_str()),
@@ -346,7 +345,11 @@ impl Session for StompSession {
                 if self.is_paused() || self.head.is_some() {
                     self.heartbeat.record_activity();
                 }
-                self.heartbeat.tick(now, out).map_err(|message| self.fail(message, None, out))
+                self.heartbeat.tick(now, out).or_else(|message| {
+                    self.receipts.clear();
+                    self.push(Status::Failed(message), None);
+                    self.answer(out).map(|()| Duration::MAX)
+                })
             }
         }
     }

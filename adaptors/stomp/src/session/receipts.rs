@@ -45,9 +45,15 @@ impl Receipts {
         }
     }
 
-    /// Returns whether the oldest command has failed.
-    pub(super) fn has_failed(&self) -> bool {
-        matches!(self.commands.front(), Some((Status::Failed(_), _)))
+    /// Gives up on the commands in progress. Their replies are then ignored.
+    pub(super) fn clear(&mut self) {
+        self.first_id = self.next_id().0;
+        self.commands.clear();
+    }
+
+    /// Returns whether the oldest command has failed or is `DISCONNECT`.
+    pub(super) fn is_ending(&self) -> bool {
+        matches!(self.commands.front(), Some((Status::Failed(_) | Status::Disconnect, _)))
     }
 
     /// Removes the oldest command if it has finished.

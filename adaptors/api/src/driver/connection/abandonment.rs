@@ -81,6 +81,8 @@ where
                 _ => break,
             }
         }
-        !matches!(self.phase, Phase::Open) || self.uplink.registration.is_link_ending()
+        !matches!(self.phase, Phase::Open)
+            || self.ending.is_some()
+            || self.uplink.registration.is_link_ending()
     }
 }

@@ -6,6 +6,7 @@ use framegate_broker::BrokerError;
 use tokio::time::Instant;
 
 use super::Connection;
+use super::ending::Cause;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
@@ -24,7 +25,10 @@ where
 {
     /// Aborts the connection, unless the session has yet to handle packets that the peer sent before it left.
     pub(super) fn on_socket_lost(&mut self, reason: CloseReason, now: Instant) {
-        if !self.is_live() || !(self.transport.has_deferred_input() || self.uplink.has_unchecked) {
+        // A postponed close has yet to flush the requests that preceded it.
+        let has_work =
+            self.transport.has_deferred_input() || self.uplink.has_unchecked || self.ending.is_some();
+        if !self.is_live() || !has_work {
             return self.abort(reason);
         }
         self.phase = Phase::HalfClosed { until: self.phase.until().unwrap_or(now + HALF_CLOSED_TIMEOUT) };
@@ -48,7 +52,7 @@ where
         }
         match self.socket_lost.take() {
             Some(reason) => self.abort(*reason),
-            None => self.close(CloseReason::Peer, Close::normal(), now),
+            None => self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now),
         }
         true
     }

@@ -1,4 +1,4 @@
-//! Delays a close by the server until the session has every delivery that the broker has acknowledged.
+//! Delays a close until the session has every delivery that the broker has acknowledged.
 //!
 //! The driver stops the deliveries and waits for the last one. Meanwhile it reads, writes and submits nothing, so
 //! a revoked client gains nothing from the wait.
@@ -11,14 +11,18 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::connections::{Disconnect, DisconnectCause};
 use crate::driver::auto_ack::Stage;
+use crate::driver::lifecycle::CloseReason;
 use crate::driver::limits::CLOSING_TIMEOUT;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::session::SessionError;
+use crate::session::outbound::Close;
 
 pub(super) enum Cause {
     Order(Disconnect),
     SlowConsumer,
+    /// The peer's input has ended or stalled.
+    Input(CloseReason, Close),
     /// The session has called [`Outbound::flush_deliveries`](crate::Outbound::flush_deliveries).
     Session,
 }
@@ -28,6 +32,8 @@ pub(super) struct Ending {
     cause: Cause,
     /// Set once the deliveries have been stopped.
     until: Option<Instant>,
+    /// Whether a timeout has caused it, which may be the fault of the client's gateway.
+    pub(super) is_timeout: bool,
 }
 
 impl<P: Port, W: Transport> Connection<P, W>
@@ -39,11 +45,11 @@ where
         let must_wait = match &cause {
             // The previous holder has probably left, so further deliveries are better left to its successor.
             Cause::Order(order) if order.cause == DisconnectCause::TakenOver => false,
-            Cause::Order(_) | Cause::SlowConsumer => self.uplink.is_output_acked(),
+            Cause::Order(_) | Cause::SlowConsumer | Cause::Input(..) => self.uplink.is_output_acked(),
             Cause::Session => true,
         };
         if must_wait && self.is_live() {
-            self.ending = Some(Box::new(Ending { cause, until: None }));
+            self.ending = Some(Box::new(Ending { cause, until: None, is_timeout: false }));
         } else {
             self.finish_ending(cause, Ok(()), now);
         }
@@ -63,6 +69,9 @@ where
         let result = self.pass_backlog();
         self.set_flushed();
         self.finish_ending(ending.cause, result, now);
+        if ending.is_timeout && !self.is_live() {
+            self.on_timed_out(now);
+        }
         true
     }
 
@@ -99,6 +108,10 @@ where
                     self.transport.enqueue(self.out.take_chunks(), self.out.take_formats());
                 }
                 self.close_slow_consumer(now);
+            }
+            Cause::Input(reason, close) => {
+                self.apply_output(result, now);
+                self.close(reason, close, now);
             }
             Cause::Session => {
                 let result = result.and_then(|()| self.session.woken(&mut self.out));
