@@ -114,6 +114,9 @@ async fn dispatch(gateway: &Arc<Gateway>, route: Route, request: Request) -> Res
                 Ok(caller) => caller,
                 Err(response) => return response,
             };
+            let continues =
+                |account| gateway.http.broker.continues_account(&caller.client.principal, account);
+            gateway.tasks.inherit(caller.owner(), &continues);
             let peer = HttpPeer::new("a2a", request.headers(), request.extensions());
             let track = || peer.track(gateway.http.state(), &caller.client, Transport::EventStream);
             // Admit a client that asks for a stream first, so that a refusal leaves no task running.

@@ -1,5 +1,6 @@
 //! Tasks in memory: their state machines, events, indexes and limits. Nothing here performs I/O.
 
+mod accounts;
 mod contexts;
 mod event;
 mod event_log;

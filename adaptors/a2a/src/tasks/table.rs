@@ -13,6 +13,7 @@ use framegate_broker::sort::SharedSort as _;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::accounts::AccountIndex;
 use super::contexts::{ContextIndex, Membership};
 use super::event_log::EventReader;
 use super::listing::{Filter, ListIndex, Listing, Page};
@@ -89,6 +90,7 @@ struct Inner {
     by_message: HashMap<u64, String>,
     lists: ListIndex,
     contexts: ContextIndex,
+    accounts: AccountIndex,
     usage: Usage,
     /// Keys of evicted tasks, which the next expiry pass reports for deletion from the store.
     evicted: Vec<String>,
@@ -119,6 +121,7 @@ impl TaskTable {
             by_message: HashMap::new(),
             lists: ListIndex::default(),
             contexts: ContextIndex::default(),
+            accounts: AccountIndex::default(),
             usage: Usage::new(&settings),
             evicted: Vec::new(),
             counters,
@@ -128,6 +131,26 @@ impl TaskTable {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.locked()
+    }
+
+    /// Gives `owner` the tasks of the earlier accounts of its name that it `continues`. The change need not be
+    /// stored, because it is repeated after a restart.
+    pub(crate) fn inherit(&self, owner: Owner<'_>, continues: &dyn Fn(u64) -> bool) {
+        let mut inner = self.lock();
+        let accounts: Vec<_> =
+            inner.accounts.namesakes(owner).filter(|id| continues(*id)).map(Some).collect();
+        if accounts.is_empty() {
+            return;
+        }
+        let is_inherited =
+            |record: &&TaskRecord| record.owner == owner.name && accounts.contains(&record.account);
+        let keys: Vec<_> = inner.records().filter(is_inherited).map(|record| record.key.clone()).collect();
+        for key in keys {
+            if let Some(mut task) = inner.remove(&key) {
+                task.set_account(owner.account);
+                inner.insert(task);
+            }
+        }
     }
 
     /// Creates a task for a message, or continues the task that the message names.
@@ -423,14 +446,19 @@ impl Inner {
         self.by_id.insert(record.id().to_owned(), key.clone());
         self.by_call.extend(record.calls.iter().map(|call| (call.id.clone(), key.clone())));
         self.by_message.extend(record.sent.iter().map(|sent| (message_hash(record, sent), key.clone())));
-        let mut entry = Entry { task, charge: None, listing: None, membership: None };
+        self.accounts.add(record);
+        // `reindex` skips the lists while plain content is streaming.
+        let mut listing = None;
+        self.lists.update(&mut listing, record);
+        let mut entry = Entry { task, charge: None, listing, membership: None };
         entry.reindex(&mut self.usage, &mut self.lists, &mut self.contexts);
         self.entries.insert(key, entry);
     }
 
-    fn remove(&mut self, key: &str) {
-        let Some(mut entry) = self.entries.remove(key) else { return };
+    fn remove(&mut self, key: &str) -> Option<Task> {
+        let mut entry = self.entries.remove(key)?;
         let record = entry.task.record();
+        self.accounts.remove(record);
         self.usage.release(record, &mut entry.charge);
         self.lists.remove(&mut entry.listing);
         self.contexts.remove(entry.membership);
@@ -438,6 +466,7 @@ impl Inner {
         for (call, sent) in record.calls.iter().zip(&record.sent) {
             self.unindex_request(record, call, sent);
         }
+        Some(entry.task)
     }
 
     /// Replaces a rejected task with a hidden record that reserves its context, in which the agent may have kept

@@ -94,6 +94,11 @@ impl Task {
         &self.record
     }
 
+    /// Changes the owner's account id. The task must be outside the table's indexes.
+    pub(super) fn set_account(&mut self, account: u64) {
+        self.record.account = Some(account);
+    }
+
     /// Returns what the task contributes to the memory budget.
     pub(super) fn charge(&self) -> Charge {
         Charge {

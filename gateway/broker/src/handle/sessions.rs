@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::Broker;
 use super::connection::store::namespace;
 use crate::limits::SESSION_PAGE_MAX;
+use crate::lock::LockExt as _;
 use crate::shard::command::{Command, DeletedAccounts, MonitorRequest};
 use crate::types::error::BrokerError;
 use crate::types::kv::ScopedKey;
@@ -67,6 +68,22 @@ impl Broker {
         self.check_vhost(principal, vhost)?;
         let key = ScopedKey { vhost: vhost.clone(), namespace: namespace(protocol)?, key: id.into() };
         self.ask(|reply| Command::DeleteSession(Box::new((key, principal.clone())), reply)).await.map(drop)
+    }
+
+    /// Sets the deletions that [`continues_account`](Self::continues_account) knows of, besides those of the login.
+    #[doc(hidden)]
+    pub fn set_deleted_accounts(&self, is_deleted: DeletedAccounts) {
+        *self.shared().deleted_accounts.locked() = Some(is_deleted);
+    }
+
+    /// Returns whether `principal` gets the data of another [account](Principal::with_account) of its name, because
+    /// that one is missing without having been deleted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn continues_account(&self, principal: &Principal, account: u64) -> bool {
+        let is_deleted = |test: &DeletedAccounts| test(principal.name(), account);
+        principal.continues_account(account)
+            && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted)
     }
 
     /// Durably records that the owners of sessions were deleted, so that no later login resumes those.

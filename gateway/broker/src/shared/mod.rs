@@ -67,6 +67,7 @@ const RESERVE_WRITE_BYTES_MAX: usize = 16 * 1024;
 /// Returns the default queue type of a vhost, if it has one.
 pub type DefaultQueueType = Box<dyn Fn(&str) -> Option<QueueType> + Send + Sync>;
 
+type AccountTest = Box<dyn Fn(&str, u64) -> bool + Send + Sync>;
 type LoginRestorer = Box<dyn Fn(&str) -> Option<Principal> + Send + Sync>;
 
 /// The thread-safe state of one broker.
@@ -123,6 +124,8 @@ pub(crate) struct Shared {
     pub(crate) arguments: ArgumentRecords,
     /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
     pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
+    /// Tells whether the shard knows of the deletion of an account.
+    pub(crate) deleted_accounts: std::sync::Mutex<Option<AccountTest>>,
     /// Broker time minus system time.
     pub(crate) clock_offset_ms: AtomicI64,
     /// The number of live topic subscriptions.
@@ -188,6 +191,7 @@ impl Shared {
             ack_holds: AckHolds::default(),
             arguments: ArgumentRecords::default(),
             login_restorer: AssertUnwindSafe(OnceLock::new()),
+            deleted_accounts: std::sync::Mutex::new(None),
             clock_offset_ms: AtomicI64::new(0),
             subscriptions: AtomicU64::new(0),
             failed: AtomicBool::new(false),

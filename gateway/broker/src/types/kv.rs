@@ -147,6 +147,12 @@ impl WriteBatch {
         self.writes.push(self.write(key, None));
     }
 
+    /// Adds the puts and deletes of a batch of another namespace, and nothing else of it.
+    #[doc(hidden)]
+    pub fn append_writes(&mut self, mut other: Self) {
+        self.writes.append(&mut other.writes);
+    }
+
     /// Adds a publish or a settlement, as in [`Request::Atomic`].
     pub fn push(&mut self, request: Request) {
         self.requests.push(request);

@@ -10,8 +10,15 @@ use super::GUEST;
 use super::model::{Permission, Token, TopicPermission, User};
 use super::password::digest;
 
-/// The account id that the configured tokens of one name share. That of a configured user is zero.
-const CONFIGURED_TOKEN: u64 = Principal::TOKEN_ACCOUNT;
+/// The account id of a configured user. Zero is that of a user whom release 0.1.1 has stored.
+pub(super) const CONFIGURED_USER: u64 = 1;
+/// The account id that the configured tokens of one name share.
+pub(super) const CONFIGURED_TOKEN: u64 = Principal::TOKEN_ACCOUNT;
+
+/// Returns a digest that changes with the user's password hash, including its salt.
+pub(super) fn password_id(user: &User) -> String {
+    digest(&user.password.as_ref().map(|hash| hash.encode()).unwrap_or_default())
+}
 
 pub(super) struct UserAccount {
     pub(super) user: Arc<User>,
@@ -25,15 +32,15 @@ pub(super) struct UserAccount {
 
 impl UserAccount {
     pub(super) fn stored(user: Arc<User>) -> Self {
-        let password_id = digest(&user.password.as_ref().map(|hash| hash.encode()).unwrap_or_default());
+        let password_id = password_id(&user);
         Self { user, password_id: password_id.into(), principal: OnceLock::new(), verified: OnceLock::new() }
     }
 
     /// `plain` is the configured password, whose hash has a new salt after every reload.
     pub(super) fn configured(user: User, plain: Option<&str>, principal: Principal) -> Self {
-        let account = Self::stored(Arc::new(user));
+        let account = Self::stored(Arc::new(User { created_at_ms: CONFIGURED_USER, ..user }));
         let password_id = plain.map_or(account.password_id, |plain| digest(plain).into());
-        Self { password_id, principal: principal.into(), ..account }
+        Self { password_id, principal: principal.with_account(CONFIGURED_USER).into(), ..account }
     }
 
     pub(super) fn principal(&self) -> &Principal {

@@ -1,17 +1,26 @@
 //! Tells a deleted user or token from one that is missing because shard 0 was restored or created again.
 //!
-//! An account id is the time of its creation, with [`Principal::TOKEN_ACCOUNT`] for a token. The sessions of a
-//! missing account pass to the one that is added in its place. Those of a deleted account never do: shard 0 records
-//! the deletion, and each shard marks its sessions, in case shard 0 loses that record.
+//! An account id is the time of its creation, with [`Principal::TOKEN_ACCOUNT`] for a token. The sessions and other
+//! data of a missing account pass to the one that is added in its place. Those of a deleted account never do: shard 0
+//! records the deletion, and each shard copies that record and marks its sessions, in case shard 0 loses it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use framegate_broker::{Broker, BrokerError, Principal};
+use framegate_adaptor_api::now_ms;
+use framegate_broker::{Broker, KvEntry, Name, Principal};
 
+use super::account::{CONFIGURED_TOKEN, CONFIGURED_USER};
+use super::change::IdentityError;
 use super::directory::Directory;
 use super::limits::ACCOUNT_DELETIONS_MAX;
-use super::records::{AccountDeletion, Records, Settings, TokenRecord};
+use super::model::User;
+use super::records::{AccountDeletion, Records, Settings, TokenRecord, parse, put, system_vhost};
+
+/// Holds a shard's copy of the deletions.
+const NAMESPACE: &str = "identity.deletions";
+const KEY: &str = "accounts";
+const CONFIGURED: [u64; 2] = [CONFIGURED_USER, CONFIGURED_TOKEN];
 
 fn created_at_ms(account: u64) -> u64 {
     account & !Principal::TOKEN_ACCOUNT
@@ -48,6 +57,10 @@ impl Settings {
         deletions.map(|deletion| created_at_ms(deletion.account) + 1).fold(now_ms, u64::max)
     }
 
+    pub(super) fn has_deleted_user(&self, name: &str) -> bool {
+        self.deleted_accounts.iter().any(|deletion| deletion.name == name && covers(deletion.account, 0))
+    }
+
     /// Returns whether an account was deleted, or is old enough for its deletion to have left the list.
     fn may_have_deleted(&self, name: &str, account: u64) -> bool {
         let deletions = &self.deleted_accounts;
@@ -65,25 +78,55 @@ impl Directory {
     /// Returns whether an account exists, or is a stored one that is missing without having been deleted.
     pub(super) fn reserves_account(&self, name: &str, account: u64) -> bool {
         self.has_account(name, account)
-            || (created_at_ms(account) > 0 && !self.records.settings.may_have_deleted(name, account))
+            || (!CONFIGURED.contains(&account) && !self.records.settings.may_have_deleted(name, account))
     }
 
     /// Returns whether the account `current` replaces the missing `account`. An older one that a backup has
-    /// brought back does not. A configured one has no creation time.
+    /// brought back does not. A stored one never replaces a configured one, whose removal nothing records.
     pub(super) fn replaces_account(&self, name: &str, current: u64, account: u64) -> bool {
+        let may_be_namesake = |user: &User| user.created_at_ms == current && user.may_be_namesake;
         is_same_kind(current, account)
-            && (current > account || created_at_ms(current) == 0)
+            && (current > account || CONFIGURED.contains(&current))
+            && !CONFIGURED.contains(&account)
+            && !self.user(name).is_some_and(may_be_namesake)
             && !self.has_account(name, account)
             && !self.records.settings.may_have_deleted(name, account)
     }
 }
 
-/// Has a shard mark the sessions of the accounts that were deleted since the entries `applied`.
-pub(super) async fn disown_sessions(
+/// Adds to a shard's copy of the deletions, and passes all of them to its broker.
+pub(super) async fn copy_deletions(
+    broker: &Broker,
+    deleted: &HashMap<Arc<str>, Vec<u64>>,
+) -> Result<(), IdentityError> {
+    let (store, mut known) = (broker.kv_store(&system_vhost(), NAMESPACE), Settings::default());
+    if let Some(value) = store.get(KEY).await? {
+        known.deleted_accounts = parse(&KvEntry::new(KEY, value))?;
+    }
+    let mut is_changed = false;
+    for (name, accounts) in deleted {
+        for account in accounts {
+            if !known.may_have_deleted(name, *account) {
+                known.record_deletion(name, *account, now_ms());
+                is_changed = true;
+            }
+        }
+    }
+    if is_changed {
+        let mut writes = store.batch();
+        put(&mut writes, KEY, &known.deleted_accounts)?;
+        store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
+    }
+    broker.set_deleted_accounts(Box::new(move |name, account| known.may_have_deleted(name, account)));
+    Ok(())
+}
+
+/// Has a shard record the accounts that were deleted since the entries `applied`, and mark their sessions.
+pub(super) async fn apply_deletions(
     broker: &Broker,
     applied: &Records,
     directory: &Directory,
-) -> Result<(), BrokerError> {
+) -> Result<(), IdentityError> {
     let current = &directory.records;
     // Each name has the ids of its deleted accounts.
     let mut deleted = HashMap::<Arc<str>, Vec<u64>>::new();
@@ -94,9 +137,13 @@ pub(super) async fn disown_sessions(
         }
     }
     // Release 0.1.1 records no deletions, and one batch may have more than the list holds. A running node never
-    // sees shard 0 go back, so an account that disappears was deleted.
+    // sees shard 0 go back, so an account that disappears was deleted. A change to or from zero is no evidence,
+    // because 0.1.1 drops the id of every user that it changes.
+    let is_replaced = |old: u64, new: u64| old != new && old != 0 && new != 0;
     for (name, old, new) in current.users.changes_since(&applied.users) {
-        if let Some(old) = old.filter(|old| new.is_none_or(|new| new.created_at_ms != old.created_at_ms)) {
+        if let Some(old) =
+            old.filter(|old| new.is_none_or(|new| is_replaced(old.created_at_ms, new.created_at_ms)))
+        {
             add(name, old.created_at_ms);
         }
     }
@@ -108,10 +155,11 @@ pub(super) async fn disown_sessions(
     if deleted.is_empty() {
         return Ok(());
     }
+    copy_deletions(broker, &deleted).await?;
     // A deletion covers the id of a configured namesake too, which keeps its sessions.
     let mut kept = Vec::new();
     for name in deleted.keys() {
-        let configured = [0, Principal::TOKEN_ACCOUNT].into_iter();
+        let configured = CONFIGURED.into_iter();
         kept.extend(
             configured.filter(|id| directory.has_account(name, *id)).map(|id| (Arc::clone(name), id)),
         );
@@ -120,5 +168,5 @@ pub(super) async fn disown_sessions(
         deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, account)))
             && !kept.iter().any(|(known, id)| **known == *name && *id == account)
     };
-    broker.disown_sessions(Box::new(is_deleted)).await
+    Ok(broker.disown_sessions(Box::new(is_deleted)).await?)
 }

@@ -100,7 +100,8 @@ impl LoginValidator for Validator {
             Basis::Guest => "guest".to_owned(),
             Basis::User { password_id: secret_id } | Basis::Token { digest: secret_id } => {
                 let kind = if matches!(self.basis, Basis::User { .. }) { "user" } else { "token" };
-                format!("{kind} {} {name}", fingerprint(name, principal.account(), secret_id))
+                let account = principal.account();
+                format!("{kind} {account} {} {name}", fingerprint(name, account, secret_id))
             }
         })
     }
@@ -134,23 +135,40 @@ impl Identity {
     #[must_use]
     pub fn restore_login(&self, reference: &str) -> Option<Principal> {
         let directory = self.directory();
-        match reference.splitn(3, ' ').collect::<Vec<_>>()[..] {
+        match reference.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["anonymous"] => Some(self.anonymous_login()),
             ["reader"] => self.anonymous_reader(),
             ["guest"] => Some(self.built_in(GUEST, Basis::Guest)),
-            ["user", expected, name] => directory
+            ["user", _, expected, name] => directory
                 .account(name)
                 .filter(|account| {
                     fingerprint(name, account.user.created_at_ms, &account.password_id) == expected
                 })
                 .map(|account| self.user_login(account)),
-            ["token", expected, name] => directory
+            ["token", _, expected, name] => directory
                 .tokens_named(name)
                 .iter()
                 .find(|account| fingerprint(name, account.id(), &account.digest) == expected)
                 .map(|account| self.login_of_token(&directory, account)),
             _ => None,
         }
+    }
+
+    /// Logs in the user or token that [replaces](LoginValidator::replaces_account) the missing one with this
+    /// reference.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn successor_login(&self, reference: &str) -> Option<Principal> {
+        let directory = self.directory();
+        let (login, account) = match reference.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["user", account, _, name] => (self.user_login(directory.account(name)?), account),
+            ["token", account, _, name] => match directory.tokens_named(name) {
+                [token] => (self.login_of_token(&directory, token), account),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        directory.replaces_account(login.name(), login.account(), account.parse().ok()?).then_some(login)
     }
 
     async fn login(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {

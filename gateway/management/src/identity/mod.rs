@@ -7,6 +7,7 @@ mod change;
 mod configured;
 mod deletions;
 mod directory;
+mod downgrade;
 mod edit;
 mod hasher;
 mod limits;

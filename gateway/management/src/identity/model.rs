@@ -48,10 +48,13 @@ pub struct User {
     pub max_connections: Option<u32>,
     /// The maximum number of channels, in protocols that have them.
     pub max_channels: Option<u32>,
-    /// Distinguishes the user from earlier ones of its name. Zero if it is configured, is the built-in guest,
-    /// or was written by release 0.1.1.
+    /// Distinguishes the user from earlier ones of its name. Zero if it is the built-in guest, or was
+    /// written by release 0.1.1. All configured users have one fixed value.
     #[serde(default)]
     pub(super) created_at_ms: u64,
+    /// Whether release 0.1.1 may have put the user in the place of another, whose data it must not get.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) may_be_namesake: bool,
 }
 
 impl User {

@@ -159,7 +159,7 @@ fn encode_table<T: PartialEq + Serialize>(
     Ok(())
 }
 
-fn put(batch: &mut WriteBatch, key: &str, value: &impl Serialize) -> Result<(), IdentityError> {
+pub(super) fn put(batch: &mut WriteBatch, key: &str, value: &impl Serialize) -> Result<(), IdentityError> {
     let (key, json) = entry(key.to_owned(), value)?;
     batch.put(&key, json.as_bytes());
     Ok(())
@@ -170,7 +170,7 @@ fn entry(key: String, value: &impl Serialize) -> Result<(String, String), Identi
     Ok((key, json))
 }
 
-fn parse<T: DeserializeOwned>(entry: &KvEntry) -> Result<T, IdentityError> {
+pub(super) fn parse<T: DeserializeOwned>(entry: &KvEntry) -> Result<T, IdentityError> {
     serde_json::from_slice(&entry.value).map_err(|error| unreadable(&entry.key, &error.to_string()))
 }
 

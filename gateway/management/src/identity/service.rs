@@ -9,18 +9,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::{ServerState, now_ms, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Broker, BrokerError, KvEntry, KvReplica, Name, Principal};
+use framegate_broker::{Broker, BrokerError, KvEntry, KvReplica, Name, Principal, WriteBatch};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::change::{Batch, Change, Committed, IdentityError, NewToken, Outcome, Password};
 use super::configured::Configured;
 use super::directory::Directory;
-use super::edit;
 use super::hasher::Hasher;
 use super::password::{digest, random_bytes};
 use super::records::{NAMESPACE, Records, system_vhost};
 use super::vhosts::ServedVhosts;
+use super::{downgrade, edit};
 
 /// Lets secret scanners recognize a generated token.
 const TOKEN_PREFIX: &str = "fgt_";
@@ -61,7 +61,7 @@ pub struct Identity {
     /// The vhosts of the attached broker, if there is no cluster. Taken out during an update.
     served: Mutex<Option<ServedVhosts>>,
     /// Held from the validation of a batch until it is durable.
-    write_turn: tokio::sync::Mutex<()>,
+    write_turn: Arc<tokio::sync::Mutex<()>>,
     cluster: OnceLock<Box<dyn Cluster>>,
     /// The unlisted vhosts whose data is on another shard than their placement names, with that shard.
     misplaced: Mutex<HashMap<String, u16>>,
@@ -82,7 +82,7 @@ impl Identity {
             changed: watch::Sender::new(()),
             store: Mutex::default(),
             served: Mutex::default(),
-            write_turn: tokio::sync::Mutex::default(),
+            write_turn: Arc::default(),
             cluster: OnceLock::new(),
             misplaced: Mutex::default(),
         })
@@ -253,10 +253,8 @@ impl Identity {
             let (_, records, outcomes) = dry_run(Arc::clone(&before), batch).await?;
             let revision = records.settings.revision;
             if revision != before.revision() {
-                let store = broker.kv_store(&system_vhost(), NAMESPACE);
-                let mut writes = store.batch();
-                records.encode_changes(&before.records, &mut writes)?;
-                store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
+                let copies = downgrade::copy_changes(&broker, &before.records, &records)?;
+                save(&broker, &before.records, &records, copies).await?;
                 this.advance(records);
                 if before.allows_anonymous() && !this.directory().allows_anonymous() {
                     tracing::info!("the first user or token was created; clients must log in from now on");
@@ -272,13 +270,26 @@ impl Identity {
     /// # Errors
     /// `Unavailable` if the broker has stopped, and `Invalid` if an entry cannot be decoded.
     pub async fn attach(&self, broker: &Broker) -> Result<(), IdentityError> {
-        let turn = self.write_turn.lock().await;
+        let turn = Arc::clone(&self.write_turn).lock_owned().await;
         let mut entries = Vec::new();
         broker.kv_store(&system_vhost(), NAMESPACE).for_each("", |entry| entries.push(entry)).await?;
-        self.advance(Records::decode(entries)?);
+        let stored = Records::decode(entries)?;
+        let (records, copies) = downgrade::recover(broker, &stored, now_ms()).await?;
+        self.advance(records.clone());
         *self.served() = None;
         *self.store() = Some(broker.clone());
-        drop(turn);
+        if copies.is_empty() && records == stored {
+            drop(turn);
+        } else {
+            // A separate task, because a full disk must not keep the server from starting.
+            let broker = broker.clone();
+            task::spawn(async move {
+                if let Err(error) = save(&broker, &stored, &records, copies).await {
+                    tracing::warn!(%error, "cannot store the ids of users and tokens before the next start");
+                }
+                drop(turn);
+            });
+        }
         if self.cluster.get().is_none() { self.serve_vhosts_alone().await } else { Ok(()) }
     }
 
@@ -317,9 +328,10 @@ impl Identity {
         self.publish(Directory::new(Arc::new(configured)).with_records(&current.records, &current));
     }
 
-    fn advance(&self, records: Records) {
+    fn advance(&self, mut records: Records) {
         let _order = self.store();
         let current = self.directory();
+        downgrade::keep_ids(&mut records, &current.records);
         if records.settings.revision >= current.revision() && records != current.records {
             self.publish(current.with_records(&records, &current));
         }
@@ -343,6 +355,23 @@ impl Identity {
     fn store(&self) -> MutexGuard<'_, Option<Broker>> {
         self.store.locked()
     }
+}
+
+/// Stores the changes since `previous`, in one block with those of their `copies`.
+async fn save(
+    broker: &Broker,
+    previous: &Records,
+    records: &Records,
+    copies: WriteBatch,
+) -> Result<(), IdentityError> {
+    let store = broker.kv_store(&system_vhost(), NAMESPACE);
+    let mut writes = store.batch();
+    if records.settings != previous.settings {
+        records.encode_changes(previous, &mut writes)?;
+    }
+    writes.append_writes(copies);
+    store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
+    Ok(())
 }
 
 /// Applies a batch to a copy of the entries, off the async threads. Gives the batch back.

@@ -75,7 +75,8 @@ impl Logins {
 
     /// Finds the login of a stored will.
     pub(crate) fn restore_login(&self, reference: &str) -> Option<Principal> {
-        self.identity.restore_login(reference).or_else(|| self.jwt.restore_login(reference))
+        let own = self.identity.restore_login(reference).or_else(|| self.jwt.restore_login(reference));
+        own.or_else(|| self.identity.successor_login(reference))
     }
 
     /// Finds the login of another gateway's client. Returns `None` if the directory does not decide it: each

@@ -1,5 +1,6 @@
 //! Tests of users, tokens and reloading. `connections::access` covers closing every kind of client.
 
+mod downgrade;
 mod jwt;
 mod namesakes;
 mod reload;

@@ -1,7 +1,9 @@
-//! The MQTT sessions on an intact shard, after shard 0 has lost their users.
+//! The MQTT sessions, wills and A2A tasks on an intact shard, after shard 0 has lost their users.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use harness::matrix::with_optional_listeners;
-use harness::peers::mqtt::{Connect, message, v5};
+use harness::peers::mqtt::{Connect, WILL_DELAY, message, v5};
 use harness::{Gateway, http};
 use serde_json::{Value, json};
 
@@ -25,7 +27,7 @@ fn admin(gateway: &Gateway, method: &str, path: &str, body: &Value) {
 
 /// Creates a user, and returns its login with this client id.
 fn add_user(gateway: &Gateway, name: &str, id: &str) -> Connect {
-    let permissions = json!([{"vhost": "shop", "configure": "", "write": ".*", "read": ".*"}]);
+    let permissions = json!([{"vhost": "*", "configure": "", "write": ".*", "read": ".*"}]);
     admin(gateway, "PUT", &format!("users/{name}"), &json!({"password": "pw", "permissions": permissions}));
     v5(id).stored().with_login(&format!("shop:{name}"), "pw")
 }
@@ -82,4 +84,39 @@ fn a_restored_user_neither_gets_nor_discards_the_sessions_of_its_successor() {
     // The operator repeats the changes.
     delete_user(&gateway, "ann");
     assert_eq!(add_user(&gateway, "ann", "a").resume(&gateway).take().body(), "kept");
+}
+
+#[test]
+fn a_user_who_is_added_again_keeps_its_will_and_tasks_unless_it_was_deleted() {
+    let mut gateway =
+        Gateway::start_with(with_optional_listeners(config(&format!("placement.'/' = 1\n{CONFIG}"))));
+    let a2a = |gateway: &Gateway, login: &str, method: &str, path: &str, body: &str| {
+        let headers = [("Content-Type", "application/json"), ("Authorization", login)];
+        let response = http::request(&gateway.address("http"), method, path, &headers, body.as_bytes());
+        assert!(response.status < 300, "{}", response.text());
+        response.text().contains("private")
+    };
+    let basic = |name: &str| format!("Basic {}", STANDARD.encode(format!("{name}:pw")));
+    a2a(&gateway, "Bearer root", "PUT", "/a2a/agents/private/card?via=queue", r#"{"name":"private"}"#);
+    for name in ["eve", "ann"] {
+        let will = message("wills", name).with_number(WILL_DELAY, 1000);
+        drop(add_user(&gateway, name, name).with_will(will).open(&gateway));
+        let task = r#"{"targetAgent":"private","message":"text"}"#;
+        a2a(&gateway, &basic(name), "POST", "/a2a/tasks", task);
+    }
+    delete_user(&gateway, "eve");
+    stop(&mut gateway);
+    remove_journal(&gateway.home().join("data"));
+    expect_exit(&gateway, &["recreate-shard", "0"], 0);
+
+    let gateway = gateway.kill_and_restart();
+    let mut watcher = add_user(&gateway, "watcher", "watcher").open(&gateway);
+    watcher.subscribe("wills", 1);
+    for (name, has_task) in [("eve", false), ("ann", true)] {
+        add_user(&gateway, name, name);
+        assert_eq!(a2a(&gateway, &basic(name), "GET", "/a2a/tasks", ""), has_task, "{name}");
+        // The end of a session publishes its will.
+        admin(&gateway, "DELETE", &format!("sessions?vhost=shop&protocol=mqtt&id={name}"), &Value::Null);
+    }
+    assert_eq!(watcher.take().body(), "ann");
 }

@@ -1,0 +1,175 @@
+//! Who gets the MQTT sessions and A2A tasks of a name, after release 0.1.1 or the configuration has changed it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use framegate_broker::{Broker, Name, Startup};
+use framegate_storage_journal::Journal;
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{Connect, v5};
+
+use super::*;
+
+/// The result of [`reach`] for the owner, for a new user, and for one who may be either.
+const OWNER: (Result<bool, u8>, bool) = (Ok(true), true);
+const NEW: (Result<bool, u8>, bool) = (Ok(false), false);
+const REFUSED: (Result<bool, u8>, bool) = (Err(0x87), false);
+
+/// Two hashes of the password `pw`, with different salts.
+const HASHES: [&str; 2] = [
+    "sha256:YWFhYVWun/DoeXcVH0OecdB1Mb8A6tsqYnP2Q9n6ak2qn4Jp",
+    "sha256:YmJiYonc2pOVEM+XwPEKNlUqBNaxwK0cgDWZA9uM6qgCHLFY",
+];
+
+type Entries = BTreeMap<String, Value>;
+
+fn options(config: &str) -> Options {
+    with_optional_listeners(Options::default().config(&with_root(config)))
+}
+
+fn put_user(gateway: &Gateway, name: &str) {
+    admin(gateway, &format!("PUT /users/{name}"), json!({"password": "pw", "permissions": full_access("/")}));
+}
+
+fn user(name: &str) -> (Connect, String) {
+    (v5(name).stored().with_login(name, "pw"), basic(name, "pw"))
+}
+
+fn add_token(gateway: &Gateway) -> (Connect, String) {
+    let token = json!({"name": "app", "permissions": full_access("/")});
+    let created = send(gateway, "http", ROOT, "POST /admin/v1/tokens", &token).json();
+    let secret = created["token"].as_str().expect("a secret");
+    (v5("app").stored().with_login("", secret), format!("Bearer {secret}"))
+}
+
+fn leave_session_and_task(gateway: &Gateway, (connect, login): &(Connect, String)) {
+    connect.open(gateway).disconnect();
+    ok(gateway, "http", ROOT, "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"}));
+    ok(gateway, "http", login, "POST /a2a/tasks", json!({"targetAgent": "private", "message": "text"}));
+}
+
+/// Returns whether a login resumes its session or the code that refuses it, and whether it has a task.
+fn reach(gateway: &Gateway, (connect, login): &(Connect, String)) -> (Result<bool, u8>, bool) {
+    let session = connect.try_open(gateway).map(|client| client.connack.session_present);
+    let tasks = send(gateway, "http", login, "GET /a2a/tasks", &Value::Null);
+    assert_eq!(tasks.status, 200, "{}", tasks.text());
+    (session.map_err(|connack| connack.code), tasks.text().contains("private"))
+}
+
+/// Restarts the server after changing the stored entries as release 0.1.1 does: it rewrites the settings and each
+/// changed user, with only the fields that it knows.
+fn go_back(mut gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
+    gateway.terminate();
+    assert!(gateway.wait().success(), "{}", gateway.log());
+    let journal = Journal::open(framegate_storage_journal::Options::new(gateway.home().join("data")));
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let (store, (limits, headers)) = (Arc::new(journal.expect("the journal")), Default::default());
+        let vhosts = vec![Name::from_static("/")];
+        let broker = Broker::start(Startup { store, limits, headers, vhosts }).expect("a broker");
+        let (store, mut before) = (broker.kv_store(&Name::default(), "identity"), Entries::new());
+        for entry in store.scan("", None).await.expect("the entries") {
+            before.insert(entry.key.to_string(), serde_json::from_slice(&entry.value).expect("JSON"));
+        }
+        let mut after = before.clone();
+        change(&mut after);
+        let settings = after.get_mut("settings").expect("the settings");
+        settings["revision"] = json!(settings["revision"].as_u64().expect("a revision") + 1);
+        for key in before.keys().filter(|key| !after.contains_key(*key)) {
+            store.delete(key).await.expect("a deletion");
+        }
+        for (key, mut value) in after.into_iter().filter(|(key, value)| before.get(key) != Some(value)) {
+            for field in ["created_at_ms", "may_be_namesake", "deleted_accounts", "deleted_vhosts"] {
+                value.as_object_mut().expect("an object").remove(field);
+            }
+            store.put(&key, value.to_string().as_bytes()).await.expect("a write");
+        }
+        broker.stop().await.expect("a clean stop");
+    });
+    gateway.kill_and_restart()
+}
+
+/// Stores a new user, whose hash has a new salt.
+fn create(entries: &mut Entries, name: &str) {
+    let key = format!("user/{name}");
+    let hash = HASHES[usize::from(entries.contains_key(&key))];
+    let user = json!({
+        "name": name, "source": "stored", "tags": [], "password": hash,
+        "permissions": full_access("/"), "topic_permissions": [], "max_connections": null, "max_channels": null,
+    });
+    entries.insert(key, user);
+}
+
+fn add_tag(entries: &mut Entries, name: &str, tag: &str) {
+    entries.get_mut(&format!("user/{name}")).expect("a user")["tags"] = json!([tag]);
+}
+
+#[test]
+fn a_user_that_0_1_1_changes_keeps_its_data_and_one_that_it_replaces_is_refused() {
+    let gateway = Gateway::start_with(options(""));
+    put_user(&gateway, "changed");
+    put_user(&gateway, "replaced");
+    let gateway = go_back(gateway, |entries| {
+        create(entries, "old-changed");
+        create(entries, "old-replaced");
+    });
+    let logins = ["changed", "old-changed", "replaced", "old-replaced"].map(user);
+    for login in &logins {
+        leave_session_and_task(&gateway, login);
+    }
+    let gateway = go_back(gateway, |entries| {
+        add_tag(entries, "changed", "first");
+        add_tag(entries, "old-changed", "first");
+        create(entries, "replaced");
+        create(entries, "old-replaced");
+    });
+    assert_eq!(logins.each_ref().map(|login| reach(&gateway, login)), [OWNER, OWNER, REFUSED, REFUSED]);
+    let gateway = go_back(gateway, |entries| {
+        for name in ["changed", "old-changed", "replaced", "old-replaced"] {
+            add_tag(entries, name, "second");
+        }
+    });
+    assert_eq!(logins.each_ref().map(|login| reach(&gateway, login)), [OWNER, OWNER, REFUSED, REFUSED]);
+
+    // The manual's two ways out: a configured user gets the data, and a deletion gives it up.
+    admin(&gateway, "DELETE /users/old-replaced", Value::Null);
+    put_user(&gateway, "old-replaced");
+    let configured = format!("[[auth.users]]\nname = 'replaced'\npassword = 'pw'\n{ALL}");
+    let gateway = gateway.kill_and_restart_with(options(&configured));
+    assert_eq!([&logins[2], &logins[3]].map(|login| reach(&gateway, login)), [OWNER, NEW]);
+}
+
+#[test]
+fn a_deletion_holds_whichever_release_adds_the_name_again() {
+    let gateway = Gateway::start_with(options(""));
+    put_user(&gateway, "ann");
+    let gateway = go_back(gateway, |entries| create(entries, "bob"));
+    for login in [user("ann"), user("bob"), add_token(&gateway)] {
+        leave_session_and_task(&gateway, &login);
+    }
+    admin(&gateway, "DELETE /users/bob", Value::Null);
+    let gateway = go_back(gateway, |entries| {
+        entries.remove("user/ann");
+        entries.remove("token/app");
+        create(entries, "bob");
+    });
+    put_user(&gateway, "ann");
+    assert_eq!(
+        [user("ann"), user("bob"), add_token(&gateway)].map(|login| reach(&gateway, &login)),
+        [NEW; 3]
+    );
+}
+
+#[test]
+fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
+    let configured = format!(
+        "[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}[[auth.tokens]]\nname = 'app'\ntoken = 'secret'\n{ALL}"
+    );
+    let gateway = Gateway::start_with(options(&configured));
+    for login in [user("ann"), (v5("app").stored().with_login("", "secret"), "Bearer secret".to_owned())] {
+        leave_session_and_task(&gateway, &login);
+        assert_eq!(reach(&gateway, &login), OWNER);
+    }
+    let gateway = gateway.kill_and_restart_with(options(""));
+    put_user(&gateway, "ann");
+    assert_eq!([user("ann"), add_token(&gateway)].map(|login| reach(&gateway, &login)), [NEW; 2]);
+}
