@@ -17,7 +17,7 @@ pub use super::status::Progress;
 use super::url::RemoteUrl;
 use crate::handle::Broker;
 pub use crate::shared::{AckHolds, DefaultQueueType};
-use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_QUEUE_PREFIX, RELAY_USER};
+use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER, REMOTE_RELAY_QUEUE_PREFIX, is_relay_queue};
 use crate::types::name::Name;
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
@@ -30,8 +30,14 @@ pub const LISTENER: &str = "(route)";
 /// A publish to another exchange is refused as a whole if any of its queues rejects it.
 pub const USER: &str = RELAY_USER;
 
-/// Starts the name of the queue that a relay binds to a source exchange.
-pub const QUEUE_PREFIX: &str = RELAY_QUEUE_PREFIX;
+/// Starts the name of the queue that a relay binds to a source exchange behind a URL.
+pub const QUEUE_PREFIX: &str = REMOTE_RELAY_QUEUE_PREFIX;
+
+/// Returns whether `name` is that of a queue that a relay binds to a source exchange.
+#[must_use]
+pub fn is_queue(name: &str) -> bool {
+    is_relay_queue(name)
+}
 
 /// As the exchange that a message keeps, stands for the default exchange and lets a full queue drop its head.
 pub const AS_PUBLISHED: &str = RELAY_AS_PUBLISHED;

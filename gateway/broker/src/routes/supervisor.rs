@@ -24,7 +24,7 @@ use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
 use crate::shared::RouteLink;
 use crate::types::error::BrokerError;
-use crate::types::internal::RELAY_QUEUE_PREFIX;
+use crate::types::internal::{LOCAL_RELAY_QUEUE_PREFIX, REMOTE_RELAY_QUEUE_PREFIX};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
@@ -312,9 +312,14 @@ impl Supervisor {
         } else {
             let last_id = &mut self.last_ids[usize::from(spec.is_relay())];
             *last_id += 1;
+            let prefix = if spec.source().url.is_some() {
+                REMOTE_RELAY_QUEUE_PREFIX
+            } else {
+                LOCAL_RELAY_QUEUE_PREFIX
+            };
             // The name is random, because several servers may copy from one exchange.
             let bound_queue = (spec.copies() && !spec.source().is_own)
-                .then(|| format!("{RELAY_QUEUE_PREFIX}{:032x}", rand::random::<u128>()));
+                .then(|| format!("{prefix}{:032x}", rand::random::<u128>()));
             (*last_id, bound_queue)
         };
         let has_new_queue = predecessor.is_none();

@@ -20,8 +20,16 @@ inventory::collect!(InternalQueue);
 /// The name of the internal principal as which relays publish.
 pub(crate) const RELAY_USER: &str = "routes";
 
-/// Starts the name of the queue that a relay binds to a source exchange outside its vhost.
-pub(crate) const RELAY_QUEUE_PREFIX: &str = "framegate.route.";
+/// Starts the name of the queue that a relay binds to a source exchange behind a URL.
+pub(crate) const REMOTE_RELAY_QUEUE_PREFIX: &str = "framegate.route.";
+
+/// The same for another vhost of this server. Release 0.1.1 does not run the relay, so policies would discard what
+/// waits for it. That release takes the name for a [route's backlog](ROUTE_BACKLOG_PREFIX), which is exempt.
+pub(crate) const LOCAL_RELAY_QUEUE_PREFIX: &str = "framegate.route-backlog.relay.";
+
+pub(crate) fn is_relay_queue(queue: &str) -> bool {
+    queue.starts_with(REMOTE_RELAY_QUEUE_PREFIX) || queue.starts_with(LOCAL_RELAY_QUEUE_PREFIX)
+}
 
 /// See `relay::AS_PUBLISHED`. No exchange has this name, because its prefix is reserved.
 pub(crate) const RELAY_AS_PUBLISHED: &str = "amq.as-published";
@@ -72,7 +80,7 @@ pub(crate) const ROUTE_BACKLOG_PREFIX: &str = "framegate.route-backlog.";
 pub(crate) const OUTBOUND_QUEUE_PREFIX: &str = "framegate.engine-outbound.";
 
 pub(crate) fn is_route_backlog(queue: &str) -> bool {
-    queue.starts_with(ROUTE_BACKLOG_PREFIX)
+    queue.starts_with(ROUTE_BACKLOG_PREFIX) && !queue.starts_with(LOCAL_RELAY_QUEUE_PREFIX)
 }
 
 fn find(queue: &str) -> Option<&'static InternalQueue> {

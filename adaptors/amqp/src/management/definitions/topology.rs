@@ -125,7 +125,7 @@ impl Plan {
 
 /// Returns whether a server or a relay chose the name. A copy of a relay's queue would fill without a consumer.
 fn is_generated(name: &str) -> bool {
-    name.starts_with(RESERVED_PREFIX) || name.starts_with(relay::QUEUE_PREFIX)
+    name.starts_with(RESERVED_PREFIX) || relay::is_queue(name)
 }
 
 /// A queue or a stream, for comparing two declarations.

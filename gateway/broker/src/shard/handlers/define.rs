@@ -16,7 +16,7 @@ use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
-use crate::types::internal::{RELAY_QUEUE_PREFIX, RESERVED_PREFIX};
+use crate::types::internal::{RESERVED_PREFIX, is_relay_queue};
 use crate::types::name::Name;
 use crate::types::properties::compare_specs;
 use crate::types::removal::RemovalReason;
@@ -70,8 +70,7 @@ fn apply(
             }
             let mut messages = shard.queues.ready_count(queue, &shard.log);
             // Exhausted messages, and the delayed ones of a relay, are not ready, but this is their only copy.
-            if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || name.starts_with(RELAY_QUEUE_PREFIX)
-            {
+            if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || is_relay_queue(&name) {
                 messages += shard.queues.get(queue).map_or(0, Queue::withheld);
             }
             if if_empty && messages > 0 {

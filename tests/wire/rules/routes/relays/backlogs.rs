@@ -39,7 +39,8 @@ fn a_relay_is_running_only_once_its_queue_is_bound() {
     let gateway = Gateway::start_with(Options::default().config(TWO_SHARDS));
     let route = json!({"from": "exchange:amq.topic", "from_vhost": "billing", "to": "queue:to"});
     assert_eq!(admin(&gateway, "POST /routes", route)["state"], "running");
-    assert!(get(&gateway, "/bindings?vhost=billing").to_string().contains("framegate.route."));
+    // Release 0.1.1 applies no policy to a queue with this prefix.
+    assert!(get(&gateway, "/bindings?vhost=billing").to_string().contains("\"framegate.route-backlog."));
 
     let route = json!({"name": "r", "from": "exchange:missing", "from_vhost": "billing", "to": "queue:to"});
     assert_eq!(admin(&gateway, "POST /routes", route)["state"], "blocked");

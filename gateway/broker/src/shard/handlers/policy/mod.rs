@@ -19,7 +19,7 @@ use crate::shared::ObjectKind;
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, TopicId};
-use crate::types::internal::{RELAY_QUEUE_PREFIX, is_internal};
+use crate::types::internal::{is_internal, is_relay_queue};
 use crate::types::name::Name;
 use crate::types::policy::{ObjectClass, Selection};
 use crate::types::properties::QueueProperties;
@@ -125,7 +125,7 @@ fn install(
     store::save_outcomes(shard, vhost, subject);
     let (kind, name) = &subject.object;
     // A relay's queue is the backlog of a route. Any client can declare such a name, so the operator's caps stay.
-    let is_backlog = matches!(target, Target::Queue(_)) && name.starts_with(RELAY_QUEUE_PREFIX);
+    let is_backlog = matches!(target, Target::Queue(_)) && is_relay_queue(name);
     let selection = if is_backlog { selection.and_then(Selection::without_regular) } else { selection };
     if !shard.ctx.shared.policies.select(vhost, *kind, name, selection.as_ref()) {
         return;
