@@ -4,14 +4,16 @@ import argparse
 import functools
 import itertools
 import math
+import subprocess
 import sys
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from changes import DIRECTORY_KINDS, Directory, is_accepted
 from clients import VHOSTS, hand_over, retry
 from cluster import Cluster
-from gateway_node import Gateway
+from gateway_node import ADMIN_TOKEN, Gateway
 from harness import Report, check_history, cluster_under_load, run_suite
 from history import Resource
 from wait import until
@@ -62,6 +64,17 @@ def replace(cluster: Cluster, workload: Workload, directory: Directory, gateway:
     workload.wait_for_progress()
 
 
+def back_up(cluster: Cluster, binary: Path, owners: list[Gateway]) -> None:
+    """Runs the backup command of `binary` while the shards have these owners."""
+    for shard, owner in enumerate(owners):
+        if cluster.owner(shard=shard) is not owner:
+            hand_over(shard, owner)
+    cluster.owners()
+    with tempfile.TemporaryDirectory() as directory:
+        target = ["--url", owners[0].url(""), "--token", ADMIN_TOKEN]
+        subprocess.run([binary, "backup", f"{directory}/backup.fgb", *target], check=True, timeout=120)
+
+
 def run_upgrade(old: Path, new: Path, report: Report) -> None:
     # The clients that change the directory concurrently find faults of the old release itself.
     with cluster_under_load(8, changes=False, binary=old) as (cluster, workload):
@@ -78,6 +91,10 @@ def run_upgrade(old: Path, new: Path, report: Report) -> None:
         ]:
             with report.check(f"{action} {gateway.name}"):
                 replace(cluster, workload, directory, gateway, binary)
+            if action == "roll back":
+                with report.check("a backup succeeds whichever release owns shard 0"):
+                    back_up(cluster, new, [second, first])
+                    back_up(cluster, new, [first, second])
         with report.check("nothing confirmed is lost, no stream has a gap and no cron slot ran twice"):
             check_history(cluster, workload)
             check_directory(directory, cluster)

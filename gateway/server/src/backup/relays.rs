@@ -3,6 +3,7 @@
 //! A message could otherwise reach its target after that was captured, and leave its source before that is.
 
 use std::future::ready;
+use std::ops::Range;
 use std::time::Duration;
 
 use framegate_broker::routes::relay::ack_holds;
@@ -17,13 +18,23 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum RelayAcks {
     Hold(u64),
     Release(u64),
+    /// Does nothing, but fails on a release without relays.
+    Probe,
 }
 
 inventory::submit! { ShardService::of::<RelayAcks>() }
 
 impl RelayAcks {
-    /// Runs the call on every shard, even if one fails.
-    pub(super) async fn apply(self, shards: &Shards) -> Result<(), Error> {
+    /// Runs the call on every shard, even if one fails, unless it is left to the capture of one of `others`.
+    ///
+    /// An owner of release 0.1.1 neither starts nor ends a hold, so those of the first and last other shards do.
+    pub(super) async fn apply_unless(self, shards: &Shards, others: Range<u16>) -> Result<(), Error> {
+        for shard in others {
+            match shards.call(shard, Self::Probe).await {
+                Err(error) if error.status() == 501 => {}
+                outcome => return outcome,
+            }
+        }
         let mut result = Ok(());
         for shard in 0..shards.count() {
             match shards.call(shard, self).await {
@@ -43,6 +54,7 @@ impl ShardCall for RelayAcks {
     fn run(self, shard: Management) -> impl Future<Output = Result<(), Error>> + Send {
         let holds = ack_holds(shard.broker());
         ready(match self {
+            Self::Probe => Ok(()),
             Self::Hold(id) => {
                 holds.hold(id, HOLD_TIMEOUT);
                 Ok(())
