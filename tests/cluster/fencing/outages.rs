@@ -9,6 +9,7 @@ use harness::peers::amqp::{Amqp, Field};
 use harness::peers::mqtt::v5;
 use harness::sharding::get;
 use harness::{Gateway, wait_until};
+use serde_json::json;
 
 use super::partition::Partition;
 use crate::gateways::{options, wait_for_owner, with_short_lease};
@@ -58,10 +59,25 @@ fn a_lock_outlasts_a_takeover_that_is_longer() {
     let mut worker = Bunqueue::connect(&owner.address("bunqueue"));
     let lock = lock_job(&mut worker);
     owner.kill();
+    // The lock starts again after the standby's claim, which is the next write. A slow test only measures more.
+    let last_write =
+        || nats.stream_api("INFO", &json!({}))["state"]["last_seq"].as_u64().expect("a sequence");
+    let (mut unclaimed_at, before_claim) = (Instant::now(), last_write());
+    wait_until("the claim", || {
+        let now = Instant::now();
+        if last_write() > before_claim {
+            return Some(());
+        }
+        unclaimed_at = now;
+        None
+    });
     wait_for_owner(&standby, 0, "g1");
     let mut worker = Bunqueue::connect(&standby.address("bunqueue"));
-    assert_eq!(state(&mut worker, &lock), "active");
-    wait_until("the lock to expire", || (state(&mut worker, &lock) == "failed").then_some(()));
+    let ended =
+        wait_until("the lock to end", || Some(state(&mut worker, &lock)).filter(|state| state != "active"));
+    assert_eq!(ended, "failed");
+    let held = unclaimed_at.elapsed();
+    assert!(held >= Duration::from_millis(2500), "the lock ended {held:?} after the claim");
 }
 
 #[test]
