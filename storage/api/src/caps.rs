@@ -8,8 +8,8 @@ pub struct Caps {
     /// Maximum size of a block's records, in bytes. A server needs at least 8 KiB. The broker refuses a message,
     /// job or stored value that does not fit one block, even if the backend has `put_body`.
     ///
-    /// It must not decrease while the store holds larger bodies: compaction appends them again, and `TooLarge`
-    /// stops the server.
+    /// If it decreases, the store must still read its larger blocks. Compaction cannot move a body that no longer
+    /// fits, so that body retains its extent until it is removed.
     pub block_bytes_max: usize,
     /// Bodies of at least this size are stored with `put_body`, so that they do not delay later blocks.
     /// `usize::MAX` disables this.

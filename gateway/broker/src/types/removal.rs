@@ -71,6 +71,7 @@ pub struct MessageCounters {
     added: AtomicU64,
     removed: [AtomicU64; LABELS.len()],
     undeliverable: AtomicU64,
+    dropped_events: AtomicU64,
 }
 
 impl MessageCounters {
@@ -89,6 +90,16 @@ impl MessageCounters {
     #[must_use]
     pub fn undeliverable(&self) -> u64 {
         self.undeliverable.load(Relaxed)
+    }
+
+    /// Broker events that were too large for a frame or for a block of the store.
+    #[must_use]
+    pub fn dropped_events(&self) -> u64 {
+        self.dropped_events.load(Relaxed)
+    }
+
+    pub(crate) fn count_dropped_event(&self) {
+        add_in_pass(&self.dropped_events, 1);
     }
 
     pub(crate) fn count_added(&self, count: u64) {

@@ -51,6 +51,11 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
     samples.counter("messages_added", "Messages added to queues and topics", messages.added());
     let help = "Deliveries that the consumer's protocol could not carry";
     samples.counter("messages_undeliverable", help, messages.undeliverable());
+    samples.counter(
+        "events_dropped",
+        "Broker events that were too large to publish",
+        messages.dropped_events(),
+    );
     for (reason, count) in messages.removed() {
         let help = "Messages removed from queues and topics";
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));

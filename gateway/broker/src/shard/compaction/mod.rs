@@ -247,7 +247,17 @@ impl Compactor {
     }
 
     /// Replaces the list of bodies to relocate.
-    pub(crate) fn relocate(&mut self, bodies: Vec<LiveBody>, ctx: &mut Context) {
+    pub(crate) fn relocate(&mut self, mut bodies: Vec<LiveBody>, ctx: &mut Context) {
+        // The block size may have been lowered since a body was stored.
+        let (selected, bytes_max) = (bodies.len(), ctx.shared.body_bytes_max.load(Ordering::Relaxed));
+        bodies.retain(|live| live.body.len as usize <= bytes_max);
+        if bodies.len() < selected && ctx.should_warn("relocation") {
+            let count = selected - bodies.len();
+            tracing::warn!(
+                count,
+                "stored bodies exceed block_bytes_max, and retain log space until they are removed"
+            );
+        }
         self.to_relocate = bodies.into();
         self.schedule_batch(ctx);
     }

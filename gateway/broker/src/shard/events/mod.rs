@@ -71,7 +71,9 @@ impl Events {
         ];
         let attributes = attributes.into_iter().filter(|(_, value)| !value.is_empty());
         let frame = Frame::build(FrameKind::Event, attributes, body.as_bytes(), &Limits::GATEWAY);
-        let Some(frame) = frame.ok().filter(|frame| ctx.shared.check_body(frame).is_ok()) else { return };
+        let Some(frame) = frame.ok().filter(|frame| ctx.shared.check_body(frame).is_ok()) else {
+            return ctx.shared.messages.count_dropped_event();
+        };
         Metrics::add(&ctx.shared.metrics.events, 1);
         let envelope = Envelope {
             exchange: Name::from_static(AMQ_EVENT),

@@ -72,8 +72,9 @@ pub(super) fn enqueue(
         let body = body.unwrap_or(Body::Memory { len });
         shard.log.enqueue((queue, seq), envelope, body, frame)
     } else {
-        // A transient message refers to a stored body only if its frame is not in memory.
-        let stored = body.filter(|body| frame.is_none() && !is_in_open_block(*body));
+        // A transient message refers to a stored body only if its frame is not in memory, or cannot be spilled.
+        let can_spill = || frame.is_some_and(|frame| shard.ctx.shared.check_body(frame).is_ok());
+        let stored = body.filter(|body| !is_in_open_block(*body) && !can_spill());
         let body = stored.unwrap_or(Body::Memory { len });
         shard.log.enqueue_unlogged((queue, seq), envelope, body);
         (Lsn(0), None)

@@ -4,7 +4,7 @@ use framegate_frame::Frame;
 
 use super::{Shard, dead_letter, dispatch, session};
 use crate::limits::WORK_BATCH_MAX;
-use crate::record::SeqSet;
+use crate::record::{Body, SeqSet};
 use crate::routing::Targets;
 use crate::shard::ids::IdMap;
 use crate::types::error::BrokerError;
@@ -45,13 +45,22 @@ fn rejects_when_full(shard: &Shard, queue: QueueId) -> bool {
 }
 
 /// Returns the queue's name if it rejects a message, and dead-letters the message if the policy requires.
-pub(super) fn rejects(shard: &mut Shard, queue: QueueId, envelope: &Envelope, frame: &Frame) -> Option<Name> {
+/// `body` is set if the frame is already stored.
+pub(super) fn rejects(
+    shard: &mut Shard,
+    queue: QueueId,
+    envelope: &Envelope,
+    frame: &Frame,
+    body: Option<Body>,
+) -> Option<Name> {
     if !rejects_when_full(shard, queue) || !is_full(shard, queue, 1, data_bytes(frame).into()) {
         return None;
     }
     let state = shard.log.queue(queue)?;
     if state.properties().overflow == Overflow::RejectPublishDeadLetter {
-        shard.queues.push_rejected(state, envelope, frame, shard.ctx.now.wall_ms);
+        // The open block may close before the dead letter is sent, but a body that exceeds a block is never in it.
+        let body = body.filter(|_| shard.ctx.shared.check_body(frame).is_err());
+        shard.queues.push_rejected(state, envelope, frame, body, shard.ctx.now.wall_ms);
     }
     Some(state.spec.name.clone())
 }

@@ -167,7 +167,13 @@ fn apply_actions(
                         shard.jobs.rate_limits.take_token(source, shard.ctx.now);
                         gate = gate.max(lsn);
                     }
-                    Err(error) if count == 0 => return Err(error),
+                    Err(error) if count == 0 => {
+                        // A retry cannot succeed, and would hold up the messages behind this one.
+                        if matches!(error, BrokerError::TooLarge { .. }) {
+                            skip(shard, key, vec![seq]);
+                        }
+                        return Err(error);
+                    }
                     Err(_) => break,
                 }
             }
@@ -276,12 +282,15 @@ fn forward(
         job::transfer(shard, entry, queue, target.name(), envelope);
         return Ok(shard.log.last_lsn());
     }
-    acked.push(seq);
     // The copies share the stored body, unless the delivery added attributes to it.
     let body = shard
         .log
         .body_reference(source, seq)
         .filter(|body| matches!(body, Body::At(stored) if stored.len == frame_len(&frame)));
+    if body.is_none() {
+        shard.ctx.shared.check_body(&frame)?;
+    }
+    acked.push(seq);
     Ok(publish::distribute(shard, vhost, envelope, &frame, body, &targets).gate)
 }
 

@@ -64,10 +64,12 @@ impl DeadLetter {
         state: &QueueState,
         envelope: &Envelope,
         frame: &Frame,
+        body: Option<Body>,
         now_ms: u64,
     ) -> Option<Self> {
         Some(Self {
             frame: Some(frame.clone()),
+            body,
             len: frame_len(frame),
             ..Self::new(state, envelope.clone(), DeathReason::MaxLen, now_ms)?
         })

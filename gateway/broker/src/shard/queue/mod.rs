@@ -25,7 +25,7 @@ use framegate_storage::Lsn;
 
 use self::volatile_ids::VolatileIds;
 use crate::limits::{PENDING_DEAD_LETTERS_MAX, WORK_BATCH_MAX};
-use crate::record::SeqSet;
+use crate::record::{Body, SeqSet};
 use crate::routing::Targets;
 use crate::shard::bodies::BodyCache;
 use crate::shard::context::Context;
@@ -480,10 +480,11 @@ impl Queues {
         state: &QueueState,
         envelope: &Envelope,
         frame: &Frame,
+        body: Option<Body>,
         now_ms: u64,
     ) {
         if self.rejected.len() < PENDING_DEAD_LETTERS_MAX {
-            self.rejected.extend(DeadLetter::rejected(state, envelope, frame, now_ms));
+            self.rejected.extend(DeadLetter::rejected(state, envelope, frame, body, now_ms));
         }
     }
 

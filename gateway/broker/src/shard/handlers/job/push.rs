@@ -182,7 +182,7 @@ fn store_new(
         // Ready jobs are ordered by due time. Zero would mean the time of arrival.
         envelope.deliver_at_ms = run_ms.max(1);
     }
-    if let Some(name) = overflow::rejects(shard, queue, &envelope, &new.frame) {
+    if let Some(name) = overflow::rejects(shard, queue, &envelope, &new.frame, body) {
         return Err(BrokerError::QueueFull { name });
     }
     let (phase, state) = if is_dependent {

@@ -172,7 +172,9 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
         ties: NewDependencies::default(),
         group: None,
     };
-    match push_job(shard, DETACHED, vhost, job, None, PushMode::Single) {
+    // The block size may have been lowered since the schedule was stored.
+    let checked = shard.ctx.shared.check_body(&job.frame);
+    match checked.and_then(|()| push_job(shard, DETACHED, vhost, job, None, PushMode::Single)) {
         Ok(_) => {
             runs = runs.saturating_add(1);
             notify_schedule_run(shard, vhost, schedule, ScheduleOutcome::Made);
