@@ -45,11 +45,14 @@ impl ExclusiveShards {
             loaded.push(blocking(load).await?);
         }
         for (index, (follower, store)) in (0..).zip(loaded) {
-            let (config, headers) = (with_stored_vhosts(config, identity), adaptors.headers().clone());
-            let backend = store.name();
+            let (extended, headers) = (with_stored_vhosts(config, identity), adaptors.headers().clone());
+            let (backend, is_durable) = (store.name(), store.caps().durable);
             let broker =
-                blocking(move || storage::start_broker(&config, index, backend, follower, headers)).await?;
-            self.0.push((broker, store));
+                blocking(move || storage::start_broker(&extended, index, backend, follower, headers)).await?;
+            self.0.push((broker.clone(), store));
+            if is_durable {
+                storage::mark_used(config, index, &broker).await?;
+            }
         }
         Ok(())
     }

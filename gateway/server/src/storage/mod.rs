@@ -21,6 +21,7 @@ pub(crate) use location::{Location, check, shard_directory};
 pub(crate) use placement::{
     check_placement, check_shard_count, read_shard, replay, stored_vhosts, vhosts_with_data, with_vhosts,
 };
+pub(crate) use plugin::mark_used;
 pub(crate) use presence::{
     Surplus, check_presence, create_shard, erase_if_purged, expect_copies, forget_shards, inspect_presence,
     record_copies, record_repaired, record_replacement, record_shards,
@@ -90,7 +91,8 @@ pub(crate) fn start_broker(
     mut follower: Follower,
     headers: HeaderTable,
 ) -> Result<Broker, FatalError> {
-    follower.claim().map_err(|error| backend_error(backend, error))?;
+    let claim = follower.claim().map_err(|error| backend_error(backend, error))?;
+    plugin::check_log(config, shard, &claim)?;
     check_placement(config, shard, &mut follower)?;
     promote(config, shard, follower, headers).map_err(|error| backend_error(backend, error))
 }
