@@ -14,7 +14,7 @@ use framegate_frame::{Frame, names};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::adaptor::{Artifact, MessageKind, NAME};
+use crate::adaptor::{A2aAdaptor, Artifact, MessageKind, NAME};
 use crate::jsonrpc::{Fault, FaultKind, Method};
 use crate::model::{Part, Version};
 use crate::tasks::{AgentReply, TaskRecord};
@@ -46,6 +46,11 @@ impl Converter {
             headers: adaptors.headers().clone(),
             payloads: adaptors.converter().clone(),
         }
+    }
+
+    /// Returns a converter for the gateway's own errors, which no layer may withhold.
+    pub(crate) fn without_layers(&self) -> Self {
+        Self { adaptor: Arc::new(A2aAdaptor), ..self.clone() }
     }
 
     pub(crate) fn request_to_frame(

@@ -58,6 +58,17 @@ impl AgentRegistry {
         Ok(())
     }
 
+    /// Replaces `refused` with `previous`, unless the agent has changed again.
+    pub(crate) fn revert(&self, refused: &Arc<Agent>, previous: Option<Arc<Agent>>) {
+        let mut entries = self.lock();
+        let entry = entries.get_mut(&refused.name).filter(|entry| Arc::ptr_eq(&entry.agent, refused));
+        match (entry, previous) {
+            (Some(entry), Some(previous)) => entry.agent = previous,
+            (Some(_), None) => drop(entries.remove(&refused.name)),
+            (None, _) => {}
+        }
+    }
+
     pub(crate) fn heartbeat(&self, name: &str) {
         if let Some(entry) = self.lock().get_mut(name) {
             entry.last_heartbeat = Some(Instant::now());

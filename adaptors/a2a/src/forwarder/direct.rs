@@ -5,10 +5,11 @@ use std::error::Error;
 
 use bytes::Bytes;
 use framegate_broker::{Delivery, JOB_FAILED_TYPE, Name, Principal, Publish, Request};
-use framegate_frame::{Limits, names};
+use framegate_frame::{Frame, Limits, names};
 use serde_json::{Value, json};
 
 use super::request::{Failure, ForwardRequest, JSON};
+use crate::convert::Converter;
 use crate::jsonrpc::{Call, Method};
 use crate::model::{Part, State, Version, params_to_v03, read_part};
 use crate::queues::REPLY_QUEUE;
@@ -39,12 +40,22 @@ pub(super) fn to_new_message(request: &ForwardRequest) -> Result<(Bytes, Version
 }
 
 /// Publishes an agent's response to the caller.
-pub(super) async fn reply(request: &ForwardRequest, address: Name, data: &[u8], media_type: &str) {
-    if let Some(outcome) = outcome(ReplyContent::parse(Some(media_type), &Bytes::copy_from_slice(data)))
-        && let Err(error) = publish(request, address, outcome).await
-    {
+pub(super) async fn reply(
+    request: &ForwardRequest,
+    converter: &Converter,
+    address: Name,
+    data: &[u8],
+    media_type: &str,
+) -> Result<(), Failure> {
+    let content = ReplyContent::parse(Some(media_type), &Bytes::copy_from_slice(data));
+    let Some(outcome) = outcome(content) else { return Ok(()) };
+    let has_failed = outcome.is_err();
+    let part = outcome.unwrap_or_else(|error| json_part(&json!({"error": error})));
+    let frame = request.reply_frame(converter, &part.content, &part.media_type, false)?;
+    if let Err(error) = publish(request, address, frame, has_failed).await {
         tracing::warn!(%error, agent = request.forwarder.agent.name, "failed to publish an agent's reply");
     }
+    Ok(())
 }
 
 fn json_part(value: &Value) -> Part {
@@ -79,17 +90,10 @@ fn outcome(content: ReplyContent) -> Option<Result<Part, String>> {
 async fn publish(
     request: &ForwardRequest,
     address: Name,
-    outcome: Result<Part, String>,
+    mut frame: Frame,
+    has_failed: bool,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let (http, owner) = (&request.forwarder.http, &request.forwarder.agent.owner);
-    let has_failed = outcome.is_err();
-    let part = outcome.unwrap_or_else(|error| json_part(&json!({"error": error})));
-    let mut frame = request.forwarder.converter.reply_to_frame(
-        request.call_id(),
-        &part.media_type,
-        false,
-        &part.content,
-    )?;
     if has_failed {
         frame = frame.with_attributes(&[(names::TYPE, Some(JOB_FAILED_TYPE))], &Limits::GATEWAY)?;
     }

@@ -11,6 +11,7 @@ use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::payload::has_media_prefix;
 use framegate_adaptor_api::webhook::{ConnectionPool, Response, SendError, retry_after};
 use framegate_broker::{Delivery, Outcome, Seq};
+use framegate_frame::Frame;
 use framegate_frame::names::EMCORRELATIONID;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -19,6 +20,7 @@ use super::consumer::{Action, Forwarder};
 use super::{direct, watch, webhook};
 use crate::adaptor::EXTENSIONS;
 use crate::clock::millis;
+use crate::convert::Converter;
 use crate::jsonrpc::{Fault, FaultKind, Method, respond};
 use crate::limits::{REQUEST_BYTES_MAX, RETRY_AFTER_MAX, RETRY_DELAY, RETRY_MAX};
 use crate::model::{State, Version};
@@ -106,9 +108,13 @@ impl ForwardRequest {
                 Outcome::Requeue { delay_ms: millis(delay) }
             }
             Err(Failure::Permanent(reason)) => {
-                let fault = Fault::new(FaultKind::AgentResponse, format!("The agent failed: {reason}"));
-                self.relay(&respond("null", "error", fault.to_rpc_json(version).as_bytes()), JSON, false)
-                    .await;
+                let converter = &self.forwarder.converter;
+                if self.relay_failure(converter, &reason, version).await.is_err() {
+                    // A layer has refused the error too, perhaps because of its reason.
+                    let _ = self
+                        .relay_failure(&converter.without_layers(), "its reply was refused", version)
+                        .await;
+                }
                 Outcome::Ack
             }
         };
@@ -151,18 +157,54 @@ impl ForwardRequest {
         self.forwarder.tasks.touch(self.call_id(), self.forwarder.clock.now());
     }
 
-    /// Publishes a reply on the agent's behalf. `done` marks the last one.
-    pub(super) async fn relay(&self, data: &[u8], media_type: &str, done: bool) {
+    /// Publishes a reply on the agent's behalf. `done` marks the last one. Fails if a layer refuses the reply, or
+    /// if it is too large.
+    pub(super) async fn relay(&self, data: &[u8], media_type: &str, done: bool) -> Result<(), Failure> {
+        self.relay_with(&self.forwarder.converter, data, media_type, done).await
+    }
+
+    async fn relay_failure(
+        &self,
+        converter: &Converter,
+        reason: &str,
+        version: Version,
+    ) -> Result<(), Failure> {
+        let fault = Fault::new(FaultKind::AgentResponse, format!("The agent failed: {reason}"));
+        let response = respond("null", "error", fault.to_rpc_json(version).as_bytes());
+        self.relay_with(converter, &response, JSON, false).await
+    }
+
+    async fn relay_with(
+        &self,
+        converter: &Converter,
+        data: &[u8],
+        media_type: &str,
+        done: bool,
+    ) -> Result<(), Failure> {
         if let Some(address) = direct::reply_address(&self.delivery) {
-            return direct::reply(self, address, data, media_type).await;
+            return direct::reply(self, converter, address, data, media_type).await;
         }
-        let call = self.call_id();
-        match self.forwarder.converter.reply_to_frame(call, media_type, done, data) {
-            Ok(frame) => drop(self.actions.send(Action::Reply(frame)).await),
-            Err(error) => {
-                tracing::warn!(%error, agent = self.forwarder.agent.name, "discarding oversized agent reply");
-            }
+        let frame = self.reply_frame(converter, data, media_type, done)?;
+        let _ = self.actions.send(Action::Reply(frame)).await;
+        Ok(())
+    }
+
+    /// Converts a reply, and checks that the broker accepts its size.
+    pub(super) fn reply_frame(
+        &self,
+        converter: &Converter,
+        data: &[u8],
+        media_type: &str,
+        done: bool,
+    ) -> Result<Frame, Failure> {
+        let frame = converter
+            .reply_to_frame(self.call_id(), media_type, done, data)
+            .map_err(|error| Failure::Permanent(format!("its reply was refused: {error}")))?;
+        let (bytes, max) = (frame.as_bytes().len(), self.forwarder.http.broker.limits().message_bytes_max);
+        if bytes > max {
+            return Err(Failure::Permanent(format!("its reply has {bytes} bytes, of at most {max}")));
         }
+        Ok(frame)
     }
 
     /// Posts a request and relays the replies.
@@ -178,7 +220,7 @@ impl ForwardRequest {
                 return Err(Failure::Permanent(format!("status {status} without a JSON-RPC response")));
             }
             let progress = progress(&body, None);
-            self.relay(&body, JSON, false).await;
+            self.relay(&body, JSON, false).await?;
             return Ok(progress);
         }
         let (mut parser, mut last, mut is_empty) = (Parser::new(REQUEST_BYTES_MAX), None, true);
@@ -190,7 +232,7 @@ impl ForwardRequest {
                 let event = Bytes::from(event.data);
                 last = progress(&event, last);
                 is_empty = false;
-                self.relay(&event, JSON, false).await;
+                self.relay(&event, JSON, false).await?;
             }
         }
         if is_empty {

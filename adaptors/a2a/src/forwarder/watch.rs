@@ -43,7 +43,7 @@ pub(super) async fn watch_task(
     let mut wait = RETRY_DELAY / 4;
     let mut relayed_state = None;
     loop {
-        if let Some(state) = relay_stream(request, body(Method::Subscribe), version).await
+        if let Some(state) = relay_stream(request, body(Method::Subscribe), version).await?
             && state.is_settled()
         {
             return Ok(());
@@ -54,7 +54,7 @@ pub(super) async fn watch_task(
                     return Err(Failure::Permanent("it no longer has the task".to_owned()));
                 };
                 if relayed_state.replace(state) != Some(state) || state.is_settled() {
-                    request.relay(&response, JSON, false).await;
+                    request.relay(&response, JSON, false).await?;
                 }
                 if state.is_settled() {
                     return Ok(());
@@ -79,18 +79,24 @@ pub(super) async fn watch_task(
 }
 
 /// Relays the task's event stream and returns its last state, if any.
-async fn relay_stream(request: &ForwardRequest, body: Bytes, version: Version) -> Option<State> {
+async fn relay_stream(
+    request: &ForwardRequest,
+    body: Bytes,
+    version: Version,
+) -> Result<Option<State>, Failure> {
     let response = request.send_jsonrpc(body, version).await.ok().filter(is_stream);
-    let (mut response, mut parser, mut last) = (response?, Parser::new(REQUEST_BYTES_MAX), None);
+    let Some(mut response) = response else { return Ok(None) };
+    let (mut parser, mut last) = (Parser::new(REQUEST_BYTES_MAX), None);
     while let Some(Ok(bytes)) = response.data().await {
         request.touch();
-        for event in parser.push(&bytes).ok()? {
+        let Ok(events) = parser.push(&bytes) else { return Ok(None) };
+        for event in events {
             let event = Bytes::from(event.data);
             last = progress(&event, last);
             if last.is_some() {
-                request.relay(&event, JSON, false).await;
+                request.relay(&event, JSON, false).await?;
             }
         }
     }
-    last.map(|(_, state)| state)
+    Ok(last.map(|(_, state)| state))
 }

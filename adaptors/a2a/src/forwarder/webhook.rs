@@ -66,7 +66,7 @@ pub(super) async fn deliver(request: &ForwardRequest, hook: &Webhook) -> Result<
     if !content.is_empty() {
         // A response that is plain content, not an A2A object, is the agent's complete result.
         let done = matches!(ReplyContent::parse(kind, &content), ReplyContent::Plain(_));
-        request.relay(&content, kind.unwrap_or("text/plain"), done).await;
+        request.relay(&content, kind.unwrap_or("text/plain"), done).await?;
     }
     Ok(())
 }
@@ -78,11 +78,11 @@ async fn relay_stream(request: &ForwardRequest, response: &mut Response) -> Resu
         for event in parser.push(&bytes?)? {
             let content = Bytes::from(event.data);
             plain |= matches!(ReplyContent::parse(None, &content), ReplyContent::Plain(_));
-            request.relay(&content, "text/plain", false).await;
+            request.relay(&content, "text/plain", false).await?;
         }
     }
     if plain {
-        request.relay(b"", "text/plain", true).await;
+        request.relay(b"", "text/plain", true).await?;
     }
     Ok(())
 }

@@ -125,6 +125,7 @@ async fn set_extended_card(
     caller.check(Access::Configure, name)?;
     let (parts, body) = request.into_parts();
     let (card, _) = read_card(gateway, &parts.headers, body).await?;
+    let previous = gateway.agents.get(name);
     gateway.agents.update(name, |existing| {
         check_owner(existing, caller)?;
         let existing = existing.ok_or_else(|| not_found(name))?.clone();
@@ -135,7 +136,7 @@ async fn set_extended_card(
             ..existing
         }))
     })?;
-    gateway.store.save_agent(name).await?;
+    save(gateway, name, previous).await?;
     Ok(json_response(204, ""))
 }
 
@@ -149,6 +150,7 @@ async fn set_credentials(
     caller.check(Access::Configure, name)?;
     let (parts, body) = request.into_parts();
     let body = body::read(&parts.headers, body, CREDENTIALS_BYTES_MAX, &gateway.http.budget).await?;
+    let previous = gateway.agents.get(name);
     gateway.agents.update(name, |existing| {
         check_owner(existing, caller)?;
         let existing = existing.ok_or_else(|| not_found(name))?;
@@ -162,7 +164,7 @@ async fn set_credentials(
         }
         Ok(Some(Agent { version: existing.version + 1, credentials, ..existing.clone() }))
     })?;
-    gateway.store.save_agent(name).await?;
+    save(gateway, name, previous).await?;
     Ok(json_response(204, ""))
 }
 
@@ -195,6 +197,7 @@ pub(super) async fn register(
         .ok_or_else(|| Fault::new(FaultKind::Internal, "Failed to generate a signing secret"))?;
     let queue = queues::declare(request_queue(name)?);
     gateway.call_broker(queue).await?;
+    let previous = gateway.agents.get(name);
     gateway.agents.update(name, |existing| {
         check_owner(existing, caller)?;
         let version = existing.map_or(1, |existing| existing.version + 1);
@@ -220,7 +223,7 @@ pub(super) async fn register(
         agent.credentials = existing.and_then(|existing| existing.credentials_for(&agent)).cloned();
         Ok(Some(agent))
     })?;
-    gateway.store.save_agent(name).await?;
+    save(gateway, name, previous).await?;
     gateway.update_forwarder(name);
     gateway.agents.heartbeat(name);
     let agent = gateway.agents.get(name).ok_or_else(|| not_found(name))?;
@@ -229,6 +232,16 @@ pub(super) async fn register(
         view["secret"] = hook.secret.as_str().into();
     }
     Ok(json_response(200, document::to_string(&view)))
+}
+
+/// Stores a changed agent. If it is too large for the store, `previous` takes effect again.
+async fn save(gateway: &Gateway, name: &str, previous: Option<Arc<Agent>>) -> Result<(), Fault> {
+    let changed = gateway.agents.get(name);
+    let result = gateway.store.save_agent(name).await;
+    if let (Err(Fault { kind: FaultKind::Request, .. }), Some(changed)) = (&result, changed) {
+        gateway.agents.revert(&changed, previous);
+    }
+    result
 }
 
 /// Checks that the caller may modify an existing agent. An agent belongs to the user who first registered it.

@@ -162,6 +162,8 @@ impl From<BrokerError> for Fault {
     fn from(error: BrokerError) -> Self {
         let kind = match error {
             BrokerError::Forbidden { .. } => FaultKind::Forbidden,
+            // The same as for a body above the protocol's own limit.
+            BrokerError::TooLarge { .. } => FaultKind::Request,
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } => FaultKind::Limit,
             BrokerError::Engine { failure: EngineFailure::Unavailable, .. } => FaultKind::Unavailable,
             BrokerError::Engine { .. } => FaultKind::Params,
