@@ -26,10 +26,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::metadata::{self, TOPIC, strip_event_prefix};
 use framegate_adaptor_api::{
-    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
+    AdaptError, Egress, FrameAdaptor, Inbound, WireCodecPlugin, WireMessage, WireRef, encode_with_to_wire,
 };
 use framegate_broker::HeaderValue;
-use framegate_frame::{Frame, FrameKind, Limits, StreamRequest, is_reserved_from_clients, names};
+use framegate_frame::{
+    Frame, FrameKind, Limits, StreamChunk, StreamRequest, is_reserved_from_clients, names,
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -58,6 +60,9 @@ pub(crate) struct BareMessage;
 
 /// The output format for a frame in EventMesh's binary encoding.
 pub(crate) struct BinaryFrame;
+
+/// The output format for a stream request or chunk, as a CloudEvent whose data holds its fields.
+pub(crate) struct StreamEvent;
 
 /// The `WireRef` context of a message for a lite topic (see `http::lite`). These sub-topics carry frames
 /// instead of MeshMessages.
@@ -306,10 +311,21 @@ impl FrameAdaptor for MeshMessage {
             Ok(Bytes::new())
         } else if format.is::<BinaryFrame>() {
             Ok(frame.strip_private(&Limits::EVENTMESH)?.as_bytes().clone())
+        } else if format.is::<StreamEvent>() {
+            let invalid = || AdaptError::Undeliverable { reason: "not a stream request or chunk".to_owned() };
+            encode_stream_event(frame).ok_or_else(invalid)
         } else if format.is::<()>() {
             Ok(frame.data_bytes())
         } else {
             Err(AdaptError::Undeliverable { reason: "unsupported output format".to_owned() })
         }
+    }
+}
+
+fn encode_stream_event(frame: &Frame) -> Option<Bytes> {
+    let codec = WireCodecPlugin::find("cloudevents-json").ok()?.build();
+    match StreamRequest::from_frame(frame) {
+        Ok(request) => codec.encode_request(&request).ok(),
+        Err(_) => codec.encode_chunk(&StreamChunk::from_frame(frame).ok()?).ok(),
     }
 }

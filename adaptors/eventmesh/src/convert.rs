@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::payload::{self, Accept};
 use framegate_adaptor_api::{
-    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, WireCodecPlugin, WireField, WireMessage, WireRef,
+    AdaptError, Adaptors, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef,
 };
 use framegate_broker::{Delivery, Envelope, HeaderTable, Origin};
-use framegate_frame::{Frame, StreamChunk, StreamRequest, names};
+use framegate_frame::{Frame, names};
 
-use crate::adaptor::{self, BareMessage, BinaryFrame, LiteMessage};
+use crate::adaptor::{self, BareMessage, BinaryFrame, LiteMessage, StreamEvent};
 use crate::dead_letter;
 use crate::format::{Format, mark_as_cloudevent};
 use crate::limits::UNSHARED_BYTES_MAX;
@@ -127,23 +127,29 @@ impl Converter {
     }
 
     /// Encodes a stream request or chunk as a CloudEvent whose data holds its fields.
-    pub(crate) fn encode_stream_frame(frame: &Frame) -> Option<Bytes> {
-        let codec = WireCodecPlugin::find("cloudevents-json").ok()?.build();
-        match StreamRequest::from_frame(frame) {
-            Ok(request) => codec.encode_request(&request).ok(),
-            Err(_) => codec.encode_chunk(&StreamChunk::from_frame(frame).ok()?).ok(),
-        }
+    pub(crate) fn encode_stream_frame(&self, frame: &Frame) -> Result<Bytes, AdaptError> {
+        self.mesh.encode_data(frame, &mut StreamEvent)
+    }
+
+    /// Returns the bare data of a CloudEvent.
+    pub(crate) fn event_data(&self, event: &Frame) -> Result<Bytes, AdaptError> {
+        self.cloudevents.as_ref().unwrap_or(&self.mesh).encode_data(event, &mut ())
     }
 
     pub(crate) fn encode_binary(&self, frame: &Frame) -> Result<Bytes, AdaptError> {
         self.mesh.encode_data(frame, &mut BinaryFrame)
     }
 
-    /// Returns `None` if the frame is not a stream chunk.
+    /// Returns `None` if the frame is not a stream chunk. A chunk that a layer refuses becomes an error, which
+    /// ends its stream.
     pub(crate) fn to_chunk(&self, frame: &Frame) -> Option<Chunk> {
         let mut chunk = None;
-        self.mesh.encode_data(frame, &mut chunk).ok()?;
-        chunk
+        match self.mesh.encode_data(frame, &mut chunk) {
+            Ok(_) => chunk,
+            Err(_) => {
+                Chunk::from_frame(frame).map(|refused| Chunk::failed(&refused.session_id, "chunks were lost"))
+            }
+        }
     }
 }
 

@@ -10,7 +10,6 @@ use framegate_adaptor_api::http::LongPoll;
 use framegate_adaptor_api::{Adaptors, Egress, WireRef};
 use framegate_broker::{Delivery, Outcome, Publish};
 use framegate_frame::Limits;
-use framegate_management::Error;
 use serde_json::{Value, json};
 
 use super::error::{ApiError, ApiResult, json_response};
@@ -113,26 +112,27 @@ pub(super) async fn get(call: Call) -> ApiResult {
     if matches!(options.outcome, Outcome::Ack) {
         LongPoll::cancel_if_abandoned(&call.extensions, call.context.state()).await;
     }
-    let fetched = admin.get(&name, options.count, options.outcome).await;
-    let (deliveries, remaining) =
-        fetched.map_err(|error| ApiError::in_vhost(error, &vhost, MethodId::NONE))?;
+    // A layer may refuse a message, so each is converted before it is settled.
     let mut rows = Vec::new();
-    for (delivery, later) in deliveries.iter().zip((0..deliveries.len() as u64).rev()) {
-        let mut row = message_row(&call.context.adaptors, delivery, is_quorum, &options)?;
-        row["message_count"] = (remaining + later).into();
-        rows.push(row);
+    let mut add_row = |delivery: &Delivery| {
+        message_row(&call.context.adaptors, delivery, is_quorum, &options).map(|row| rows.push(row)).is_some()
+    };
+    let fetched = admin.get_if(&name, options.count, options.outcome, &mut add_row).await;
+    let (_, remaining) = fetched.map_err(|error| ApiError::in_vhost(error, &vhost, MethodId::NONE))?;
+    for (count, row) in (remaining..).zip(rows.iter_mut().rev()) {
+        row["message_count"] = count.into();
     }
     // Nothing may fail after the messages were removed, so the list parameters do not apply.
     Ok(json_response(StatusCode::OK, &rows.into()))
 }
 
-/// Describes a message as `basic.get` would deliver it.
+/// Describes a message as `basic.get` would deliver it. Returns `None` if a layer refuses it.
 fn message_row(
     adaptors: &Adaptors,
     delivery: &Delivery,
     is_quorum: bool,
     options: &GetOptions,
-) -> Result<Value, Error> {
+) -> Option<Value> {
     let Delivery { envelope, frame, origin, .. } = delivery;
     let message = Egress { envelope, frame, origin, headers: adaptors.headers() };
     let delivery_count = is_quorum.then_some(delivery.attempt.saturating_sub(1));
@@ -140,15 +140,16 @@ fn message_row(
     let converted = format.representation.convert(adaptors.converter(), message);
     format.is_converted = matches!(converted, Cow::Owned(_));
     let mut head = BytesMut::new();
-    let body =
-        adaptors.resolve(ADAPTOR).encode(Egress { frame: &converted, ..message }, &mut format, &mut head);
-    let body = body.map_err(|error| Error::internal(error.to_string()))?;
+    let body = adaptors
+        .resolve(ADAPTOR)
+        .encode(Egress { frame: &converted, ..message }, &mut format, &mut head)
+        .ok()?;
     let shown = options.truncate.and_then(|max| body.get(..max)).unwrap_or(&body);
     let (encoding, payload) = match std::str::from_utf8(shown) {
         Ok(text) if !options.always_base64 => ("string", text.to_owned()),
         _ => ("base64", STANDARD.encode(shown)),
     };
-    Ok(json!({
+    Some(json!({
         "exchange": envelope.exchange.as_str(),
         "routing_key": envelope.key(),
         "redelivered": delivery.redelivered,

@@ -123,6 +123,9 @@ type WrapAdaptor = fn(Arc<dyn FrameAdaptor>, &ServerState) -> Arc<dyn FrameAdapt
 /// A panic counts as an error of that conversion. While any adaptor is wrapped, the broker leases deliveries with
 /// automatic acks until they are encoded, which is slower. Return the inner adaptor to leave it unwrapped.
 ///
+/// A layer sees messages as protocols convert them. It does not see a job's result or error, the records of a topic
+/// engine, or the stored frames that the admin API shows to operators.
+///
 /// In a cluster, every gateway needs the layer, because a shard's owner converts the messages of forwarded clients.
 pub struct AdaptorLayer {
     name: &'static str,

@@ -23,7 +23,6 @@ use super::request::RequestContext;
 use super::response::{HttpError, HttpResult, array_response, json_response, ok};
 use super::state::HttpState;
 use crate::adaptor::LiteMessage;
-use crate::convert::Converter;
 use crate::limits::{
     ACK_TIMEOUT_MS, POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_DEFAULT, POLL_WAIT_MAX, PUBLISH_BYTES_MAX,
 };
@@ -89,7 +88,7 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
                     replies.track(frame);
                     converter.encode_split(delivery).ok()
                 } else {
-                    Some([Converter::encode_stream_frame(frame)?, Bytes::new()])
+                    Some([converter.encode_stream_frame(frame).ok()?, Bytes::new()])
                 }
             };
             Ok(array_response(take(&request.client, topic, max, wait, encode).await?))

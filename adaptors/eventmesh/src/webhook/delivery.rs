@@ -130,8 +130,9 @@ impl Encoder {
         let mut head = serde_json::to_vec(&members).ok()?;
         head.pop();
         head.extend_from_slice(br#","data_base64":""#);
-        let encode = || Some(escape((STANDARD.encode(event.data()) + "\"}").as_bytes()));
-        Some([escape(&head), payloads.encode_shared(&event.data_bytes(), "eventmesh/form-base64", encode)?])
+        let data = self.converter.event_data(&event).ok()?;
+        let encode = || Some(escape((STANDARD.encode(&data) + "\"}").as_bytes()));
+        Some([escape(&head), payloads.encode_shared(&data, "eventmesh/form-base64", encode)?])
     }
 
     fn form(&self, delivery: &Delivery) -> Option<Payload> {

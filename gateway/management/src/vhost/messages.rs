@@ -83,6 +83,18 @@ impl VhostAdmin {
         count: u32,
         outcome: Outcome,
     ) -> Result<(Vec<Delivery>, u64), Error> {
+        self.get_if(queue, count, outcome, &mut |_| true).await
+    }
+
+    /// Like [`get`](Self::get), but returns only the messages that the caller can deliver. The others are
+    /// undeliverable, or are requeued if `outcome` says so.
+    pub async fn get_if(
+        &self,
+        queue: &Name,
+        count: u32,
+        outcome: Outcome,
+        can_deliver: &mut (dyn FnMut(&Delivery) -> bool + Send),
+    ) -> Result<(Vec<Delivery>, u64), Error> {
         self.caller.require(Role::Operator)?;
         if !(1..=BROWSE_MESSAGES_MAX).contains(&count) {
             return Err(Error::invalid(format!(
@@ -90,22 +102,30 @@ impl VhostAdmin {
             )));
         }
         let (mut messages, mut bytes, mut remaining) = (Vec::new(), 0, 0);
+        let if_refused =
+            if matches!(outcome, Outcome::Requeue { .. }) { outcome } else { Outcome::Undeliverable };
+        let mut leases = Vec::new();
         // One at a time, so that the size limit holds. Settling comes last, or a requeued message would be
         // taken again.
-        while messages.len() < count as usize && bytes < BROWSE_BYTES_MAX {
+        while messages.len() < count as usize
+            && leases.len() < BROWSE_MESSAGES_MAX as usize
+            && bytes < BROWSE_BYTES_MAX
+        {
             let message;
             (message, remaining) = match self.fetch(queue).await {
                 Ok(fetched) => fetched,
-                Err(error) if messages.is_empty() => return Err(error),
+                Err(error) if leases.is_empty() => return Err(error),
                 Err(_) => break,
             };
             let Some(message) = message else { break };
             bytes += message.frame.as_bytes().len() as u64;
-            messages.push(message);
+            let is_taken = can_deliver(&message);
+            leases.extend(message.token.map(|token| (token, if is_taken { outcome } else { if_refused })));
+            messages.extend(is_taken.then_some(message));
         }
-        let settle = |token| Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: true });
-        let tokens = messages.iter().filter_map(|message| message.token);
-        let settlements: Vec<_> = tokens.map(|token| self.client.call(settle(token))).collect();
+        let settle =
+            |(token, outcome)| Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: true });
+        let settlements: Vec<_> = leases.into_iter().map(|lease| self.client.call(settle(lease))).collect();
         try_join_all(settlements).await?;
         if !messages.is_empty() {
             self.audit("get messages", &format!("{} from {queue} with {outcome:?}", messages.len()));
