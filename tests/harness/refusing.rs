@@ -1,8 +1,10 @@
 //! An adaptor layer that fails on marked messages, enabled by `REFUSE_MARKED=1`.
 //!
-//! It refuses to deliver data that contains `REFUSE`, and panics on `PANIC`.
+//! It refuses to deliver data that contains `REFUSE`, and panics on `PANIC`. It delivers `SECRET` as `masked`.
+//! It refuses to accept a body that contains `REJECT`, and its error repeats that body.
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -10,7 +12,7 @@ use framegate_adaptor_api::{
     AdaptError, AdaptorLayer, Egress, FrameAdaptor, Inbound, PartialInbound, ServerState, WireMessage,
     WireRef, inventory,
 };
-use framegate_frame::Frame;
+use framegate_frame::{Frame, Limits};
 
 inventory::submit! { AdaptorLayer::new("refusing", wrap) }
 
@@ -31,6 +33,15 @@ fn check<T>(frame: &Frame, result: Result<T, AdaptError>) -> Result<T, AdaptErro
     }
 }
 
+fn mask(frame: &Frame) -> Cow<'_, Frame> {
+    let data = String::from_utf8_lossy(frame.data());
+    if !data.contains("SECRET") {
+        return Cow::Borrowed(frame);
+    }
+    let (attributes, data) = (frame.attrs().collect::<Vec<_>>(), data.replace("SECRET", "masked"));
+    Cow::Owned(Frame::build(frame.kind(), attributes, data.as_bytes(), &Limits::GATEWAY).expect("a frame"))
+}
+
 impl FrameAdaptor for Refusing {
     fn name(&self) -> &'static str {
         self.0.name()
@@ -41,10 +52,14 @@ impl FrameAdaptor for Refusing {
     }
 
     fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
-        check(message.frame, self.0.to_wire(message))
+        check(message.frame, self.0.to_wire(Egress { frame: &mask(message.frame), ..message }))
     }
 
     fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
+        let body = String::from_utf8_lossy(message.body);
+        if body.contains("REJECT") {
+            return Err(AdaptError::invalid("message", body.into_owned()));
+        }
         self.0.decode(message)
     }
 
@@ -62,10 +77,10 @@ impl FrameAdaptor for Refusing {
         format: &mut dyn Any,
         out: &mut BytesMut,
     ) -> Result<Bytes, AdaptError> {
-        check(message.frame, self.0.encode(message, format, out))
+        check(message.frame, self.0.encode(Egress { frame: &mask(message.frame), ..message }, format, out))
     }
 
     fn encode_data(&self, frame: &Frame, format: &mut dyn Any) -> Result<Bytes, AdaptError> {
-        check(frame, self.0.encode_data(frame, format))
+        check(frame, self.0.encode_data(&mask(frame), format))
     }
 }

@@ -1,6 +1,7 @@
 //! Gateways that run inside the test process.
 
 mod backends;
+mod block_size;
 
 use std::future::Future;
 use std::net::TcpStream;

@@ -12,7 +12,12 @@ use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 /// Encodes a frame: magic, version, kind, flags, sequence, attributes and data.
-fn encode_frame(kind: u8, (seq, done): (i32, bool), attributes: &[(&str, &str)], data: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_frame(
+    kind: u8,
+    (seq, done): (i32, bool),
+    attributes: &[(&str, &str)],
+    data: &[u8],
+) -> Vec<u8> {
     let length = |bytes: usize| u32::try_from(bytes).expect("length fits in u32").to_be_bytes();
     let mut frame = vec![0xEF, 1, kind, u8::from(done)];
     frame.extend(seq.to_be_bytes());

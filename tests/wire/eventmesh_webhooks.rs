@@ -168,6 +168,22 @@ fn form_has_the_whole_event_only_if_it_was_published_as_cloudevents() {
 }
 
 #[test]
+fn form_with_base64_data_passes_through_layers() {
+    let options = Options::default().config("protocols.eventmesh.hook_addresses = ['127.0.0.1']");
+    let gateway = Gateway::start_with(options.env("REFUSE_MARKED", "1"));
+    let receiver = Receiver::with(|_| ret_code(1));
+    subscribe(&gateway, &receiver.url(), "t", "ASYNC");
+    let event = json!({
+        "specversion": "1.0", "id": "1", "source": "/s", "type": "k", "subject": "t",
+        "datacontenttype": "application/order+json", "data": ["SECRET"],
+    });
+    assert_eq!(send(&gateway, "104", "cloudevents", &[("content", &event.to_string())])["retCode"], 0);
+    let received: Value = serde_json::from_str(&field(&receiver.post(), "content")).expect("JSON");
+    // The encoding of `["masked"]`.
+    assert_eq!(received["data_base64"], "WyJtYXNrZWQiXQ==");
+}
+
+#[test]
 fn webhook_subscriber_replies_to_a_request() {
     let gateway = start();
     let receiver = Receiver::with(|_| ret_code(0));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -16,20 +17,21 @@ use framegate_storage::{
     Block, BodyRef, Caps, Claim, Lsn, Pos, ReportFn, ShardId, ShardStore, Snapshot, StoreError, StoredBlock,
     Usage,
 };
-use framegate_storage_memory::{MemoryOptions, MemoryStore};
+use framegate_storage_memory::MemoryStore;
 use harness::wait::wait_until;
 
 const BLOCK_BYTES: usize = 64 * 1024;
 
 /// A durable backend with small blocks and without extents.
-struct Minimal(MemoryStore);
+pub(super) struct Minimal(MemoryStore, AtomicUsize);
 
 impl Minimal {
-    fn new(block_bytes_max: usize) -> Arc<Self> {
-        Arc::new(Self(MemoryStore::with_options(MemoryOptions {
-            block_bytes_max,
-            ..MemoryOptions::default()
-        })))
+    pub(super) fn new(block_bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self(MemoryStore::new(), block_bytes_max.into()))
+    }
+
+    pub(super) fn set_block_bytes_max(&self, bytes: usize) {
+        self.1.store(bytes, Ordering::Relaxed);
     }
 }
 
@@ -38,13 +40,14 @@ impl ShardStore for Minimal {
         "minimal"
     }
     fn caps(&self) -> Caps {
-        Caps { durable: true, ..self.0.caps() }
+        Caps { durable: true, block_bytes_max: self.1.load(Ordering::Relaxed), ..self.0.caps() }
     }
     fn claim(&self, shard: ShardId, report: ReportFn) -> Result<Claim, StoreError> {
         self.0.claim(shard, report)
     }
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
-        self.0.append(claim, block)
+        let (len, max) = (block.len(), self.caps().block_bytes_max);
+        if len > max { Err(StoreError::TooLarge { len, max }) } else { self.0.append(claim, block) }
     }
     fn read(&self, shard: ShardId, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>, StoreError> {
         self.0.read(shard, from, bytes_max)
@@ -95,21 +98,21 @@ inventory::submit! {
     StoragePlugin::new("unreachable", |_| Err(StoreError::Unavailable { detail: "no answer".to_owned() }))
 }
 
-fn frame(bytes: usize) -> Frame {
+pub(super) fn frame(bytes: usize) -> Frame {
     Frame::build(FrameKind::Event, [("id", "1")], &vec![7; bytes], &Limits::GATEWAY).expect("a frame")
 }
 
-fn name(text: &'static str) -> Name {
+pub(super) fn name(text: &'static str) -> Name {
     Name::from_static(text)
 }
 
-async fn declare(gateway: &Gateway, vhost: &str, queue: &'static str) {
+pub(super) async fn declare(gateway: &Gateway, vhost: &str, queue: &'static str) {
     let queue = QueueSpec { name: name(queue), durable: true, ..QueueSpec::default() };
     let client = gateway.client(vhost).expect("a client");
     client.call(Request::Define(Define::Queue(queue))).await.expect("a queue");
 }
 
-fn to_queue(queue: &'static str, bytes: usize) -> Publish {
+pub(super) fn to_queue(queue: &'static str, bytes: usize) -> Publish {
     Publish { persistent: true, ..Publish::new(Name::default(), name(queue), frame(bytes)) }
 }
 
@@ -201,6 +204,45 @@ async fn fewer_shards_are_refused_only_if_they_hide_data() {
     let passive = Request::Define(Define::QueuePassive(name("q")));
     gateway.client("shop").expect("a client").call(passive).await.expect("the queue");
     gateway.shutdown().await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_vanished_shard_is_refused_until_its_marker_is_deleted() {
+    const CONFIG: &str = "shards = 2\nplacement.shop = 1";
+    for (shard, config) in [(0, CONFIG), (1, CONFIG), (1, "")] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let start = |config| start_remote(dir.path(), config);
+        start(CONFIG).await.expect("a start").shutdown().await.expect("a clean stop");
+        let directory = if shard == 0 { dir.path().to_owned() } else { dir.path().join("shard-1") };
+        REMOTE.lock().expect("a lock").remove(&directory).expect("a store");
+        std::fs::remove_dir(dir.path().join("shard-1")).expect("an empty directory");
+
+        let marker = dir.path().join(format!("shard-{shard}.used"));
+        // A refused start must not make the next one succeed.
+        for _ in 0..2 {
+            let error = start(config).await.expect_err("a refusal").to_string();
+            assert!(error.contains(&format!("shard {shard} has existed")), "{error}");
+            assert!(error.contains(&marker.display().to_string()), "{error}");
+        }
+        std::fs::remove_file(marker).expect("a marker");
+        start(config).await.expect("a start").shutdown().await.expect("a clean stop");
+    }
+}
+
+#[tokio::test]
+async fn a_shard_that_was_given_up_or_has_other_options_starts_empty() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for config in ["shards = 2", ""] {
+        start_remote(dir.path(), config).await.expect("a start").shutdown().await.expect("a clean stop");
+    }
+    REMOTE.lock().expect("a lock").remove(&dir.path().join("shard-1")).expect("a store");
+    start_remote(dir.path(), "shards = 2").await.expect("a start").shutdown().await.expect("a clean stop");
+
+    for name in ["first", "second"] {
+        let config = format!("storage.backend = 'subfolder'\nstorage.options.name = '{name}'");
+        let gateway = Gateway::builder().config(config).data_dir(dir.path().join("local")).start().await;
+        gateway.expect("a start").shutdown().await.expect("a clean stop");
+    }
 }
 
 #[tokio::test]

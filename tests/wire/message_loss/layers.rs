@@ -6,19 +6,27 @@ use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::args;
 use harness::peers::stomp::Stomp;
-use harness::receiver::Receiver;
+use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
-use super::{connect, declare, publish, removed_count};
+use super::{connect, declare, next_body, publish, removed_count};
+use crate::eventmesh_sessions::encode_frame;
 use crate::webhooks::{ALLOW_LOOPBACK, subscribe};
 
 const BODIES: [&str; 4] = ["first", "REFUSE", "PANIC", "last"];
 
 fn start() -> Gateway {
-    let options = Options::default().config(ALLOW_LOOPBACK).env("REFUSE_MARKED", "1");
-    Gateway::start_with(with_optional_listeners(options))
+    start_with(ALLOW_LOOPBACK)
+}
+
+fn start_with(config: &str) -> Gateway {
+    Gateway::start_with(with_optional_listeners(Options::default().config(config).env("REFUSE_MARKED", "1")))
+}
+
+fn send_json(address: &str, method: &str, path: &str, body: &serde_json::Value) -> http::Response {
+    http::request(address, method, path, &[("Content-Type", "application/json")], body.to_string().as_bytes())
 }
 
 #[test]
@@ -126,10 +134,7 @@ fn refused_unroutable_message_is_returned_empty_before_its_confirm() {
 fn refused_reply_of_an_agent_fails_its_task() {
     let gateway = start();
     let (address, mut agent) = (gateway.address("http"), connect(&gateway));
-    let send = |method: &str, path: &str, body: serde_json::Value| {
-        let headers = [("Content-Type", "application/json")];
-        http::request(&address, method, path, &headers, body.to_string().as_bytes())
-    };
+    let send = |method: &str, path: &str, body: serde_json::Value| send_json(&address, method, path, &body);
     let call = |method: &str, params: serde_json::Value| {
         let request = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
         send("POST", "/a2a/agents/a", request).json()["result"].take()
@@ -150,4 +155,96 @@ fn refused_reply_of_an_agent_fails_its_task() {
         });
         assert!(!task.to_string().contains(reply), "{task}");
     }
+}
+
+#[test]
+fn refused_or_oversized_response_of_a_hook_fails_its_call() {
+    let gateway = start_with(
+        "limits.message_bytes_max = 8192\n[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.1/32']",
+    );
+    let (address, mut caller) = (gateway.address("http"), connect(&gateway));
+    let receiver = Receiver::start();
+    let path = format!("/a2a/agents/a/card?hook={}", receiver.url());
+    assert_eq!(
+        send_json(&address, "PUT", &path, &json!({"name": "a", "description": "An agent"})).status,
+        200
+    );
+    declare(&mut caller, "replies", &[]);
+    let responses = [
+        ("text/plain", "REJECT".to_owned()),
+        ("text/plain", "x".repeat(10_000)),
+        ("text/event-stream", "data: REJECT\n\ndata: last\n\n".to_owned()),
+    ];
+    for (id, (media_type, body)) in responses.into_iter().enumerate() {
+        let head = format!("Content-Type: {media_type}\r\n");
+        receiver.react(move |_| Reaction::Respond(200, head.clone(), body.clone().into_bytes()));
+        let message = json!({"messageId": id.to_string(), "role": "ROLE_USER", "parts": [{"text": "hi"}]});
+        let request =
+            json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": {"message": message}});
+        let response = send_json(&address, "POST", "/a2a/agents/a", &request).json();
+        assert_eq!(response["error"]["code"], -32006, "{response}");
+        assert!(!response.to_string().contains("REJECT"), "{response}");
+
+        // A caller on another protocol has no task, and gets the error as a reply.
+        let properties = args().short(property::REPLY_TO).text("replies").0;
+        publish(&mut caller, "a2a/agents/a/requests", &properties, b"hi");
+        let reply = String::from_utf8(next_body(&mut caller, "replies")).expect("text");
+        assert!(reply.contains("The agent failed") && !reply.contains("REJECT"), "{reply}");
+    }
+}
+
+#[test]
+fn management_get_returns_the_other_messages_and_keeps_the_refused_ones() {
+    let gateway = start_with("listeners.amqp-http.addr = '127.0.0.1:0'");
+    let mut publisher = connect(&gateway);
+    declare(&mut publisher, "q", &[]);
+    for body in BODIES {
+        publish(&mut publisher, "q", PERSISTENT, body.as_bytes());
+    }
+    let guest = [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")];
+    for mode in ["ack_requeue_true", "ack_requeue_false"] {
+        let options = json!({"count": 2, "ackmode": mode}).to_string();
+        let rows = http::request(
+            &gateway.address("amqp-http"),
+            "POST",
+            "/api/queues/%2F/q/get",
+            &guest,
+            options.as_bytes(),
+        )
+        .json();
+        assert_eq!(json!([rows[0]["payload"], rows[1]["payload"]]), json!(["first", "last"]), "{rows}");
+    }
+    assert_eq!(declare(&mut publisher, "q", &[]), 2);
+    assert_eq!(removed_count(&gateway, "acked"), 2);
+}
+
+#[test]
+fn session_chunks_pass_through_layers_and_a_refused_one_ends_the_stream() {
+    let gateway = start();
+    let address = gateway.address("eventmesh-http");
+    for (seq, text) in ["SECRET", "REFUSE", "last"].into_iter().enumerate() {
+        let chunk = json!({"seq": seq, "chunk": text, "done": text == "last"});
+        assert_eq!(send_json(&address, "POST", "/session/publish/s", &chunk).status, 201);
+    }
+    let mut stream = Sse::request(&address, "GET", "/session/subscribe/s", &[], b"");
+    let [first, second] = [(); 2].map(|()| stream.try_next().expect("read").expect("a chunk").json());
+    assert_eq!(json!([first["chunk"], second["error"]]), json!(["masked", "chunks were lost"]));
+}
+
+#[test]
+fn json_poll_of_session_chunks_passes_through_layers() {
+    let gateway = start();
+    let (address, lite) = (gateway.address("eventmesh-http"), "?topic=p&lite=l&timeoutMs=10000");
+    for text in ["SECRET", "REFUSE", "last"] {
+        let chunk = encode_frame(2, (0, false), &[("sid", "s")], text.as_bytes());
+        let path = format!("/events/lite/publish-bytes{lite}");
+        assert_eq!(http::request(&address, "POST", &path, &[], &chunk).status, 202);
+    }
+    let mut texts = Vec::new();
+    wait_until("the last chunk", || {
+        let events = http::request(&address, "GET", &format!("/events/lite/poll{lite}"), &[], b"").json();
+        texts.extend(events.as_array()?.iter().map(|event| event["data"]["text"].clone()));
+        texts.contains(&json!("last")).then_some(())
+    });
+    assert_eq!(texts, ["masked", "last"]);
 }
