@@ -53,6 +53,27 @@ fn reconnect_repeats_unfinished_messages_in_order_with_their_ids() {
 }
 
 #[test]
+fn unknown_pubrec_gets_pubrel_unless_its_message_will_be_repeated() {
+    let (gateway, connect) = (start(""), v5("c").stored());
+    let mut client = subscriber(&gateway, &connect, "t", 2);
+    let mut publisher = v5("").open(&gateway);
+    ["a", "b"].iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
+    let sent = [(); 2].map(|()| client.expect(PUBLISH));
+    drop(client);
+
+    // The second message waits for the window.
+    let mut client = connect.with_number(RECEIVE_MAX, 1).resume(&gateway);
+    client.ack(PUBREC, sent[1].id);
+    client.ack(PUBREC, 999);
+    assert_eq!(client.expect_reply(PUBREL, 999).code, 0x92);
+    assert_eq!(client.bodies(), ["a", "b"]);
+
+    let mut client = v3("old").stored().open(&gateway);
+    client.ack(PUBREC, 999);
+    client.expect_reply(PUBREL, 999);
+}
+
+#[test]
 fn delivery_is_completed_after_its_subscription_has_ended() {
     let (gateway, connect) = (start(""), v5("c").stored());
     let mut client = subscriber(&gateway, &connect, "t", 2);

@@ -84,7 +84,7 @@ impl Inflight {
     pub(super) fn start(&mut self, qos: u8, delivery: &Delivery) -> Option<u16> {
         let (consumer, seq) = (delivery.consumer, Seq(delivery.origin.seq));
         let own = if consumer == MANUAL_ACK {
-            (seq.0.wrapping_sub(1) % u64::from(POSITION_IDS)) as u16 + 1
+            position_id(seq.0)
         } else {
             let first = u64::from(delivery.origin.id) * QUEUE_STRIDE;
             POSITION_IDS + 1 + (seq.0.wrapping_add(first) % SPARE_IDS) as u16
@@ -103,6 +103,11 @@ impl Inflight {
             .insert(id, Step::Sent(if qos == 1 { Ack::Acknowledged } else { Ack::Received }, consumer, seq));
         Some(id)
     }
+}
+
+/// Returns the id of the message at a position in the session's own queue.
+pub(super) fn position_id(seq: u64) -> u16 {
+    (seq.wrapping_sub(1) % u64::from(POSITION_IDS)) as u16 + 1
 }
 
 /// Settles a delivery, together with the previous one if that is possible.
@@ -162,7 +167,8 @@ impl MqttSession {
                 self.acks.push_finished((Ack::Released, id), Ok(()));
                 return self.acknowledge(request::IGNORED, None, out);
             }
-            (Ack::Received, None) if code < reason::UNSPECIFIED && !self.is_stored => {
+            // After `PUBREL`, the client would take the repeat of its message for a new one.
+            (Ack::Received, None) if code < reason::UNSPECIFIED && !self.will_repeat(id) => {
                 self.writer.ack(out, Ack::Released, id, Some(&Fault::new(reason::PACKET_ID_NOT_FOUND, "")));
             }
             // A client may acknowledge a message of its previous connection, which is then sent again.

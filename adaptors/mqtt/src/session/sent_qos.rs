@@ -8,7 +8,7 @@ use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{ConsumerId, Envelope, Lease, Outcome, Request, Seq, Settle, StoreBatch};
 
 use super::connect::Stored;
-use super::inflight::settle_delivery;
+use super::inflight::{position_id, settle_delivery};
 use super::subscriptions::MANUAL_ACK;
 use super::{MqttSession, request};
 
@@ -18,7 +18,7 @@ const WRITES_PER_COMMIT: usize = 1024;
 #[derive(Default)]
 pub(super) struct SentQos {
     pub(super) stored: BTreeMap<u64, u8>,
-    /// What an earlier connection has sent, and this one has yet to repeat.
+    /// What an earlier connection has sent, and this one has yet to repeat. Zero if no subscription gives a QoS.
     unrepeated: BTreeMap<u64, u8>,
 }
 
@@ -31,15 +31,18 @@ impl SentQos {
 impl MqttSession {
     /// Notes the QoS that the restored subscriptions give to the messages of earlier connections.
     pub(super) fn note_unrepeated(&mut self, sent: &[(Seq, Envelope)]) {
-        for (seq, envelope) in sent {
+        for (seq, envelope) in sent.iter().filter(|(_, envelope)| envelope.persistent) {
             let retained_for = envelope.retained_for();
             let mut keys = envelope.keys.iter();
             let qos =
                 keys.find_map(|key| self.subscriptions.select(MANUAL_ACK, key, retained_for, false).qos);
-            if let Some(qos @ 1..) = qos.filter(|_| envelope.persistent) {
-                self.sent_qos.get_or_insert_default().unrepeated.insert(seq.0, qos);
-            }
+            self.sent_qos.get_or_insert_default().unrepeated.insert(seq.0, qos.unwrap_or(0));
         }
+    }
+
+    /// Returns whether a message that an earlier connection has sent with this packet id is yet to be repeated.
+    pub(super) fn will_repeat(&self, id: u16) -> bool {
+        self.sent_qos.as_ref().is_some_and(|sent| sent.unrepeated.keys().any(|seq| position_id(*seq) == id))
     }
 
     pub(super) fn forget_unrepeated(&mut self, seq: Seq) {
@@ -55,7 +58,9 @@ impl MqttSession {
 
     /// Stores the QoS of the messages that are in flight, also from an earlier connection.
     pub(super) fn store_sent_qos(&mut self, out: &mut Outbound) {
-        let is_new = |(seq, _): &(u64, u8)| self.is_stored && self.stored_qos(MANUAL_ACK, *seq).is_none();
+        let is_new = |(seq, qos): &(u64, u8)| {
+            *qos > 0 && self.is_stored && self.stored_qos(MANUAL_ACK, *seq).is_none()
+        };
         let unrepeated =
             self.sent_qos.iter().flat_map(|sent| &sent.unrepeated).map(|(seq, qos)| (*seq, *qos));
         let messages: Vec<_> = self.inflight.own_messages().chain(unrepeated).filter(is_new).collect();
