@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use harness::Gateway;
 use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{message, v3};
 
 use self::clients::{
-    Stall, check_consumers, check_half_closes, check_queues_are_kept, check_shared_subscriptions,
-    check_takeovers, freeze, prolong_stall,
+    Stall, check_consumers, check_half_closes, check_queues_are_kept, check_retained_order,
+    check_shared_subscriptions, check_takeovers, freeze, prolong_stall, read_to_close, retain_and_give_up,
+    retained,
 };
 use crate::fencing::partition::Partition;
 use crate::gateways::{options, wait_until_unready, with_short_lease};
@@ -43,6 +45,27 @@ fn clients_that_abandon_a_frozen_edge_take_nothing() {
     check_takeovers(&edge, stall);
     check_consumers(&edge, stall);
     check_queues_are_kept(&edge, stall);
+}
+
+#[test]
+fn a_connection_that_abandons_a_frozen_edge_keeps_what_its_client_has_retained_since() {
+    let nats = Nats::single();
+    let [owner, edge] = start_owner_and_edge(&nats);
+    let retain = |topic, body| {
+        let mut device = v3("device").open(&owner);
+        device.publish(&message(topic, body).retained());
+        device.disconnect();
+    };
+    retain("t/before", "1");
+    let mut sockets = Vec::new();
+    freeze(&edge, &mut || {
+        sockets.push(retain_and_give_up(&edge, "device", &[("t/before", "2"), ("t/since", "2")]));
+        prolong_stall();
+        retain("t/since", "3");
+    });
+    read_to_close(&sockets[0]);
+    assert_eq!(retained(&owner, "t/#"), ["t/before=2", "t/since=3"]);
+    check_retained_order(&edge, &|meanwhile| freeze(&edge, meanwhile));
 }
 
 #[expect(clippy::disallowed_methods, reason = "the delay is the input of the test")]

@@ -112,8 +112,8 @@ pub use types::refusals::LimitRefusals;
 pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;
 pub use types::session::{
-    ResumedSession, Retain, SessionInfo, SessionPage, SessionRequest, SessionSpec, SessionSubscription,
-    SessionTotals, Will,
+    Arrival, ResumedSession, Retain, SessionInfo, SessionPage, SessionRequest, SessionSpec,
+    SessionSubscription, SessionTotals, Will,
 };
 pub use types::session_store::{Eviction, StoreBatch, StoreRequest};
 pub use types::statistics::{

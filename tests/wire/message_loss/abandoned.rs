@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
-use std::time::Duration;
 
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{PUBREC, Packet, framed, message, string, tcp, v3};
@@ -11,8 +10,8 @@ use harness::{Gateway, Options};
 use nix::sys::signal::Signal;
 
 use super::abandoned_clients::{
-    check_consumers, check_half_closes, check_queues_are_kept, check_shared_subscriptions, check_takeovers,
-    freeze, prolong_stall,
+    check_consumers, check_half_closes, check_queues_are_kept, check_retained_order,
+    check_shared_subscriptions, check_takeovers, freeze, read_to_close, retain_and_give_up, retained,
 };
 
 fn start() -> Gateway {
@@ -63,54 +62,53 @@ fn an_abandoned_connection_keeps_the_retained_message_of_its_successor() {
 }
 
 #[test]
-fn an_abandoned_connection_replaces_only_retained_messages_that_are_older_than_itself() {
+fn an_abandoned_connection_keeps_only_what_a_later_connection_of_its_client_has_retained() {
     let gateway = start();
-    v3("first").open(&gateway).publish(&message("older", "kept").retained());
-    prolong_stall();
+    v3("c").open(&gateway).publish(&message("earlier", "kept").retained());
     let mut socket = tcp(&gateway.address("mqtt"));
-    // The listener accepts this connection after the previous one.
-    let mut other = v3("other").open(&gateway);
-    other.publish(&message("newer", "kept").retained());
+    v3("other").open(&gateway).publish(&message("foreign", "kept").retained());
+    let mut watcher = v3("watcher").open(&gateway);
+    watcher.subscribe("will", 1);
+    let mut successor = v3("c").with_will(message("will", "kept").retained()).open(&gateway);
+    successor.publish(&message("later", "kept").retained());
+    successor.publish(&message("cleared", "").retained());
+    drop(successor);
+    watcher.take();
 
     freeze(&gateway, &mut || {
-        let [older, newer] = ["older", "newer"].map(|topic| message(topic, "late").retained());
-        let packets = [v3("c").encode(), older.with_qos(0).encode(false), newer.with_id(1).encode(false)];
-        socket.write_all(&packets.concat()).expect("write");
+        socket.write_all(&v3("c").encode()).expect("write");
+        for (id, topic) in (1..).zip(["earlier", "later", "cleared", "will", "foreign"]) {
+            socket.write_all(&message(topic, "late").retained().with_id(id).encode(false)).expect("write");
+        }
         socket.shutdown(Shutdown::Write).expect("shut down");
     });
-    let mut output = Vec::new();
-    socket.read_to_end(&mut output).expect("read");
-    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01", "CONNACK and PUBACK");
-    for (topic, body) in [("older", "late"), ("newer", "kept")] {
-        other.subscribe(topic, 0);
-        assert_eq!(other.take().body(), body, "{topic}");
-    }
+    let output = read_to_close(socket);
+    assert_eq!(retained(&gateway, "#"), ["earlier=late", "foreign=late", "later=kept", "will=kept"]);
+    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01\x40\x02\0\x05", "a PUBACK for what is retained");
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the time between two clients is the input of the test")]
-fn a_client_that_connects_after_a_stall_replaces_the_retained_message_of_another() {
+fn the_last_of_several_abandoned_connections_sets_the_retained_message() {
     let gateway = start();
-    let mut other = v3("other").open(&gateway);
+    check_retained_order(&gateway, &|meanwhile| freeze(&gateway, meanwhile));
+}
+
+#[test]
+fn a_client_that_connects_after_a_stall_replaces_retained_messages() {
+    let gateway = start();
     freeze(&gateway, &mut || {});
-    other.publish(&message("t", "old").retained());
-    // The server orders the publish and the next connection in milliseconds.
-    std::thread::sleep(Duration::from_millis(20));
+    for (client_id, topic) in [("other", "foreign"), ("c", "own")] {
+        v3(client_id).open(&gateway).publish(&message(topic, "old").retained());
+    }
 
     // Stopping the server makes the end of the input arrive before the `CONNECT` is served.
     gateway.signal(Signal::SIGSTOP);
     wait_until_stopped(gateway.pid());
-    let mut socket = tcp(&gateway.address("mqtt"));
-    let packets = [v3("c").encode(), message("t", "new").retained().with_id(1).encode(false)];
-    socket.write_all(&packets.concat()).expect("write");
-    socket.shutdown(Shutdown::Write).expect("shut down");
+    let socket = retain_and_give_up(&gateway, "c", &[("foreign", "new"), ("own", "new")]);
     gateway.signal(Signal::SIGCONT);
 
-    let mut output = Vec::new();
-    socket.read_to_end(&mut output).expect("read");
-    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01", "CONNACK and PUBACK");
-    other.subscribe("t", 0);
-    assert_eq!(other.take().body(), "new");
+    assert_eq!(read_to_close(socket), b"\x20\x02\0\0\x40\x02\0\x01\x40\x02\0\x02", "CONNACK and PUBACKs");
+    assert_eq!(retained(&gateway, "#"), ["foreign=new", "own=new"]);
 }
 
 #[test]

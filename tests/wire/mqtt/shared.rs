@@ -105,3 +105,61 @@ fn repeated_messages_keep_their_packet_ids() {
     gateway = gateway.kill_and_restart();
     assert_eq!(ids(&mut connect.resume(&gateway)), first);
 }
+
+#[test]
+fn member_with_qos_0_leaves_the_backlog_to_a_member_that_acknowledges() {
+    let mut gateway = start("");
+    let (keeper, stored) = (v5("keeper").stored(), v3("stored").stored());
+    subscriber(&gateway, &keeper, "$share/g/t", 1).disconnect();
+    subscriber(&gateway, &stored, "$share/g/t", 0).disconnect();
+    let mut publisher = v5("").open(&gateway);
+    numbers(0..10).iter().for_each(|body| publisher.publish(&message("t", body)));
+
+    let mut visitor = subscriber(&gateway, &v5(""), "$share/g/t", 0);
+    for qos in [0, 1] {
+        publisher.publish(&message("t", "live").with_qos(qos));
+        assert_eq!(visitor.take().body(), "live");
+    }
+    visitor.ping();
+    visitor.disconnect();
+    gateway = gateway.restart();
+    let mut resumed = stored.resume(&gateway);
+    v5("").open(&gateway).publish(&message("t", "later"));
+    assert_eq!(resumed.take().body(), "later");
+
+    let mut keeper = keeper.resume(&gateway);
+    assert_eq!((0..10).map(|_| keeper.take().body()).collect::<Vec<_>>(), numbers(0..10));
+}
+
+#[test]
+fn member_with_qos_0_gets_the_backlog_once_it_acknowledges_or_no_other_does() {
+    let gateway = start("");
+    let changes: [fn(&harness::Gateway, &mut Mqtt); 2] =
+        [|_, member| member.subscribe("$share/g/t", 1), |gateway, _| v5("keeper").open(gateway).disconnect()];
+    for change in changes {
+        subscriber(&gateway, &v5("keeper").stored(), "$share/g/t", 1).disconnect();
+        let mut publisher = v5("").open(&gateway);
+        publisher.publish(&message("t", "waiting"));
+        let mut member = subscriber(&gateway, &v5(""), "$share/g/t", 0);
+        publisher.publish(&message("t", "live"));
+        assert_eq!(member.take().body(), "live");
+        change(&gateway, &mut member);
+        assert_eq!(member.take().body(), "waiting");
+        member.unsubscribe("$share/g/t");
+    }
+}
+
+#[test]
+fn member_that_lowers_its_qos_to_0_leaves_the_backlog_to_others() {
+    let (gateway, keeper) = (start(""), v5("keeper").stored());
+    subscriber(&gateway, &keeper, "$share/g/t", 1).disconnect();
+    let mut member = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "$share/g/t", 1);
+    let mut publisher = v5("").open(&gateway);
+    ["sent", "waiting"].iter().for_each(|body| publisher.publish(&message("t", body)));
+    let sent = member.expect(PUBLISH);
+    member.subscribe("$share/g/t", 0);
+    member.ack(PUBACK, sent.id);
+    publisher.publish(&message("t", "live"));
+    assert_eq!(member.take().body(), "live");
+    assert_eq!(keeper.resume(&gateway).take().body(), "waiting");
+}

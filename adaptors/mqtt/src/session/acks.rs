@@ -46,6 +46,14 @@ impl Acks {
         self.waiting.push_back(Waiting { packet: Some(packet), result: Some(result.map_err(Box::new)) });
     }
 
+    /// Drops the packet of a request.
+    pub(super) fn withhold(&mut self, id: RequestId) {
+        let index = id.0.checked_sub(FIRST_NUMBERED + self.finished);
+        if let Some(entry) = index.and_then(|index| self.waiting.get_mut(index as usize)) {
+            entry.packet = None;
+        }
+    }
+
     /// Removes the oldest entry if it is finished. A reply to `upto` finishes all requests up to that one.
     pub(super) fn pop(&mut self, upto: RequestId) -> Option<(RequestId, Waiting)> {
         let id = RequestId(FIRST_NUMBERED + self.finished);

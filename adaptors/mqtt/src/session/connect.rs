@@ -76,7 +76,7 @@ impl MqttSession {
         let (messages_max, sessions_max) = (self.settings.queued_messages_max, self.settings.sessions_max);
         let mut spec = SessionSpec::new(&*self.client_id, messages_max.into(), sessions_max.into());
         (spec.is_fresh, spec.expiry_ms) = (connect.clean_start, expiry_ms(self.expiry_seconds));
-        spec.window = window as u16;
+        (spec.window, spec.arrival) = (window as u16, Some(self.arrival));
         spec.will = connect.will.as_ref().map(|will| self.convert_will(will)).transpose()?;
         out.login = Some(self.login(&connect)?);
         self.state = State::Connecting(Box::new(Handshake {
@@ -164,8 +164,8 @@ impl MqttSession {
         let Some(spec) = &mut handshake.spec else { return };
         // A client that is still reading would take the replies for those of its stored session.
         self.writer.is_muted = !spec.is_fresh || spec.expiry_ms > 0;
-        self.detached_from = Some(self.services.retained_order.client(&self.client_id));
-        (spec.id, spec.is_fresh, spec.expiry_ms, spec.will) = (generate_client_id(), true, 0, None);
+        spec.abandoned_id = Some(std::mem::replace(&mut spec.id, generate_client_id()));
+        (spec.is_fresh, spec.expiry_ms, spec.will) = (true, 0, None);
         (self.client_id, self.expiry_seconds) = (spec.id.as_str().into(), 0);
     }
 

@@ -7,17 +7,16 @@ mod deliveries;
 mod inflight;
 mod keep_alive;
 mod publishing;
-mod retained_order;
 mod sent_qos;
 mod subscribing;
 mod subscriptions;
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use framegate_adaptor_api::broker::{
-    BrokerError, Effect, HeaderTable, Name, Principal, Reply, RequestId, SessionRequest,
+    Arrival, BrokerError, Effect, HeaderTable, Name, Principal, Reply, RequestId, SessionRequest,
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails};
 use framegate_adaptor_api::payload::Converter;
@@ -34,7 +33,6 @@ pub(crate) use self::inflight::INFLIGHT_MAX;
 use self::inflight::Inflight;
 use self::keep_alive::KeepAlive;
 use self::publishing::Publishing;
-use self::retained_order::RetainedOrder;
 use self::sent_qos::SentQos;
 use self::subscribing::Change;
 use self::subscriptions::Subscriptions;
@@ -79,7 +77,6 @@ struct Services {
     converter: Converter,
     clock: SteadyClock,
     counters: Arc<Counters>,
-    retained_order: RetainedOrder,
 }
 
 pub(crate) struct MqttSession {
@@ -101,10 +98,7 @@ pub(crate) struct MqttSession {
     is_stored: bool,
     /// Whether the subscriptions have No Local and Retain As Published, which 3.1.1 cannot ask for.
     is_bridge: bool,
-    /// The hash of the client's own id, if it gave up before `CONNACK` and has a temporary session instead.
-    detached_from: Option<u32>,
-    /// When the connection was accepted, for [`RetainedOrder`].
-    accepted_ms: u32,
+    arrival: Arrival,
     /// Whether the input ends within a packet.
     has_partial_packet: bool,
     keep_alive: KeepAlive,
@@ -125,10 +119,8 @@ impl MqttSession {
             converter: context.adaptors.converter().clone(),
             clock: state.clock(),
             counters: state.get(),
-            retained_order: RetainedOrder::new(),
         });
         Self {
-            accepted_ms: services.clock.now_ms() as u32,
             services,
             adaptor: context.adaptors.resolve(crate::NAME),
             settings: Settings::read(&context.settings).unwrap_or_default(),
@@ -145,7 +137,7 @@ impl MqttSession {
             expiry_seconds: 0,
             is_stored: false,
             is_bridge: false,
-            detached_from: None,
+            arrival: Arrival::new(Instant::now(), None),
             has_partial_packet: false,
             keep_alive: KeepAlive::default(),
             acks: Acks::default(),
@@ -259,6 +251,11 @@ impl MqttSession {
             (request::ESSENTIAL | request::QOS_0, result) => Ok(result.map(drop)?),
             (request::HANDSHAKE, result) => self.continue_handshake(result?, out),
             (request::CHANGE, result) => self.continue_change(result, out),
+            // As after a takeover, there is no acknowledgement. It would claim that the message is retained.
+            (_, Ok(Reply::Superseded)) => {
+                self.acks.withhold(id);
+                self.acknowledge(id, None, out)
+            }
             (_, result) => self.acknowledge(id, result.err(), out),
         }
     }
@@ -293,6 +290,10 @@ impl MqttSession {
 impl Session for MqttSession {
     fn certified(&mut self, name: &str) {
         self.transport_credentials.get_or_insert_with(|| Box::new(Credentials::Certificate(name.to_owned())));
+    }
+
+    fn arrived(&mut self, arrival: Arrival) {
+        self.arrival = arrival;
     }
 
     fn open(&mut self, _: &mut Outbound) {}

@@ -94,20 +94,6 @@ pub(super) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
 }
 
 impl MqttSession {
-    /// Returns whether a publish may change the retained message of its topic, and records that change.
-    fn admit_retained(&self, publish: &Publish, qos: u8) -> bool {
-        let order = &self.services.retained_order;
-        let Some(key) = publish.keys.first() else { return true };
-        let Some(client) = self.detached_from else {
-            let now_ms = self.services.clock.now_ms() as u32;
-            order.record(&self.vhost, key, order.client(&self.client_id), now_ms);
-            return true;
-        };
-        // A stored session repeats an unacknowledged message, and may have retained a newer one on any gateway.
-        let is_repeated = qos > 0 && self.writer.is_muted;
-        !is_repeated && !order.is_newer(&self.vhost, key, client, self.accepted_ms)
-    }
-
     pub(super) fn publish(&mut self, packet: &PublishPacket<'_>, out: &mut Outbound) -> Result<(), Fault> {
         let key = self.publishing.resolve(packet)?;
         let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);
@@ -140,7 +126,9 @@ impl MqttSession {
             self.publishing.received.insert(packet.id);
         }
 
-        if (packet.retain && self.admit_retained(&publish, packet.qos)) || stores_id {
+        // The client repeats an unacknowledged message in its stored session, which retains it in the right order.
+        let is_repeated = packet.qos > 0 && self.writer.is_muted;
+        if (packet.retain && !is_repeated) || stores_id {
             let mut batch = StoreBatch::default();
             if let Some(value) = stored_value {
                 batch.put(&self.stored_key(Stored::Received, packet.id), &value);

@@ -3,12 +3,18 @@
 //! Everything here is rebuilt at startup from those queues and the key-value store. A *group* is a shared
 //! subscription, which has a hidden queue too. A *replay* queues the retained messages of a new subscription.
 
+mod backlogs;
+mod retained_writers;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
+use self::backlogs::Backlogs;
+use self::retained_writers::RetainedWriters;
+pub(crate) use self::retained_writers::Writer;
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
@@ -37,6 +43,8 @@ pub(crate) struct Session {
     pub(crate) account: u64,
     pub(crate) expiry_ms: u64,
     pub(crate) connection: Option<ConnectionId>,
+    /// The last connection, as a publisher of retained messages.
+    pub(crate) writer: Option<Writer>,
     /// The most unacknowledged messages of the last connection.
     pub(crate) window: u16,
     /// The length limit that the last connection asked for, unless the broker has restarted since.
@@ -135,6 +143,7 @@ impl Session {
             messages_max: None,
             expiry_ms,
             connection,
+            writer: None,
             offline_since_ms,
             absent_since_ms: offline_since_ms,
             will,
@@ -212,6 +221,8 @@ pub(crate) struct Sessions {
     dropped: BTreeMap<Name, u64>,
     /// By the vhost, the protocol's namespace, and the name and pattern.
     pub(crate) groups: BTreeMap<ScopedKey, Group>,
+    pub(crate) backlogs: Backlogs,
+    pub(crate) retained_writers: RetainedWriters,
     /// What the last login of each session may receive, if that is not everything.
     filters: IdMap<QueueId, ReadFilter>,
     pub(crate) filter_cache: FilterCache,

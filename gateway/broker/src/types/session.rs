@@ -1,5 +1,7 @@
 //! Stored sessions: a client's subscriptions, waiting messages and will, which can outlive its connection.
 
+use std::time::Instant;
+
 use crate::types::ids::{ConnectionId, Seq};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
@@ -55,6 +57,12 @@ pub struct SessionSpec {
     pub sessions_max: u64,
     /// The message to publish when the connection ends.
     pub will: Option<Will>,
+    /// When the connection reached its gateway. Without it, the connection is not ordered among those of its client.
+    pub arrival: Option<Arrival>,
+    /// The client's own id, if the client has given up and this is a temporary session for its publishes. They do not
+    /// change a retained message that a later connection of that id and user has changed; see
+    /// [`Reply::Superseded`](crate::Reply::Superseded).
+    pub abandoned_id: Option<String>,
 }
 
 impl SessionSpec {
@@ -72,6 +80,8 @@ impl SessionSpec {
             window: DEFAULT_WINDOW,
             sessions_max,
             will: None,
+            arrival: None,
+            abandoned_id: None,
         }
     }
 
@@ -79,6 +89,31 @@ impl SessionSpec {
     #[must_use]
     pub fn key_prefix(id: &str) -> String {
         format!("{id}\0k")
+    }
+}
+
+/// When a connection reached its gateway. After a stall, connections reach the shard in any order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Arrival {
+    /// The time at which the connection was accepted, or since which its listener had not been served.
+    pub time: Instant,
+    /// The random id of the listening socket, and the connection's position among those that it accepted.
+    pub position: Option<(u64, u64)>,
+}
+
+impl Arrival {
+    /// Creates an arrival.
+    #[must_use]
+    pub fn new(time: Instant, position: Option<(u64, u64)>) -> Self {
+        Self { time, position }
+    }
+
+    pub(crate) fn is_after(&self, other: &Self) -> bool {
+        match (self.position, other.position) {
+            (Some(own), Some(other)) if own.0 == other.0 => own.1 > other.1,
+            _ => self.time > other.time,
+        }
     }
 }
 
@@ -149,7 +184,8 @@ impl SessionSubscription {
     /// The option of a subscription that excludes its own connection's messages. They then take no room in a
     /// backlog, but the protocol must still skip those that it receives.
     pub const NO_LOCAL: u64 = 4;
-    /// The option of a subscription that collects nothing while its session is offline. Ignored with a group.
+    /// The option of a subscription that collects nothing while its session is offline. In a group, it leaves the
+    /// persistent messages from before its consumer started to the members without this option, if there are any.
     pub const LIVE_ONLY: u64 = 16;
 
     /// Creates a subscription that asks for no retained messages.

@@ -32,7 +32,15 @@ async fn start(router: Router, section: HttpSection) -> TestServer {
     let limiter = ConnectionLimiter::new(8, 1);
     let server = Server::new("toy", router, Role::Direct, &section, stopping.clone());
     let stats = Arc::new(ListenerStats::new("toy"));
-    let acceptor = Acceptor { limiter: limiter.clone(), stats, proxy: None, tls: None, stopping, abort };
+    let acceptor = Acceptor {
+        limiter: limiter.clone(),
+        stats,
+        proxy: None,
+        tls: None,
+        tracks_arrivals: false,
+        stopping,
+        abort,
+    };
     tokio::spawn(accept(socket, acceptor, move |s, peer| server.clone().serve(s, peer)));
     TestServer { addr, limiter, stop, _abort: abort_sender }
 }

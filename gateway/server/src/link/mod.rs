@@ -1,5 +1,6 @@
 //! Links: authenticated connections from a node to the owner of a shard.
 
+mod arrival;
 pub(crate) mod call;
 pub(crate) mod channel;
 mod departure;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
 use framegate_adaptor_api::sharding::FailedLogin;
+use framegate_broker::Arrival;
 use framegate_storage::Owner;
 use serde::{Deserialize, Serialize};
 use tokio::net::{TcpStream, lookup_host};
@@ -110,6 +112,9 @@ pub(crate) struct Client {
     /// Whether the forwarding node has just stalled or waited for an owner. It is set when the link is opened.
     #[serde(default)]
     pub(crate) has_stalled: bool,
+    /// When the client reached the forwarding node. Release 0.1.1 sends none.
+    #[serde(default, with = "arrival")]
+    pub(crate) arrival: Option<Arrival>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -11,6 +11,7 @@ use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use super::accept_queue::AcceptQueue;
 use super::limiter::{ConnectionGuard, ConnectionLimiter};
 use super::proxy::ProxyProtocol;
 use super::socket::{AcceptedStream, Origin, Socket, set_options};
@@ -29,6 +30,8 @@ pub(crate) struct Acceptor {
     pub(crate) stats: Arc<ListenerStats>,
     pub(crate) proxy: Option<Arc<ProxyProtocol>>,
     pub(crate) tls: Option<Tls>,
+    /// Whether each stream gets its [`AcceptedStream::arrival`].
+    pub(crate) tracks_arrivals: bool,
     /// Becomes `true` when shutdown begins, which ends the loop.
     pub(crate) stopping: watch::Receiver<bool>,
     /// Becomes `true` when the grace period is over, which drops the remaining connections.
@@ -75,6 +78,7 @@ type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Serve = Arc<dyn Fn(AcceptedStream, SocketAddr) -> Connection + Send + Sync>;
 
 async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve) {
+    let mut socket = AcceptQueue::new(socket, acceptor.tracks_arrivals);
     let mut stopping = acceptor.stopping.clone();
     let mut backoff = BACKOFF_MIN;
     let mut full = false;
@@ -103,6 +107,7 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
         match accepted {
             Ok((stream, peer)) => {
                 backoff = BACKOFF_MIN;
+                let arrival = socket.arrival();
                 let guard = acceptor.limiter.register(permit, &acceptor.stats);
                 if let Err(error) = set_options(&stream) {
                     tracing::debug!("{}: {peer} has already disconnected: {error}", acceptor.stats.name());
@@ -110,7 +115,8 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
                 }
                 let connection: Connection = if acceptor.proxy.is_none() && acceptor.tls.is_none() {
                     // This may create a plugin's session, whose panic must not end the loop.
-                    let stream = AcceptedStream::new(Socket::Plain(stream.into()), guard);
+                    let stream =
+                        AcceptedStream::new(Socket::Plain(stream.into()), guard).with_arrival(arrival);
                     let Some(connection) = framegate_broker::contain("session", || serve(stream, peer))
                     else {
                         continue;
@@ -120,7 +126,9 @@ async fn accept_loop(socket: TcpListener, acceptor: Arc<Acceptor>, serve: Serve)
                     let (acceptor, serve) = (Arc::clone(&acceptor), Arc::clone(&serve));
                     Box::pin(async move {
                         let connection = Box::pin(acceptor.handshake(stream, peer, guard)).await;
-                        if let Some(connection) = connection.map(|(stream, client)| serve(stream, client)) {
+                        if let Some(connection) =
+                            connection.map(|(stream, client)| serve(stream.with_arrival(arrival), client))
+                        {
                             connection.await;
                         }
                     })
@@ -180,6 +188,7 @@ mod tests {
             stats: Arc::clone(&stats),
             proxy: None,
             tls: None,
+            tracks_arrivals: true,
             stopping,
             abort,
         };
@@ -215,6 +224,7 @@ mod tests {
             stats: Arc::new(ListenerStats::new("toy")),
             proxy: None,
             tls: None,
+            tracks_arrivals: true,
             stopping,
             abort,
         };

@@ -78,6 +78,7 @@ impl StreamDispatcher {
             logins: handshake.logins,
             standby: Some(node.name.clone()),
             has_stalled: false,
+            arrival: stream.arrival(),
         });
         let index = node.config.shard_of(&vhost);
         match connect(node, index, &purpose).await {

@@ -1,6 +1,7 @@
 //! Listeners: planning them from the registry and the configuration, binding them, and accepting connections.
 
 mod accept;
+mod accept_queue;
 mod bind;
 mod dispatch;
 mod failure_log;

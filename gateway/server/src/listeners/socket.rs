@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use framegate_broker::Arrival;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -69,11 +70,22 @@ pub(crate) struct AcceptedStream {
     guard: ConnectionGuard,
     /// Boxed, so that the connections of other listeners do not pay for its size.
     origin: Option<Box<Origin>>,
+    arrival: Option<Arrival>,
 }
 
 impl AcceptedStream {
     pub(crate) fn new(socket: Socket, guard: ConnectionGuard) -> Self {
-        Self { socket, guard, origin: None }
+        Self { socket, guard, origin: None, arrival: None }
+    }
+
+    pub(crate) fn with_arrival(mut self, arrival: Option<Arrival>) -> Self {
+        self.arrival = arrival;
+        self
+    }
+
+    /// Returns when the client of a TCP protocol reached this node, or the node that forwards it.
+    pub(crate) fn arrival(&self) -> Option<Arrival> {
+        self.arrival
     }
 
     pub(super) fn with_origin(mut self, origin: Option<Origin>) -> Self {

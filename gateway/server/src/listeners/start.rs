@@ -28,6 +28,7 @@ pub(crate) fn start(
         stats: Arc::clone(&listener.stats),
         proxy: listener.plan.proxy.clone().map(|trusted| ProxyProtocol::new(name, trusted)),
         tls: node.tls.get(name).cloned(),
+        tracks_arrivals: matches!(listener.plan.kind, ListenerKind::Stream { .. }),
         stopping: node.stopping.clone(),
         abort: node.abort.clone(),
     };

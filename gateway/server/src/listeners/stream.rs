@@ -68,6 +68,9 @@ impl StreamServer {
         if let Some(name) = certificate_name {
             session.certified(&name);
         }
+        if let Some(arrival) = stream.arrival() {
+            session.arrived(arrival);
+        }
         let deps = DriverDeps {
             broker: shared.broker,
             authenticator: shared.authenticator,

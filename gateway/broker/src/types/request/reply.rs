@@ -84,6 +84,9 @@ pub enum Reply {
     Entries(Vec<KvEntry>),
     /// A session is open. `None` means that it is new.
     Session(Option<Box<ResumedSession>>),
+    /// The commit of an [abandoned](crate::SessionSpec::abandoned_id) connection took effect, except that a retained
+    /// message stayed as a later connection had left it.
+    Superseded,
 }
 
 /// The result of a publish.

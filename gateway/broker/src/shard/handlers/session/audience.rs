@@ -4,6 +4,7 @@
 //! unroutable. In a shared subscription, it goes to another member.
 
 use super::super::Shard;
+use super::backlog;
 use crate::record::SeqSet;
 use crate::routing::Targets;
 use crate::shard::consumer::Waiter;
@@ -41,22 +42,32 @@ pub(crate) fn skip_if_unreceivable(
     }
 }
 
-/// Hides the next message of a shared subscription from a member that may not read it, and returns whether it did.
-/// If the member had to refuse it, later messages would overtake it.
+/// Hides the next message of a shared subscription from a member that may not read it, or must leave it to others.
+/// Returns whether it did. If the member had to refuse the message, later ones would overtake it.
 #[inline]
 pub(crate) fn hide_if_forbidden(shard: &mut Shard, queue: QueueId, seq: Seq, waiter: Waiter) -> bool {
     match waiter {
-        Waiter::Consumer(key) if shard.sessions.has_filters() => hide_from_member(shard, queue, seq, key),
+        Waiter::Consumer(key) if shard.sessions.has_filters() || !shard.sessions.backlogs.is_empty() => {
+            hide_from_member(shard, queue, seq, key)
+        }
         Waiter::Consumer(_) | Waiter::Pull(_) => false,
     }
 }
 
-fn hide_from_member(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
+fn is_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
     let member = shard.sessions.of_connection(key.0).filter(|own| *own != id);
     if let Some(filter) = member.and_then(|own| shard.sessions.filter(own)).cloned()
         && let Some(state) = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE)
         && let Some(envelope) = state.envelope(seq)
-        && !shard.sessions.filter_cache.allows(&filter, &envelope.keys[..])
+    {
+        return !shard.sessions.filter_cache.allows(&filter, &envelope.keys[..]);
+    }
+    false
+}
+
+fn hide_from_member(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
+    if (is_forbidden(shard, id, seq, key) || backlog::withholds(shard, id, seq, key))
+        && let Some(state) = shard.log.queue(id)
         && let Some(queue) = shard.queues.get_mut(id)
     {
         let seqs = SeqSet::one(seq);

@@ -13,6 +13,7 @@ use crate::record::{Body, Record};
 use crate::shard::command::RoutedPublish;
 use crate::shard::log::frame_len;
 use crate::types::error::BrokerError;
+use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::{KeyRange, KvWrite, ScopedKey};
 use crate::types::name::Name;
 use crate::types::session::Retain;
@@ -60,6 +61,26 @@ pub(crate) fn admit(
         return Err(BrokerError::Limit { what: "bytes of retained messages", max });
     }
     Ok(())
+}
+
+/// Keeps a publish from changing a retained message that a later connection of its client has changed. Returns
+/// whether it did.
+pub(crate) fn supersede(shard: &mut Shard, connection: ConnectionId, routed: &mut RoutedPublish) -> bool {
+    if routed.retain != Retain::Unchanged
+        && let Some(session) = shard.sessions.of_connection(connection)
+        && let Some(key) = routed.publish.keys.first()
+        && !admit_writer(shard, session, key)
+    {
+        routed.retain = Retain::Unchanged;
+        return true;
+    }
+    false
+}
+
+/// Records that a session's last connection changes the retained message of `key`, and returns whether it may.
+pub(super) fn admit_writer(shard: &mut Shard, session: QueueId, key: &str) -> bool {
+    let writer = shard.sessions.get(session).and_then(|session| session.writer);
+    writer.is_none_or(|writer| shard.sessions.retained_writers.admit(writer, key))
 }
 
 /// Routes a publish that changes a retained message to the sessions as they are now. One that has subscribed

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::{Shard, kv, memory, not_found, session_store};
-use super::{create_queue, delete_queue, length_limit, replay, stored};
+use super::{backlog, create_queue, delete_queue, length_limit, replay, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::record::Record;
 use crate::routing::order_flags;
@@ -31,6 +31,9 @@ pub(super) fn add_all(
         let (owner, earlier) =
             (session.key.clone(), session.subscription(&group, &pattern).map(|s| s.options));
         add(shard, queue, &group, &pattern, options)?;
+        if !group.is_empty() && earlier.is_some_and(|earlier| earlier != options) {
+            backlog::on_member_changed(shard, queue, &group, &pattern);
+        }
         if !is_volatile(queue) && earlier != Some(options) {
             let key = |options| stored::subscription_key(&owner, &group, &pattern, options);
             earlier.into_iter().for_each(|earlier| stored::delete(shard, key(earlier)));
@@ -160,6 +163,7 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &
         shard.sessions.scans.remove(&group.queue);
         shard.topology.remove_shared_member(&key.vhost, group.queue, queue);
     }
+    backlog::on_member_left(shard, queue, group, pattern);
     remove_group_if_empty(shard, &key);
 }
 

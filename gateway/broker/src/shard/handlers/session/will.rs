@@ -79,7 +79,7 @@ pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
         (None, value) => value.map(|value| Content::Stored(value.body)),
     };
     if let Some(content) = content {
-        send(shard, vhost, &will, content);
+        send(shard, queue, vhost, &will, content);
     }
     stored::delete(shard, key);
 }
@@ -112,7 +112,7 @@ fn is_still_allowed(shard: &Shard, key: &ScopedKey, will: &PendingWill) -> bool 
     })
 }
 
-fn send(shard: &mut Shard, vhost: &Name, will: &PendingWill, content: Content<'_>) {
+fn send(shard: &mut Shard, session: QueueId, vhost: &Name, will: &PendingWill, content: Content<'_>) {
     let now_ms = shard.ctx.now.wall_ms;
     let envelope = Envelope {
         exchange: Name::from_static(AMQ_TOPIC),
@@ -131,7 +131,9 @@ fn send(shard: &mut Shard, vhost: &Name, will: &PendingWill, content: Content<'_
         shard.ctx.shared.refusals.observe(&error);
         retain = Retain::Unchanged;
     }
-    retained::change(shard, vhost, retain, (&will.key, will.persistent, will.ttl_ms), content);
+    if retain != Retain::Unchanged && retained::admit_writer(shard, session, &will.key) {
+        retained::change(shard, vhost, retain, (&will.key, will.persistent, will.ttl_ms), content);
+    }
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
     match content {
         Content::Frame(frame, _) => {
