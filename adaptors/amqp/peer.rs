@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::amqp_spec::*;
 use crate::Gateway;
-use crate::peers::{Consumer, PreservedParts, Peer, Publish, Sample, Subscribe};
+use crate::amqp_spec::*;
+use crate::peers::{Consumer, Peer, PreservedParts, Publish, Sample, Subscribe};
 
 /// Returns the matrix's AMQP publishers and consumers.
 #[must_use]
@@ -222,7 +222,9 @@ impl Content {
                 _ => 1 + usize::from(self.properties[offset]),
             };
             if bit == flag {
-                return Some(String::from_utf8_lossy(&self.properties[offset + 1..offset + size]).into_owned());
+                return Some(
+                    String::from_utf8_lossy(&self.properties[offset + 1..offset + size]).into_owned(),
+                );
             }
             offset += size;
         }
@@ -233,6 +235,8 @@ impl Content {
 /// A client connection.
 pub struct Amqp {
     socket: TcpStream,
+    /// The output that [`Amqp::pipeline`] is collecting.
+    pipelined: Option<Vec<u8>>,
 }
 
 impl Amqp {
@@ -248,7 +252,7 @@ impl Amqp {
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("set timeout");
         socket.set_nodelay(true).expect("set TCP_NODELAY");
         socket.write_all(b"AMQP\x00\x00\x09\x01").expect("write");
-        Self { socket }
+        Self { socket, pipelined: None }
     }
 
     /// Connects, logs in as guest, opens `/` and channel 1.
@@ -303,7 +307,18 @@ impl Amqp {
 
     /// Sends bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.socket.write_all(bytes).expect("write");
+        match &mut self.pipelined {
+            Some(pipelined) => pipelined.extend(bytes),
+            None => self.socket.write_all(bytes).expect("write"),
+        }
+    }
+
+    /// Sends all output of `commands` in one write, so that the server reads it at once.
+    pub fn pipeline(&mut self, commands: impl FnOnce(&mut Self)) {
+        self.pipelined = Some(Vec::new());
+        commands(self);
+        let bytes = self.pipelined.take().unwrap_or_default();
+        self.bytes(&bytes);
     }
 
     /// Sends a method.
@@ -387,7 +402,15 @@ impl Amqp {
     }
 
     /// Publishes a message. `properties` holds the encoded flags and values.
-    pub fn publish(&mut self, channel: u16, exchange: &str, key: &str, flags: u8, properties: &[u8], body: &[u8]) {
+    pub fn publish(
+        &mut self,
+        channel: u16,
+        exchange: &str,
+        key: &str,
+        flags: u8,
+        properties: &[u8],
+        body: &[u8],
+    ) {
         self.send_method(channel, BASIC_PUBLISH, args().short(0).text(exchange).text(key).octet(flags));
         let mut header = args().short(BASIC_CLASS).short(0).longlong(body.len() as u64).0;
         header.extend(properties);

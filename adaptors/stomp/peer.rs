@@ -52,7 +52,12 @@ impl Stomp {
     pub fn send(&mut self, command: &str, headers: &[(&str, &str)], body: &[u8]) {
         let lines: Vec<_> = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
         let head = format!("{command}\n{}content-length:{}\n\n", lines.concat(), body.len());
-        self.0.get_mut().write_all(&[head.as_bytes(), body, b"\0"].concat()).expect("write");
+        self.bytes(&[head.as_bytes(), body, b"\0"].concat());
+    }
+
+    /// Sends bytes in one write.
+    pub fn bytes(&mut self, bytes: &[u8]) {
+        self.0.get_mut().write_all(bytes).expect("write");
     }
 
     /// Sends a packet and expects its receipt next.

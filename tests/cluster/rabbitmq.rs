@@ -1,9 +1,10 @@
-//! RabbitMQ's management API through a standby, with shards on two other nodes.
+//! RabbitMQ's management API and its handling of errors, through a node that does not own the shard.
 
-use harness::amqp_spec::CONNECTION_OPEN_OK;
-use harness::peers::amqp::Amqp;
+use harness::amqp_spec::{CHANNEL_CLOSE, CONNECTION_OPEN_OK, NO_PROPERTIES, QUEUE_DELETE};
+use harness::peers::amqp::{Amqp, args};
+use harness::peers::stomp::Stomp;
 use harness::sharding::TWO_SHARDS;
-use harness::{Gateway, http};
+use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 
 use crate::gateways::{options, start, wait_for_owner};
@@ -64,4 +65,33 @@ fn each_node_imports_its_definitions_into_the_shards_of_any_owner() {
     call(&owner, "DELETE", "queues/billing/a", Value::Null);
     assert_eq!(names(&start_node("g1", "a")), json!([]));
     assert_eq!(names(&start_node("g2", "b")), json!([{"name": "b"}]));
+}
+
+#[test]
+fn nothing_takes_effect_behind_a_failed_publish_of_a_forwarded_client() {
+    let nats = Nats::single();
+    let [owner, standby] = start(&nats, "[listeners.stomp]\naddr = '127.0.0.1:0'\n");
+    wait_for_owner(&standby, 0, "g0");
+    let mut client = Amqp::connect(&owner.address("amqp"));
+    for queue in ["amqp", "stomp"] {
+        client.declare(queue);
+        client.publish(1, "", queue, 0, NO_PROPERTIES, b"input");
+    }
+
+    let mut worker = Amqp::connect(&standby.address("amqp"));
+    wait_until("the input", || worker.get("amqp"));
+    worker.pipeline(|worker| {
+        worker.publish(1, "missing", "", 0, NO_PROPERTIES, b"result");
+        worker.send_method(1, QUEUE_DELETE, args().short(0).text("stomp").octet(0));
+        worker.ack(1, false);
+    });
+    worker.expect_method(CHANNEL_CLOSE);
+    let mut worker = Stomp::connect(&standby);
+    worker.bytes(
+        b"SEND\ndestination:/exchange/missing\n\n\0SUBSCRIBE\nid:s\ndestination:/amq/queue/stomp\n\n\0",
+    );
+    worker.expect("ERROR");
+    for queue in ["amqp", "stomp"] {
+        assert_eq!(wait_until("the input", || client.get(queue)).1.body, b"input");
+    }
 }

@@ -1,72 +1,244 @@
-//! A worker publishes its result and then acknowledges its input. If the publish fails, the input stays queued.
+//! No command takes effect behind a publish that closes its AMQP channel or STOMP connection.
 
 use harness::amqp_spec::*;
 use harness::matrix::with_optional_listeners;
-use harness::peers::amqp::{Amqp, args};
+use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::stomp::Stomp;
-use harness::{Gateway, Options};
+use harness::{Gateway, Options, wait_until};
 
-use super::abandoned_clients::freeze;
-use super::{connect, declare, next_body, publish};
+use super::{connect, declare, next_body, publish, removed_count};
 
-const NO_PROPERTIES: &[u8] = &[0, 0];
+const NO_WAIT: u8 = 16;
+const USERS: &str = r#"
+[auth]
+allow_anonymous = true
+[[auth.users]]
+name = "guest"
+password = "guest"
+permissions = [{ vhost = "/", configure = ".*", write = "^(amq.default|[^a].*|acked)$", read = ".*" }]
+"#;
+/// A missing and a forbidden exchange, each with the start of its error.
+const FAILURES: [(&str, &str); 2] = [("missing", "channel 404"), ("amq.fanout", "channel 403")];
 
-/// Returns a server whose queues each have one message, and a client of it.
-fn start(queues: &[&str]) -> (Gateway, Amqp) {
-    let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
-    let mut client = connect(&gateway);
-    for queue in queues {
-        declare(&mut client, queue, &[]);
-        publish(&mut client, queue, NO_PROPERTIES, b"input");
-    }
+fn start() -> (Gateway, Amqp) {
+    let gateway = Gateway::start_with(with_optional_listeners(Options::default().config(USERS)));
+    let client = connect(&gateway);
     (gateway, client)
+}
+
+/// Declares a queue with one message.
+fn fill(client: &mut Amqp, queue: &str) {
+    declare(client, queue, &[]);
+    publish(client, queue, NO_PROPERTIES, b"input");
+}
+
+/// Expects the error of the publish, and completes the close.
+fn expect_failure(worker: &mut Amqp, error: &str) {
+    let close = worker.method().summary();
+    assert!(close.starts_with(error) && close.ends_with("60.40"), "{close}");
+    worker.send_method(1, CHANNEL_CLOSE_OK, args());
+    // The reply shows that the server has handled all earlier input.
+    worker.open(1);
+    worker.declare("other");
+}
+
+#[test]
+fn no_amqp_method_takes_effect_behind_a_failed_publish() {
+    type Command = fn(&mut Amqp, &str);
+    let commands: [(&str, Command); 5] = [
+        ("purge", |worker, queue| worker.send_method(1, QUEUE_PURGE, args().short(0).text(queue).octet(0))),
+        ("delete", |worker, queue| worker.send_method(1, QUEUE_DELETE, args().short(0).text(queue).octet(0))),
+        ("get", |worker, queue| worker.send_method(1, BASIC_GET, args().short(0).text(queue).octet(1))),
+        ("consume", |worker, queue| {
+            worker.send_method(
+                1,
+                BASIC_CONSUME,
+                args().short(0).text(queue).text("c").octet(NO_ACK).table(&[]),
+            );
+        }),
+        ("publish", |worker, queue| worker.publish(1, "", queue, 0, NO_PROPERTIES, b"later")),
+    ];
+    let (gateway, mut client) = start();
+    for (name, command) in commands {
+        for (exchange, error) in FAILURES {
+            for (mode, mut worker) in
+                [Amqp::connect(&gateway.address("amqp")), connect(&gateway)].into_iter().enumerate()
+            {
+                let queue = format!("{name}-{exchange}-{mode}");
+                fill(&mut client, &queue);
+                worker.pipeline(|worker| {
+                    worker.publish(1, exchange, "", 0, NO_PROPERTIES, b"result");
+                    command(worker, &queue);
+                });
+                expect_failure(&mut worker, error);
+                assert_eq!(declare(&mut worker, &queue, &[]), 1, "{queue}");
+            }
+        }
+    }
 }
 
 #[test]
 fn an_ack_behind_a_failed_publish_has_no_effect() {
-    let (gateway, mut client) = start(&["plain", "confirmed", "stomp"]);
-    let mut workers = [Amqp::connect(&gateway.address("amqp")), connect(&gateway)];
-    for (worker, queue) in workers.iter_mut().zip(["plain", "confirmed"]) {
-        worker.consume(queue, "c", 0);
-        worker.delivery();
+    let (gateway, mut client) = start();
+    for (exchange, error) in FAILURES {
+        for source in ["consumer", "get"] {
+            let (queue, mut worker) = (format!("{source}-{exchange}"), connect(&gateway));
+            fill(&mut client, &queue);
+            if source == "get" {
+                worker.get(&queue).expect("a message");
+            } else {
+                worker.consume(&queue, "c", 0);
+                worker.delivery();
+            }
+            worker.pipeline(|worker| {
+                worker.publish(1, exchange, "", 0, NO_PROPERTIES, b"result");
+                worker.ack(1, false);
+            });
+            expect_failure(&mut worker, error);
+            assert_eq!(declare(&mut worker, &queue, &[]), 1, "{queue}");
+        }
     }
-    let mut stomp = Stomp::connect(&gateway);
-    let subscription = [("id", "s"), ("destination", "/amq/queue/stomp"), ("ack", "client-individual")];
-    stomp.send("SUBSCRIBE", &subscription, b"");
-    let message = stomp.expect("MESSAGE");
+}
 
-    // The server then reads each publish together with its ack.
-    freeze(&gateway, &mut || {
-        for worker in &mut workers {
-            worker.publish(1, "missing", "", 0, NO_PROPERTIES, b"result");
+#[test]
+fn an_ack_has_no_effect_if_the_exchange_disappears_before_the_publish_is_routed() {
+    let (gateway, mut client) = start();
+    fill(&mut client, "work");
+    let mut worker = Amqp::connect(&gateway.address("amqp"));
+    worker.send_method(
+        1,
+        EXCHANGE_DECLARE,
+        args().short(0).text("x").text("fanout").octet(NO_WAIT).table(&[]),
+    );
+    worker.consume("work", "c", 0);
+    worker.delivery();
+    worker.open(2);
+    worker.pipeline(|worker| {
+        worker.send_method(2, EXCHANGE_DELETE, args().short(0).text("x").octet(2));
+        worker.publish(1, "x", "", 0, NO_PROPERTIES, b"result");
+        worker.ack(1, false);
+    });
+    expect_failure(&mut worker, "channel 404");
+    assert_eq!(declare(&mut worker, "work", &[]), 1);
+}
+
+#[test]
+fn a_failed_publish_does_not_affect_other_channels() {
+    let (gateway, mut client) = start();
+    fill(&mut client, "work");
+    let mut worker = Amqp::connect(&gateway.address("amqp"));
+    worker.get("work").expect("a message");
+    worker.open(2);
+    worker.pipeline(|worker| {
+        worker.publish(2, "missing", "", 0, NO_PROPERTIES, b"result");
+        worker.ack(1, false);
+        worker.publish(1, "", "work", 0, NO_PROPERTIES, b"later");
+    });
+    worker.expect_method(CHANNEL_CLOSE);
+    assert_eq!(next_body(&mut worker, "work"), b"later");
+    assert_eq!(removed_count(&gateway, "acked"), 1);
+}
+
+#[test]
+fn a_client_that_closes_its_channel_learns_of_the_failed_publish() {
+    let (gateway, _) = start();
+    let mut worker = Amqp::connect(&gateway.address("amqp"));
+    worker.pipeline(|worker| {
+        worker.publish(1, "missing", "", 0, NO_PROPERTIES, b"result");
+        worker.send_method(1, CHANNEL_CLOSE, args().short(200).text("").short(0).short(0));
+        worker.send_method(1, CHANNEL_OPEN, args().text(""));
+    });
+    for method in [CHANNEL_CLOSE, CHANNEL_CLOSE_OK, CHANNEL_OPEN_OK] {
+        worker.expect_method(method);
+    }
+    worker.declare("other");
+}
+
+#[test]
+fn no_message_is_removed_behind_a_failed_nowait_method() {
+    let (gateway, mut client) = start();
+    for queue in ["purged", "acked", "committed"] {
+        fill(&mut client, queue);
+        let mut worker = Amqp::connect(&gateway.address("amqp"));
+        if queue != "purged" {
+            worker.get(queue).expect("a message");
+        }
+        if queue == "committed" {
+            worker.send_method(1, TX_SELECT, args());
+            worker.expect_method(TX_SELECT_OK);
             worker.ack(1, false);
         }
-        stomp.send("SEND", &[("destination", "/exchange/missing/key")], b"result");
-        stomp.send("ACK", &[("id", message.header("ack"))], b"");
-    });
-    for worker in &mut workers {
-        let close = worker.method().summary();
-        assert!(close.starts_with("channel 404"), "{close}");
-    }
-    stomp.expect("ERROR");
-    for queue in ["plain", "confirmed", "stomp"] {
+        worker.pipeline(|worker| {
+            let bind = args().short(0).text(queue).text("missing").text("").octet(1).table(&[]);
+            worker.send_method(1, QUEUE_BIND, bind);
+            match queue {
+                "acked" => worker.ack(1, false),
+                "committed" => worker.send_method(1, TX_COMMIT, args()),
+                _ => worker.send_method(1, QUEUE_PURGE, args().short(0).text(queue).octet(0)),
+            }
+        });
+        worker.expect_method(CHANNEL_CLOSE);
         assert_eq!(next_body(&mut client, queue), b"input", "{queue}");
     }
 }
 
 #[test]
-fn an_ack_takes_effect_behind_a_publish_to_an_exchange_that_is_still_being_declared() {
-    const NO_WAIT: u8 = 16;
-    let (gateway, _) = start(&["work"]);
-    let mut worker = Amqp::connect(&gateway.address("amqp"));
+fn an_ack_takes_effect_behind_a_publish_that_closes_no_channel() {
+    let (gateway, mut client) = start();
+    fill(&mut client, "work");
+    declare_full_queue(&mut client);
+    let mut worker = connect(&gateway);
     worker.consume("work", "c", 0);
     worker.delivery();
-    freeze(&gateway, &mut || {
+    worker.pipeline(|worker| {
         let exchange = args().short(0).text("new").text("fanout").octet(NO_WAIT).table(&[]);
         worker.send_method(1, EXCHANGE_DECLARE, exchange);
         worker.publish(1, "new", "", 0, NO_PROPERTIES, b"result");
+        worker.publish(1, "", "full", 0, NO_PROPERTIES, b"result");
         worker.ack(1, false);
     });
-    harness::wait_until("the ack", || (super::removed_count(&gateway, "acked") == 1).then_some(()));
-    assert_eq!(declare(&mut worker, "work", &[]), 0);
+    worker.expect_method(BASIC_ACK);
+    worker.expect_method(BASIC_NACK);
+    wait_until("the ack", || (removed_count(&gateway, "acked") == 1).then_some(()));
+}
+
+fn declare_full_queue(client: &mut Amqp) {
+    let arguments = [("x-max-length", Field::Int(0)), ("x-overflow", Field::Text("reject-publish"))];
+    declare(client, "full", &arguments);
+}
+
+#[test]
+fn no_stomp_command_takes_effect_behind_a_failed_send() {
+    let (gateway, mut client) = start();
+    declare_full_queue(&mut client);
+    for (index, target) in
+        ["/exchange/missing", "/exchange/amq.fanout", "/amq/queue/full"].into_iter().enumerate()
+    {
+        for command in ["ACK", "SUBSCRIBE", "COMMIT"] {
+            let queue = format!("{command}-{index}");
+            fill(&mut client, &queue);
+            let mut worker = Stomp::open(&gateway.address("stomp"));
+            worker.send(
+                "CONNECT",
+                &[("accept-version", "1.2"), ("login", "guest"), ("passcode", "guest")],
+                b"",
+            );
+            worker.expect("CONNECTED");
+            let source = format!("/amq/queue/{queue}");
+            let send = format!("SEND\ndestination:{target}\n\n\0");
+            let input = if command == "SUBSCRIBE" {
+                format!("{send}SUBSCRIBE\nid:s\ndestination:{source}\n\n\0")
+            } else {
+                worker.send("SUBSCRIBE", &[("id", "s"), ("destination", &source), ("ack", "client")], b"");
+                let ack = format!("ACK\nid:{}\n\n\0", worker.expect("MESSAGE").header("ack"));
+                let transaction = format!(
+                    "BEGIN\ntransaction:t\n\n\0SEND\ndestination:{target}\ntransaction:t\n\n\0COMMIT\ntransaction:t\n\n\0"
+                );
+                [if command == "ACK" { send } else { transaction }, ack].concat()
+            };
+            worker.bytes(input.as_bytes());
+            worker.expect("ERROR");
+            assert_eq!(next_body(&mut client, &queue), b"input", "{queue}");
+        }
+    }
 }

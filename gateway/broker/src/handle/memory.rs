@@ -60,7 +60,9 @@ impl PublishCheck {
     /// `Forbidden` if one is missing, or the error of an invalid destination or an oversized message. Other
     /// errors are left to the submission, which checks again.
     pub fn check(&self, publish: &Publish) -> Result<(), BrokerError> {
-        let Some(error) = self.refusal(publish) else { return Ok(()) };
+        let (shared, principal) = (self.executor.shared(), self.principal.load());
+        let task = route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone()));
+        let Task::RefusedPublish(error, _) = task else { return Ok(()) };
         match error {
             // The last three are found before the permissions are checked.
             BrokerError::Forbidden { .. }
@@ -68,16 +70,6 @@ impl PublishCheck {
             | BrokerError::TooLarge { .. }
             | BrokerError::Reserved { kind: Kind::Queue, .. } => Err(error),
             _ => Ok(()),
-        }
-    }
-
-    /// Returns the error with which routing would refuse `publish` now, such as that of a missing exchange.
-    #[must_use]
-    pub fn refusal(&self, publish: &Publish) -> Option<BrokerError> {
-        let (shared, principal) = (self.executor.shared(), self.principal.load());
-        match route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone())) {
-            Task::Refused(error) | Task::RefusedPublish(error, _) => Some(error),
-            _ => None,
         }
     }
 }
