@@ -152,14 +152,14 @@ async fn serve_until(
             if !shard.admits_clients(node.owner_timeout()).await {
                 return Err(LinkError::Failed("the shard cannot confirm its lease or its users".to_owned()));
             }
+            let stream = stream.with_arrival(client.arrival);
             // Use the client's certificate name. The link's own certificate identifies only the standby.
             server.with_stopping(stopping).serve(stream, client.address, client.certified, handshake).await;
         }
         Some(Service::Http(routes)) => {
-            let router = routes.router().clone();
+            let (router, to_link) = (routes.router().clone(), to_link_response(&client));
             let service = tower::service_fn(move |request: Request| {
-                with_client_stopping(stopping.clone(), router.clone().oneshot(request))
-                    .map_ok(to_link_response)
+                with_client_stopping(stopping.clone(), router.clone().oneshot(request)).map_ok(to_link)
             });
             // The connection stays open for the requests that a stopping standby still forwards.
             let routes = routes.with_router(Router::new().fallback_service(service));
