@@ -169,6 +169,12 @@ impl Nats {
         }
     }
 
+    /// Restarts a single server with other additional configuration.
+    pub(crate) fn reconfigure(&mut self, config: &str) {
+        config.clone_into(&mut self.config);
+        self.restart(0);
+    }
+
     /// Starts a server with its previous addresses and data.
     pub(crate) fn restart(&mut self, index: usize) {
         self.kill(index);

@@ -1,12 +1,15 @@
 //! The client of one NATS server, which connects and reconnects in the background.
 
+use std::future::ready;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use async_nats::connection::State;
-use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event};
+use async_nats::{Auth, Client, ConnectError, ConnectErrorKind, ConnectOptions, Event};
 use framegate_storage::StoreError;
+use nkeys::KeyPair;
 
 use crate::options::Options;
 use crate::{Result, lock};
@@ -67,7 +70,7 @@ impl Link {
 }
 
 fn client_options(options: &Options, errors: Arc<Errors>) -> Result<ConnectOptions> {
-    let mut client = ConnectOptions::new()
+    let mut client = login_options(options)?
         .name(format!("{} {}", options.node, options.stream_name()))
         .ignore_discovered_servers()
         .ping_interval(PING_INTERVAL)
@@ -86,19 +89,8 @@ fn client_options(options: &Options, errors: Arc<Errors>) -> Result<ConnectOptio
                 Event::ClientError(error) => *lock(&errors.last) = Some(error.to_string()),
                 _ => {}
             }
-            std::future::ready(())
+            ready(())
         });
-    if let (Some(user), Some(password)) = (&options.user, &options.password) {
-        client = client.user_and_password(user.clone(), password.clone());
-    }
-    if let Some(path) = &options.credentials_file {
-        client =
-            std::fs::read_to_string(path).and_then(|text| client.credentials(&text)).map_err(|error| {
-                StoreError::Misconfigured {
-                    detail: format!("invalid credentials_file {}: {error}", path.display()),
-                }
-            })?;
-    }
     if let Some(path) = &options.authority_file {
         client = client.add_root_certificates(path.clone()).require_tls(true);
     }
@@ -106,6 +98,53 @@ fn client_options(options: &Options, errors: Arc<Errors>) -> Result<ConnectOptio
         client = client.add_client_certificate(certificate.clone(), key.clone()).require_tls(true);
     }
     Ok(client)
+}
+
+/// Returns options that read the secret again for each connection, as the client does with its certificates.
+/// While the secret cannot be read, the first one applies.
+fn login_options(options: &Options) -> Result<ConnectOptions> {
+    if let Some(path) = options.credentials_file.clone() {
+        let invalid = |error| StoreError::Misconfigured {
+            detail: format!("invalid credentials_file {}: {error}", path.display()),
+        };
+        let first = read_credentials(&path).map_err(invalid)?;
+        return Ok(ConnectOptions::with_auth_callback(move |nonce| {
+            let current = read_credentials(&path);
+            let (jwt, key) = current.as_ref().unwrap_or(&first);
+            let mut auth = Auth::new();
+            (auth.jwt, auth.signature) = (Some(jwt.clone()), key.sign(&nonce).ok());
+            ready(Ok(auth))
+        }));
+    }
+    let (Some(user), Some(first)) = (options.user.clone(), options.password.clone()) else {
+        return Ok(ConnectOptions::new());
+    };
+    let current = options.current_password.clone();
+    Ok(ConnectOptions::with_auth_callback(move |_| {
+        let password = current.as_ref().and_then(|read| read()).unwrap_or_else(|| first.clone());
+        let mut auth = Auth::new();
+        (auth.username, auth.password) = (Some(user.clone()), Some(password));
+        ready(Ok(auth))
+    }))
+}
+
+/// Reads the JWT and the key of a `.creds` file. Each is one line between two lines of dashes.
+fn read_credentials(path: &Path) -> std::result::Result<(String, KeyPair), String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let lines: Vec<&str> = text.lines().collect();
+    let is_value = |line: &str| {
+        !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.=".contains(&byte))
+    };
+    let mut values = lines.windows(3).filter_map(|lines| match *lines {
+        [before, value, after] if before.ends_with("---") && after.starts_with("---") && is_value(value) => {
+            Some(value)
+        }
+        _ => None,
+    });
+    let (Some(jwt), Some(seed)) = (values.next(), values.next()) else {
+        return Err("expected a user JWT and an NKey seed".to_owned());
+    };
+    Ok((jwt.to_owned(), KeyPair::from_seed(seed).map_err(|error| error.to_string())?))
 }
 
 fn connect_error(url: &str, error: &ConnectError) -> StoreError {

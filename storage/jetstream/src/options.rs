@@ -1,7 +1,9 @@
 //! Configuration of the JetStream backend.
 
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::ServerAddr;
@@ -10,6 +12,8 @@ use framegate_storage::StoreError;
 const NAME_BYTES_MAX: usize = 64;
 const CLAIM_FIELD_BYTES_MAX: usize = 1024;
 const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
+
+type PasswordSource = Arc<dyn Fn() -> Option<String> + Send + Sync + RefUnwindSafe>;
 
 /// Configuration of a [`JetStreamStore`](crate::JetStreamStore). [`Options::new`] returns the defaults.
 #[derive(Clone)]
@@ -39,7 +43,9 @@ pub struct Options {
     pub user: Option<String>,
     /// The password of `user`.
     pub password: Option<String>,
-    /// A NATS credentials file with a JWT and an NKey seed.
+    /// Called before each connection, so that the password can be rotated. If it returns `None`, `password` applies.
+    pub current_password: Option<PasswordSource>,
+    /// A NATS credentials file with a JWT and an NKey seed. It is read again before each connection.
     pub credentials_file: Option<PathBuf>,
     /// PEM certificates to trust instead of the system's. Makes TLS mandatory.
     pub authority_file: Option<PathBuf>,
@@ -73,6 +79,7 @@ impl Options {
             lease: Duration::from_secs(2),
             user: None,
             password: None,
+            current_password: None,
             credentials_file: None,
             authority_file: None,
             certificate_file: None,

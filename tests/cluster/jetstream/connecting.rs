@@ -6,6 +6,7 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_jetstream::{JetStreamStore, Options};
+use harness::{Gateway, http};
 use serde_json::{Value, json};
 
 use super::{Log, SHARD, without_heartbeats};
@@ -63,6 +64,26 @@ fn a_password_is_checked_and_minimal_permissions_suffice() {
 }
 
 #[test]
+fn a_gateway_reconnects_with_the_new_content_of_its_password_file() {
+    let login = |password| format!("authorization {{ timeout: 30, user: gateway, password: {password} }}");
+    let mut nats = Nats::with_config(&login("first"));
+    let file = tempfile::NamedTempFile::new().expect("temporary file");
+    std::fs::write(&file, "first\n").expect("write failed");
+    let gateway = Gateway::start_with(
+        crate::gateways::options(&nats, "g0", "")
+            .env("FRAMEGATE_STORAGE__JETSTREAM__USER", "gateway")
+            .env("FRAMEGATE_STORAGE__JETSTREAM__PASSWORD_FILE", &file.path().to_string_lossy()),
+    );
+    // While the file is empty, the first password still applies.
+    for (content, password) in [("", "first"), ("second\n", "second")] {
+        std::fs::write(&file, content).expect("write failed");
+        nats.reconfigure(&login(password));
+        let published = http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], b"1");
+        assert_eq!(published.status, 202, "{password}: {}", published.text());
+    }
+}
+
+#[test]
 fn both_sides_verify_certificates() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (authority, stranger) =
@@ -115,22 +136,26 @@ fn an_unsuitable_server_is_refused() {
 }
 
 #[test]
-fn a_credentials_file_logs_in() {
+fn a_credentials_file_logs_in_and_can_be_replaced() {
     let [operator, system, account, user] = [(b'O', 1), (b'A', 2), (b'A', 3), (b'U', 4)].map(NKey::new);
     let limits =
         json!({ "subs": -1, "data": -1, "payload": -1, "conn": -1, "disk_storage": -1, "streams": -1 });
-    let accounts = json!({
-        system.public(): operator.issue(&system, json!({ "type": "account" })),
-        account.public(): operator.issue(&account, json!({ "type": "account", "limits": limits })),
-    });
-    let nats = Nats::with_config(&format!(
-        "operator: {:?}\nsystem_account: {:?}\nresolver: MEMORY\nresolver_preload: {accounts}",
-        operator.issue(&operator, json!({ "type": "operator" })),
-        system.public()
-    ));
+    let config = |revocations: Value| {
+        let claims = json!({ "type": "account", "limits": limits, "revocations": revocations });
+        let accounts = json!({
+            system.public(): operator.issue(&system, json!({ "type": "account" })),
+            account.public(): operator.issue(&account, claims),
+        });
+        format!(
+            "operator: {:?}\nsystem_account: {:?}\nresolver: MEMORY\nresolver_preload: {accounts}",
+            operator.issue(&operator, json!({ "type": "operator" })),
+            system.public()
+        )
+    };
+    let mut nats = Nats::with_config(&config(json!({})));
     let file = tempfile::NamedTempFile::new().expect("temporary file");
-    let jwt = account.issue(&user, json!({ "type": "user", "subs": -1, "data": -1, "payload": -1 }));
-    let write_credentials = |key: &NKey| {
+    let write_credentials = |user: &NKey, key: &NKey| {
+        let jwt = account.issue(user, json!({ "type": "user", "subs": -1, "data": -1, "payload": -1 }));
         let section =
             |label: &str, text: &str| format!("-----BEGIN {label}-----\n{text}\n------END {label}------\n\n");
         std::fs::write(&file, section("NATS USER JWT", &jwt) + &section("USER NKEY SEED", &key.seed()))
@@ -139,10 +164,16 @@ fn a_credentials_file_logs_in() {
     let mut options = nats.options();
     options.credentials_file = Some(file.path().to_owned());
     assert_refused(&options, "invalid credentials_file");
-    write_credentials(&NKey::new((b'U', 5)));
+    let successor = NKey::new((b'U', 5));
+    write_credentials(&user, &successor);
     assert_refused(&options, "rejected the credentials");
-    write_credentials(&user);
-    assert_accepted(options);
+    write_credentials(&user, &user);
+    assert_accepted(options.clone());
+
+    let mut log = Log::open(options);
+    write_credentials(&successor, &successor);
+    nats.reconfigure(&config(json!({ user.public(): 2 })));
+    log.write(100);
 }
 
 /// The Ed25519 identity of a NATS operator, account or user.

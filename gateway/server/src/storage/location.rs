@@ -216,6 +216,10 @@ fn jetstream_options(
     options.settings = crate::rolling::ClaimSettings::new(config, shard).encode();
     options.lease = Duration::from_millis(config.cluster.lease_ms);
     options.password = section.user.is_some().then_some(password);
+    if let Some(path) = section.password_file {
+        let read = move || crate::config::read_secret("", Some(&path), key, &Origins::default()).ok();
+        options.current_password = Some(Arc::new(read));
+    }
     options.user = section.user;
     options.credentials_file = section.credentials_file;
     options.authority_file = section.authority_file;
