@@ -271,3 +271,18 @@ fn a_login_on_an_edge_resumes_the_webhooks_of_a_jwt_user() {
     assert_eq!(socket.call(json!({"op": "ping"}))["op"], "pong");
     assert_eq!(receiver.post().json()["data"], "waiting");
 }
+
+#[test]
+fn a_stream_that_a_foreign_page_may_have_forged_creates_no_topic_through_an_edge() {
+    let config = "[[auth.users]]\nname = 'admin'\npassword = 'secret'\ntags = ['administrator']\n\
+                  permissions = [{ configure = '.*', write = '.*', read = '.*' }]\n";
+    let nats = Nats::single();
+    let [owner] = start(&nats, config);
+    let edge = Gateway::start_with(edge(&nats, config));
+    let headers = [("Authorization", ADMIN), ("Sec-Fetch-Site", "cross-site")];
+    for (headers, expected) in [(&headers[..], 404), (&headers[..1], 200)] {
+        let _stream = Sse::open(&edge.address("http"), "topic=t", headers);
+        let shown = http::request(&owner.address("http"), "GET", "/admin/v1/topics/t", &headers[..1], b"");
+        assert_eq!(shown.status, expected, "{headers:?}");
+    }
+}

@@ -149,8 +149,10 @@ impl IntoResponse for Error {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = problem_with_reason(status, &self.code, &self.message, self.reason.as_deref());
         if status == StatusCode::UNAUTHORIZED {
-            let challenge = HeaderValue::from_static("Bearer, Basic realm=\"framegate\"");
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+            // Chromium reads only the first challenge of each header, and some programs only the first header.
+            for challenge in ["Bearer, Basic realm=\"framegate\"", "Basic realm=\"framegate\""] {
+                response.headers_mut().append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+            }
         }
         response
     }

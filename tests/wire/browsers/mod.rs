@@ -11,6 +11,7 @@ mod large_vhosts;
 mod last_events;
 mod loss_notices;
 mod origins;
+mod passwords;
 mod presence;
 mod renewal;
 mod streams;

@@ -182,7 +182,7 @@ fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight()
             assert_ne!(status(listener, route, headers), 403, "{route} {headers:?}");
         }
     }
-    let browser = ("User-Agent", "Mozilla/5.0 (KHTML, like Gecko)");
+    let (browser, language) = (("User-Agent", "Mozilla/5.0 (KHTML, like Gecko)"), ("Accept-Language", "en"));
     for (route, headers, is_refused) in [
         (publish, &[foreign, ("Content-Type", "Text/Plain; a=application/json")][..], true),
         (publish, &[foreign, ("Content-Type", "application/x-www-form-urlencoded")], true),
@@ -190,10 +190,11 @@ fn a_foreign_page_changes_nothing_with_a_password_unless_it_passed_a_preflight()
         (publish, &[foreign, ("Content-Type", "application/json")], false),
         (publish, &[("Origin", &own)], false),
         (publish, &[("Origin", "https://proxy.example"), ("Sec-Fetch-Site", "same-origin")], false),
-        (publish, &[browser], false),
+        (publish, &[browser, language], false),
         (poll, &[("Sec-Fetch-Site", "cross-site")], true),
-        (poll, &[browser], true),
-        (poll, &[browser, ("Referer", &own)], false),
+        (poll, &[browser, language], true),
+        (poll, &[browser, ("Accept-Language", "")], true),
+        (poll, &[browser, language, ("Referer", &own)], false),
         ("GET /v1/topics/t/history", &[foreign], false),
         ("GET /v1/sse?topic=t", &[foreign], false),
     ] {

@@ -9,17 +9,16 @@ use axum::http::{Extensions, HeaderMap, Method, header};
 use framegate_broker::Principal;
 use serde_json::Value;
 
-use super::client::credentials_of;
 use super::cors::is_same_origin;
 use super::{host_name, origin_pattern};
-use crate::session::{Credentials, Secret};
+use crate::session::Secret;
 
 /// The user name of the clients that `auth.anonymous_read` admits.
 pub const ANONYMOUS_READER: &str = "(anonymous)";
 /// The `detail` of an `origin_refused` problem.
 pub const REFUSAL_DETAIL: &str = "this origin is not allowed; add it to http.allowed_origins";
 /// The `detail` of an `origin_refused` problem for a request that [may be forged](may_be_forged).
-pub const FORGERY_DETAIL: &str = "a browser may have added this password by itself; send the header X-Requested-With, \
+pub const FORGERY_DETAIL: &str = "another site may have caused this request; send the header X-Requested-With, \
     or add the page to http.allowed_origins";
 
 /// The media types that a browser sends without a preflight.
@@ -47,6 +46,10 @@ pub enum OriginAccess {
     /// The page must not use the protocol.
     Refused,
 }
+
+/// A request extension: a server without credentials has admitted a browser without learning which page it shows.
+#[derive(Debug, Clone, Copy)]
+pub struct UnknownPage;
 
 /// Receives each origin that was refused.
 type Reporter = Box<dyn Fn(&str) + Send + Sync>;
@@ -123,11 +126,9 @@ pub fn check(headers: &HeaderMap, extensions: &Extensions, settings: &Value) -> 
     access
 }
 
-/// Returns whether a page that is not listed may have sent a request with the password that its visitor's browser
-/// remembers. `access` is the result of [`check`]. The caller refuses such a request, so it is logged and counted.
+/// Returns whether a request [is suspect](is_suspect). The caller refuses it, so it is logged and counted.
 ///
 /// The server applies this to every `POST`. A route applies it to a `GET` that changes something, such as a poll.
-/// A request that needed a preflight is safe, because only listed pages may send credentials after one.
 #[must_use]
 pub fn may_be_forged(
     method: &Method,
@@ -135,26 +136,71 @@ pub fn may_be_forged(
     extensions: &Extensions,
     access: OriginAccess,
 ) -> bool {
+    let is_forged = is_suspect(method, headers, extensions, access);
+    if is_forged
+        && let (Some(origin), Some(policy)) =
+            (headers.get(header::ORIGIN), extensions.get::<Arc<OriginPolicy>>())
+    {
+        (policy.report)(origin.to_str().unwrap_or_default());
+    }
+    is_forged
+}
+
+/// Returns whether an image or a page that is not listed may have sent a request with its visitor's access: a
+/// password that the browser remembers, or that of an [`UnknownPage`]. `access` is the result of [`check`].
+///
+/// A request that needed a preflight is safe, because only listed pages may send credentials after one.
+#[must_use]
+pub fn is_suspect(
+    method: &Method,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    access: OriginAccess,
+) -> bool {
+    if !has_password(headers) && extensions.get::<UnknownPage>().is_none() {
+        return false;
+    }
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    let is_get = method == Method::GET;
     let is_foreign = match (text("origin"), text("sec-fetch-site")) {
+        // Users may post images even on trusted pages.
+        _ if is_get && text("accept").is_some_and(|types| types.starts_with("image/")) => true,
         (_, Some("same-origin" | "none")) => false,
         (Some(_), _) => !matches!(access, OriginAccess::Own | OriginAccess::Listed),
         (None, Some(_)) => true,
-        // Over plain HTTP, an image has no fetch metadata, and its page can withhold the referrer.
+        // Over plain HTTP, there is no fetch metadata, and a page can withhold the referrer.
         (None, None) => {
-            method == Method::GET
-                && text("user-agent").is_some_and(|agent| agent.contains("Gecko"))
+            is_get
+                && is_from_browser(headers)
                 && text("referer").and_then(|url| url.split('/').nth(2)) != text("host")
         }
     };
-    let is_forged = is_foreign
-        && !needs_preflight(method, headers)
-        && matches!(credentials_of(headers, None), Credentials::Password { .. });
-    if is_forged && let (Some(origin), Some(policy)) = (text("origin"), extensions.get::<Arc<OriginPolicy>>())
-    {
-        (policy.report)(origin);
-    }
-    is_forged
+    is_foreign && !needs_preflight(method, headers)
+}
+
+/// Returns whether a request has `Basic` credentials that a browser may have added by itself.
+#[must_use]
+pub fn may_be_remembered(headers: &HeaderMap) -> bool {
+    has_password(headers) && is_from_browser(headers)
+}
+
+fn has_password(headers: &HeaderMap) -> bool {
+    let scheme = headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().get(..6));
+    scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"basic "))
+}
+
+/// Returns whether a request has the headers that a browser sends, whatever its page does.
+///
+/// No test is exact, because a program can send the same bytes. Many programs copy a browser's `User-Agent`, so
+/// that alone is not enough. A page can change `Accept-Language`, but cannot remove it.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    let has = |name: &str| headers.contains_key(name);
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
+    has("sec-fetch-site")
+        || (agent.is_some_and(|agent| agent.contains("Gecko"))
+            && (has("accept-language") || has("origin"))
+            // Only the `fetch` of Node.js sends this without `Sec-Fetch-Site`.
+            && !has("sec-fetch-mode"))
 }
 
 /// Returns `true` only if a browser cannot send the request to another origin without a preflight. `Authorization`

@@ -133,6 +133,10 @@ impl Endpoint {
                 "this connection cannot be upgraded",
             );
         };
+        // A token in the session's first message takes precedence over a remembered password.
+        if !is_remembered && origin::may_be_remembered(headers) {
+            session.set_default_login(credentials_of(headers, None));
+        }
         let default_login = extensions.get::<DefaultLogin>().filter(|_| request.credentials.is_none());
         let deps = DriverDeps {
             broker: self.context.broker.clone(),

@@ -17,8 +17,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionEvent, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name, PresenceEvent,
-    Principal, Request, RequestId,
+    Arrival, BrokerError, ConnectionEvent, ConsumerId, Cursor, Effect, FeedItem, HeaderTable, Name,
+    PresenceEvent, Principal, Request, RequestId,
 };
 
 pub use self::login::{CREDENTIAL_BYTES_MAX, Credentials, Login, LoginError, Secret, TokenFault, Welcome};
@@ -152,6 +152,12 @@ pub trait Session: Send {
         let _ = name;
     }
 
+    /// Receives the time at which a TCP connection reached its gateway, for the session's
+    /// [`SessionSpec`](crate::broker::SessionSpec). Called before `open`, if that time is known.
+    fn arrived(&mut self, arrival: Arrival) {
+        let _ = arrival;
+    }
+
     /// Receives the handle with which other tasks wake or close this connection. Called before `open`.
     fn attach(&mut self, connection: ConnectionHandle) {
         let _ = connection;
@@ -199,10 +205,10 @@ pub trait Session: Send {
     /// An error closes the connection after `out` is written.
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError>;
 
-    /// Offers the credentials to use if the client sends none: the token in its login cookie, or `Anonymous`
-    /// for an anonymous reader. Returns whether the session accepts them.
+    /// Offers the credentials to use if the client sends none: the token in its login cookie, `Anonymous` for an
+    /// anonymous reader, or a password that its browser remembers. Returns whether the session accepts them.
     ///
-    /// Called before `open`, and only for the WebSockets of a [`BrowserApi`](crate::http::origin::BrowserApi).
+    /// Called before `open`, and only for WebSockets. They replace the credentials of the upgrade request.
     fn set_default_login(&mut self, credentials: Credentials) -> bool {
         let _ = credentials;
         false

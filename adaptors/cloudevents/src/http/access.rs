@@ -52,6 +52,20 @@ pub(crate) fn check_consumer(
     Ok(())
 }
 
+/// Keeps a stream of topics from creating them if another site may have forged it. It is not refused, because a
+/// page that sets `Basic` itself sends the same request.
+pub(crate) fn restrict_subscriber(
+    context: &Context,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+    client: &mut Client,
+) {
+    let access = origin::check(headers, extensions, &context.http.settings);
+    if origin::is_suspect(&Method::GET, headers, extensions, access) {
+        client.principal = client.principal.clone().subscribing_without_creation();
+    }
+}
+
 /// Returns the credentials that [`log_in`] checks.
 pub(crate) fn credentials(headers: &HeaderMap, extensions: &Extensions, query: &Query) -> Credentials {
     match (credentials_of(headers, query.get("access_token")), extensions.get::<DefaultLogin>()) {

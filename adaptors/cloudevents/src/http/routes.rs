@@ -130,6 +130,8 @@ async fn authorize(
         || (action == Action::Stream && query.get("queue").or(query.get("group")).is_some())
     {
         super::access::check_consumer(context, headers, extensions)?;
+    } else if action == Action::Stream {
+        super::access::restrict_subscriber(context, headers, extensions, &mut client);
     }
     query.warn_misspelled(&context.codec);
     query.warn_unused(&context.codec, |parameter| may_use(action, parameter));

@@ -325,6 +325,7 @@ impl JsonSession {
 
 impl Session for JsonSession {
     fn set_default_login(&mut self, credentials: Credentials) -> bool {
+        self.state = State::Unauthenticated(None);
         self.default_login = Some(Box::new(credentials));
         true
     }

@@ -57,7 +57,8 @@ impl AuthorizedSubscribe {
 
     /// Returns whether the subscription creates a missing topic. If not, it waits for another user to do so.
     pub(crate) fn may_create(&self, topic: &Name, vhost: &Name, usage: Usage) -> bool {
-        check_reader_creation(&self.principal, Kind::Topic, topic, vhost, usage).is_ok()
+        !self.principal.subscribes_without_creation()
+            && check_reader_creation(&self.principal, Kind::Topic, topic, vhost, usage).is_ok()
     }
 
     /// Returns the check for each event, or `None` if every event is readable.

@@ -81,6 +81,8 @@ pub(super) struct LoginTerms {
     account: u64,
     #[serde(default)]
     has_partial_rights: bool,
+    #[serde(default)]
+    subscribes_without_creation: bool,
     /// The rights without those on public topics, if there are any.
     #[serde(default)]
     own_rights: Option<Principal>,
@@ -158,6 +160,17 @@ impl Principal {
     #[must_use]
     pub fn is_anonymous_reader(&self) -> bool {
         self.inner.terms.is_anonymous_reader
+    }
+
+    /// Makes a subscription wait for a missing topic instead of creating it.
+    #[must_use]
+    pub fn subscribing_without_creation(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.subscribes_without_creation = true;
+        self
+    }
+
+    pub(crate) fn subscribes_without_creation(&self) -> bool {
+        self.inner.terms.subscribes_without_creation
     }
 
     /// Limits the number of connections that the user may have open.

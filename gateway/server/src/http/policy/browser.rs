@@ -86,7 +86,7 @@ impl AllowList {
     /// Refuses a [browser](is_browser) request unless its host and the page that sent it are loopback or listed.
     pub(super) fn check(&self, request: &Request, hosts: &UnlistedHosts) -> Result<(), Refusal> {
         let headers = request.headers();
-        if self.origins.iter().any(|origin| origin == "*") {
+        if self.allows_all() {
             return Ok(());
         }
         if let Some(host) = hosts.iter().find(|host| !self.allows_host(text(host))) {
@@ -107,6 +107,18 @@ impl AllowList {
             (None, Some("same-site")) if is_loopback(host) => Ok(()),
             (None, Some(_)) => Err(Refusal::CrossSite),
         }
+    }
+
+    /// Returns whether a request that passed [`check`](Self::check) may still come from a page that is not allowed.
+    /// Over plain HTTP, browsers send fetch metadata only to loopback, and a page can withhold the referrer.
+    pub(super) fn is_from_unknown_page(&self, headers: &HeaderMap) -> bool {
+        !self.allows_all()
+            && ![header::ORIGIN, header::REFERER, FETCH_SITE].iter().any(|name| headers.contains_key(name))
+            && !headers.get(header::HOST).is_some_and(|host| is_loopback(text(host)))
+    }
+
+    fn allows_all(&self) -> bool {
+        self.origins.iter().any(|origin| origin == "*")
     }
 
     fn allows_host(&self, host: &str) -> bool {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use framegate_adaptor_api::http::origin::FORGERY_DETAIL;
+use framegate_adaptor_api::http::origin::{FORGERY_DETAIL, UnknownPage};
 use framegate_adaptor_api::problem;
 use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
@@ -135,9 +135,9 @@ impl ListenerPolicy {
         let hosts =
             || policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
         let is_public = request.uri().path() == CLIENT_MODULE;
-        if !is_public
-            && is_browser(request.headers())
-            && let Some(hint) = policy.browser_restriction(peer)
+        let is_page = !is_public && is_browser(request.headers());
+        let restriction = if is_page { policy.browser_restriction(peer) } else { None };
+        if let Some(hint) = restriction
             && let Err(refusal) = policy.allowed.check(request, &hosts())
         {
             let hint = if matches!(refusal, Refusal::CrossSite) { "" } else { hint };
@@ -148,6 +148,10 @@ impl ListenerPolicy {
         if is_routed {
             let hosts = hosts();
             request.extensions_mut().insert(hosts);
+        }
+        // With a hint, the server has credentials, and a page needs at least the password of `guest`.
+        if restriction == Some("") && policy.allowed.is_from_unknown_page(request.headers()) {
+            request.extensions_mut().insert(UnknownPage);
         }
         let visit = if is_public { None } else { pages.prepare(request) };
         if pages.is_forged_post(request) {

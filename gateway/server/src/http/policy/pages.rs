@@ -59,6 +59,9 @@ impl Pages {
     /// Adds the extensions with which routes check the origin and log in. Returns `None` for other routes than
     /// those of an API for pages.
     pub(super) fn prepare(&self, request: &mut Request) -> Option<Visit> {
+        if origin::may_be_remembered(request.headers()) && has_own_credentials(request) {
+            request.headers_mut().remove(header::AUTHORIZATION);
+        }
         let origin = request.headers().get(header::ORIGIN).cloned();
         if origin.is_some() {
             request.extensions_mut().insert(Arc::clone(&self.policy));
@@ -126,6 +129,17 @@ impl Pages {
             reader.with_connections_max(self.logins.readers_max).with_protocol(api.protocol),
         ))
     }
+}
+
+/// Returns whether a page has put credentials in the URL or a subprotocol. They take precedence over a password
+/// that its browser remembers, which the page cannot keep out of the request.
+fn has_own_credentials(request: &Request) -> bool {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    let offers = request.headers().get_all(header::SEC_WEBSOCKET_PROTOCOL).into_iter();
+    let mut subprotocols =
+        offers.flat_map(|offer| offer.to_str().unwrap_or_default().split(',')).map(str::trim);
+    parameters.any(|pair| pair.strip_prefix("access_token=").is_some_and(|token| !token.is_empty()))
+        || subprotocols.any(|name| name.starts_with("bearer.") || name.starts_with("authorization."))
 }
 
 impl Visit {

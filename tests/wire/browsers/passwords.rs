@@ -1,0 +1,139 @@
+//! What pages can do with a password that the browser remembers, and how programs are told from browsers.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use harness::sse::Sse;
+use harness::wait::WAIT_MAX;
+use harness::websocket::Ws;
+use harness::{Gateway, http};
+use serde_json::json;
+
+use super::origins::{ADMIN, Headers, LOGINS, send, socket, start, status};
+
+/// `ann:a`, who may not read the topic `private`.
+const PASSWORD: (&str, &str) = ("Authorization", "Basic YW5uOmE=");
+const GECKO: (&str, &str) = ("User-Agent", "Mozilla/5.0 (KHTML, like Gecko)");
+const LANGUAGE: (&str, &str) = ("Accept-Language", "en");
+const LISTED: (&str, &str) = ("Origin", "https://app.example");
+const FOREIGN: (&str, &str) = ("Origin", "https://other.example");
+const POLL: &str = "GET /v1/queues/q/events?ack=auto";
+
+fn start_with_password() -> Gateway {
+    start(&format!(
+        "[http]\nallowed_origins = ['https://app.example']\n{LOGINS}\
+         [[auth.users]]\nname = 'ann'\npassword = 'a'\n\
+         permissions = [{{ configure = '.*', write = '.*', read = '^[qt].*' }}]\n"
+    ))
+}
+
+/// Creates the queue `q` with one message.
+fn fill_queue(gateway: &Gateway, login: Headers<'_>) {
+    let created =
+        http::request(&gateway.address("http"), "POST", "/admin/v1/queues", login, br#"{"name":"q"}"#);
+    assert_eq!(created.status, 201, "{}", created.text());
+    assert_eq!(status(gateway, "POST /v1/queues/q/events", login), 202);
+}
+
+#[test]
+fn a_program_with_the_user_agent_of_a_browser_may_poll() {
+    let gateway = start_with_password();
+    fill_queue(&gateway, &[ADMIN]);
+    let node = [PASSWORD, GECKO, ("Accept-Language", "*"), ("Sec-Fetch-Mode", "cors")];
+    for headers in [&[PASSWORD, GECKO][..], &node, &[PASSWORD, LANGUAGE]] {
+        assert_eq!(status(&gateway, POLL, headers), 200, "{headers:?}");
+    }
+}
+
+#[test]
+fn an_image_takes_no_message_even_on_the_servers_own_page() {
+    let gateway = start_with_password();
+    fill_queue(&gateway, &[ADMIN]);
+    let own = format!("http://{}/", gateway.address("http"));
+    for page in [("Referer", "http://other.example/"), ("Referer", &own), ("Sec-Fetch-Site", "same-origin")] {
+        assert_eq!(status(&gateway, POLL, &[PASSWORD, ("Accept", "image/*"), page]), 403, "{page:?}");
+    }
+    assert_eq!(send(&gateway, POLL, &[PASSWORD]).json().as_array().map(Vec::len), Some(1));
+}
+
+#[test]
+fn a_foreign_page_streams_a_topic_without_creating_it() {
+    let gateway = start_with_password();
+    let pages: [(Headers<'_>, u16); 5] = [
+        (&[PASSWORD, FOREIGN], 404),
+        (&[PASSWORD, ("Sec-Fetch-Site", "cross-site")], 404),
+        (&[PASSWORD, GECKO, LANGUAGE], 404),
+        (&[PASSWORD, LISTED], 200),
+        (&[PASSWORD], 200),
+    ];
+    for (index, (headers, expected)) in pages.into_iter().enumerate() {
+        let mut stream = Sse::open(&gateway.address("http"), &format!("topic=t{index}"), headers);
+        let shown = status(&gateway, &format!("GET /admin/v1/topics/t{index}"), &[ADMIN]);
+        assert_eq!(shown, expected, "{headers:?}");
+        let id = send(&gateway, &format!("POST /v1/topics/t{index}/events"), &[ADMIN]).json()["id"].take();
+        assert_eq!(stream.next_event().json()["id"], id, "{headers:?}");
+    }
+}
+
+#[test]
+fn the_token_of_a_page_takes_precedence_over_a_remembered_password() {
+    let gateway = start_with_password();
+    assert_eq!(status(&gateway, "POST /v1/topics/private/events", &[ADMIN]), 202);
+    let page = [PASSWORD, GECKO, LANGUAGE, LISTED];
+    let history = |token: &str, headers: Headers<'_>| {
+        status(&gateway, &format!("GET /v1/topics/private/history?access_token={token}"), headers)
+    };
+    assert_eq!(["secret", "wrong", ""].map(|token| history(token, &page)), [200, 401, 403]);
+    assert_eq!(history("secret", &[PASSWORD, LISTED]), 403, "a program chooses its header itself");
+    let foreign = [PASSWORD, GECKO, LANGUAGE, FOREIGN];
+    assert_eq!(status(&gateway, "POST /v1/topics/t/events?access_token=secret", &foreign), 202);
+
+    let offer = "framegate.v1.json, bearer.secret";
+    let offered = Ws::try_open_with(&gateway.address("http"), "/v1/ws", offer, &page).expect("a socket");
+    let open = |query| socket(&gateway, query, &page).expect("a socket");
+    for (mut socket, hello, expected) in [
+        (open(""), json!({"op": "hello"}), "error"),
+        (open(""), json!({"op": "hello", "token": "secret"}), "ok"),
+        (open("access_token=secret"), json!({"op": "hello"}), "ok"),
+        (offered, json!({"op": "hello"}), "ok"),
+    ] {
+        assert_eq!(socket.call(hello)["op"], "welcome");
+        let reply = socket.call(json!({"op": "subscribe", "sub": "s", "topic": "private"}));
+        assert_eq!(reply["op"], expected, "{reply}");
+    }
+}
+
+#[test]
+fn a_page_that_hides_its_origin_takes_no_message_from_a_server_without_credentials() {
+    let gateway = start("[http]\nallowed_hosts = ['broker.example']\n");
+    fill_queue(&gateway, &[]);
+    let host = ("Host", "broker.example");
+    assert_eq!(status(&gateway, POLL, &[host, GECKO, LANGUAGE]), 403);
+    assert_eq!(status(&gateway, "GET /admin/v1/queues", &[host, GECKO, LANGUAGE]), 200);
+    let own = [host, GECKO, LANGUAGE, ("Referer", "http://broker.example/")];
+    let script = [host, GECKO, LANGUAGE, ("X-Requested-With", "page")];
+    for headers in [&own[..], &script, &[host, GECKO], &[GECKO, LANGUAGE]] {
+        assert_eq!(status(&gateway, POLL, headers), 200, "{headers:?}");
+    }
+}
+
+#[test]
+fn the_basic_challenge_of_the_admin_api_also_has_its_own_header() {
+    let gateway = start_with_password();
+    let challenges = |header: &str| -> Vec<String> {
+        let mut stream = TcpStream::connect(gateway.address("http")).expect("a connection");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+        let request =
+            format!("GET /admin/v1/queues HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{header}\r\n");
+        stream.write_all(request.as_bytes()).expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response
+            .lines()
+            .filter_map(|line| line.strip_prefix("www-authenticate: "))
+            .map(str::to_owned)
+            .collect()
+    };
+    assert_eq!(challenges(""), ["Bearer, Basic realm=\"framegate\"", "Basic realm=\"framegate\""]);
+    assert_eq!(challenges("X-Requested-With: page\r\n"), ["Bearer"]);
+}
