@@ -243,7 +243,11 @@ fn stomp_disconnect_loses_no_message() {
 fn messagex_disconnect_loses_no_message() {
     let mut fixture = Fixture::with_small_window(&["messagex"]);
     let mut client = fixture.messagex();
-    fixture.publish(MESSAGES);
+    for _ in 0..MESSAGES {
+        fixture.publish(1);
+        // The list waits for the consumer's task, which would otherwise encode its whole window at once.
+        fixture.admin("GET", "connections", "");
+    }
     let id = client.try_send("DISCONNECT", json!({})).expect("write");
     fixture.wait_until_unused("messagex");
     let packets = std::iter::repeat_with(|| client.read_message().expect("a packet"));
