@@ -25,6 +25,7 @@ pub(crate) struct Converter {
     pub(crate) headers: HeaderTable,
     pub(crate) payloads: payload::Converter,
     accept: Accept,
+    has_layers: bool,
 }
 
 impl Converter {
@@ -35,6 +36,7 @@ impl Converter {
             headers: adaptors.headers().clone(),
             payloads: adaptors.converter().clone(),
             accept: Accept::Default,
+            has_layers: adaptors.has_layers(),
         }
     }
 
@@ -126,6 +128,21 @@ impl Converter {
         Ok([dead_letter::add(head.freeze(), envelope), tail])
     }
 
+    /// Returns the result of `encode`, which consumers of the same stored `frame` share. With layers they do not,
+    /// because a layer may give each queue different data.
+    pub(crate) fn share_data(
+        &self,
+        frame: &Frame,
+        format: &'static str,
+        encode: impl FnOnce() -> Option<Bytes>,
+    ) -> Option<Bytes> {
+        if self.has_layers {
+            encode()
+        } else {
+            self.payloads.encode_shared(&frame.data_bytes(), format, encode)
+        }
+    }
+
     /// Encodes a stream request or chunk as a CloudEvent whose data holds its fields.
     pub(crate) fn encode_stream_frame(&self, frame: &Frame) -> Result<Bytes, AdaptError> {
         self.mesh.encode_data(frame, &mut StreamEvent)
@@ -156,4 +173,23 @@ impl Converter {
 /// Parses an optional `accept` value. The error is the description to send to the client.
 pub(crate) fn parse_accept(text: Option<&str>) -> Result<Accept, String> {
     text.map_or(Ok(Accept::Default), str::parse).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use framegate_frame::{FrameKind, Limits};
+
+    use super::*;
+
+    #[test]
+    fn large_data_is_shared_only_without_layers() {
+        let frame =
+            Frame::build(FrameKind::Event, [("id", "1")], &vec![0; 1 << 20], &Limits::GATEWAY).unwrap();
+        for (has_layers, expected) in [(false, "clear"), (true, "masked")] {
+            let converter = Converter { has_layers, ..Converter::new(&Adaptors::collect().unwrap()) };
+            let [_held, second] =
+                ["clear", "masked"].map(|text| converter.share_data(&frame, "test", || Some(text.into())));
+            assert_eq!(second.unwrap(), expected);
+        }
+    }
 }

@@ -140,12 +140,11 @@ impl Encoder {
         let attribute = |name| frame.attr(name).filter(|value| !value.is_empty());
         let json = self.converter.encode(Format::Mesh, &delivery.envelope, &frame, &delivery.origin).ok()?;
         let message: Value = serde_json::from_slice(&json).ok()?;
-        let payloads = &self.converter.payloads;
         let [head, tail] = if is_marked_as_cloudevent(&delivery.frame) {
             self.form_event(delivery)?
         } else {
             let escape = || Some(utf8_percent_encode(message["body"].as_str()?, ESCAPED).to_string().into());
-            [Bytes::new(), payloads.encode_shared(&frame.data_bytes(), "eventmesh/form", escape)?]
+            [Bytes::new(), self.converter.share_data(&frame, "eventmesh/form", escape)?]
         };
         let fields = encode_form(&[
             ("bizseqno", attribute("bizseqno").or_else(|| attribute(names::ID)).unwrap_or_default()),

@@ -45,9 +45,7 @@ pub(super) fn reply_response(
             let MeshReply { topic, body, properties } = serde_json::from_slice(&json).ok()?;
             segments.extend([
                 escape(format!(r#"{{"topic":{topic},"body":"#).as_bytes())?,
-                payloads.encode_shared(&frame.data_bytes(), "eventmesh/mesh-reply", || {
-                    escape(body.get().as_bytes())
-                })?,
+                converter.share_data(&frame, "eventmesh/mesh-reply", || escape(body.get().as_bytes()))?,
                 escape(format!(r#","properties":{properties}}}"#).as_bytes())?,
             ]);
         }
