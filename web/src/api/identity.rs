@@ -105,7 +105,7 @@ async fn show_user(admin: Admin, Path(name): Path<String>) -> ApiResult {
     Ok(Json::ok(admin.caller.user(&name)?))
 }
 
-/// A user to create or update. Absent members and vhosts are kept, but empty `permissions` revoke all.
+/// A user to create or update. An absent member keeps its value.
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "NewUser"))]
 #[serde(deny_unknown_fields)]
@@ -120,7 +120,8 @@ pub(super) struct UserBody {
     connections_max: Option<Option<u32>>,
     #[serde(default, deserialize_with = "nullable")]
     channels_max: Option<Option<u32>>,
-    permissions: Option<Vec<PermissionBody>>,
+    #[serde(default)]
+    permissions: Vec<PermissionBody>,
 }
 
 async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
@@ -139,12 +140,7 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
     let mut changes = vec![Change::PutUser { name: name.clone(), password, tags }];
     changes.extend(connections_max.map(|max| Change::SetMaxConnections { user: name.clone(), max }));
     changes.extend(channels_max.map(|max| Change::SetMaxChannels { user: name.clone(), max }));
-    if permissions.as_ref().is_some_and(Vec::is_empty) {
-        for entry in admin.caller.permissions()?.into_iter().filter(|entry| entry.user == name) {
-            changes.push(Change::DeletePermission { user: entry.user, vhost: entry.vhost });
-        }
-    }
-    for entry in permissions.unwrap_or_default() {
+    for entry in permissions {
         changes.push(Change::PutPermission { user: name.clone(), permission: entry.permission(&admin)? });
     }
     let is_new = apply(&admin, changes).await?;

@@ -114,7 +114,7 @@ fn each_change_is_logged_on_one_line_with_its_user() {
 }
 
 #[test]
-fn an_empty_list_revokes_all_permissions_of_a_user_and_another_keeps_omitted_vhosts() {
+fn updating_a_user_keeps_the_permissions_of_omitted_vhosts() {
     let gateway = start();
     let admin = Admin::with_token(&gateway, "root-secret");
     let grant =
@@ -122,11 +122,8 @@ fn an_empty_list_revokes_all_permissions_of_a_user_and_another_keeps_omitted_vho
     let vhosts =
         |user: &str| column(&admin.get(&format!("/permissions?user={user}"))["permissions"], "vhost");
     assert_eq!(admin.call("PUT /users/ann", &json!({"permissions": []})).0, 201);
-    admin.ok("PUT /users/bob", grant("/"));
-    for body in [grant("/"), grant("billing"), json!({"tags": []})] {
+    for body in [grant("/"), grant("billing"), json!({"tags": []}), json!({"permissions": []})] {
         admin.ok("PUT /users/ann", body);
     }
     assert_eq!(vhosts("ann"), json!(["/", "billing"]));
-    admin.ok("PUT /users/ann", json!({"permissions": []}));
-    assert_eq!([vhosts("ann"), vhosts("bob")], [json!([]), json!(["/"])]);
 }
