@@ -47,7 +47,7 @@ fn send_and_give_up(gateway: &Gateway, listener: &str, input: &[u8]) -> TcpStrea
     give_up(&socket)
 }
 
-fn read_to_close(mut socket: impl Read) -> Vec<u8> {
+pub(crate) fn read_to_close(mut socket: impl Read) -> Vec<u8> {
     let mut output = Vec::new();
     if let Err(error) = socket.read_to_end(&mut output) {
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
@@ -58,18 +58,28 @@ fn read_to_close(mut socket: impl Read) -> Vec<u8> {
 /// Shuts down the sending side right after each request, as `nc -N` does, and expects the complete reply.
 pub(crate) fn check_half_closes(gateway: &Gateway) {
     let mut owner = MessageX::connect(&gateway.address("messagex"));
-    // On a busy machine, the start itself can be a stall.
     owner.declare("empty");
     let probe = http_request("GET /v1/queues/empty/events?ack=auto");
     let is_answered =
         || read_to_close(send_and_give_up(gateway, "http", probe.as_bytes())).starts_with(b"HTTP/1.1 2");
-    wait_until("a half-closed poll to be answered", || (0..3).all(|_| is_answered()).then_some(()));
+    // A busy machine can stall the server at any time. It then refuses every half-closed request for 5 s, so an
+    // attempt may fail only if the probe does too.
+    let expect_served = |what: &str, attempt: &dyn Fn() -> Result<(), String>| {
+        wait_until(what, || {
+            (0..3).all(|_| is_answered()).then_some(())?;
+            let result = attempt();
+            assert!(result.is_ok() || !is_answered(), "{what} failed without a stall: {result:?}");
+            result.ok()
+        });
+    };
     let mut check = |queue: &str, request: &dyn Fn() -> TcpStream| {
         let body = format!("body of {queue}");
         owner.declare(queue);
         owner.publish(queue, &json!(body));
-        let output = String::from_utf8_lossy(&read_to_close(request())).into_owned();
-        assert!(output.contains(&body), "{queue}: {output}");
+        expect_served(queue, &|| {
+            let output = String::from_utf8_lossy(&read_to_close(request())).into_owned();
+            output.contains(&body).then_some(()).ok_or(output)
+        });
         assert_eq!(stored_messages(gateway, queue), Some(0), "{queue}");
     };
     check("get", &|| {
@@ -91,8 +101,15 @@ pub(crate) fn check_half_closes(gateway: &Gateway) {
     let mut watcher = v3("watcher").open(gateway);
     watcher.subscribe("t", 1);
     let input = [v3("c").stored().encode(), message("t", "once").with_qos(2).with_id(1).encode(false)];
-    let output = read_to_close(send_and_give_up(gateway, "mqtt", &input.concat()));
-    assert_eq!(output, b"\x20\x02\0\0\x50\x02\0\x01", "CONNACK and PUBREC");
+    expect_served("CONNACK and PUBREC", &|| {
+        let output = read_to_close(send_and_give_up(gateway, "mqtt", &input.concat()));
+        let is_complete = output == b"\x20\x02\0\0\x50\x02\0\x01";
+        if !is_complete {
+            // The next attempt needs a new session too.
+            v3("c").open(gateway).disconnect();
+        }
+        is_complete.then_some(()).ok_or_else(|| format!("{output:?}"))
+    });
     assert_eq!(watcher.take().body(), "once");
 }
 
@@ -137,6 +154,37 @@ pub(crate) fn check_takeovers(gateway: &Gateway, stall: Stall<'_>) {
         successor.publish(&message("t", "new").with_qos(2).with_id(2));
     }
     assert_eq!(watcher.bodies(), ["new"; 3]);
+}
+
+/// Publishes retained MQTT messages without waiting for `CONNACK`, and ends the input.
+pub(crate) fn retain_and_give_up(gateway: &Gateway, client_id: &str, messages: &[(&str, &str)]) -> TcpStream {
+    let mut input = v3(client_id).encode();
+    for (id, (topic, body)) in (1..).zip(messages) {
+        input.extend(message(topic, body).retained().with_id(id).encode(false));
+    }
+    send_and_give_up(gateway, "mqtt", &input)
+}
+
+/// Returns the topics and payloads of the retained messages that match a filter.
+pub(crate) fn retained(gateway: &Gateway, filter: &str) -> Vec<String> {
+    let mut client = v3("").open(gateway);
+    client.subscribe(filter, 0);
+    client.take_all().iter().map(|found| format!("{}={}", found.topic, found.body())).collect()
+}
+
+/// Abandons several connections of one client, which all retain a message for the same topic.
+pub(crate) fn check_retained_order(gateway: &Gateway, stall: Stall<'_>) {
+    let mut sockets = Vec::new();
+    stall(&mut || {
+        // The earlier connections have more to publish first, so they reach the topic later.
+        for (body, count) in [("first", 400), ("second", 200), ("third", 0)] {
+            let messages = [vec![("filler", "x"); count], vec![("ordered", body)]].concat();
+            sockets.push(retain_and_give_up(gateway, "ordered", &messages));
+        }
+    });
+    let outputs: Vec<_> = sockets.into_iter().map(read_to_close).collect();
+    assert_eq!(outputs[2], b"\x20\x02\0\0\x40\x02\0\x01", "CONNACK and PUBACK");
+    assert_eq!(retained(gateway, "ordered"), ["ordered=third"]);
 }
 
 /// Abandons a request with automatic acks for each of several queues, followed by a publish where possible.
@@ -209,7 +257,8 @@ pub(crate) fn check_consumers(gateway: &Gateway, stall: Stall<'_>) {
 pub(crate) fn check_shared_subscriptions(gateway: &Gateway, stall: Stall<'_>) {
     let connect = v3("member").stored();
     let mut member = connect.open(gateway);
-    member.subscribe("$share/g/work", 1);
+    // With QoS 1, the backlog would be kept for this member in any case.
+    member.subscribe("$share/g/work", 0);
     member.disconnect();
     let mut publisher = v3("producer").open(gateway);
     publisher.publish(&message("work", "waiting"));

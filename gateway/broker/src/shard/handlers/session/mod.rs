@@ -5,6 +5,7 @@
 
 pub(super) mod admission;
 pub(super) mod audience;
+mod backlog;
 mod recovery;
 pub(super) mod replay;
 pub(super) mod retained;
@@ -77,6 +78,9 @@ pub(super) fn handle(
             Ok(Reply::Done)
         }
         (SessionRequest::Consume(request, shared), Some(queue)) => {
+            if let Some(shared) = &shared {
+                backlog::on_member_changed(shard, queue, &shared.group, &shared.pattern);
+            }
             let source = shared.map_or(Ok(queue), |shared| subscriptions::group_queue(shard, queue, &shared));
             let result = source.and_then(|source| consume::start(shard, connection, source, &request));
             return consume::reply_to_start(shard, to, (connection, request.consumer), result);
@@ -115,6 +119,7 @@ fn open(
         run_due(shard, queue);
     }
     let existing = shard.sessions.find(&key);
+    let writer = shard.sessions.retained_writers.writer(&key, principal.name(), &spec);
     let admission::Admitted { resumed, filter, will: new_will } =
         admission::check(shard, &key, principal, &mut spec)?;
     let queue = match resumed {
@@ -136,7 +141,7 @@ fn open(
     if let Some(session) = shard.sessions.get_mut(queue) {
         (session.account, session.expiry_ms, session.window) =
             (principal.account(), spec.expiry_ms, spec.window);
-        session.messages_max = Some(spec.messages_max);
+        (session.messages_max, session.writer) = (Some(spec.messages_max), writer);
     }
     if resumed.is_some() {
         save(shard, queue);
@@ -205,6 +210,7 @@ fn save(shard: &mut Shard, id: QueueId) {
 
 /// Starts the expiry and the will delay of a closed connection's session.
 pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
+    shard.sessions.backlogs.remove_connection(connection);
     let Some(queue) = shard.sessions.detach(connection, &shard.ctx) else { return };
     // Otherwise the next start does this.
     if shard.log.is_writable() {
@@ -294,6 +300,7 @@ pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: Rep
     let (queues, before) = (owned.map(|(queue, _)| queue).collect::<Vec<_>>(), shard.log.last_lsn());
     for queue in queues {
         shard.sessions.get_mut(queue).into_iter().for_each(Session::disown);
+        will::cancel(shard, queue);
         save(shard, queue);
     }
     if shard.log.last_lsn() == before {
