@@ -82,8 +82,13 @@ fn nothing_takes_effect_behind_a_failed_publish_of_a_forwarded_client() {
     wait_until("the input", || worker.get("amqp"));
     worker.pipeline(|worker| {
         worker.publish(1, "missing", "", 0, NO_PROPERTIES, b"result");
-        worker.send_method(1, QUEUE_DELETE, args().short(0).text("stomp").octet(0));
         worker.ack(1, false);
+    });
+    worker.expect_method(CHANNEL_CLOSE);
+    let mut worker = Amqp::connect(&standby.address("amqp"));
+    worker.pipeline(|worker| {
+        worker.publish(1, "missing", "", 0, NO_PROPERTIES, b"result");
+        worker.send_method(1, QUEUE_DELETE, args().short(0).text("stomp").octet(0));
     });
     worker.expect_method(CHANNEL_CLOSE);
     let mut worker = Stomp::connect(&standby);
