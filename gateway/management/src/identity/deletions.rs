@@ -17,8 +17,8 @@ use super::limits::ACCOUNT_DELETIONS_MAX;
 use super::model::User;
 use super::records::{AccountDeletion, Records, Settings, TokenRecord, parse, put, system_vhost};
 
-/// Holds a shard's copy of the deletions.
-const NAMESPACE: &str = "identity.deletions";
+/// Holds a shard's copy of the deletions. The name ends with the format's version.
+const NAMESPACE: &str = "identity.deletions.1";
 const KEY: &str = "accounts";
 const CONFIGURED: [u64; 2] = [CONFIGURED_USER, CONFIGURED_TOKEN];
 

@@ -17,8 +17,8 @@ use super::change::IdentityError;
 use super::model::User;
 use super::records::{Records, TokenRecord, parse, put, system_vhost};
 
-/// Has the keys `user/NAME`, `token/NAME` and [`DELETIONS_KEY`].
-const NAMESPACE: &str = "identity.accounts";
+/// Has the keys `user/NAME`, `token/NAME` and [`DELETIONS_KEY`]. The name ends with the format's version.
+const NAMESPACE: &str = "identity.accounts.1";
 const DELETIONS_KEY: &str = "deletions";
 
 /// The copy of a user or token.

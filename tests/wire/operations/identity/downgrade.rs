@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use framegate_broker::{Broker, Name, Startup};
+use framegate_broker::{Broker, KvEntry, KvStore, Name, Startup};
 use framegate_storage_journal::Journal;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Connect, v5};
 
 use super::*;
+use crate::compat::recordings::V0_1_1;
 
 /// The result of [`reach`] for the owner, for a new user, and for one who may be either.
 const OWNER: (Result<bool, u8>, bool) = (Ok(true), true);
@@ -56,9 +57,8 @@ fn reach(gateway: &Gateway, (connect, login): &(Connect, String)) -> (Result<boo
     (session.map_err(|connack| connack.code), tasks.text().contains("private"))
 }
 
-/// Restarts the server after changing the stored entries as release 0.1.1 does: it rewrites the settings and each
-/// changed user, with only the fields that it knows.
-fn go_back(mut gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
+/// Stops the server, and starts it again after `work` has used its data.
+fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker)) -> Gateway {
     gateway.terminate();
     assert!(gateway.wait().success(), "{}", gateway.log());
     let journal = Journal::open(framegate_storage_journal::Options::new(gateway.home().join("data")));
@@ -66,10 +66,22 @@ fn go_back(mut gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
         let (store, (limits, headers)) = (Arc::new(journal.expect("the journal")), Default::default());
         let vhosts = vec![Name::from_static("/")];
         let broker = Broker::start(Startup { store, limits, headers, vhosts }).expect("a broker");
-        let (store, mut before) = (broker.kv_store(&Name::default(), "identity"), Entries::new());
-        for entry in store.scan("", None).await.expect("the entries") {
-            before.insert(entry.key.to_string(), serde_json::from_slice(&entry.value).expect("JSON"));
-        }
+        work(&broker).await;
+        broker.stop().await.expect("a clean stop");
+    });
+    gateway.kill_and_restart()
+}
+
+async fn read(store: &KvStore) -> Entries {
+    let parse = |entry: KvEntry| (entry.key.to_string(), serde_json::from_slice(&entry.value).expect("JSON"));
+    store.scan("", None).await.expect("the entries").into_iter().map(parse).collect()
+}
+
+/// Restarts the server after changing the stored entries. The settings and each changed user lose the fields `dropped`.
+fn rewrite(gateway: Gateway, dropped: &[&str], change: impl FnOnce(&mut Entries)) -> Gateway {
+    with_broker(gateway, async |broker| {
+        let store = broker.kv_store(&Name::default(), "identity");
+        let before = read(&store).await;
         let mut after = before.clone();
         change(&mut after);
         let settings = after.get_mut("settings").expect("the settings");
@@ -78,14 +90,17 @@ fn go_back(mut gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
             store.delete(key).await.expect("a deletion");
         }
         for (key, mut value) in after.into_iter().filter(|(key, value)| before.get(key) != Some(value)) {
-            for field in ["created_at_ms", "may_be_namesake", "deleted_accounts", "deleted_vhosts"] {
-                value.as_object_mut().expect("an object").remove(field);
+            for field in dropped {
+                value.as_object_mut().expect("an object").remove(*field);
             }
             store.put(&key, value.to_string().as_bytes()).await.expect("a write");
         }
-        broker.stop().await.expect("a clean stop");
-    });
-    gateway.kill_and_restart()
+    })
+}
+
+/// Changes the stored entries as release 0.1.1 does, with only the fields that it knows.
+fn go_back(gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
+    rewrite(gateway, &["created_at_ms", "may_be_namesake", "deleted_accounts", "deleted_vhosts"], change)
 }
 
 /// Stores a new user, whose hash has a new salt.
@@ -172,4 +187,26 @@ fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
     let gateway = gateway.kill_and_restart_with(options(""));
     put_user(&gateway, "ann");
     assert_eq!([user("ann"), add_token(&gateway)].map(|login| reach(&gateway, &login)), [NEW; 2]);
+}
+
+#[test]
+fn account_format_1_is_stored_as_in_its_fixture() {
+    let gateway = Gateway::start_with(options(""));
+    put_user(&gateway, "deleted");
+    // A deletion is never earlier than the creation, so one in the year 2200 fixes both times.
+    let gateway = rewrite(gateway, &[], |entries| {
+        create(entries, "kept");
+        for key in ["user/kept", "user/deleted"] {
+            entries.get_mut(key).expect("a user")["created_at_ms"] = json!(7_258_118_400_000_u64);
+        }
+    });
+    admin(&gateway, "DELETE /users/deleted", Value::Null);
+    let fixture = std::fs::read(V0_1_1.path("../formats/accounts.json")).expect("the fixture");
+    let fixture: Entries = serde_json::from_slice(&fixture).expect("JSON");
+    with_broker(gateway, async |broker| {
+        for namespace in ["identity.accounts.1", "identity.deletions.1"] {
+            let stored = read(&broker.kv_store(&Name::default(), namespace)).await;
+            assert_eq!(json!(stored), fixture[namespace], "{namespace}");
+        }
+    });
 }
