@@ -26,7 +26,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64, last_write_ms: u64) {
                 session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
                 session.absent_since_ms = now_ms.min(session.offline_since_ms + outage_ms);
                 let has_changed = session.offline_since_ms != stored_ms;
-                shard.sessions.insert(queue, session);
+                shard.sessions.insert(queue, *session);
                 shard.sessions.set_filter(queue, filter);
                 if stored_ms == 0
                     && let (Some(state), Some(entry)) = (shard.log.queue(queue), shard.queues.get_mut(queue))

@@ -35,7 +35,7 @@ const RETAIN: [(&str, Retain); 3] = [("0", Retain::Unchanged), ("1", Retain::Rep
 
 /// The owner of a hidden queue.
 pub(super) enum QueueOwner {
-    Session(Session, Option<ReadFilter>),
+    Session(Box<Session>, Option<ReadFilter>),
     Group(ScopedKey),
 }
 
@@ -109,7 +109,7 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
             }
             session.may_have_leftovers = true;
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
-            Some(QueueOwner::Session(session, login.get(1).map(ReadFilter::from_json)))
+            Some(QueueOwner::Session(Box::new(session), login.get(1).map(ReadFilter::from_json)))
         }
         _ => None,
     }
