@@ -183,6 +183,31 @@ fn no_message_is_removed_behind_a_failed_nowait_method() {
 }
 
 #[test]
+fn an_ack_has_no_effect_behind_a_failed_nowait_consume_purge_or_delete() {
+    let (gateway, mut client) = start();
+    fill(&mut client, "used");
+    for queue in ["consume", "purge", "delete"] {
+        fill(&mut client, queue);
+        let mut worker = Amqp::connect(&gateway.address("amqp"));
+        worker.get(queue).expect("a message");
+        worker.pipeline(|worker| {
+            // Each octet sets `no-wait`, and the last also sets `if-empty`.
+            match queue {
+                "consume" => {
+                    let consume = args().short(0).text("missing").text("c").octet(8).table(&[]);
+                    worker.send_method(1, BASIC_CONSUME, consume);
+                }
+                "purge" => worker.send_method(1, QUEUE_PURGE, args().short(0).text("missing").octet(1)),
+                _ => worker.send_method(1, QUEUE_DELETE, args().short(0).text("used").octet(6)),
+            }
+            worker.ack(1, false);
+        });
+        worker.expect_method(CHANNEL_CLOSE);
+        assert_eq!(next_body(&mut client, queue), b"input", "{queue}");
+    }
+}
+
+#[test]
 fn an_ack_takes_effect_behind_a_publish_that_closes_no_channel() {
     let (gateway, mut client) = start();
     fill(&mut client, "work");

@@ -405,12 +405,24 @@ fn method(
 /// Returns whether a method has to wait for the outcome of earlier ones, because it would remove messages
 /// although one of them closes the channel. The broker does the same for a failed publish.
 fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
-    let is_nowait_definition = |pending: &Pending| match pending {
+    let is_unawaited = |pending: &Pending| match pending {
         // A transactional publish checks its exchange, but so does the commit.
         Pending::Broker { method, continuation: Continuation::Plain { ok: None, .. }, .. } => {
             *method != super::content::PUBLISH
         }
-        Pending::Broker { continuation: Continuation::Declared { nowait, .. }, .. } => *nowait,
+        Pending::Broker {
+            continuation:
+                Continuation::Declared { nowait, .. }
+                | Continuation::StreamDeclared { nowait, .. }
+                | Continuation::Purged { nowait }
+                | Continuation::Deleted { nowait, .. }
+                | Continuation::DeletingStream { nowait, .. }
+                | Continuation::Consuming { nowait, .. }
+                | Continuation::StreamLookup { nowait, .. },
+            ..
+        } => *nowait,
+        // The method has already failed, and the lookup only selects its error.
+        Pending::Broker { continuation: Continuation::Unsupported { .. }, .. } => true,
         _ => false,
     };
     match method {
@@ -426,7 +438,7 @@ fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
         Method::BasicAck { .. }
         | Method::BasicNack { .. }
         | Method::BasicReject { .. }
-        | Method::TxCommit {} => channel.pending.iter().any(is_nowait_definition),
+        | Method::TxCommit {} => channel.pending.iter().any(is_unawaited),
         _ => false,
     }
 }
