@@ -428,11 +428,13 @@ where
     }
 
     /// Returns whether to read more requests. Their replies would accumulate while output is blocked.
+    ///
+    /// Deliveries do not count, because a client may finish a blocking write before it reads them.
     fn accepts_input(&mut self, cx: &mut Context<'_>) -> bool {
         let unwritten = self.transport.unwritten();
         self.uplink.idle()
             && !self.uplink.is_flushing()
-            && unwritten <= OUTPUT_WHILE_READING_BYTES
+            && unwritten <= OUTPUT_WHILE_READING_BYTES + self.uplink.unwritten_bytes
             && (unwritten == 0 || !self.uplink.is_backlog_full(cx))
     }
 

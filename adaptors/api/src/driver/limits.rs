@@ -14,7 +14,7 @@ pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 pub(super) const SCRATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum output of one round of the connection loop. The last effect or item may exceed it.
 pub(super) const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
-/// Reading pauses above this much unwritten output.
+/// Reading pauses above this much unwritten output, in addition to the deliveries of the window.
 pub(super) const OUTPUT_WHILE_READING_BYTES: usize = 256 * 1024;
 /// Reading pauses when this many effect batches wait behind unwritten output.
 pub(super) const EFFECT_BATCHES_MAX: usize = 16;

@@ -89,7 +89,7 @@ pub(super) struct Uplink<P: Port> {
     /// The latest login, if it failed.
     failed_login: Option<Box<FailedLogin>>,
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
-    unwritten_bytes: usize,
+    pub(super) unwritten_bytes: usize,
     replies: PendingReplies,
     /// Created by the first request, so that a connection that only subscribes stays small.
     batching: Option<Box<ReadBatching>>,

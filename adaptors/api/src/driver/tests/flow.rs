@@ -6,6 +6,7 @@ use tokio::time::{Duration, Instant, timeout};
 
 use super::fake_broker::delivery;
 use super::{FakeSession, Fixture};
+use crate::driver::limits::OUTPUT_WHILE_READING_BYTES;
 use crate::session::{Progress, Session as _};
 
 fn reply(id: u64) -> Effect {
@@ -61,6 +62,18 @@ async fn unread_replies_pause_reading() {
     let replies: String = (1..=20).map(|id| format!("reply {id}\n")).collect();
     fixture.expect(&replies).await;
     assert_eq!(fixture.broker.batch().await, [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_deliveries_do_not_pause_reading() {
+    let mut fixture = Fixture::new(64, 1 << 20, FakeSession::default());
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    fixture.broker.emit(vec![delivery(&"d".repeat(2 * OUTPUT_WHILE_READING_BYTES))]);
+    fixture.expect("d").await;
+    fixture.send("ask\n").await;
+    let batch = timeout(Duration::from_secs(1), fixture.broker.batch()).await;
+    assert_eq!(batch.expect("the request is read"), [1]);
 }
 
 #[tokio::test(start_paused = true)]
