@@ -21,6 +21,13 @@ use super::records::{AccountDeletion, Records, Settings, TokenRecord, parse, put
 const NAMESPACE: &str = "identity.deletions.1";
 const KEY: &str = "accounts";
 const CONFIGURED: [u64; 2] = [CONFIGURED_USER, CONFIGURED_TOKEN];
+/// Marks the id of a stored user in a session of the configured user who overrides it. Both own that session, so
+/// it survives the removal of either definition.
+const OVERRIDDEN: u64 = 1 << 55;
+
+fn overridden_user(account: u64) -> Option<u64> {
+    (account & OVERRIDDEN != 0).then_some(account & !OVERRIDDEN)
+}
 
 fn created_at_ms(account: u64) -> u64 {
     account & !Principal::TOKEN_ACCOUNT
@@ -75,8 +82,19 @@ impl Directory {
             || self.tokens_named(name).iter().any(|token| token.id() == account)
     }
 
+    /// Returns the id that the sessions of a login record.
+    pub(super) fn session_account(&self, name: &str, account: u64) -> u64 {
+        match self.records.users.get(name) {
+            Some(stored) if account == CONFIGURED_USER => stored.created_at_ms | OVERRIDDEN,
+            _ => account,
+        }
+    }
+
     /// Returns whether an account exists, or is a stored one that is missing without having been deleted.
     pub(super) fn reserves_account(&self, name: &str, account: u64) -> bool {
+        if let Some(stored) = overridden_user(account) {
+            return self.has_account(name, CONFIGURED_USER) || self.has_account(name, stored);
+        }
         self.has_account(name, account)
             || (!CONFIGURED.contains(&account) && !self.records.settings.may_have_deleted(name, account))
     }
@@ -84,6 +102,9 @@ impl Directory {
     /// Returns whether the account `current` replaces the missing `account`. An older one that a backup has
     /// brought back does not. A stored one never replaces a configured one, whose removal nothing records.
     pub(super) fn replaces_account(&self, name: &str, current: u64, account: u64) -> bool {
+        if let Some(stored) = overridden_user(account) {
+            return current == CONFIGURED_USER || current == stored;
+        }
         let may_be_namesake = |user: &User| user.created_at_ms == current && user.may_be_namesake;
         is_same_kind(current, account)
             && (current > account || CONFIGURED.contains(&current))
@@ -165,6 +186,7 @@ pub(super) async fn apply_deletions(
         );
     }
     let is_deleted = move |name: &str, account: u64| {
+        let account = if overridden_user(account).is_some() { CONFIGURED_USER } else { account };
         deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, account)))
             && !kept.iter().any(|(known, id)| **known == *name && *id == account)
     };

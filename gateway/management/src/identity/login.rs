@@ -92,6 +92,12 @@ impl LoginValidator for Validator {
         self.directory_of_account().is_some_and(|directory| directory.replaces_account(name, current, id))
     }
 
+    fn session_account(&self, principal: &Principal) -> u64 {
+        let account = principal.account();
+        self.directory_of_account()
+            .map_or(account, |directory| directory.session_account(principal.name(), account))
+    }
+
     fn reference(&self, principal: &Principal) -> Option<String> {
         let name = principal.name().as_str();
         Some(match &self.basis {

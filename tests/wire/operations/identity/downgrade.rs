@@ -175,6 +175,26 @@ fn a_deletion_holds_whichever_release_adds_the_name_again() {
 }
 
 #[test]
+fn a_user_who_is_stored_and_configured_keeps_its_session_when_one_definition_is_removed() {
+    let entry = |name: &str| format!("[[auth.users]]\nname = '{name}'\npassword = 'pw'\n{ALL}");
+    let resumes = |gateway: &Gateway, name: &str| user(name).0.open(gateway).connack.session_present;
+    let names = ["stored", "configured", "replaced"];
+    let gateway = Gateway::start_with(options(""));
+    for name in names {
+        put_user(&gateway, name);
+        user(name).0.open(&gateway).disconnect();
+    }
+    let gateway = gateway.kill_and_restart_with(options(&names.map(entry).concat()));
+    assert_eq!(names.map(|name| resumes(&gateway, name)), [true; 3]);
+    admin(&gateway, "DELETE /users/configured", Value::Null);
+    admin(&gateway, "DELETE /users/replaced", Value::Null);
+
+    let gateway = gateway.kill_and_restart_with(options(&entry("configured")));
+    put_user(&gateway, "replaced");
+    assert_eq!(names.map(|name| resumes(&gateway, name)), [true, true, false]);
+}
+
+#[test]
 fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
     let configured = format!(
         "[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}[[auth.tokens]]\nname = 'app'\ntoken = 'secret'\n{ALL}"

@@ -57,6 +57,13 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns the account id that the sessions of `principal` record. It must be the principal's own, or one
+    /// that the principal [replaces](Self::replaces_account).
+    #[doc(hidden)]
+    fn session_account(&self, principal: &Principal) -> u64 {
+        principal.account()
+    }
+
     /// Returns a text from which the login can be [restored](crate::Broker::set_login_restorer) after a
     /// restart. It is stored in the log, so it must contain neither a secret nor NUL.
     fn reference(&self, _principal: &Principal) -> Option<String> {
@@ -267,6 +274,12 @@ impl Principal {
             contain(VALIDATOR, || known.replaces_account(self, account)).unwrap_or(false)
         };
         self.account() == account || self.validator().is_some_and(replaces)
+    }
+
+    pub(crate) fn session_account(&self) -> u64 {
+        let account = self.account();
+        self.validator()
+            .map_or(account, |known| contain(VALIDATOR, || known.session_account(self)).unwrap_or(account))
     }
 
     pub(crate) fn login_reference(&self) -> Option<String> {

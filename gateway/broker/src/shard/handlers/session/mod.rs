@@ -132,7 +132,7 @@ fn open(
             // A connection whose session was deleted may have written keys until it closed.
             stored::delete_keys(shard, &key);
             let mut session = Session::new(key, principal.name().clone(), spec.expiry_ms, 0);
-            (session.account, session.window) = (principal.account(), spec.window);
+            (session.account, session.window) = (principal.session_account(), spec.window);
             create(shard, session, filter, spec.messages_max)?
         }
     };
@@ -140,7 +140,7 @@ fn open(
     audience::update(shard, queue);
     if let Some(session) = shard.sessions.get_mut(queue) {
         (session.account, session.expiry_ms, session.window) =
-            (principal.account(), spec.expiry_ms, spec.window);
+            (principal.session_account(), spec.expiry_ms, spec.window);
         (session.messages_max, session.writer) = (Some(spec.messages_max), writer);
     }
     if resumed.is_some() {
