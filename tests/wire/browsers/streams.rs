@@ -203,6 +203,43 @@ fn a_stop_waits_for_the_http2_reader_of_a_poll_with_automatic_acks() {
     assert!(site.gateway.wait().success());
 }
 
+/// The size of an event that is streamed, and exceeds the socket buffers of a client that does not read.
+const LARGE_DATA_BYTES: usize = 12 << 20;
+
+/// Polls one large event with automatic acks over HTTP/1.1, and returns once the response has begun.
+fn begin_large_poll(site: &Site, token: &str) -> TcpStream {
+    site.admin("POST", "queues/work/publish", &json!({"data": "x".repeat(LARGE_DATA_BYTES)}));
+    let mut poll = TcpStream::connect(&site.address).expect("a connection");
+    poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    let target = format!("/v1/queues/work/events?ack=auto&access_token={token}");
+    let request = format!("GET {target} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    poll.write_all(request.as_bytes()).expect("a request");
+    let mut status = [0; 12];
+    poll.read_exact(&mut status).expect("a status line");
+    assert_eq!(&status, b"HTTP/1.1 200");
+    poll
+}
+
+fn assert_large_poll_completes(mut poll: TcpStream) {
+    let mut rest = Vec::new();
+    poll.read_to_end(&mut rest).expect("a response");
+    let is_complete = rest.len() > LARGE_DATA_BYTES && rest.ends_with(b"]\r\n0\r\n\r\n");
+    assert!(is_complete, "the response ended after {} bytes", rest.len());
+}
+
+#[test]
+fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
+    let mut site = Site::start(Options::default());
+    let poll = begin_large_poll(&site, ADMIN);
+
+    site.gateway.terminate();
+    // A stop closes other stalled connections within two seconds. The reader cannot observe that without reading.
+    std::thread::sleep(Duration::from_secs(3));
+
+    assert_large_poll_completes(poll);
+    assert!(site.gateway.wait().success());
+}
+
 /// One client of every kind.
 struct Clients {
     streams: Vec<Sse>,

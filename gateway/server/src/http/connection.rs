@@ -154,7 +154,8 @@ impl Shared {
         let mut builder = self.http1.clone();
         builder.timer(wait.clone());
         let service = self.service(endpoint, slot, Some(&half_close));
-        let shared = Arc::new(Http1Service { service, half_close, handover: Handover::default() });
+        let (handover, has_consumer) = (Handover::default(), AtomicBool::new(false));
+        let shared = Arc::new(Http1Service { service, half_close, handover, has_consumer });
         let responder = Arc::clone(&shared);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             wait.end();
@@ -178,9 +179,10 @@ impl Shared {
                 idle.poll_expired(context).map(|()| Err("timed out waiting for a request".into()))
             }));
             if is_draining {
+                let may_cut = || output.is_unflushed() && !shared.has_consumer.load(Ordering::Relaxed);
                 break tokio::select! {
                     result = step => result?,
-                    () = peer_stalled(&output, || output.is_unflushed()) => return Ok(None),
+                    () = peer_stalled(&output, may_cut) => return Ok(None),
                 };
             }
             match until_signalled(&mut stopping, step).await {
@@ -255,6 +257,8 @@ struct Http1Service {
     service: ConnectionService,
     half_close: HalfClose,
     handover: Handover,
+    /// Whether a response has carried acknowledged events, whose reader gets the whole grace period.
+    has_consumer: AtomicBool,
 }
 
 impl Http1Service {
@@ -269,6 +273,9 @@ impl Http1Service {
         let request = request.map(|body| Body::new(self.half_close.begin_request(body)));
         async move {
             let response = self.service.respond(request).await;
+            if response.extensions().get::<AcksOnWrite>().is_some() {
+                self.has_consumer.store(true, Ordering::Relaxed);
+            }
             if self.half_close.is_body_abandoned() {
                 // On its next poll, hyper discards the rest of the body if that has arrived, and otherwise ends
                 // keep-alive. It sends `Connection: close` only if it has decided that before the response.
