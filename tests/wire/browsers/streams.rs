@@ -240,6 +240,18 @@ fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
     assert!(site.gateway.wait().success());
 }
 
+#[test]
+fn a_revocation_does_not_truncate_a_poll_with_automatic_acks() {
+    let site = Site::start(Options::default());
+    let permissions = json!([{"vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}]);
+    let created = site.admin("POST", "tokens", &json!({"name": "app", "permissions": permissions}));
+    let poll = begin_large_poll(&site, created["token"].as_str().expect("a token"));
+
+    site.admin("DELETE", "tokens/app", &Value::Null);
+
+    assert_large_poll_completes(poll);
+}
+
 /// One client of every kind.
 struct Clients {
     streams: Vec<Sse>,

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::unconstrained;
 
 use super::problem::problem_with_reason;
+use super::sse::{AcksOnWrite, is_event_stream};
 use crate::connections::wait_for_expiry;
 
 tokio::task_local! {
@@ -75,7 +76,8 @@ async fn wait_for_revocation(
 
 /// Runs a request handler, and drops it if the login that it [reports](watch_login) ends first.
 ///
-/// The response is then 401. A body that is still being streamed at that time is aborted.
+/// The response is then 401. A body that is still being streamed at that time is aborted, unless it is the
+/// batch of a poll with automatic acks.
 pub fn until_revoked(mut handler: impl Future<Output = Response> + Unpin) -> impl Future<Output = Response> {
     let guarded = poll_fn(move |cx| {
         // The first check keeps a revoked request from acting. The second withholds a response that was
@@ -96,10 +98,12 @@ fn poll_login(cx: &mut Context<'_>) -> Poll<Revocation> {
     LOGIN.with(|login| login.borrow_mut().as_mut().map_or(Poll::Pending, |login| login.poll(cx)))
 }
 
-/// Passes the login on to a body that is streamed.
+/// Passes the login on to a body that is streamed, unless it is a batch that has already been acknowledged.
 fn watch_body(response: Response) -> Response {
     let is_streamed = response.body().size_hint().exact().is_none();
-    match is_streamed.then(|| LOGIN.with(RefCell::take)).flatten() {
+    let is_acknowledged =
+        || response.extensions().get::<AcksOnWrite>().is_some() && !is_event_stream(response.headers());
+    match (is_streamed && !is_acknowledged()).then(|| LOGIN.with(RefCell::take)).flatten() {
         Some(login) => response.map(|body| Body::new(WatchedBody(Some((body, login))))),
         None => response,
     }
