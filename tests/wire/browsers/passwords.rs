@@ -57,6 +57,16 @@ fn an_image_takes_no_message_even_on_the_servers_own_page() {
 }
 
 #[test]
+fn other_pages_cannot_embed_responses_of_the_admin_api() {
+    let gateway = start_with_password();
+    fill_queue(&gateway, &[ADMIN]);
+    for (route, expected) in [("GET /admin/v1/queues/q", 200), ("GET /admin/v1/queues/missing", 404)] {
+        let response = send(&gateway, route, &[ADMIN]);
+        assert_eq!((response.status, response.header("x-frame-options")), (expected, Some("SAMEORIGIN")));
+    }
+}
+
+#[test]
 fn a_foreign_page_streams_a_topic_without_creating_it() {
     let gateway = start_with_password();
     let pages: [(Headers<'_>, u16); 5] = [

@@ -115,6 +115,8 @@ pub(super) struct Admitted {
     peer: Option<SocketAddr>,
     visit: Option<Visit>,
     is_public: bool,
+    /// Whether the request is for the admin API.
+    is_admin: bool,
     is_script: bool,
 }
 
@@ -161,7 +163,14 @@ impl ListenerPolicy {
             }
             return Err(Box::new(refusal));
         }
-        Ok(Admitted { peer, visit, is_public, is_script: request.headers().contains_key(REQUESTED_WITH) })
+        let is_admin = request.uri().path().starts_with("/admin/v1/");
+        Ok(Admitted {
+            peer,
+            visit,
+            is_public,
+            is_admin,
+            is_script: request.headers().contains_key(REQUESTED_WITH),
+        })
     }
 
     /// Runs the route of an admitted request for as long as its login is valid, and completes its response.
@@ -175,6 +184,10 @@ impl ListenerPolicy {
             visit.decorate(response.headers_mut());
         } else if admitted.is_public {
             response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        }
+        if admitted.is_admin {
+            // An `<object>` on another page carries a remembered password, and its events reveal the status.
+            response.headers_mut().insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN"));
         }
         if admitted.is_script && offers_basic(&response) {
             // A browser would answer with its own login dialog instead of passing the 401 to the page.
