@@ -83,6 +83,11 @@ pub(super) trait Transport: Send {
     /// Returns the amount of unwritten output, which is nonzero until it is flushed.
     fn unwritten(&self) -> usize;
 
+    /// Returns whether the peer has ended the exchange, so that the unwritten output may never be sent.
+    fn has_peer_closed(&self) -> bool {
+        false
+    }
+
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written;
 
     /// Performs the closing handshake after all output is written. The driver applies a timeout.

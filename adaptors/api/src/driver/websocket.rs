@@ -61,6 +61,8 @@ pub(super) struct WebSocketTransport<S, M> {
     /// An EOF or error that is reported after the messages before it.
     end: Option<Input>,
     read_failed: bool,
+    /// Whether the peer's close frame has been read. The socket refuses messages after it.
+    has_peer_closed: bool,
     close_state: CloseState,
     login_flag: Option<Arc<AtomicBool>>,
 }
@@ -82,6 +84,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             missed_pongs: 0,
             end: None,
             read_failed: false,
+            has_peer_closed: false,
             close_state: CloseState::None,
             login_flag: None,
         }
@@ -242,7 +245,11 @@ where
                     continue;
                 }
                 // tungstenite answers pings and close frames itself, and ends its stream after a close.
-                (Message::Ping(_) | Message::Close(_), _) => continue,
+                (Message::Ping(_), _) => continue,
+                (Message::Close(_), _) => {
+                    self.has_peer_closed = true;
+                    continue;
+                }
             };
             *total.get_or_insert(0) += input.len();
             let result = match &mut self.stream {
@@ -330,6 +337,10 @@ where
 
     fn unwritten(&self) -> usize {
         self.bytes + self.unflushed
+    }
+
+    fn has_peer_closed(&self) -> bool {
+        self.has_peer_closed
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written {

@@ -177,9 +177,13 @@ impl Outbound {
     pub fn ack_after_write(&mut self, id: RequestId, lease: Lease) {
         let request = Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: false });
         match self.account {
-            Some(_) => self.extras.get_or_insert_default().acks_after_write.push((id, request)),
+            Some(_) => self.request_after_write(id, request),
             None => self.request(id, request),
         }
+    }
+
+    pub(crate) fn request_after_write(&mut self, id: RequestId, request: Request) {
+        self.extras.get_or_insert_default().acks_after_write.push((id, request));
     }
 
     /// Authorizes a publish that the session wants to keep, as in a transaction, and adds its memory to `held`.

@@ -112,8 +112,11 @@ where
     pub(super) fn drain(&mut self, now: Instant) {
         (self.stop, self.tick_at) = (None, Some(now));
         self.set_flushed();
-        // A stop waits for the output, so requeueing its messages would only repeat them.
-        self.uplink.release_acks();
+        // A stop waits for the output, so requeueing its messages would only repeat them. After the peer's close
+        // frame, that output can no longer be sent.
+        if !self.transport.has_peer_closed() {
+            self.uplink.release_acks();
+        }
         self.feeds.report_positions(&mut *self.session, &mut self.out);
         if let Some(notice) = self.uplink.port().storage_failure().or_else(|| self.uplink.port().lost_owner())
         {

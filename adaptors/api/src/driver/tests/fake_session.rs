@@ -86,6 +86,11 @@ impl FakeSession {
             ("mailbox", _) => {
                 out.request(RequestId(0), Request::Mailbox { consumer: ConsumerId(1), prefix: "r" });
             }
+            // A query stands in for the ack, because the driver only decides when to submit it.
+            ("ack", id) => {
+                write_line(out, "delivery");
+                out.request_after_write(RequestId(id.parse().unwrap()), Request::Query(Query::Stats));
+            }
             // Stops consuming input until the next reply.
             ("wait", _) => self.awaits_reply = true,
             ("login", user) => out.login = login(user),

@@ -26,6 +26,8 @@ use crate::{MessageFormat, UnfinishedBudget};
 struct FakeSocket {
     input: mpsc::UnboundedReceiver<Message>,
     output: mpsc::UnboundedSender<Message>,
+    /// Whether flushes never complete, as with a peer that does not read.
+    is_blocked: bool,
 }
 
 impl DirectWrite for FakeSocket {}
@@ -50,7 +52,7 @@ impl Sink<Message> for FakeSocket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        Poll::Ready(Ok(()))
+        if self.is_blocked { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 
     fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<(), Error>> {
@@ -64,15 +66,19 @@ struct Pair {
     receive: mpsc::UnboundedReceiver<Message>,
     broker: FakeBroker,
     task: JoinHandle<()>,
-    _stop: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
 }
 
 fn pair(format: MessageFormat) -> Pair {
+    start_pair(format, false)
+}
+
+fn start_pair(format: MessageFormat, is_blocked: bool) -> Pair {
     let (send, input) = mpsc::unbounded_channel();
     let (output, receive) = mpsc::unbounded_channel();
     let broker = FakeBroker::default();
     let (stop, stopped) = watch::channel(false);
-    let transport = WebSocketTransport::new(FakeSocket { input, output }, format);
+    let transport = WebSocketTransport::new(FakeSocket { input, output, is_blocked }, format);
     let context = context(&UnfinishedBudget::default());
     let session = Box::<FakeSession>::default();
     let connection = Connection::new(
@@ -85,7 +91,7 @@ fn pair(format: MessageFormat) -> Pair {
         super::register(&context),
     );
     let task = tokio::spawn(async move { drive(Box::new(connection), &Default::default()).await });
-    Pair { send, receive, broker, task, _stop: stop }
+    Pair { send, receive, broker, task, stop }
 }
 
 impl Pair {
@@ -195,6 +201,27 @@ async fn session_error_becomes_a_close_frame() {
     let Message::Close(Some(frame)) = pair.next().await else { panic!("no close") };
     assert_eq!(frame.code, 1002);
     assert!(frame.reason.len() <= 123, "{}", frame.reason.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_acknowledges_no_unwritten_delivery_after_the_peers_close_frame() {
+    for has_peer_closed in [false, true] {
+        let pair = start_pair(MessageFormat::Text, true);
+        pair.text("mailbox\n");
+        assert_eq!(pair.broker.batch().await, [0]);
+        pair.text("ack 77\nask\n");
+        if has_peer_closed {
+            pair.send.send(Message::Close(None)).unwrap();
+        }
+        assert_eq!(pair.broker.batch().await, [1]);
+        pair.stop.send_replace(true);
+        pair.task.await.unwrap();
+        let mut requests = Vec::new();
+        while pair.broker.has_batch() {
+            requests.extend(pair.broker.batch().await);
+        }
+        assert_eq!(requests.contains(&77), !has_peer_closed, "{requests:?}");
+    }
 }
 
 /// Starts a server with a message limit of 1000 bytes and returns its URL.
