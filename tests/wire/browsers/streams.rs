@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use framegate_adaptor_api::now_ms;
+use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::sse::{Event, Sse};
 use harness::wait::WAIT_MAX;
@@ -208,11 +209,17 @@ const LARGE_DATA_BYTES: usize = 12 << 20;
 
 /// Polls one large event with automatic acks over HTTP/1.1, and returns once the response has begun.
 fn begin_large_poll(site: &Site, token: &str) -> TcpStream {
-    site.admin("POST", "queues/work/publish", &json!({"data": "x".repeat(LARGE_DATA_BYTES)}));
-    let mut poll = TcpStream::connect(&site.address).expect("a connection");
+    begin_large_response(site, "GET /v1/queues/q/events?ack=auto", token, "")
+}
+
+fn begin_large_response(site: &Site, route: &str, token: &str, body: &str) -> TcpStream {
+    site.messagex().ok("QUEUE_DECLARE", json!({"name": "q"}));
+    site.admin("POST", "queues/q/publish", &json!({"data": "x".repeat(LARGE_DATA_BYTES)}));
+    let listener = if route.contains(" /api/") { "amqp-http" } else { "http" };
+    let mut poll = TcpStream::connect(site.gateway.address(listener)).expect("a connection");
     poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-    let target = format!("/v1/queues/work/events?ack=auto&access_token={token}");
-    let request = format!("GET {target} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    let headers = format!("Authorization: Bearer {token}\r\nContent-Length: {}", body.len());
+    let request = format!("{route} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{headers}\r\n\r\n{body}");
     poll.write_all(request.as_bytes()).expect("a request");
     let mut status = [0; 12];
     poll.read_exact(&mut status).expect("a status line");
@@ -229,14 +236,21 @@ fn assert_large_poll_completes(mut poll: TcpStream) {
 
 #[test]
 fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
-    let mut site = Site::start(Options::default());
+    let mut site = Site::start(with_optional_listeners(Options::default()));
     let poll = begin_large_poll(&site, ADMIN);
+    let options = r#"{"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}"#;
+    let gets = [("POST /admin/v1/queues/q/get", ""), ("POST /api/queues/%2F/q/get", options)]
+        .map(|(route, body)| begin_large_response(&site, route, ADMIN, body));
 
     site.gateway.terminate();
     // A stop closes other stalled connections within two seconds. The reader cannot observe that without reading.
     std::thread::sleep(Duration::from_secs(3));
 
     assert_large_poll_completes(poll);
+    for mut get in gets {
+        let len = get.read_to_end(&mut Vec::new()).expect("a response");
+        assert!(len > LARGE_DATA_BYTES, "the response ended after {len} bytes");
+    }
     assert!(site.gateway.wait().success());
 }
 

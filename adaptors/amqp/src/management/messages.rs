@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use framegate_adaptor_api::http::LongPoll;
+use framegate_adaptor_api::http::sse::AcksOnWrite;
 use framegate_adaptor_api::{Adaptors, Egress, WireRef};
 use framegate_broker::{Delivery, Outcome, Publish};
 use framegate_frame::Limits;
@@ -123,7 +124,9 @@ pub(super) async fn get(call: Call) -> ApiResult {
         row["message_count"] = count.into();
     }
     // Nothing may fail after the messages were removed, so the list parameters do not apply.
-    Ok(json_response(StatusCode::OK, &rows.into()))
+    let mut response = json_response(StatusCode::OK, &rows.into());
+    response.extensions_mut().insert(AcksOnWrite);
+    Ok(response)
 }
 
 /// Describes a message as `basic.get` would deliver it. Returns `None` if a layer refuses it.
