@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `LOGIN token vhost`, `CLAIM name`, `CONSUME queue` | `OK` |
 //! | `COMMIT part...` with `put:key=value`, `fill:key=bytes`, `delete:key`, `send:queue=body`, `ack:seq` | `OK` |
+//! | `OPEN id`, which opens a stored session that never expires | `OK` |
 //! | `GET key` | `VALUE text` or `NONE` |
 //! | `SCAN limit prefix [after]` | `KEYS key...` |
 //! | `SEND queue count`, which publishes the numbers below `count` | `OK` |
@@ -20,7 +21,8 @@ use std::time::Duration;
 
 use framegate_adaptor_api::broker::{
     BrokerError, Consume, ConsumerId, Define, Distribution, Effect, Envelope, Filter, GroupSpec, Lease,
-    Member, Name, Outcome, Position, Query, Reply, Request, RequestId, Seq, Settle,
+    Member, Name, Outcome, Position, Query, Reply, Request, RequestId, Seq, SessionRequest, SessionSpec,
+    Settle,
 };
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionEnd};
 use framegate_adaptor_api::frame::{Frame, FrameKind, Limits};
@@ -139,6 +141,11 @@ impl Stateful {
                     Some(Login { credentials: Credentials::token(token), vhost: Some(vhost.to_owned()) });
             }
             ["CLAIM", name] => out.claim(id, name),
+            ["OPEN", name] => {
+                let mut spec = SessionSpec::new(name, 100, 100);
+                spec.expiry_ms = SessionSpec::NEVER;
+                out.session(id, SessionRequest::Open(Box::new(spec)));
+            }
             ["COMMIT", ref parts @ ..] => out.commit(id, parse_batch(parts)?),
             ["GET", key] => out.get(id, key),
             ["SCAN", limit, prefix, ref after @ ..] => {

@@ -257,6 +257,17 @@ fn claim_of_another_user_is_refused_until_it_ends() {
 }
 
 #[test]
+fn refused_opening_of_an_offline_session_does_not_keep_its_owner_out() {
+    let gateway = start();
+    let (mut ann, mut bob) = (Client::ann(&gateway), Client::login(&gateway, "stateful", "bob", "/"));
+    ann.ok("OPEN device");
+    // A new login leaves the session without a connection.
+    ann.ok("LOGIN ann /");
+    assert_eq!(bob.call("OPEN device"), "ERR the name 'device' is claimed by another user");
+    ann.ok("OPEN device");
+}
+
+#[test]
 fn vhosts_and_protocols_have_their_own_keys_and_claims() {
     let gateway = start();
     let scopes = [("stateful", "/"), ("stateful", "other"), ("bystander", "/")];

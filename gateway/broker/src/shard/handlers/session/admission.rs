@@ -18,17 +18,19 @@ pub(super) struct Admitted {
     pub(super) will: Option<PendingWill>,
 }
 
-/// Makes the checks in advance if the session has a client, which a refused login must not disconnect.
+/// Makes the checks before the claim if the session has a client or belongs to another user. A refused login must
+/// neither disconnect that client nor hold a claim that keeps the owner out.
 pub(crate) fn check_takeover(
     shard: &mut Shard,
     key: &ScopedKey,
     principal: &Principal,
     mut spec: SessionSpec,
 ) -> Result<(), BrokerError> {
-    match shard.sessions.find(key).and_then(|queue| shard.sessions.get(queue)?.connection) {
-        Some(_) => check(shard, key, principal, &mut spec).map(drop),
-        None => Ok(()),
+    let session = shard.sessions.find(key).and_then(|queue| shard.sessions.get(queue));
+    if session.is_some_and(|session| session.connection.is_some() || !session.admits(principal)) {
+        check(shard, key, principal, &mut spec)?;
     }
+    Ok(())
 }
 
 /// Checks the owner, the limits and the backlog. Takes the will out of `spec`.
