@@ -167,7 +167,8 @@ pub trait Session: Send {
     fn open(&mut self, out: &mut Outbound);
 
     /// Returns whether the session may still request a login that names a vhost. It must not use the broker
-    /// while this is true.
+    /// while this is true. It must already be false when the session requests its last login. With several shards, an
+    /// earlier login only checks the credentials, and a request after it closes the connection.
     ///
     /// Without this method, a stream protocol reaches only the vhosts on its listener's shard; see
     /// [`sharding`](crate::sharding).
@@ -371,6 +372,9 @@ pub trait Session: Send {
     ///
     /// Requests and commits in `out`, such as a last will, get no reply. They are dropped if the user
     /// has lost access, or if the server aborts the connection at shutdown. All else in `out` is ignored.
+    ///
+    /// A server that is stopping refuses publishes, and commits that contain one. The
+    /// [`Will`](crate::broker::Will) of a stored session survives both a stop and a crash.
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {
         let _ = (end, out);
     }
