@@ -6,7 +6,6 @@
 //! A user that 0.1.1 has written is the earlier one if its password hash is unchanged, because a new hash has a new
 //! salt. Otherwise a new password cannot be told from a new user, so the earlier one's data is kept but withheld.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use framegate_broker::{Broker, KvEntry, KvStore, WriteBatch};
@@ -15,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::account::{CONFIGURED_USER, password_id};
 use super::change::IdentityError;
 use super::model::User;
-use super::records::{Records, TokenRecord, parse, put, system_vhost};
+use super::records::{AccountDeletion, Records, TokenRecord, parse, put, system_vhost};
 
 /// Has the keys `user/NAME`, `token/NAME` and [`DELETIONS_KEY`]. The name ends with the format's version.
 const NAMESPACE: &str = "identity.accounts.1";
@@ -88,21 +87,18 @@ pub(super) async fn recover(
 ) -> Result<(Records, WriteBatch), IdentityError> {
     let (store, mut entries) = (store(broker), Vec::<KvEntry>::new());
     store.for_each("", |entry| entries.push(entry)).await?;
-    let (mut copies, mut deletions) = (HashMap::<Arc<str>, Account>::new(), Vec::new());
-    for entry in &entries {
-        if &*entry.key == DELETIONS_KEY {
-            deletions = parse(entry)?;
-        } else {
-            copies.insert(Arc::clone(&entry.key), parse(entry)?);
-        }
-    }
+    // The entries are in the order of their keys.
+    let find =
+        |key: &str| entries.binary_search_by(|entry| (*entry.key).cmp(key)).ok().map(|at| &entries[at]);
+    let copy_of = |key: &str| find(key).map(parse::<Account>).transpose();
+    let deletions: Vec<AccountDeletion> = find(DELETIONS_KEY).map_or(Ok(Vec::new()), parse)?;
     let (mut records, mut batch) = (stored.clone(), store.batch());
     if records.settings.deleted_accounts.is_empty() {
         records.settings.deleted_accounts.clone_from(&deletions);
     }
     for (name, user) in stored.users.iter() {
         let key = format!("user/{name}");
-        let (copy, mut account) = (copies.remove(key.as_str()), Account::of_user(user));
+        let (copy, mut account) = (copy_of(&key)?, Account::of_user(user));
         if account.id == 0 {
             let new_id = |after: u64| records.settings.creation_time_ms(name, after.max(CONFIGURED_USER) + 1);
             (account.id, account.may_be_namesake) = match &copy {
@@ -125,16 +121,20 @@ pub(super) async fn recover(
     }
     for (name, token) in stored.tokens.iter() {
         let key = format!("token/{name}");
-        let (copy, account) = (copies.remove(key.as_str()), Account::of_token(token));
+        let (copy, account) = (copy_of(&key)?, Account::of_token(token));
         if let Some(copy) = copy.as_ref().filter(|copy| copy.id < account.id) {
             records.settings.record_deletion(name, copy.id, now_ms);
         }
         write(&mut batch, &key, copy.as_ref(), Some(&account))?;
     }
-    for (key, copy) in &copies {
-        let name = key.split_once('/').map_or("", |(_, name)| name);
-        records.settings.record_deletion(name, copy.id, now_ms);
-        batch.delete(key);
+    for entry in &entries {
+        let name = match entry.key.split_once('/') {
+            Some(("user", name)) if stored.users.get(name).is_none() => name,
+            Some(("token", name)) if stored.tokens.get(name).is_none() => name,
+            _ => continue,
+        };
+        records.settings.record_deletion(name, parse::<Account>(entry)?.id, now_ms);
+        batch.delete(&entry.key);
     }
     if records.settings.deleted_accounts != deletions {
         put(&mut batch, DELETIONS_KEY, &records.settings.deleted_accounts)?;

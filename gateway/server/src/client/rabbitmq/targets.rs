@@ -1,7 +1,5 @@
 //! Checks whether framegate's queue would lose messages that RabbitMQ's keeps.
 
-use std::collections::HashMap;
-
 use framegate_broker::policy::{Applied, Policy, PolicyError, PolicyKind};
 use serde_json::{Value, json};
 
@@ -18,14 +16,18 @@ pub(super) fn predict(
     vhost: Option<&str>,
     queues: &mut [Queue],
 ) {
-    let mut by_vhost = HashMap::new();
+    let parse = |name: &str| {
+        let mut policies = policies_in(existing, name, false)?;
+        policies.extend(policies_in(file, name, vhost.is_some())?);
+        Ok::<_, PolicyError>(policies)
+    };
+    // RabbitMQ lists its queues by vhost, so it is enough to keep the policies of the last one.
+    let (mut last_vhost, mut policies) = (None, Ok(Vec::new()));
     for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
-        let policies = by_vhost.entry(queue.vhost.clone()).or_insert_with(|| {
-            let mut policies = policies_in(existing, &queue.vhost, false)?;
-            policies.extend(policies_in(file, &queue.vhost, vhost.is_some())?);
-            Ok::<_, PolicyError>(policies)
-        });
-        let policies = match policies {
+        if last_vhost.as_ref() != Some(&queue.vhost) {
+            (last_vhost, policies) = (Some(queue.vhost.clone()), parse(&queue.vhost));
+        }
+        let policies = match &policies {
             Ok(policies) => policies,
             Err(error) => {
                 queue.result = Some(Ok(format!("cannot be predicted: a policy has an {error}")));
