@@ -96,8 +96,8 @@ pub(crate) fn subscriber_share(inbound: usize) -> usize {
 
 /// Atomically writes the listeners' addresses as `{"name":"addr",...}`.
 pub(crate) fn write_ports(path: &Path, bound: &[(String, String)]) -> std::io::Result<()> {
-    let ports: BTreeMap<&str, &str> =
-        bound.iter().map(|(name, addr)| (name.as_str(), addr.as_str())).collect();
+    let mut ports = BTreeMap::<&str, &str>::new();
+    ports.extend(bound.iter().map(|(name, addr)| (name.as_str(), addr.as_str())));
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}.tmp", std::process::id()));
     let mut file = std::fs::File::create(&temporary)?;

@@ -110,7 +110,8 @@ fn collect_differences(path: &str, ours: &Value, theirs: &Value, keys: &mut Vec<
         return keys.push(path.to_owned());
     }
     let tables = [ours, theirs].into_iter().filter_map(Value::as_object);
-    let names: BTreeSet<&String> = tables.flat_map(|table| table.keys()).collect();
+    let mut names = BTreeSet::<&String>::new();
+    names.extend(tables.flat_map(|table| table.keys()));
     for name in names {
         let key = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
         collect_differences(&key, &ours[name], &theirs[name], keys);

@@ -120,7 +120,8 @@ pub(super) fn consumers(args: &ConsumersArgs) -> Result<Exit, FatalError> {
         Some(ConsumerAction::Close { queue, tag, reason }) => {
             let list = admin.get(&with_query("consumers", &[("queue", Some(queue))]))?;
             let selected = rows(&list).iter().filter(|row| tag.as_ref().is_none_or(|tag| row["tag"] == *tag));
-            let ids: BTreeSet<u64> = selected.filter_map(|row| row["connection"].as_u64()).collect();
+            let mut ids = BTreeSet::<u64>::new();
+            ids.extend(selected.filter_map(|row| row["connection"].as_u64()));
             if ids.is_empty() {
                 let tag = tag.as_ref().map(|tag| format!(" with tag {tag:?}")).unwrap_or_default();
                 return Err(FatalError::failed(format!("queue {queue:?} has no consumer{tag}")));

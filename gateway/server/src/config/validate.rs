@@ -86,7 +86,8 @@ fn check_general(config: &Config, origins: &Origins) -> Result<(), ConfigError> 
     if !config.vhosts.iter().any(|v| v == "/") {
         return Err(origins.error("vhosts", vhost_list(), "must contain \"/\""));
     }
-    if config.vhosts.iter().collect::<BTreeSet<_>>().len() != config.vhosts.len() {
+    let mut seen = BTreeSet::new();
+    if !config.vhosts.iter().all(|vhost| seen.insert(vhost)) {
         return Err(origins.error("vhosts", vhost_list(), "must not contain a name twice"));
     }
     Ok(())

@@ -218,7 +218,8 @@ pub(crate) fn effective(
     let names =
         protocols.iter().flat_map(|p| p.mounts.iter().filter(is_standalone).map(|m| m.name)).chain([HTTP]);
     let off = || ListenerSection { addr: Some("off".to_owned()), ..ListenerSection::default() };
-    let mut all: BTreeMap<String, ListenerSection> = names.map(|name| (name.to_owned(), off())).collect();
+    let mut all = BTreeMap::<String, ListenerSection>::new();
+    all.extend(names.map(|name| (name.to_owned(), off())));
     for listener in planned {
         let (addr, vhost) = (Some(listener.addr.to_string()), Some(listener.vhost.to_string()));
         let vhost = vhost.filter(|_| listener.name != CLUSTER);

@@ -153,7 +153,8 @@ impl MirrorShard {
         }
         let is_placed_here = |name: &&String| self.placement.get(*name).copied().unwrap_or(0) == self.index;
         let names = directory.vhosts().map(|vhost| &vhost.name).filter(is_placed_here);
-        let wanted: BTreeSet<_> = names.filter_map(|name| Name::new(name).ok()).collect();
+        let mut wanted = BTreeSet::<Name>::new();
+        wanted.extend(names.filter_map(|name| Name::new(name).ok()));
         // Both fail only if the broker has stopped, and it then refuses the client anyway.
         for vhost in self.broker().vhosts().iter().filter(|vhost| !wanted.contains(*vhost)) {
             let _ = self.broker().remove_vhost(vhost).await;

@@ -295,8 +295,8 @@ fn start_services(
 ) -> Result<BTreeMap<&'static str, Service>, FatalError> {
     let built_in = node.listeners.iter().filter(|listener| !listener.plan.is_additional());
     // Keep console views per vhost, so that a listener cannot replace or show those of another vhost.
-    let mut views: BTreeMap<&Name, Views> =
-        built_in.map(|l| (&l.plan.vhost, template.views.clone())).collect();
+    let mut views = BTreeMap::<&Name, Views>::new();
+    views.extend(built_in.map(|l| (&l.plan.vhost, template.views.clone())));
     let mut services = BTreeMap::new();
     for listener in &node.listeners {
         let plan = &listener.plan;

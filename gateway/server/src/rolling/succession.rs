@@ -48,7 +48,8 @@ impl ClaimSettings {
 
 /// Describes what all nodes must agree on. The servers and client options may differ.
 pub(crate) fn describe_engine(config: &Config, name: &str, engine: &EngineSection) -> Value {
-    let topics: BTreeSet<_> = engine.topics.iter().collect();
+    let mut topics = BTreeSet::<&String>::new();
+    topics.extend(engine.topics.iter());
     let reading = json!([engine.reader_group(), engine.from, engine.poison_topic]);
     json!([name, engine.kind, engine.vhost, topics, engine.codec(config), reading])
 }
