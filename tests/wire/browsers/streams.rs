@@ -5,7 +5,6 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use framegate_adaptor_api::now_ms;
-use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::sse::{Event, Sse};
 use harness::wait::WAIT_MAX;
@@ -236,7 +235,7 @@ fn assert_large_poll_completes(mut poll: TcpStream) {
 
 #[test]
 fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
-    let mut site = Site::start(with_optional_listeners(Options::default()));
+    let mut site = Site::start(Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'"));
     let poll = begin_large_poll(&site, ADMIN);
     let options = r#"{"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}"#;
     let gets = [("POST /admin/v1/queues/q/get", ""), ("POST /api/queues/%2F/q/get", options)]
