@@ -234,6 +234,7 @@ fn assert_large_poll_completes(mut poll: TcpStream) {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the length of the stall is the input of the test")]
 fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
     let mut site = Site::start(Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'"));
     let poll = begin_large_poll(&site, ADMIN);
