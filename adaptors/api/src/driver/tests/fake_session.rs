@@ -86,7 +86,7 @@ impl FakeSession {
             ("mailbox", _) => {
                 out.request(RequestId(0), Request::Mailbox { consumer: ConsumerId(1), prefix: "r" });
             }
-            // A query stands in for the ack, because the driver only decides when to submit it.
+            // Any request will do as the ack, because the tests check only whether it is submitted.
             ("ack", id) => {
                 write_line(out, "delivery");
                 out.request_after_write(RequestId(id.parse().unwrap()), Request::Query(Query::Stats));
