@@ -31,6 +31,13 @@ impl<T> SharedSort<T> for [T] {
     }
 }
 
+/// Collects into a `BTreeMap` or `BTreeSet` without the sort that `collect` compiles. Internal to the workspace.
+pub fn insert_all<T, C: Default + Extend<T>>(items: impl IntoIterator<Item = T>) -> C {
+    let mut collection = C::default();
+    collection.extend(items);
+    collection
+}
+
 #[inline(never)]
 fn sorted_indices(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
     let mut order: Vec<usize> = (0..len).collect();

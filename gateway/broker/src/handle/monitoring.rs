@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Broker;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest};
-use crate::sort::SharedSort as _;
+use crate::sort::{SharedSort as _, insert_all};
 use crate::types::churn::Churn;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
@@ -164,10 +164,10 @@ impl Broker {
     ) -> Result<BTreeSet<Name>, BrokerError> {
         if let Some(vhost) = vhost {
             self.check_vhost(principal, vhost)?;
-            return Ok(BTreeSet::from([vhost.clone()]));
+            return Ok(insert_all([vhost.clone()]));
         }
         let served = self.shared().served_vhosts.all();
-        Ok(served.into_iter().filter(|vhost| principal.may_enter(vhost)).collect())
+        Ok(insert_all(served.into_iter().filter(|vhost| principal.may_enter(vhost))))
     }
 }
 

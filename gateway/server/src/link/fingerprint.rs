@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use aws_lc_rs::hmac;
+use framegate_broker::sort::insert_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -102,7 +103,7 @@ impl Fingerprint {
             node: config.cluster.node_name(),
             revision: 0,
             has_joined: false,
-            listeners: listeners.collect(),
+            listeners: insert_all(listeners),
             retention: Retention::new(config),
             allows_lower_retention: config.cluster.allow_lower_retention,
             is_exposed: for_clients().any(|listener| !listener.addr.ip().is_loopback()),
@@ -112,7 +113,7 @@ impl Fingerprint {
             has_logins: false,
             is_edge: config.cluster.edge,
         };
-        Self { current: current.collect(), earlier: BTreeMap::new(), details: Some(details) }
+        Self { current: insert_all(current), earlier: BTreeMap::new(), details: Some(details) }
             .with_auth(key, auth)
     }
 

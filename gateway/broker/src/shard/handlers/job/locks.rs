@@ -20,6 +20,7 @@ use crate::shard::handlers::{Shard, consume, settle};
 use crate::shard::ids::ConsumerKey;
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::log::ShardLog;
+use crate::sort::insert_all;
 use crate::state::JobEntry;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
 use crate::types::job::JobLock;
@@ -164,7 +165,7 @@ pub(crate) fn detach_leases(
         .filter(|seq| attempts.outlives_connection((queue, Seq(*seq)), is_draining))
         .collect();
     if !seqs.is_empty() {
-        let detached = seqs.iter().filter_map(|seq| leases.remove_entry(seq)).collect();
+        let detached = insert_all(seqs.iter().filter_map(|seq| leases.remove_entry(seq)));
         let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);
         for seq in seqs {
             attempts.detach((queue, Seq(seq)), consumer);
@@ -202,7 +203,7 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
             let deadline_ms = token.map_or(0, |_| monotonic_deadline(renewed_ms, lock.lock_ms, now));
             (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token, is_provisional: false })
         });
-        let consumer = shard.consumers.adopt_leases(queue, leases.collect(), &mut shard.ctx);
+        let consumer = shard.consumers.adopt_leases(queue, insert_all(leases), &mut shard.ctx);
         for ((_, seq), lock) in run {
             recover_attempt(shard, (queue, Seq(*seq)), *lock, consumer, takeover_ms);
         }

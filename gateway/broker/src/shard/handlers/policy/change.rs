@@ -8,6 +8,7 @@ use crate::shard::command::ReplyTo;
 use crate::shard::handlers::{Shard, not_found, reply, topic};
 use crate::shard::ids::AnswerTo;
 use crate::shard::policy::{Deferred, Sweep, Target};
+use crate::sort::insert_all;
 use crate::types::definition::TopicSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
@@ -65,12 +66,16 @@ fn start(
 ) -> Result<Progress, BrokerError> {
     shard.ctx.shared.served_vhosts.check(vhost)?;
     match change {
-        PolicyChange::Put(policy) => return replace(shard, vhost, [(id(&policy), Some(policy))].into(), to),
+        PolicyChange::Put(policy) => {
+            return replace(shard, vhost, insert_all([(id(&policy), Some(policy))]), to);
+        }
         PolicyChange::PutAll(policies) => {
             let changes = policies.into_iter().map(|policy| (id(&policy), Some(policy)));
-            return replace(shard, vhost, changes.collect(), to);
+            return replace(shard, vhost, insert_all(changes), to);
         }
-        PolicyChange::Delete(kind, name) => return replace(shard, vhost, [((kind, name), None)].into(), to),
+        PolicyChange::Delete(kind, name) => {
+            return replace(shard, vhost, insert_all([((kind, name), None)]), to);
+        }
         PolicyChange::MaxQueues(max) => {
             store::write_max_queues(shard, vhost, max)?;
             shard.ctx.shared.policies.edit(vhost, |set| set.max_queues = max);
