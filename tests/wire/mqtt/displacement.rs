@@ -61,6 +61,68 @@ fn shared_subscription_keeps_what_any_member_may_read() {
 }
 
 #[test]
+fn backlog_of_one_member_does_not_displace_the_messages_of_another() {
+    let mut gateway = start(&format!("protocols.mqtt.queued_messages_max = 3\n{USERS}"));
+    let [ann, names] = ["ann", "names"].map(|user| v5(user).stored().with_login(user, user));
+    for member in [&ann, &names] {
+        subscriber(&gateway, member, "$share/g/#", 1).disconnect();
+    }
+    for body in numbers(0..4) {
+        if body == "2" {
+            gateway = gateway.kill_and_restart();
+        }
+        let mut root = root().open(&gateway);
+        root.publish(&message("users/ann/t", body));
+        numbers(0..6).iter().for_each(|body| root.publish(&message("own/t", body)));
+    }
+    for (member, range) in [(ann, 1..4), (names, 3..6)] {
+        let mut client = member.resume(&gateway);
+        assert_eq!(numbers(range), [(); 3].map(|()| client.take().body()));
+    }
+}
+
+#[test]
+fn member_that_reads_everything_neither_displaces_nor_repeats_the_messages_of_another() {
+    let gateway = start(&format!("protocols.mqtt.queued_messages_max = 400\n{USERS}"));
+    let (ann, all) = (v5("ann").stored().with_login("ann", "ann"), v5("all").stored().with_login("", "root"));
+    for member in [&ann, &all] {
+        subscriber(&gateway, member, "$share/g/#", 1).disconnect();
+    }
+    let mut root = root().open(&gateway);
+    for id in 1..=1500 {
+        let topic = if id <= 300 { "users/ann/t" } else { "other" };
+        root.send(&message(topic, id.to_string()).with_id(id));
+    }
+    (1..=1500).for_each(|id| drop(root.expect_reply(PUBACK, id)));
+    let mut client = ann.resume(&gateway);
+    assert_eq!((0..300).map(|_| client.take().body()).collect::<Vec<_>>(), numbers(1..301));
+    client.disconnect();
+    // The queue may exceed the 700 messages of both members by an eighth, and by what arrives during a sweep.
+    let oldest: u32 = all.resume(&gateway).take().body().parse().expect("a number");
+    assert!((1000..=1101).contains(&oldest), "{oldest}");
+}
+
+#[test]
+fn qos_0_traffic_displaces_no_confirmed_message_among_members_with_different_rights() {
+    let gateway = start(&format!("protocols.mqtt.queued_messages_max = 3\n{USERS}"));
+    let names = v5("names").stored().with_login("names", "names");
+    subscriber(&gateway, &names, "$share/g/#", 1).disconnect();
+    let ann = v5("ann").with_login("ann", "ann").with_number(RECEIVE_MAX, 1);
+    let (mut ann, mut root) = (subscriber(&gateway, &ann, "$share/g/#", 1), root().open(&gateway));
+    root.publish(&message("users/ann/t", "held"));
+    let held = ann.expect(PUBLISH);
+    for body in numbers(0..3) {
+        root.publish(&message("users/ann/t", &body));
+        (0..5).for_each(|_| root.publish(&message("users/ann/t", "noise").with_qos(0)));
+        root.publish(&message("own/t", body));
+    }
+    ann.ack(PUBACK, held.id);
+    for mut client in [ann, names.resume(&gateway)] {
+        assert_eq!(numbers(0..3), [(); 3].map(|()| client.take().body()));
+    }
+}
+
+#[test]
 fn own_messages_under_no_local_displace_nothing() {
     let gateway = start("protocols.mqtt.queued_messages_max = 4");
     let mut client = subscriber(&gateway, &v5("c").with_number(RECEIVE_MAX, 1), "t/+", 1);

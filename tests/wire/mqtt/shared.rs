@@ -2,6 +2,7 @@
 
 use harness::peers::mqtt::*;
 
+use super::permissions::{USERS, root};
 use super::{NONE, VERSIONS, numbers, start, subscriber};
 
 #[test]
@@ -162,4 +163,21 @@ fn member_that_lowers_its_qos_to_0_leaves_the_backlog_to_others() {
     publisher.publish(&message("t", "live"));
     assert_eq!(member.take().body(), "live");
     assert_eq!(keeper.resume(&gateway).take().body(), "waiting");
+}
+
+#[test]
+fn member_with_qos_0_gets_the_backlog_that_no_member_with_qos_1_may_read() {
+    let gateway = start(USERS);
+    let [ann, names] = ["ann", "names"].map(|user| v5(user).with_login(user, user));
+    for keeper in [&ann, &names] {
+        subscriber(&gateway, &keeper.clone().stored(), "$share/g/#", 1).disconnect();
+    }
+    let mut publisher = root().open(&gateway);
+    ["users/ann/t", "own/t", "other"].iter().for_each(|topic| publisher.publish(&message(topic, "x")));
+
+    let mut member = subscriber(&gateway, &root(), "$share/g/#", 0);
+    assert_eq!(member.take().topic, "other");
+    names.open(&gateway).disconnect();
+    assert_eq!(member.take().topic, "own/t");
+    assert_eq!(ann.stored().resume(&gateway).take().topic, "users/ann/t");
 }

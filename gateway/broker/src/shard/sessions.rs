@@ -97,6 +97,7 @@ pub(crate) struct Group {
 }
 
 /// The progress of the search for messages that a full queue can never deliver.
+#[derive(Default)]
 pub(crate) struct Scan {
     /// The filters of the queue's receivers. Empty if every message may have one.
     pub(crate) filters: Vec<ReadFilter>,
@@ -108,6 +109,20 @@ pub(crate) struct Scan {
     pub(crate) latest_expiry_ms: u64,
     /// When the first examined message expires behind one that has not.
     pub(crate) restart_at_ms: u64,
+    /// The filters of a group's members that acknowledge, once they were needed.
+    pub(crate) keepers: Option<Vec<ReadFilter>>,
+    pub(crate) sweep: Sweep,
+}
+
+/// The progress of applying a group's length limit to each of its filters.
+#[derive(Default)]
+pub(crate) struct Sweep {
+    /// The queue length above which the next sweep starts.
+    pub(crate) due_above: Option<u64>,
+    /// The number of messages that each filter keeps. Empty between sweeps.
+    pub(crate) kept: Vec<u64>,
+    /// The positions below which the persistent and the transient messages remain to be counted.
+    pub(crate) below: [u64; 2],
 }
 
 pub(crate) struct Replay {
@@ -171,7 +186,7 @@ impl Session {
         self.account = DELETED_ACCOUNT;
     }
 
-    fn is_disowned(&self) -> bool {
+    pub(crate) fn is_disowned(&self) -> bool {
         self.account == DELETED_ACCOUNT
     }
 

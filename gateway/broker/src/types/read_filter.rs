@@ -15,6 +15,11 @@ const COMPILED_MAX: usize = 256;
 pub(crate) struct ReadFilter(Arc<str>);
 
 impl ReadFilter {
+    /// Returns the filter that allows every key.
+    pub(crate) fn unrestricted() -> Self {
+        Self("[]".into())
+    }
+
     pub(crate) fn from_json(lists: &serde_json::Value) -> Self {
         Self(lists.to_string().into())
     }

@@ -32,6 +32,11 @@ impl Backlogs {
         self.0.get_mut(index)
     }
 
+    pub(crate) fn of_group(&mut self, queue: QueueId) -> impl Iterator<Item = &mut Backlog> {
+        let (Ok(first) | Err(first)) = self.position(queue, ConnectionId::default());
+        self.0[first..].iter_mut().take_while(move |backlog| backlog.queue == queue)
+    }
+
     /// Returns the first backlog of a group, or that of one connection.
     pub(crate) fn find(&self, queue: QueueId, connection: Option<ConnectionId>) -> Option<Backlog> {
         let (Ok(index) | Err(index)) = self.position(queue, connection.unwrap_or_default());

@@ -1,10 +1,10 @@
 //! Keeps the backlog of a shared subscription for the members that acknowledge.
 //!
 //! A member with `LIVE_ONLY` does not, so the whole backlog would be lost with its connection. It gets the persistent
-//! messages from before its start only if the group has no other kind of member.
+//! messages from before its start only if no other kind of member may read them.
 
 use super::super::Shard;
-use super::stored;
+use super::{readers, stored, unwanted};
 use crate::shard::ids::ConsumerKey;
 use crate::shard::sessions::Group;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
@@ -42,13 +42,30 @@ pub(super) fn on_member_left(shard: &mut Shard, member: QueueId, name: &Name, pa
 
 /// Returns whether a message is withheld from a consumer. The caller must then hide it.
 pub(super) fn withholds(shard: &mut Shard, queue: QueueId, seq: Seq, key: ConsumerKey) -> bool {
-    let Some(backlog) = shard.sessions.backlogs.get_mut(queue, key.0) else { return false };
-    let is_withheld = seq.0 < backlog.end
-        && shard.log.queue(queue).and_then(|state| state.envelope(seq)).is_some_and(|e| e.persistent);
-    if is_withheld {
+    if shard.sessions.backlogs.get_mut(queue, key.0).is_none_or(|backlog| seq.0 >= backlog.end) {
+        return false;
+    }
+    let envelope = shard.log.queue(queue).and_then(|state| state.envelope(seq));
+    let Some(envelope) = envelope.filter(|envelope| envelope.persistent) else { return false };
+    let mut scan = unwanted::take_scan(shard, queue);
+    let keepers =
+        scan.keepers.get_or_insert_with(|| readers::of_group(shard, queue, SessionSubscription::LIVE_ONLY));
+    let is_withheld =
+        keepers.iter().any(|keeper| shard.sessions.filter_cache.allows(keeper, &envelope.keys[..]));
+    shard.sessions.scans.insert(queue, scan);
+    if is_withheld && let Some(backlog) = shard.sessions.backlogs.get_mut(queue, key.0) {
         backlog.hidden_from = Some(key.1);
     }
     is_withheld
+}
+
+/// Offers a group's withheld messages again, because the members that acknowledge may no longer read them all.
+pub(super) fn review(shard: &mut Shard, queue: QueueId) {
+    for backlog in shard.sessions.backlogs.of_group(queue) {
+        if let Some(consumer) = backlog.hidden_from.take() {
+            shard.queues.forget_recipient(queue, (backlog.connection, Some(consumer)));
+        }
+    }
 }
 
 fn acknowledges(shard: &Shard, member: QueueId, name: &Name, pattern: &Name) -> bool {

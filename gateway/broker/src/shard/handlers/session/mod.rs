@@ -6,6 +6,7 @@
 pub(super) mod admission;
 pub(super) mod audience;
 mod backlog;
+mod readers;
 mod recovery;
 pub(super) mod replay;
 pub(super) mod retained;
@@ -300,6 +301,7 @@ pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: Rep
     let (queues, before) = (owned.map(|(queue, _)| queue).collect::<Vec<_>>(), shard.log.last_lsn());
     for queue in queues {
         shard.sessions.get_mut(queue).into_iter().for_each(Session::disown);
+        readers::on_session_changed(shard, queue);
         will::cancel(shard, queue);
         save(shard, queue);
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::{Shard, kv, memory, not_found, session_store};
-use super::{backlog, create_queue, delete_queue, length_limit, replay, stored};
+use super::{backlog, create_queue, delete_queue, length_limit, readers, replay, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::record::Record;
 use crate::routing::order_flags;
@@ -32,6 +32,10 @@ pub(super) fn add_all(
             (session.key.clone(), session.subscription(&group, &pattern).map(|s| s.options));
         add(shard, queue, &group, &pattern, options)?;
         if !group.is_empty() && earlier.is_some_and(|earlier| earlier != options) {
+            if let Some(shared) = shard.sessions.groups.get(&stored::group_key(&owner, &group, &pattern)) {
+                let shared = shared.queue;
+                readers::on_group_changed(shard, shared);
+            }
             backlog::on_member_changed(shard, queue, &group, &pattern);
         }
         if !is_volatile(queue) && earlier != Some(options) {
@@ -162,6 +166,10 @@ pub(super) fn remove(shard: &mut Shard, queue: QueueId, group: &Name, pattern: &
         group.members.remove(&queue);
         shard.sessions.scans.remove(&group.queue);
         shard.topology.remove_shared_member(&key.vhost, group.queue, queue);
+        if removed.options & SessionSubscription::LIVE_ONLY == 0 {
+            let shared = group.queue;
+            backlog::review(shard, shared);
+        }
     }
     backlog::on_member_left(shard, queue, group, pattern);
     remove_group_if_empty(shard, &key);

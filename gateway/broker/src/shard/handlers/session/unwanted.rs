@@ -6,7 +6,7 @@
 //! Permissions are checked only once a queue is full, so they usually cost the shard nothing.
 
 use super::super::{Shard, dead_letter, expiry};
-use super::stored::{self, QueueOwner};
+use super::readers;
 use crate::record::SeqSet;
 use crate::routing::{Targets, session_matches};
 use crate::shard::sessions::Scan;
@@ -20,9 +20,7 @@ use crate::types::read_filter::ReadFilter;
 use crate::types::session::SessionSubscription;
 
 /// The number of messages that are examined for each one that exceeds the limit.
-const EXAMINED_PER_EXCESS: u64 = 256;
-/// A shared subscription whose members have more filters counts as unrestricted, which bounds the work.
-const GROUP_FILTERS_MAX: usize = 64;
+pub(super) const EXAMINED_PER_EXCESS: u64 = 256;
 
 /// Refuses a login if it would discard confirmed messages that the session's last login could read.
 pub(super) fn check_backlog(
@@ -58,16 +56,10 @@ pub(super) fn check_backlog(
 
 /// Records what the new login of a session may receive.
 pub(super) fn set_filter(shard: &mut Shard, queue: QueueId, filter: Option<ReadFilter>) {
-    let sessions = &mut shard.sessions;
-    let Some(session) = sessions.get(queue).filter(|_| sessions.filter(queue) != filter.as_ref()) else {
-        return;
-    };
-    let shared = session.subscriptions().iter().filter(|subscription| !subscription.group.is_empty());
-    let keys = shared.map(|shared| stored::group_key(&session.key, &shared.group, &shared.pattern));
-    for group in keys.filter_map(|key| Some(sessions.groups.get(&key)?.queue)).collect::<Vec<_>>() {
-        sessions.scans.remove(&group);
+    if shard.sessions.filter(queue) != filter.as_ref() {
+        shard.sessions.set_filter(queue, filter);
+        readers::on_session_changed(shard, queue);
     }
-    sessions.set_filter(queue, filter);
 }
 
 /// Removes the publisher's session from `targets` if it has a backlog and excludes its own messages. Without a
@@ -89,10 +81,14 @@ pub(crate) fn skip_publisher(
 }
 
 /// Makes room in an overfull queue, if it is that of a session or a shared subscription. Returns `false` if it
-/// must not drop other messages yet, because the search continues with its next message.
+/// must not drop other messages yet, because the search continues with its next message, or if each of its
+/// [readers] has a limit of its own.
 pub(crate) fn make_room(shard: &mut Shard, id: QueueId) -> bool {
     let state = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE);
     let Some(max) = state.and_then(|state| state.properties().length_max) else { return true };
+    if shard.sessions.get(id).is_none() && readers::trim(shard, id, max) {
+        return false;
+    }
     let excess = shard.queues.ready_count(id, &shard.log).saturating_sub(max);
     // The second condition limits the excess, even if the search is restarted again and again.
     let may_drop = discard(shard, id, excess) || excess > max / (EXAMINED_PER_EXCESS / 2);
@@ -128,19 +124,13 @@ pub(super) fn drop_best_effort(shard: &mut Shard, id: QueueId, max: usize) -> us
     }
     shard.sessions.best_effort_from.insert(id, next);
     let count = found.len();
-    if count > 0 {
-        for seq in &found {
-            shard.queues.withdraw(id, *seq, &shard.log);
-        }
-        super::count_dropped(shard, id, count as u64);
-        dead_letter::handle(shard, id, &SeqSet::from_unsorted(found), DeathReason::MaxLen);
-    }
+    remove(shard, id, Vec::new(), found);
     count
 }
 
 /// Discards the unwanted ones among a queue's next messages. Returns whether all messages have been examined.
 pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
-    let mut scan = shard.sessions.scans.remove(&id).unwrap_or_else(|| new_scan(shard, id));
+    let mut scan = take_scan(shard, id);
     let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return true };
     let is_own = shard.sessions.get(id).is_some();
     let unsubscribed = shard.sessions.get(id).is_some_and(|session| session.may_have_leftovers);
@@ -200,39 +190,35 @@ pub(super) fn discard(shard: &mut Shard, id: QueueId, excess: u64) -> bool {
     let is_complete = state.slots.at_or_after(scan.next).is_none();
     shard.sessions.scans.insert(id, scan);
 
-    for seq in expired.iter().chain(&unwanted) {
+    remove(shard, id, expired, unwanted);
+    is_complete
+}
+
+/// Removes ready messages from any position in a queue.
+pub(super) fn remove(shard: &mut Shard, id: QueueId, expired: Vec<Seq>, dropped: Vec<Seq>) {
+    for seq in expired.iter().chain(&dropped) {
         shard.queues.withdraw(id, *seq, &shard.log);
     }
     if !expired.is_empty() {
         expiry::expire(shard, id, expired);
     }
-    if !unwanted.is_empty() {
-        super::count_dropped(shard, id, unwanted.len() as u64);
-        dead_letter::handle(shard, id, &SeqSet::from_unsorted(unwanted), DeathReason::MaxLen);
+    if !dropped.is_empty() {
+        super::count_dropped(shard, id, dropped.len() as u64);
+        dead_letter::handle(shard, id, &SeqSet::from_unsorted(dropped), DeathReason::MaxLen);
     }
-    is_complete
 }
 
-fn new_scan(shard: &Shard, id: QueueId) -> Scan {
+/// Takes the scan of a queue out of `Sessions`, or starts one.
+pub(super) fn take_scan(shard: &mut Shard, id: QueueId) -> Scan {
+    if let Some(scan) = shard.sessions.scans.remove(&id) {
+        return scan;
+    }
     let filters = match shard.sessions.get(id) {
         Some(_) => shard.sessions.filter(id).into_iter().cloned().collect(),
-        None => group_filters(shard, id).unwrap_or_default(),
+        None => match readers::of_group(shard, id, 0) {
+            only if only == [ReadFilter::unrestricted()] => Vec::new(),
+            readers => readers,
+        },
     };
-    Scan { filters, next: 0, allowed_before: 0, latest_expiry_ms: 0, restart_at_ms: u64::MAX }
-}
-
-/// Returns the distinct filters of a shared subscription's members, or `None` if one is unrestricted.
-fn group_filters(shard: &Shard, id: QueueId) -> Option<Vec<ReadFilter>> {
-    let QueueOwner::Group(key) = stored::parse_queue(shard.log.queue(id)?)? else { return None };
-    let mut filters = Vec::new();
-    for member in &shard.sessions.groups.get(&key)?.members {
-        let filter = shard.sessions.filter(*member)?;
-        if !filters.contains(filter) {
-            if filters.len() == GROUP_FILTERS_MAX {
-                return None;
-            }
-            filters.push(filter.clone());
-        }
-    }
-    Some(filters)
+    Scan { filters, restart_at_ms: u64::MAX, ..Scan::default() }
 }
