@@ -84,7 +84,7 @@ fn an_abandoned_connection_keeps_only_what_a_later_connection_of_its_client_has_
     });
     let output = read_to_close(socket);
     assert_eq!(retained(&gateway, "#"), ["earlier=late", "foreign=late", "later=kept", "will=kept"]);
-    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01\x40\x02\0\x05", "a PUBACK for what is retained");
+    assert_eq!(output, b"\x20\x02\0\0\x40\x02\0\x01", "no PUBACK from the first that is not retained");
 }
 
 #[test]

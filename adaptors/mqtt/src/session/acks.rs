@@ -24,6 +24,7 @@ pub(super) struct Acks {
     waiting: VecDeque<Waiting>,
     /// The number of entries that have left.
     finished: u64,
+    withheld_from: Option<RequestId>,
 }
 
 impl Acks {
@@ -46,12 +47,13 @@ impl Acks {
         self.waiting.push_back(Waiting { packet: Some(packet), result: Some(result.map_err(Box::new)) });
     }
 
-    /// Drops the packet of a request.
-    pub(super) fn withhold(&mut self, id: RequestId) {
-        let index = id.0.checked_sub(FIRST_NUMBERED + self.finished);
-        if let Some(entry) = index.and_then(|index| self.waiting.get_mut(index as usize)) {
-            entry.packet = None;
-        }
+    /// Withholds the packet of a request. Acknowledgements must keep their order, so all later ones are withheld too.
+    pub(super) fn withhold_from(&mut self, id: RequestId) {
+        self.withheld_from.get_or_insert(id);
+    }
+
+    pub(super) fn is_withheld(&self, id: RequestId) -> bool {
+        self.withheld_from.is_some_and(|first| id.0 >= first.0)
     }
 
     /// Removes the oldest entry if it is finished. A reply to `upto` finishes all requests up to that one.

@@ -253,7 +253,7 @@ impl MqttSession {
             (request::CHANGE, result) => self.continue_change(result, out),
             // As after a takeover, there is no acknowledgement. It would claim that the message is retained.
             (_, Ok(Reply::Superseded)) => {
-                self.acks.withhold(id);
+                self.acks.withhold_from(id);
                 self.acknowledge(id, None, out)
             }
             (_, result) => self.acknowledge(id, result.err(), out),

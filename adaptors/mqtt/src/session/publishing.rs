@@ -199,7 +199,7 @@ impl MqttSession {
                     self.publishing.received.remove(&id);
                 }
             }
-            if let Some((kind, id)) = packet {
+            if let Some((kind, id)) = packet.filter(|_| !self.acks.is_withheld(request)) {
                 self.writer.ack(out, kind, id, fault.as_ref());
             }
         }
