@@ -212,7 +212,7 @@ pub(super) async fn register(
             name,
             version,
             owner,
-            account: Some(caller.owner().account),
+            account: Some(caller.client.principal.account()),
             changed_ms: now_ms(),
             card,
             extended,

@@ -154,7 +154,8 @@ async fn caller(gateway: &Gateway, headers: &HeaderMap) -> Result<Caller, Respon
     match gateway.http.client(headers, None).await {
         Ok(client) => match client.check_vhost() {
             Ok(()) => {
-                Ok(Caller { client, trace: TraceContext::from_http(headers).map(TraceContext::into_owned) })
+                let trace = TraceContext::from_http(headers).map(TraceContext::into_owned);
+                Ok(Caller { account: client.principal.session_account(), client, trace })
             }
             Err(error) => Err(fault(&error.into())),
         },

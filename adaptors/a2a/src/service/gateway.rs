@@ -27,6 +27,8 @@ use crate::tasks::{Owner, PendingQueries, TaskTable};
 /// An authenticated client.
 pub(crate) struct Caller {
     pub(crate) client: Client,
+    /// The account id that the caller's tasks record. A stored user shares it with a configured one who overrides it.
+    pub(crate) account: u64,
     /// The trace context of the HTTP request.
     pub(crate) trace: Option<TraceContext<'static>>,
 }
@@ -37,7 +39,7 @@ impl Caller {
     }
 
     pub(crate) fn owner(&self) -> Owner<'_> {
-        Owner { name: self.name(), account: self.client.principal.account() }
+        Owner { name: self.name(), account: self.account }
     }
 
     /// Whether the registry shows the agent to the caller. A registered card contains the agent's own URL.

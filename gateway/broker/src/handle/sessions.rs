@@ -76,14 +76,16 @@ impl Broker {
         *self.shared().deleted_accounts.locked() = Some(is_deleted);
     }
 
-    /// Returns whether `principal` gets the data of another [account](Principal::with_account) of its name, because
-    /// that one is missing without having been deleted.
+    /// Returns whether `principal` gets the data of an [account](Principal::with_account) of its name, because
+    /// that is its own, or is missing without having been deleted.
     #[doc(hidden)]
     #[must_use]
     pub fn continues_account(&self, principal: &Principal, account: u64) -> bool {
         let is_deleted = |test: &DeletedAccounts| test(principal.name(), account);
-        principal.continues_account(account)
-            && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted)
+        // The deletion of a stored namesake covers the id of a configured user too.
+        principal.account() == account
+            || (principal.continues_account(account)
+                && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted))
     }
 
     /// Durably records that the owners of sessions were deleted, so that no later login resumes those.

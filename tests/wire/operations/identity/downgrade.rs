@@ -195,6 +195,26 @@ fn a_user_who_is_stored_and_configured_keeps_its_session_when_one_definition_is_
 }
 
 #[test]
+fn a_user_who_is_stored_and_configured_keeps_its_tasks_when_one_definition_is_removed() {
+    let entry = |name: &str| format!("[[auth.users]]\nname = '{name}'\npassword = 'pw'\n{ALL}");
+    let names = ["stored", "configured", "replaced"];
+    let gateway = Gateway::start_with(options(""));
+    for name in names {
+        put_user(&gateway, name);
+    }
+    let gateway = gateway.kill_and_restart_with(options(&names.map(entry).concat()));
+    for name in names {
+        leave_session_and_task(&gateway, &user(name));
+    }
+    admin(&gateway, "DELETE /users/configured", Value::Null);
+    admin(&gateway, "DELETE /users/replaced", Value::Null);
+
+    let gateway = gateway.kill_and_restart_with(options(&entry("configured")));
+    put_user(&gateway, "replaced");
+    assert_eq!(names.map(|name| reach(&gateway, &user(name))), [OWNER, OWNER, NEW]);
+}
+
+#[test]
 fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
     let configured = format!(
         "[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}[[auth.tokens]]\nname = 'app'\ntoken = 'secret'\n{ALL}"

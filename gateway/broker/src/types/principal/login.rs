@@ -276,7 +276,10 @@ impl Principal {
         self.account() == account || self.validator().is_some_and(replaces)
     }
 
-    pub(crate) fn session_account(&self) -> u64 {
+    /// Returns the account id that the login's sessions and tasks record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn session_account(&self) -> u64 {
         let account = self.account();
         self.validator()
             .map_or(account, |known| contain(VALIDATOR, || known.session_account(self)).unwrap_or(account))
