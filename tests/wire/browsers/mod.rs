@@ -12,6 +12,7 @@ mod last_events;
 mod loss_notices;
 mod origins;
 mod passwords;
+mod polls;
 mod presence;
 mod renewal;
 mod streams;

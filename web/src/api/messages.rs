@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::Extensions;
 use axum::routing::{get, post};
-use axum::{Extension, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::http::LongPoll;
-use framegate_adaptor_api::http::sse::AcksOnWrite;
 use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Offset, Outcome, Publish, Seq};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
@@ -68,12 +67,7 @@ pub(super) struct GetBody {
     outcome: Option<String>,
 }
 
-async fn take(
-    admin: Admin,
-    Path(queue): Path<String>,
-    extensions: Extensions,
-    bytes: Bytes,
-) -> Result<(Extension<AcksOnWrite>, Json), Error> {
+async fn take(admin: Admin, Path(queue): Path<String>, extensions: Extensions, bytes: Bytes) -> ApiResult {
     let vhost = admin.vhost()?;
     let GetBody { count, outcome } = if bytes.is_empty() { GetBody::default() } else { body(&bytes)? };
     let outcome = match outcome.as_deref().unwrap_or("ack") {
@@ -86,16 +80,15 @@ async fn take(
             )));
         }
     };
-    if matches!(outcome, Outcome::Ack) {
-        LongPoll::cancel_if_abandoned(&extensions, admin.context.state()).await;
-    }
+    // Even a requeue can remove a message, because it counts against the delivery limit.
+    LongPoll::cancel_if_abandoned(&extensions, admin.context.state()).await;
     let (deliveries, remaining) = vhost.get(&queue_name(&queue)?, count.unwrap_or(1), outcome).await?;
     let describe = |Delivery { redelivered, envelope, frame, origin, .. }| {
         let browsed = Browsed { seq: Seq(origin.seq), held: false, redelivered, envelope, frame, origin };
         json!(message(&browsed, admin.context.adaptors.headers(), usize::MAX))
     };
     let messages: Vec<Value> = deliveries.into_iter().map(describe).collect();
-    Ok((Extension(AcksOnWrite), Json::ok(json!({ "messages": messages, "remaining": remaining }))))
+    Ok(Json::ok(json!({ "messages": messages, "remaining": remaining })))
 }
 
 #[derive(Deserialize)]

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use framegate_adaptor_api::http::LongPoll;
-use framegate_adaptor_api::http::sse::AcksOnWrite;
 use framegate_adaptor_api::{Adaptors, Egress, WireRef};
 use framegate_broker::{Delivery, Outcome, Publish};
 use framegate_frame::Limits;
@@ -110,9 +109,8 @@ pub(super) async fn get(call: Call) -> ApiResult {
             return Err(ApiError::bad_request("basic.get not supported by stream queues"));
         }
     };
-    if matches!(options.outcome, Outcome::Ack) {
-        LongPoll::cancel_if_abandoned(&call.extensions, call.context.state()).await;
-    }
+    // Even a requeue can remove a message, because it counts against the delivery limit.
+    LongPoll::cancel_if_abandoned(&call.extensions, call.context.state()).await;
     // A layer may refuse a message, so each is converted before it is settled.
     let mut rows = Vec::new();
     let mut add_row = |delivery: &Delivery| {
@@ -124,9 +122,7 @@ pub(super) async fn get(call: Call) -> ApiResult {
         row["message_count"] = count.into();
     }
     // Nothing may fail after the messages were removed, so the list parameters do not apply.
-    let mut response = json_response(StatusCode::OK, &rows.into());
-    response.extensions_mut().insert(AcksOnWrite);
-    Ok(response)
+    Ok(json_response(StatusCode::OK, &rows.into()))
 }
 
 /// Describes a message as `basic.get` would deliver it. Returns `None` if a layer refuses it.

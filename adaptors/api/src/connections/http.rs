@@ -17,7 +17,7 @@ use super::stream::{ControlledBody, OpenStream, PlainBody};
 use super::{
     ConnectionDetails, Disconnect, Endpoint, LoginStage, Registration, Severity, Transport, truncate,
 };
-use crate::http::{FORWARDED_PROTO, unwatch_login};
+use crate::http::{FORWARDED_PROTO, is_removing, unwatch_login};
 use crate::{Client, HttpContext, LoginError, ServerState};
 
 /// The client of an HTTP request. Create it before the request is consumed; that does not allocate.
@@ -205,12 +205,13 @@ impl Tracked {
     /// Runs a long poll or the loop of a WebSocket.
     ///
     /// # Errors
-    /// If the connection is closed first, `work` is dropped, which must release its leases.
+    /// If the connection is closed first, `work` is dropped, which must release its leases. It is not dropped
+    /// after [`begin_removal`](crate::http::begin_removal).
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Disconnect> {
         let (handle, mut work) = (self.0.handle(), pin!(work));
         poll_fn(|cx| match handle.poll_disconnect(cx) {
-            Poll::Ready(disconnect) => Poll::Ready(Err(disconnect)),
-            Poll::Pending => work.as_mut().poll(cx).map(Ok),
+            Poll::Ready(disconnect) if !is_removing() => Poll::Ready(Err(disconnect)),
+            _ => work.as_mut().poll(cx).map(Ok),
         })
         .await
     }

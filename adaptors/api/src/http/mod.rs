@@ -39,6 +39,7 @@ pub use long_poll::{LongPoll, LongPollLimit, with_long_poll_limit};
 pub use parameters::KnownParameters;
 pub use problem::{is_retryable, login_problem, problem_with_reason};
 pub use query::Query;
-pub use revocation::{until_revoked, unwatch_login, watch_login};
+pub(crate) use revocation::is_removing;
+pub use revocation::{begin_removal, until_revoked, unwatch_login, watch_login};
 pub use segmented::SegmentedBody;
 pub use timeout::{extend_timeout, with_timeout, with_timer};

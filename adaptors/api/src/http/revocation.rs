@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -15,14 +16,25 @@ use framegate_broker::{Name, Principal, Revocation};
 use futures_util::future::BoxFuture;
 use http_body::Frame;
 use tokio::sync::watch;
-use tokio::task::unconstrained;
+use tokio::task::{unconstrained, yield_now};
 
 use super::problem::problem_with_reason;
-use super::sse::{AcksOnWrite, is_event_stream};
+use super::sse::AcksOnWrite;
+use super::timeout::extend_timeout;
 use crate::connections::wait_for_expiry;
 
+/// How much longer than its timeout a request may wait for the removal of its messages to be stored.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(128);
+
 tokio::task_local! {
-    static LOGIN: RefCell<Option<WatchedLogin>>;
+    static REQUEST: RefCell<WatchedRequest>;
+}
+
+#[derive(Default)]
+struct WatchedRequest {
+    login: Option<WatchedLogin>,
+    /// Whether the route has called [`begin_removal`].
+    is_removing: bool,
 }
 
 struct WatchedLogin {
@@ -76,8 +88,8 @@ async fn wait_for_revocation(
 
 /// Runs a request handler, and drops it if the login that it [reports](watch_login) ends first.
 ///
-/// The response is then 401. A body that is still being streamed at that time is aborted, unless it is the
-/// batch of a poll with automatic acks.
+/// The response is then 401. A body that is still being streamed at that time is aborted. Neither applies
+/// after [`begin_removal`].
 pub fn until_revoked(mut handler: impl Future<Output = Response> + Unpin) -> impl Future<Output = Response> {
     let guarded = poll_fn(move |cx| {
         // The first check keeps a revoked request from acting. The second withholds a response that was
@@ -91,19 +103,20 @@ pub fn until_revoked(mut handler: impl Future<Output = Response> + Unpin) -> imp
             Poll::Pending => response.map(watch_body),
         }
     });
-    LOGIN.scope(RefCell::default(), guarded)
+    REQUEST.scope(RefCell::default(), guarded)
 }
 
 fn poll_login(cx: &mut Context<'_>) -> Poll<Revocation> {
-    LOGIN.with(|login| login.borrow_mut().as_mut().map_or(Poll::Pending, |login| login.poll(cx)))
+    REQUEST.with(|request| request.borrow_mut().login.as_mut().map_or(Poll::Pending, |login| login.poll(cx)))
 }
 
-/// Passes the login on to a body that is streamed, unless it is a batch that has already been acknowledged.
-fn watch_body(response: Response) -> Response {
+/// Passes the login on to a body that is streamed, and marks a response that carries removed messages.
+fn watch_body(mut response: Response) -> Response {
+    if is_removing() {
+        response.extensions_mut().insert(AcksOnWrite);
+    }
     let is_streamed = response.body().size_hint().exact().is_none();
-    let is_acknowledged =
-        || response.extensions().get::<AcksOnWrite>().is_some() && !is_event_stream(response.headers());
-    match (is_streamed && !is_acknowledged()).then(|| LOGIN.with(RefCell::take)).flatten() {
+    match is_streamed.then(|| REQUEST.with(RefCell::take).login).flatten() {
         Some(login) => response.map(|body| Body::new(WatchedBody(Some((body, login))))),
         None => response,
     }
@@ -136,6 +149,21 @@ pub fn unwatch_login() {
     update(|login| *login = None);
 }
 
+/// Lets the current request finish even if its login ends or an operator closes it, and gives its client the whole
+/// grace period of a stop. A route awaits this after it has leased the messages for its response, and before it
+/// acknowledges them, because they are lost if it is cancelled later.
+pub async fn begin_removal() {
+    // The login is checked between two polls, so it was still valid after the messages had been fetched.
+    yield_now().await;
+    let _ = REQUEST.try_with(|request| request.replace(WatchedRequest { login: None, is_removing: true }));
+    extend_timeout(REMOVAL_TIMEOUT);
+}
+
+/// Returns whether the current request has called [`begin_removal`].
+pub(crate) fn is_removing() -> bool {
+    REQUEST.try_with(|request| request.borrow().is_removing).unwrap_or(false)
+}
+
 /// Sets the vhost in which the login of the current request must keep its rights.
 pub(super) fn watch_vhost(vhost: &Name) {
     update(|login| {
@@ -147,7 +175,7 @@ pub(super) fn watch_vhost(vhost: &Name) {
 
 fn update(change: impl FnOnce(&mut Option<WatchedLogin>)) {
     // Outside a request there is nothing to watch.
-    let _ = LOGIN.try_with(|login| change(&mut login.borrow_mut()));
+    let _ = REQUEST.try_with(|request| change(&mut request.borrow_mut().login));
 }
 
 /// A streamed body, which fails when its login ends so that no client takes it for complete.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Response;
 use framegate_adaptor_api::Client;
-use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_adaptor_api::http::begin_removal;
 use framegate_broker::{BrokerError, ConsumerId, Fetch, Lease, Name, Outcome, Reply, Request, Settle, Token};
 use futures_util::future::try_join_all;
 use tokio::sync::watch;
@@ -120,13 +120,11 @@ pub(crate) async fn poll(
             }
         }
     }
-    let has_acks = !acks.is_empty();
-    try_join_all(acks.into_iter().map(|token| settle(&client, token, Outcome::Ack))).await?;
-    let mut response = batch_response(events);
-    if has_acks {
-        response.extensions_mut().insert(AcksOnWrite);
+    if !acks.is_empty() {
+        begin_removal().await;
     }
-    Ok(response)
+    try_join_all(acks.into_iter().map(|token| settle(&client, token, Outcome::Ack))).await?;
+    Ok(batch_response(events))
 }
 
 /// Settles one delivery. Fails with `UnknownDelivery` if it is not outstanding.

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use framegate_adaptor_api::http::begin_removal;
 use framegate_adaptor_api::{Client, task};
 use framegate_broker::{
     Access, BrokerError, ConsumerId, Define, Delivery, Fetch, GroupSpec, GroupStart, Kind, Member, Name,
@@ -106,6 +107,7 @@ async fn take(
     encode: impl Fn(&Delivery) -> Option<[Bytes; 2]> + Send + 'static,
 ) -> Result<Vec<[Bytes; 2]>, BrokerError> {
     let (sender, receiver) = oneshot::channel();
+    let (accept, accepted) = oneshot::channel();
     let client = client.clone();
     task::spawn(async move {
         let deliveries = match fetch(&client, topic, Name::from_static(GROUP), max, wait).await {
@@ -118,7 +120,8 @@ async fn take(
             leases.extend(delivery.token.map(|token| (token, event.is_some())));
             events.extend(event);
         }
-        let outcome = match sender.send(Ok(events)) {
+        let _ = sender.send(Ok(events));
+        let outcome = match accepted.await {
             Ok(()) => Outcome::Ack,
             Err(_) => Outcome::Requeue { delay_ms: 0 },
         };
@@ -127,7 +130,12 @@ async fn take(
             let _ = settle(&client, token, if is_encoded { outcome } else { Outcome::Undeliverable }).await;
         }
     });
-    receiver.await.unwrap_or(Err(BrokerError::Stopping))
+    let events = receiver.await.unwrap_or(Err(BrokerError::Stopping))?;
+    if !events.is_empty() {
+        begin_removal().await;
+    }
+    let _ = accept.send(());
+    Ok(events)
 }
 
 /// Publishes the next events of `source` to `target`. The named cursor advances only if that succeeds.

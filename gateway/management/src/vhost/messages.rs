@@ -1,6 +1,7 @@
 //! Publishes, inspects, takes and moves the messages of a vhost.
 
 use framegate_adaptor_api::Client;
+use framegate_adaptor_api::http::begin_removal;
 use framegate_broker::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use framegate_broker::{
     Browse, Browsed, ConsumerId, Delivery, Fetch, GroupStart, HistoryQuery, Lease, Moved, Name, Offset,
@@ -122,6 +123,9 @@ impl VhostAdmin {
             let is_taken = can_deliver(&message);
             leases.extend(message.token.map(|token| (token, if is_taken { outcome } else { if_refused })));
             messages.extend(is_taken.then_some(message));
+        }
+        if !messages.is_empty() && !matches!(outcome, Outcome::Requeue { .. }) {
+            begin_removal().await;
         }
         let settle =
             |(token, outcome)| Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: true });
