@@ -213,8 +213,17 @@ fn begin_large_poll(site: &Site, token: &str) -> TcpStream {
 
 fn begin_large_response(site: &Site, route: &str, token: &str, body: &str) -> TcpStream {
     site.messagex().ok("QUEUE_DECLARE", json!({"name": "q"}));
-    site.admin("POST", "queues/q/publish", &json!({"data": "x".repeat(LARGE_DATA_BYTES)}));
-    let listener = if route.contains(" /api/") { "amqp-http" } else { "http" };
+    let (listener, target) = match route.split('/').nth(1) {
+        Some("api") => ("amqp-http", "queues/q"),
+        Some("events") => ("eventmesh-http", "exchanges/amq.topic"),
+        _ => ("http", "queues/q"),
+    };
+    let mut message = json!({"data": "x".repeat(LARGE_DATA_BYTES)});
+    if listener == "eventmesh-http" {
+        site.admin("POST", "topics", &json!({"name": "p/l"}));
+        message["key"] = "p/l".into();
+    }
+    site.admin("POST", &format!("{target}/publish"), &message);
     let mut poll = TcpStream::connect(site.gateway.address(listener)).expect("a connection");
     poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     let headers = format!("Authorization: Bearer {token}\r\nContent-Length: {}", body.len());
@@ -239,7 +248,8 @@ fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
     let mut site = Site::start(Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'"));
     let poll = begin_large_poll(&site, ADMIN);
     let options = r#"{"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}"#;
-    let gets = [("POST /admin/v1/queues/q/get", ""), ("POST /api/queues/%2F/q/get", options)]
+    let lite = "GET /events/lite/poll?topic=p&lite=l&timeoutMs=0";
+    let gets = [("POST /admin/v1/queues/q/get", ""), ("POST /api/queues/%2F/q/get", options), (lite, "")]
         .map(|(route, body)| begin_large_response(&site, route, ADMIN, body));
 
     site.gateway.terminate();
@@ -264,6 +274,28 @@ fn a_revocation_does_not_truncate_a_poll_with_automatic_acks() {
     site.admin("DELETE", "tokens/app", &Value::Null);
 
     assert_large_poll_completes(poll);
+}
+
+#[test]
+fn pipelined_requests_do_not_truncate_a_poll_with_automatic_acks() {
+    let mut site = Site::start(Options::default());
+    site.admin("POST", "queues/work/publish", &json!({"data": "x".repeat(1 << 20)}));
+    let mut poll = TcpStream::connect(&site.address).expect("a connection");
+    poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    let target = format!("/v1/queues/work/events?ack=auto&access_token={ADMIN}");
+    poll.write_all(format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).expect("a request");
+    poll.peek(&mut [0]).expect("a response");
+    site.gateway.terminate();
+    harness::wait_until("the listener to close", || TcpStream::connect(&site.address).err());
+
+    let mut response = Vec::new();
+    while (&mut poll).take(16 << 10).read_to_end(&mut response).expect("no reset") > 0 {
+        poll.write_all(b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n").expect("no reset");
+    }
+
+    assert!(response.len() > 1 << 20, "the response ended after {} bytes", response.len());
+    drop(poll);
+    assert!(site.gateway.wait().success());
 }
 
 /// One client of every kind.

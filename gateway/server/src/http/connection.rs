@@ -17,12 +17,14 @@ use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_adaptor_api::sharding::Linger;
 use framegate_broker::lock::LockExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tower::BoxError;
 
 use super::detect::{HttpStream, Version, detect_version};
@@ -164,9 +166,16 @@ impl Shared {
         let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
         let (mut is_draining, mut self_wake) = (false, SelfWake::default());
-        let response = loop {
+        // A standby does not pipeline requests on its link.
+        let needs_linger = || self.role != Role::Link && shared.has_consumer.load(Ordering::Relaxed);
+        let (mut estimate, mut written) = (Linger::new(Instant::now()), 0);
+        let result = loop {
             let step = pin!(poll_fn(|context| {
                 let served = self_wake.poll(context, |context| Pin::new(&mut connection).poll(context));
+                let earlier = std::mem::replace(&mut written, output.written());
+                if needs_linger() {
+                    estimate.add(usize::try_from(written - earlier).unwrap_or(usize::MAX), Instant::now());
+                }
                 if let Poll::Ready(result) = served {
                     return Poll::Ready(result.map(|()| None).map_err(BoxError::from));
                 }
@@ -181,20 +190,29 @@ impl Shared {
             if is_draining {
                 let may_cut = || output.is_unflushed() && !shared.has_consumer.load(Ordering::Relaxed);
                 break tokio::select! {
-                    result = step => result?,
+                    result = step => result,
                     () = peer_stalled(&output, may_cut) => return Ok(None),
                 };
             }
             match until_signalled(&mut stopping, step).await {
-                Some(result) => break result?,
+                Some(result) => break result,
                 None => {
                     is_draining = true;
                     Pin::new(&mut connection).graceful_shutdown();
                 }
             }
         };
-        let socket = connection.into_parts().map(|parts| parts.io.into_inner().into_socket());
-        Ok(response.zip(socket).map(|(response, socket)| EventStream::new(socket, response, stopping)))
+        let Some(socket) = connection.into_parts().map(|parts| parts.io.into_inner().into_socket()) else {
+            return result.map(|_| None);
+        };
+        if let Ok(Some(response)) = result {
+            return Ok(Some(EventStream::new(socket, response, stopping)));
+        }
+        let result = result.map(drop);
+        if needs_linger() {
+            linger(socket, estimate).await;
+        }
+        result.map(|()| None)
     }
 
     async fn http2(
@@ -246,7 +264,9 @@ impl Shared {
         drop(connection);
         served?;
         if has_consumer.load(Ordering::Relaxed) {
-            linger(stream.into_socket(), output.written()).await;
+            let mut estimate = Linger::new(Instant::now());
+            estimate.add(usize::try_from(output.written()).unwrap_or(usize::MAX), Instant::now());
+            linger(stream.into_socket(), estimate).await;
         }
         Ok(())
     }
