@@ -155,7 +155,11 @@ async fn caller(gateway: &Gateway, headers: &HeaderMap) -> Result<Caller, Respon
         Ok(client) => match client.check_vhost() {
             Ok(()) => {
                 let trace = TraceContext::from_http(headers).map(TraceContext::into_owned);
-                Ok(Caller { account: client.principal.session_account(), client, trace })
+                let account = client.principal.session_account();
+                let caller = Caller { client, account, trace, has_legacy_tasks: false };
+                let deleted_ms = || gateway.http.broker.predecessor_deleted_ms(&caller.client.principal);
+                let has_legacy_tasks = gateway.tasks.resolve_legacy_tasks(caller.owner(), &deleted_ms);
+                Ok(Caller { has_legacy_tasks, ..caller })
             }
             Err(error) => Err(fault(&error.into())),
         },

@@ -31,6 +31,8 @@ pub(crate) struct Caller {
     pub(crate) account: u64,
     /// The trace context of the HTTP request.
     pub(crate) trace: Option<TraceContext<'static>>,
+    /// See [`Owner::has_legacy_tasks`].
+    pub(crate) has_legacy_tasks: bool,
 }
 
 impl Caller {
@@ -39,7 +41,7 @@ impl Caller {
     }
 
     pub(crate) fn owner(&self) -> Owner<'_> {
-        Owner { name: self.name(), account: self.account }
+        Owner { name: self.name(), account: self.account, has_legacy_tasks: self.has_legacy_tasks }
     }
 
     /// Whether the registry shows the agent to the caller. A registered card contains the agent's own URL.

@@ -39,7 +39,6 @@ impl ContextIndex {
     pub(super) fn is_foreign(&self, owner: Owner<'_>, agent: &str, context: &str) -> bool {
         let context = hash((agent, context));
         let is_own = |account: Option<u64>| self.0.contains_key(&(context, hash((owner.name, account))));
-        !owner.accounts().into_iter().any(is_own)
-            && self.0.range((context, 0)..=(context, u64::MAX)).next().is_some()
+        !owner.accounts().any(is_own) && self.0.range((context, 0)..=(context, u64::MAX)).next().is_some()
     }
 }

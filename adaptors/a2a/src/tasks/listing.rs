@@ -246,7 +246,7 @@ mod tests {
     use super::*;
     use crate::clock::Now;
 
-    const USER: Owner<'_> = Owner { name: "u", account: 1 };
+    const USER: Owner<'_> = Owner { name: "u", account: 1, has_legacy_tasks: true };
 
     /// Every third record has no account id, so that pages merge both indexes.
     fn record(number: u64) -> TaskRecord {

@@ -14,12 +14,18 @@ use crate::model::{State, Version, strip_unknown_members};
 pub(crate) struct Owner<'a> {
     pub(crate) name: &'a str,
     pub(crate) account: u64,
+    /// Whether the tasks of this name that record no account id belong to the owner.
+    pub(crate) has_legacy_tasks: bool,
 }
 
 impl Owner<'_> {
     /// The values that [`TaskRecord::account`] has in this owner's tasks.
-    pub(super) fn accounts(self) -> [Option<u64>; 2] {
-        [Some(self.account), None]
+    pub(super) fn accounts(self) -> impl Iterator<Item = Option<u64>> {
+        [Some(self.account), None].into_iter().take(1 + usize::from(self.has_legacy_tasks))
+    }
+
+    pub(super) fn owns(self, record: &TaskRecord) -> bool {
+        record.owner == self.name && record.account.map_or(self.has_legacy_tasks, |id| id == self.account)
     }
 }
 

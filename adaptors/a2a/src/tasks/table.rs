@@ -142,15 +142,19 @@ impl TaskTable {
         if accounts.is_empty() {
             return;
         }
-        let is_inherited =
-            |record: &&TaskRecord| record.owner == owner.name && accounts.contains(&record.account);
-        let keys: Vec<_> = inner.records().filter(is_inherited).map(|record| record.key.clone()).collect();
-        for key in keys {
-            if let Some(mut task) = inner.remove(&key) {
-                task.set_account(owner.account);
-                inner.insert(task);
-            }
+        inner.assign(owner, &|record| accounts.contains(&record.account));
+    }
+
+    /// Returns the value of [`Owner::has_legacy_tasks`]. The successor of an account that was deleted at `deleted_ms`
+    /// instead takes over those tasks that are newer.
+    pub(crate) fn resolve_legacy_tasks(&self, owner: Owner<'_>, deleted_ms: &dyn Fn() -> u64) -> bool {
+        let mut inner = self.lock();
+        let Some(newest_ms) = inner.accounts.newest_legacy_ms(owner) else { return false };
+        let deleted_ms = deleted_ms();
+        if deleted_ms != 0 && newest_ms > deleted_ms {
+            inner.assign(owner, &|record| record.account.is_none() && record.created_ms > deleted_ms);
         }
+        deleted_ms == 0
     }
 
     /// Creates a task for a message, or continues the task that the message names.
@@ -240,8 +244,7 @@ impl TaskTable {
     pub(crate) fn is_owner(&self, owner: Owner<'_>, agent: &str, id: &str) -> Option<bool> {
         let inner = self.lock();
         let record = inner.entries.get(inner.by_id.get(id)?)?.task.record();
-        (record.agent == agent)
-            .then(|| record.owner == owner.name && owner.accounts().contains(&record.account))
+        (record.agent == agent).then(|| owner.owns(record))
     }
 
     pub(crate) fn snapshot(&self, key: &str, view: View) -> Option<TaskSnapshot> {
@@ -498,12 +501,21 @@ impl Inner {
         Some(result)
     }
 
+    /// Gives `owner` the selected tasks of its name.
+    fn assign(&mut self, owner: Owner<'_>, is_selected: &dyn Fn(&TaskRecord) -> bool) {
+        let is_assigned = |record: &&TaskRecord| record.owner == owner.name && is_selected(record);
+        let keys: Vec<_> = self.records().filter(is_assigned).map(|record| record.key.clone()).collect();
+        for key in keys {
+            if let Some(mut task) = self.remove(&key) {
+                task.set_account(owner.account);
+                self.insert(task);
+            }
+        }
+    }
+
     fn find(&mut self, owner: Owner<'_>, agent: Option<&str>, id: &str) -> Result<&mut Task, Fault> {
         let is_visible = |record: &TaskRecord| {
-            record.owner == owner.name
-                && owner.accounts().contains(&record.account)
-                && agent.is_none_or(|agent| agent == record.agent)
-                && record.answer.is_none()
+            owner.owns(record) && agent.is_none_or(|agent| agent == record.agent) && record.answer.is_none()
         };
         let task = self.by_id.get(id).and_then(|key| self.entries.get_mut(key)).map(|entry| &mut entry.task);
         task.filter(|task| is_visible(task.record())).ok_or_else(Fault::task_not_found)

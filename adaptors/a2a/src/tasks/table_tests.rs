@@ -31,7 +31,7 @@ fn global_budget(tasks_bytes_max: usize) -> Settings {
 }
 
 fn user(name: &str) -> Owner<'_> {
-    Owner { name, account: 1 }
+    Owner { name, account: 1, has_legacy_tasks: true }
 }
 
 fn send_at(table: &TaskTable, owner: &str, message: &Value, now: Now) -> Result<Submission, Fault> {

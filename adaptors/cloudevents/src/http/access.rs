@@ -52,8 +52,8 @@ pub(crate) fn check_consumer(
     Ok(())
 }
 
-/// Keeps a stream of topics from creating them if another site may have forged it. It is not refused, because a
-/// page that sets `Basic` itself sends the same request.
+/// Keeps a stream of topics from creating them or joining their presence if another site may have forged it. It is
+/// not refused, because a page that sets `Basic` itself sends the same request.
 pub(crate) fn restrict_subscriber(
     context: &Context,
     headers: &HeaderMap,
@@ -62,7 +62,7 @@ pub(crate) fn restrict_subscriber(
 ) {
     let access = origin::check(headers, extensions, &context.http.settings);
     if origin::is_suspect(&Method::GET, headers, extensions, access) {
-        client.principal = client.principal.clone().subscribing_without_creation();
+        client.principal = client.principal.clone().possibly_forged();
     }
 }
 

@@ -57,7 +57,7 @@ impl AuthorizedSubscribe {
 
     /// Returns whether the subscription creates a missing topic. If not, it waits for another user to do so.
     pub(crate) fn may_create(&self, topic: &Name, vhost: &Name, usage: Usage) -> bool {
-        !self.principal.subscribes_without_creation()
+        !self.principal.may_be_forged()
             && check_reader_creation(&self.principal, Kind::Topic, topic, vhost, usage).is_ok()
     }
 

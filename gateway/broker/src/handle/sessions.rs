@@ -88,6 +88,20 @@ impl Broker {
                 && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted))
     }
 
+    /// Returns the system time up to which data that records only the name of `principal`, and no account id, belongs
+    /// to a deleted user or token. It is zero if there is none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn predecessor_deleted_ms(&self, principal: &Principal) -> u64 {
+        let (account, time_ms) = (principal.account(), principal.predecessor_deleted_ms());
+        let is_deleted = |test: &DeletedAccounts| test(principal.name(), account & Principal::TOKEN_ACCOUNT);
+        // Shard 0 may have lost the deletion, which preceded the creation of this account.
+        if time_ms == 0 && self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted) {
+            return account % Principal::TOKEN_ACCOUNT;
+        }
+        time_ms
+    }
+
     /// Durably records that the owners of sessions were deleted, so that no later login resumes those.
     /// `is_deleted` gets a name and an [account id](Principal::with_account), and runs on the shard.
     #[doc(hidden)]

@@ -44,7 +44,10 @@ impl Registry {
         topics.dedup();
         let rooms = self.rooms(vhost, fence);
         let sees_names = !principal.is_anonymous_reader();
-        let is_listed = sees_names && !principal.is_internal() && *principal.name() != ANONYMOUS;
+        let is_listed = sees_names
+            && !principal.is_internal()
+            && !principal.may_be_forged()
+            && *principal.name() != ANONYMOUS;
         let user = if is_listed { principal.name().clone() } else { Name::default() };
         if !user.is_empty() {
             let name = principal.display_name().and_then(|name| Name::new(name).ok());

@@ -64,6 +64,23 @@ impl Settings {
         deletions.map(|deletion| created_at_ms(deletion.account) + 1).fold(now_ms, u64::max)
     }
 
+    /// Returns the time of the last deletion of this name before the creation of `account`, or zero.
+    pub(super) fn predecessor_deleted_ms(&self, name: &str, account: u64) -> u64 {
+        let created_ms = created_at_ms(account);
+        let mut last_ms = 0;
+        for deletion in self.deleted_accounts.iter().filter(|deletion| deletion.name == name) {
+            let is_own_kind = is_same_kind(deletion.account, account);
+            // Only the id of a stored token is always its real creation time. Its replacement by release 0.1.1 is
+            // recorded later than that.
+            if is_own_kind && account > CONFIGURED_TOKEN {
+                last_ms = last_ms.max(deletion.time_ms.min(created_ms));
+            } else if is_own_kind || deletion.time_ms <= created_ms {
+                last_ms = last_ms.max(deletion.time_ms);
+            }
+        }
+        last_ms
+    }
+
     pub(super) fn has_deleted_user(&self, name: &str) -> bool {
         self.deleted_accounts.iter().any(|deletion| deletion.name == name && covers(deletion.account, 0))
     }

@@ -98,6 +98,12 @@ impl LoginValidator for Validator {
             .map_or(account, |directory| directory.session_account(principal.name(), account))
     }
 
+    fn predecessor_deleted_ms(&self, principal: &Principal) -> u64 {
+        self.directory_of_account().map_or(0, |directory| {
+            directory.records.settings.predecessor_deleted_ms(principal.name(), principal.account())
+        })
+    }
+
     fn reference(&self, principal: &Principal) -> Option<String> {
         let name = principal.name().as_str();
         Some(match &self.basis {

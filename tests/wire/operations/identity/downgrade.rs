@@ -230,6 +230,35 @@ fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
 }
 
 #[test]
+fn a_task_of_0_1_1_does_not_pass_to_the_successor_of_a_deleted_user_or_token() {
+    let gateway = Gateway::start_with(options(""));
+    for name in ["kept", "replaced", "successor"] {
+        put_user(&gateway, name);
+    }
+    admin(&gateway, "DELETE /users/successor", Value::Null);
+    put_user(&gateway, "successor");
+    for login in [user("kept"), user("replaced"), add_token(&gateway), user("successor")] {
+        leave_session_and_task(&gateway, &login);
+    }
+    let gateway = with_broker(gateway, async |broker| {
+        let store = broker.kv_store(&Name::from_static("/"), "a2a");
+        let mut count = 0;
+        for (key, mut value) in read(&store).await.into_iter().filter(|(key, _)| key.starts_with("task/")) {
+            if value.as_object_mut().and_then(|record| record.remove("account")).is_some() {
+                store.put(&key, value.to_string().as_bytes()).await.expect("a write");
+                count += 1;
+            }
+        }
+        assert_eq!(count, 4);
+    });
+    admin(&gateway, "DELETE /users/replaced", Value::Null);
+    put_user(&gateway, "replaced");
+    admin(&gateway, "DELETE /tokens/app", Value::Null);
+    let logins = [user("kept"), user("replaced"), add_token(&gateway), user("successor")];
+    assert_eq!(logins.map(|login| reach(&gateway, &login)), [OWNER, NEW, NEW, OWNER]);
+}
+
+#[test]
 fn account_format_1_is_stored_as_in_its_fixture() {
     let gateway = Gateway::start_with(options(""));
     put_user(&gateway, "deleted");

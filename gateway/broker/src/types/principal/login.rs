@@ -64,6 +64,13 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
         principal.account()
     }
 
+    /// Returns when the last account that `principal` succeeds under its name was deleted, in ms since the Unix
+    /// epoch, or zero.
+    #[doc(hidden)]
+    fn predecessor_deleted_ms(&self, _principal: &Principal) -> u64 {
+        0
+    }
+
     /// Returns a text from which the login can be [restored](crate::Broker::set_login_restorer) after a
     /// restart. It is stored in the log, so it must contain neither a secret nor NUL.
     fn reference(&self, _principal: &Principal) -> Option<String> {
@@ -89,7 +96,7 @@ pub(super) struct LoginTerms {
     #[serde(default)]
     has_partial_rights: bool,
     #[serde(default)]
-    subscribes_without_creation: bool,
+    may_be_forged: bool,
     /// The rights without those on public topics, if there are any.
     #[serde(default)]
     own_rights: Option<Principal>,
@@ -169,15 +176,16 @@ impl Principal {
         self.inner.terms.is_anonymous_reader
     }
 
-    /// Makes a subscription wait for a missing topic instead of creating it.
+    /// Marks a request that another site may have caused. Its subscriptions wait for a missing topic instead of
+    /// creating it, and presence does not name the user.
     #[must_use]
-    pub fn subscribing_without_creation(mut self) -> Self {
-        Arc::make_mut(&mut self.inner).terms.subscribes_without_creation = true;
+    pub fn possibly_forged(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.may_be_forged = true;
         self
     }
 
-    pub(crate) fn subscribes_without_creation(&self) -> bool {
-        self.inner.terms.subscribes_without_creation
+    pub(crate) fn may_be_forged(&self) -> bool {
+        self.inner.terms.may_be_forged
     }
 
     /// Limits the number of connections that the user may have open.
@@ -283,6 +291,12 @@ impl Principal {
         let account = self.account();
         self.validator()
             .map_or(account, |known| contain(VALIDATOR, || known.session_account(self)).unwrap_or(account))
+    }
+
+    pub(crate) fn predecessor_deleted_ms(&self) -> u64 {
+        self.validator()
+            .and_then(|known| contain(VALIDATOR, || known.predecessor_deleted_ms(self)))
+            .unwrap_or(0)
     }
 
     pub(crate) fn login_reference(&self) -> Option<String> {
