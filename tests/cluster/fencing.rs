@@ -1,5 +1,6 @@
 //! A gateway that has lost its lease, its directory or its standby says nothing that is out of date.
 
+mod clocks;
 mod outages;
 pub(crate) mod partition;
 

@@ -58,10 +58,16 @@ struct StepDetector {
 }
 
 impl StepDetector {
-    /// Resumes at the log's last time if the system clock is earlier. Otherwise starts at system time.
-    fn new(log_ms: u64, system_ms: u64, uptime_ms: u64) -> Self {
-        let offset = ClockOffset::significant(log_ms.saturating_sub(system_ms).cast_signed());
-        if offset.0 != 0 {
+    /// Starts at system time, but no earlier than the log's last time and no later than `latest_ms`.
+    fn new(log_ms: u64, latest_ms: u64, system_ms: u64, uptime_ms: u64) -> Self {
+        let start_ms = system_ms.min(latest_ms).max(log_ms);
+        let offset = ClockOffset::significant(start_ms.cast_signed() - system_ms.cast_signed());
+        if offset.0 < 0 {
+            tracing::warn!(
+                offset_ms = offset.0,
+                "the system clock is ahead of the shard's log; broker time continues from the log"
+            );
+        } else if offset.0 > 0 {
             tracing::warn!(
                 offset_ms = offset.0,
                 "the system clock is behind the journal; broker time continues from the journal"
@@ -95,12 +101,13 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Starts monotonic time at zero, and broker time no earlier than `log_ms`.
-    pub(crate) fn start(log_ms: u64) -> (Self, Now) {
+    /// Starts monotonic time at zero, and broker time between `log_ms` and `latest_ms`.
+    pub(crate) fn start(log_ms: u64, latest_ms: u64) -> (Self, Now) {
         let (started, system) = (Instant::now(), system_time());
         let phase = Duration::from_nanos(u64::from(system.subsec_nanos() % 1_000_000));
-        let steps = StepDetector::new(log_ms, millis(system), uptime_ms());
-        (Self { started, phase, steps }, Now { wall_ms: log_ms.max(millis(system)), mono_ms: 0 })
+        let steps = StepDetector::new(log_ms, latest_ms, millis(system), uptime_ms());
+        let wall_ms = log_ms.max(steps.offset.to_broker(millis(system)));
+        (Self { started, phase, steps }, Now { wall_ms, mono_ms: 0 })
     }
 
     pub(crate) fn offset(&self) -> ClockOffset {
@@ -127,7 +134,7 @@ fn uptime_ms() -> u64 {
     millis(clock_gettime(UPTIME).try_into().unwrap_or_default())
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -148,7 +155,7 @@ mod tests {
         for wrong in [START + DAY, START - DAY] {
             let warnings = Arc::new(WarningCounter::default());
             let _guard = tracing::subscriber::set_default(Arc::clone(&warnings));
-            let mut steps = StepDetector::new(0, START, 0);
+            let mut steps = StepDetector::new(0, u64::MAX, START, 0);
             assert_eq!(steps.observe(wrong + 100, 100), START + 100);
             assert_eq!(steps.observe(wrong + 600, 600), START + 600);
             assert_eq!(steps.offset.to_system(START), wrong);
@@ -180,7 +187,18 @@ mod tests {
 
     #[test]
     fn a_restart_resumes_from_the_log_or_counts_downtime() {
-        assert_eq!(StepDetector::new(START + DAY, START, 0).observe(START + 500, 500), START + DAY + 500);
-        assert_eq!(StepDetector::new(START - DAY, START, 0).observe(START + 500, 500), START + 500);
+        assert_eq!(
+            StepDetector::new(START + DAY, u64::MAX, START, 0).observe(START + 500, 500),
+            START + DAY + 500
+        );
+        assert_eq!(StepDetector::new(START - DAY, u64::MAX, START, 0).observe(START + 500, 500), START + 500);
+    }
+
+    #[test]
+    fn a_takeover_ignores_the_lead_of_the_system_clock_until_that_is_corrected() {
+        let mut steps = StepDetector::new(START - 5000, START, START + DAY, 0);
+        assert_eq!(steps.observe(START + DAY + 500, 500), START + 500);
+        assert_eq!((steps.observe(START + 600, 600), steps.offset), (START + 600, ClockOffset(0)));
+        assert_eq!(StepDetector::new(START - 5000, START - 999, START, 0).offset, ClockOffset(0));
     }
 }

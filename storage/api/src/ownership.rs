@@ -54,6 +54,15 @@ pub trait Ownership: Send + Sync {
     /// Returns whether this handle has a claim whose last confirmed write was sent less than a lease ago, so
     /// that no other node can have seen the lease expire. Does not block.
     fn holds_lease(&self, shard: ShardId) -> bool;
+
+    /// Returns how long ago an owner stored the newest block, by the store's own clock. `None` means that this
+    /// is unknown, or that a migration copied the block. Blocks the calling thread.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store does not answer.
+    fn last_block_age(&self, _shard: ShardId) -> Result<Option<Duration>, StoreError> {
+        Ok(None)
+    }
 }
 
 /// Decides from successive polls of [`Ownership::owner`] whether a lease has expired.

@@ -1,7 +1,7 @@
 //! `JetStreamStore`, the replicated implementation of `ShardStore`.
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use framegate_storage::{
@@ -217,6 +217,10 @@ impl Ownership for JetStreamStore {
 
     fn holds_lease(&self, _shard: ShardId) -> bool {
         lock(&self.writer).as_ref().is_some_and(|writer| writer.holds_lease())
+    }
+
+    fn last_block_age(&self, _shard: ShardId) -> Result<Option<Duration>> {
+        self.stream.retry().run(|| self.stream.last_block_age())
     }
 }
 

@@ -266,16 +266,32 @@ impl Stream {
     /// Returns the leader's answer, which may be that of a damaged replica.
     pub(crate) fn ask_leader(&self, query: Query<'_>) -> Result<Answer> {
         let wait = if let Query::Last(_) = query { POLL_TIMEOUT } else { TRANSFER_TIMEOUT };
+        Ok(self.ask_leader_with_time(query, wait)?.0)
+    }
+
+    /// Returns how long ago NATS stored the last message of the log, unless a migration wrote it.
+    pub(crate) fn last_block_age(&self) -> Result<Option<Duration>> {
+        match self.ask_leader_with_time(Query::Last(subject::LOGS), TRANSFER_TIMEOUT)? {
+            (Answer::Intact(message), Some(stored_ms)) if !message.header.adopting => {
+                let now_ms = parse_time_ms(&self.state(&json!({}), POLL_TIMEOUT)?.1["ts"]);
+                Ok(now_ms.map(|now_ms| Duration::from_millis(now_ms.saturating_sub(stored_ms))))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Returns the leader's answer, and the time at which NATS stored that message.
+    fn ask_leader_with_time(&self, query: Query<'_>, wait: Duration) -> Result<(Answer, Option<u64>)> {
         let reply = match self.call("STREAM.MSG.GET", &query.request(&self.options), wait) {
             Ok(reply) => reply,
-            Err(error) if error.err_code == MESSAGE_NOT_FOUND => return Ok(Answer::Missing),
+            Err(error) if error.err_code == MESSAGE_NOT_FOUND => return Ok((Answer::Missing, None)),
             Err(error) => return Err(self.unavailable(error.description)),
         };
         let data = BASE64_STANDARD.decode(reply["message"]["data"].as_str().unwrap_or_default());
         let (Some(sequence), Ok(payload)) = (reply["message"]["seq"].as_u64(), data) else {
             return Err(self.unavailable("invalid reply to a message request"));
         };
-        self.answer(sequence, &payload)
+        Ok((self.answer(sequence, &payload)?, parse_time_ms(&reply["message"]["time"])))
     }
 
     /// Verifies the payload that a replica has at `sequence`.
@@ -336,6 +352,11 @@ impl Stream {
         let _ = self.tail(POLL_TIMEOUT);
         Ok(())
     }
+}
+
+/// Converts an RFC 3339 timestamp to milliseconds since the Unix epoch.
+fn parse_time_ms(time: &Value) -> Option<u64> {
+    time.as_str()?.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
 }
 
 /// Parses a reply of the JetStream API. A missing or invalid reply has the error code 0.

@@ -1,7 +1,7 @@
 //! Replays a log that another process owns, so that taking it over only has to read the newest blocks.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use framegate_storage::{Block, BlockFlags, Claim, LogStatus, Lsn, Owner, ShardId, ShardStore, StoreError};
 
@@ -43,6 +43,10 @@ pub struct Follower {
     store: Arc<dyn ShardStore>,
     phase: Phase,
     external: Vec<ExternalTopics>,
+    /// When the last complete replay began, and where the log ended then.
+    last_replay: Option<(Instant, Lsn)>,
+    /// The start of the last replay that did not find the newest block yet.
+    stored_after: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -57,7 +61,7 @@ impl Follower {
     /// Creates a follower that has read nothing yet.
     #[must_use]
     pub fn new(store: Arc<dyn ShardStore>) -> Self {
-        Self { store, phase: Phase::Unloaded, external: Vec::new() }
+        Self { store, phase: Phase::Unloaded, external: Vec::new(), last_replay: None, stored_after: None }
     }
 
     /// Sets the topics that the broker will store in [engines](crate::external). Their patterns must not
@@ -73,7 +77,7 @@ impl Follower {
     /// See [`StartError`]. After [`StoreError::Unavailable`], the next call continues where this one ended.
     pub fn catch_up(&mut self) -> Result<(), StartError> {
         if !self.is_claimed() {
-            self.phase = Phase::Following(self.replay(None)?);
+            self.phase = Phase::Following(self.replay_timed(None)?);
         }
         Ok(())
     }
@@ -204,10 +208,34 @@ impl Follower {
     }
 
     fn complete_claim(&mut self, claim: Claim, reports: ReportChannel) -> Result<(), StartError> {
-        let recovered = self.replay(Some(claim.next)).inspect_err(|_| release(&*self.store))?;
-        check_bodies(&recovered.state, &*self.store, SHARD).inspect_err(|_| release(&*self.store))?;
+        let recovered = self.recover(claim.next).inspect_err(|_| release(&*self.store))?;
         self.phase = Phase::Claimed(recovered, claim, reports);
         Ok(())
+    }
+
+    /// Returns the state of a claimed log that ends at `end`.
+    fn recover(&mut self, end: Lsn) -> Result<Box<Recovered>, StartError> {
+        let mut recovered = self.replay_timed(Some(end))?;
+        check_bodies(&recovered.state, &*self.store, SHARD)?;
+        if let Some(ownership) = self.store.ownership()
+            && let Some(age) = ownership.last_block_age(SHARD)?
+        {
+            // The store's clock can jump too, as when another of its servers becomes the leader.
+            recovered.stored_at = Instant::now().checked_sub(age).max(self.stored_after);
+        }
+        Ok(recovered)
+    }
+
+    /// Like `replay`, and notes when the log grew.
+    fn replay_timed(&mut self, end: Option<Lsn>) -> Result<Box<Recovered>, StartError> {
+        let started = Instant::now();
+        let recovered = self.replay(end)?;
+        if let Some((earlier, next)) = self.last_replay.replace((started, recovered.next))
+            && next < recovered.next
+        {
+            self.stored_after = Some(earlier);
+        }
+        Ok(recovered)
     }
 
     /// Takes the state and replays it up to `end`, or to the current end of the log.

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use framegate_storage::{Claim, ReportFn, ShardStore};
 
-use crate::clock::Clock;
+use crate::clock::{Clock, millis};
 use crate::limits::Limits;
 use crate::record::body_bytes_max;
 use crate::runtime;
@@ -82,7 +82,12 @@ pub(super) fn start(
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));
-    let (clock, now) = Clock::start(recovered.time_ms);
+    // The previous owner's clock may differ from this one, so their difference is not the downtime. Its own
+    // lag is allowed for, because the shard removes that by shifting the stored times.
+    let latest_ms = recovered.stored_at.map_or(u64::MAX, |stored_at| {
+        (recovered.time_ms + recovered.state.clock_lag_ms).saturating_add(millis(stored_at.elapsed()))
+    });
+    let (clock, now) = Clock::start(recovered.time_ms, latest_ms);
     shared.clock_offset_ms.store(clock.offset().0, Ordering::Relaxed);
     let shard = Shard::new(recovered, claim, store, shared, &commands, now)?;
     runtime::spawn(ShardDriver::new(shard, clock, receiver), &executor)?;

@@ -53,6 +53,8 @@ pub(crate) struct Session {
     pub(crate) offline_since_ms: u64,
     /// The service time from which the expiry and the will delay run.
     pub(crate) absent_since_ms: u64,
+    /// The vhost's total of outages when the last connection ended.
+    pub(crate) earlier_outages_ms: u64,
     pub(crate) will: Option<Box<PendingWill>>,
     pub(crate) dropped: u64,
     /// Whether the queue may have messages of a subscription that has ended.
@@ -161,6 +163,7 @@ impl Session {
             writer: None,
             offline_since_ms,
             absent_since_ms: offline_since_ms,
+            earlier_outages_ms: 0,
             will,
             dropped: 0,
             may_have_leftovers: false,
@@ -232,7 +235,7 @@ pub(crate) struct Sessions {
     by_queue: IdMap<QueueId, Box<Session>>,
     by_key: BTreeMap<ScopedKey, QueueId>,
     by_connection: IdMap<ConnectionId, QueueId>,
-    counts: HashMap<Name, u64>,
+    pub(crate) counts: HashMap<Name, u64>,
     dropped: BTreeMap<Name, u64>,
     /// By the vhost, the protocol's namespace, and the name and pattern.
     pub(crate) groups: BTreeMap<ScopedKey, Group>,

@@ -57,6 +57,7 @@ pub(crate) struct Compactor {
     pub(crate) pins: Pins,
     /// The newest block since startup.
     last_block: Option<Pos>,
+    last_block_ms: u64,
     bytes_since_snapshot: u64,
     /// The first record that the newest snapshot does not cover.
     snapshot_end: Lsn,
@@ -92,6 +93,7 @@ impl Compactor {
             worker,
             pins: Pins::default(),
             last_block: None,
+            last_block_ms: 0,
             bytes_since_snapshot: 0,
             snapshot_end: Lsn(0),
             snapshot_messages: 0,
@@ -104,8 +106,8 @@ impl Compactor {
         })
     }
 
-    pub(crate) fn on_block_closed(&mut self, block: &ClosedBlock) {
-        self.last_block = Some(block.pos);
+    pub(crate) fn on_block_closed(&mut self, block: &ClosedBlock, time_ms: u64) {
+        (self.last_block, self.last_block_ms) = (Some(block.pos), time_ms);
         self.bytes_since_snapshot += block.bytes as u64;
     }
 
@@ -151,8 +153,10 @@ impl Compactor {
             return;
         }
         let started = Instant::now();
+        // A takeover adds the age of the last block to the log's time, which may be that of the snapshot.
+        let time_ms = if log.store().caps().shared { self.last_block_ms } else { ctx.now.wall_ms };
         let snapshot =
-            Snapshot::freeze(log, self.pins.states(), last_block, self.bytes_since_snapshot, ctx.now.wall_ms);
+            Snapshot::freeze(log, self.pins.states(), last_block, self.bytes_since_snapshot, time_ms);
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
         self.snapshot_running = self.worker.send(Task::Snapshot(Box::new(snapshot)));

@@ -107,6 +107,7 @@ pub(crate) struct Shard {
     flow_control: FlowControl,
     pacing: Pacing,
     compactor: Compactor,
+    outages: pass::OutageProgress,
 }
 
 impl Shard {

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use framegate_storage::Lsn;
+
 use super::{
     Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, publish, pull,
     removal, request, session, session_store, settle, storage, topic,
@@ -12,6 +14,19 @@ use crate::shard::timers::Timer;
 use crate::shard::work::Work;
 
 const TIMERS_PER_PASS: usize = 1024;
+/// Outages of this length are logged without waiting for another write.
+const OUTAGE_TO_SAVE_MS: u64 = 1000;
+
+/// How much of this run's outages the next start would know of.
+#[derive(Default)]
+pub(super) struct OutageProgress {
+    /// What the totals of the sessions' vhosts lack.
+    pub(super) unlogged_ms: u64,
+    /// The length of all outages when they were last saved without waiting for another write.
+    saved_ms: u64,
+    /// The last record that was written for that.
+    saved_at: Lsn,
+}
 
 impl Shard {
     pub(crate) fn is_fenced(&self) -> bool {
@@ -21,7 +36,26 @@ impl Shard {
     /// Sets the total length of the outages until `now`, which postpones the timers that wait for clients.
     pub(crate) fn set_outage_time(&mut self, now: Now, total_ms: u64) {
         self.ctx.advance(now);
-        self.ctx.timers.outage_ms = total_ms;
+        let timers = &mut self.ctx.timers;
+        self.outages.unlogged_ms += total_ms - std::mem::replace(&mut timers.outage_ms, total_ms);
+        if total_ms - self.outages.saved_ms >= OUTAGE_TO_SAVE_MS {
+            self.save_outages();
+        }
+    }
+
+    /// Logs the outages for the next start. A store that has not stored the last record gets no further one.
+    #[cold]
+    fn save_outages(&mut self) {
+        if self.log.is_writable() && self.log.durable_lsn() >= self.outages.saved_at {
+            self.outages.saved_ms = self.ctx.timers.outage_ms;
+            let before = self.log.last_lsn();
+            session::outages::log(self);
+            job::postpone_stored_locks(self);
+            if self.log.last_lsn() > before {
+                self.log.request_sync();
+                self.outages.saved_at = self.log.last_lsn();
+            }
+        }
     }
 }
 

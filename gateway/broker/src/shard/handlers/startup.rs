@@ -31,7 +31,7 @@ pub(super) fn recover(
     // `Start` is logged even after a clean stop. Otherwise, if this run's records were lost, the next run
     // would start as clean too and reuse sequence numbers.
     log.append_synced(Record::Start { clean: log.claim().clean });
-    let shift_ms = remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms));
+    let shift_ms = remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms), &ctx);
     let mut shard = Shard {
         topology: build_topology(log.logged(), &ctx.shared.vhosts),
         bodies: BodyCache::start(&log, Arc::clone(&ctx.shared), commands.clone())?,
@@ -54,6 +54,7 @@ pub(super) fn recover(
         work: Default::default(),
         flow_control: Default::default(),
         pacing: Default::default(),
+        outages: Default::default(),
         log,
         ctx,
     };
@@ -73,13 +74,17 @@ pub(super) fn recover(
 /// Shifts stored times forward if the system clock stepped ahead during the previous run. Stored times are in
 /// broker time, which ignores such steps but restarts at system time. Without the shift, the step would count
 /// as downtime. `elapsed_ms` is the time since the last write. Returns the shift.
-fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64) -> u64 {
-    let lag_ms = log.logged().clock_lag_ms;
+///
+/// Also logs the lag with which this run starts, if it took the shard over with a clock that is ahead.
+fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64, ctx: &Context) -> u64 {
+    let (lag_ms, new_lag_ms) = (log.logged().clock_lag_ms, ctx.clock_offset().lag_ms());
     // The step may have been undone while the broker was stopped.
     let shift_ms = lag_ms.min(elapsed_ms);
     if lag_ms > 0 {
         tracing::info!(shift_ms, "adjusting stored times for an earlier step of the system clock");
-        log.append_synced(Record::Clock { shift_ms, lag_ms: 0 });
+    }
+    if lag_ms > 0 || new_lag_ms > 0 {
+        log.append_synced(Record::Clock { shift_ms, lag_ms: new_lag_ms });
     }
     shift_ms
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use framegate_storage::{Lsn, Report, StoreError};
 
-use super::{Shard, bodies, consume, group, job, memory, publish};
+use super::{Shard, bodies, consume, group, job, memory, publish, session};
 use crate::record::Record;
 use crate::shard::flow_control::FlowChange;
 use crate::state::is_group;
@@ -14,6 +14,7 @@ use crate::types::ids::Seq;
 /// Closes the open block if the store can accept it, and starts a snapshot if one is due.
 pub(super) fn commit(shard: &mut Shard) {
     if shard.log.should_close_block() {
+        session::outages::log(shard);
         close_block(shard, shard.log.store().caps().block_bytes_max);
     }
     let change = shard.flow_control.check_log_backlog(&shard.log, &shard.ctx.shared);
@@ -29,7 +30,7 @@ pub(super) fn commit(shard: &mut Shard) {
 pub(super) fn close_block(shard: &mut Shard, bytes_max: usize) {
     match shard.log.close_block(bytes_max, &mut shard.ctx) {
         Ok(block) => {
-            shard.compactor.on_block_closed(&block);
+            shard.compactor.on_block_closed(&block, shard.ctx.now.wall_ms);
             bodies::on_block_closed(shard, &block);
         }
         Err(error) => fail(shard, error),
@@ -40,6 +41,7 @@ pub(super) fn close_block(shard: &mut Shard, bytes_max: usize) {
 pub(super) fn close_log(shard: &mut Shard) -> Lsn {
     job::flush_history(shard);
     job::save_attempts(shard);
+    session::outages::log(shard);
     shard.emit().broker_stopped();
     publish::flush_events(shard);
     write_delivery_marks(shard);

@@ -117,6 +117,16 @@ impl Attempt {
         })
     }
 
+    /// Returns the attempt with its start and heartbeat moved forward by the outages since then.
+    pub(crate) fn postponed(self, ctx: &Context) -> Self {
+        let outage_ms = ctx.timers.outage_ms;
+        Self {
+            started_ms: self.timed_from_ms + outage_ms,
+            heartbeat_ms: self.silent_from_ms + outage_ms,
+            ..self
+        }
+    }
+
     fn record_heartbeat(&mut self, ctx: &Context) {
         (self.heartbeat_ms, self.silent_from_ms) = (ctx.now.wall_ms, ctx.served().wall_ms);
     }

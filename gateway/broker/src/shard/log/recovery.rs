@@ -1,5 +1,7 @@
 //! Rebuilds the state from the newest intact snapshot and the log after it.
 
+use std::time::Instant;
+
 use framegate_storage::{BodyStatus, Lsn, Pos, ShardId, ShardStore, Snapshot, StoreError, StoredBlock};
 
 use crate::record::{Joiner, Reader, Record};
@@ -62,6 +64,8 @@ pub(crate) struct Recovered {
     pub(crate) state: State,
     /// The timestamp of the newest block.
     pub(crate) time_ms: u64,
+    /// When the newest block of a shared log was stored, if that is known without this node's system clock.
+    pub(crate) stored_at: Option<Instant>,
     /// The first record that was read from the log rather than the snapshot.
     pub(crate) from: Lsn,
     /// The timestamp of the snapshot, or zero if there is none.
@@ -83,6 +87,7 @@ impl Recovered {
         Self {
             state: State::default(),
             time_ms: 0,
+            stored_at: None,
             from,
             snapshot_time_ms: 0,
             next: from,

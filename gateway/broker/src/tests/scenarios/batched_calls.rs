@@ -101,7 +101,10 @@ impl Fixture {
         let first_lsn = rig.shard.log().last_lsn().0 - rig.shared().metrics.records.load(Ordering::Relaxed);
         let (commands, receiver) = CommandSender::channel();
         let executor = Arc::new(Executor::new(Arc::clone(rig.shared()), commands, usize::MAX));
-        executor.install(ShardDriver::new(rig.shard, Clock::start(0).0, receiver), std::thread::current());
+        executor.install(
+            ShardDriver::new(rig.shard, Clock::start(0, u64::MAX).0, receiver),
+            std::thread::current(),
+        );
         let fixture = Self { executor, first_lsn };
         fixture.run_shard_thread();
         fixture.sync();

@@ -20,7 +20,8 @@ fn idle_executor() -> Executor {
     let (commands, receiver) = CommandSender::channel();
     let rig = Rig::new();
     let executor = Executor::new(Arc::clone(rig.shared()), commands, usize::MAX);
-    executor.install(ShardDriver::new(rig.shard, Clock::start(0).0, receiver), std::thread::current());
+    executor
+        .install(ShardDriver::new(rig.shard, Clock::start(0, u64::MAX).0, receiver), std::thread::current());
     while matches!(executor.run_pass(), Some((PassOutcome::Again, _))) {}
     executor
 }

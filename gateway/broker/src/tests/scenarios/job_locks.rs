@@ -66,6 +66,20 @@ fn lock_expires_on_time_across_repeated_kills() {
 }
 
 #[test]
+fn restart_counts_no_earlier_outage_towards_a_lock() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a")]);
+    pull(&mut rig, &mut peer);
+    rig.wait(10_000);
+    rig.suffer_outage(60_000, 60_000);
+    let (mut rig, mut peer) = kill_and_restart(rig, 19_999);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
+    rig.wait(1);
+    rig.run_until_idle();
+    assert_eq!(ids(&pull(&mut rig, &mut peer)), ["a"]);
+}
+
+#[test]
 fn lock_that_expired_during_downtime_counts_as_an_attempt() {
     let (mut rig, mut peer) = setup();
     push(

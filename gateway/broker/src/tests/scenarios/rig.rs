@@ -288,6 +288,13 @@ impl Rig {
         self.now.mono_ms += ms;
     }
 
+    /// Advances the clock by an outage. `total_ms` is the length of all outages of this run.
+    pub(crate) fn suffer_outage(&mut self, ms: u64, total_ms: u64) {
+        self.wait(ms);
+        self.shard.set_outage_time(self.now, total_ms);
+        self.run_until_idle();
+    }
+
     /// Opens a connection with a practically unlimited delivery window.
     pub(crate) fn connect(&mut self) -> Peer {
         self.connect_with_window(1 << 40)

@@ -1,6 +1,7 @@
 //! The deadlines of stored sessions, wills and retained messages, through restarts and steps of the clock.
 
 use super::rig::{Peer, Rig, consumer, frame, name};
+use super::store::Store;
 use crate::clock::{ClockOffset, Now};
 use crate::destination::Authorized;
 use crate::shard::command::{Command, StoreCommand, StoreStep};
@@ -156,4 +157,49 @@ fn expired_retained_message_is_deleted_without_a_subscriber() {
     assert_eq!(rig.shard.logged().kv.retained_counts().len(), 1);
     wait(&mut rig, 2 * DEADLINE_MS);
     assert_eq!(rig.shard.logged().kv.retained_bytes().total(), 0);
+}
+
+#[test]
+fn restarts_count_no_earlier_outage_towards_an_expiry_or_a_will_delay() {
+    let no_will: fn(&mut Rig) -> bool = |rig| !has_retained(rig);
+    for (expiry_ms, condition) in [(SessionSpec::NEVER, no_will), (DEADLINE_MS, has_session)] {
+        let mut rig = Rig::new();
+        let (peer, _) = open(&mut rig, "device", expiry_ms, will(DEADLINE_MS, None));
+        // The outages before the disconnect earn no time, whether or not they are logged by then.
+        rig.suffer_outage(7000, 7000);
+        rig.suffer_outage(300, 7300);
+        rig.disconnect(peer);
+        rig.suffer_outage(2 * DEADLINE_MS, 7300 + 2 * DEADLINE_MS);
+        let mut rig = restart(&rig, DOWNTIME_MS);
+        rig.suffer_outage(DEADLINE_MS, DEADLINE_MS);
+        rig.shard.start_snapshot();
+        rig.wait_for_snapshot();
+        assert_lasts(restart(&rig, 0), DEADLINE_MS - DOWNTIME_MS, condition);
+    }
+}
+
+#[test]
+fn takeovers_count_only_the_time_that_was_served() {
+    let mut rig = Rig::on(Store::shared_files(), Now { wall_ms: 1_000_000, mono_ms: 10 });
+    leave(&mut rig, DEADLINE_MS, None);
+    for _ in 0..3 {
+        rig = restart(&rig, 2 * DEADLINE_MS);
+        wait(&mut rig, DOWNTIME_MS);
+        // An outage that is too short for a block of its own precedes the last write.
+        rig.suffer_outage(300, 300);
+        let (peer, _) = open(&mut rig, "other", DEADLINE_MS, None);
+        send(&mut rig, &peer, SessionRequest::SetExpiry(0));
+        rig.disconnect(peer);
+    }
+    assert_lasts(restart(&rig, DEADLINE_MS), DEADLINE_MS - 3 * DOWNTIME_MS, has_session);
+}
+
+#[test]
+fn total_of_outages_ends_with_the_last_session() {
+    let mut rig = Rig::new();
+    leave(&mut rig, DEADLINE_MS, None);
+    rig.suffer_outage(DEADLINE_MS, DEADLINE_MS);
+    assert_eq!(rig.shard.logged().kv.iter().count(), 1);
+    wait(&mut rig, DEADLINE_MS);
+    assert!(rig.shard.logged().stored_vhosts().is_empty());
 }

@@ -57,6 +57,11 @@ impl Store {
         })
     }
 
+    /// Returns a journal that claims to be shared, so that each start on it is a takeover.
+    pub(crate) fn shared_files() -> Self {
+        Self::Files(FileStore { is_shared: true, ..FileStore::default() })
+    }
+
     /// Returns the store as the trait object that a shard takes.
     pub(crate) fn shared(&self) -> Arc<dyn ShardStore> {
         match self {
@@ -156,6 +161,7 @@ pub(crate) struct FileStore {
     files: Arc<Mutex<SimFiles>>,
     journal: Arc<Mutex<Option<Arc<dyn ShardStore>>>>,
     nats: Option<Arc<Nats>>,
+    is_shared: bool,
     pending: Arc<Mutex<PendingReports>>,
     durable_changed: Arc<Condvar>,
 }
@@ -237,7 +243,7 @@ impl StoreProxy for FileStore {
             block_bytes_max: 1 << 20,
             body_bytes_min: options().body_bytes_min,
             pipelining: 64,
-            shared: false,
+            shared: self.is_shared,
             durable: true,
         }
     }

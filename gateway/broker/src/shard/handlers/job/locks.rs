@@ -53,7 +53,8 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
         count += 1;
         if let Some(lease_ms) = renewal.lease_ms {
             shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
-            gate = gate.max(write_lock(&mut shard.log, location, &renewal.attempt));
+            let attempt = for_next_start(shard, renewal.attempt);
+            gate = gate.max(write_lock(&mut shard.log, location, &attempt));
         }
     }
     Response::after(gate, JobReply::Count(count))
@@ -181,11 +182,30 @@ pub(crate) fn save_attempts(shard: &mut Shard) {
     }
     for ((queue, seq), attempt) in shard.jobs.attempts.iter() {
         let jobs = &shard.log.logged().jobs;
-        let lock = attempt.lock_for_restart(jobs.policy(queue).silence_ms);
+        let lock = for_next_start(shard, *attempt).lock_for_restart(jobs.policy(queue).silence_ms);
         if lock.is_some() && lock != jobs.lock_of(queue, seq.0).copied() {
             shard.log.append(Record::JobLock { queue, seq, lock });
         }
     }
+}
+
+/// Logs the stored locks again after an outage, so that a restart does not count it.
+pub(crate) fn postpone_stored_locks(shard: &mut Shard) {
+    if shard.log.store().caps().shared {
+        return;
+    }
+    for ((queue, seq), attempt) in shard.jobs.attempts.iter() {
+        if let Some(stored) = shard.log.logged().jobs.lock_of(queue, seq.0).copied() {
+            let lock = attempt.postponed(&shard.ctx).lock_for_restart(stored.lock_ms);
+            shard.log.append(Record::JobLock { queue, seq, lock: lock.or(Some(stored)) });
+        }
+    }
+}
+
+/// Returns an attempt as it must be stored. A restart runs its periods from the stored times, unlike a takeover.
+fn for_next_start(shard: &Shard, attempt: Attempt) -> Attempt {
+    let is_unaffected = shard.ctx.timers.outage_ms == 0 || shard.log.store().caps().shared;
+    if is_unaffected { attempt } else { attempt.postponed(&shard.ctx) }
 }
 
 /// Turns stored locks into leases of the detached connection, which last until they are settled or expire.

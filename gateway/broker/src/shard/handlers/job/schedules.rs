@@ -116,8 +116,8 @@ pub(crate) fn start_schedules(shard: &mut Shard) {
     for (key, schedule) in stored {
         shard.jobs.scheduler.resume(key, &schedule, &mut shard.log, &shard.ctx);
     }
-    // The stored times may have been computed with another clock offset.
-    realign_schedules(shard, 0);
+    // The stored times may have been computed with another clock offset. A lag at the start acts as a step.
+    realign_schedules(shard, shard.ctx.clock_offset().lag_ms().cast_signed());
 }
 
 /// Recomputes the next runs after the system clock has stepped by `step_ms`.

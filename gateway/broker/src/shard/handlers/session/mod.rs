@@ -6,6 +6,7 @@
 pub(super) mod admission;
 pub(super) mod audience;
 mod backlog;
+pub(super) mod outages;
 mod readers;
 mod recovery;
 pub(super) mod replay;
@@ -213,6 +214,11 @@ fn save(shard: &mut Shard, id: QueueId) {
 pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
     shard.sessions.backlogs.remove_connection(connection);
     let Some(queue) = shard.sessions.detach(connection, &shard.ctx) else { return };
+    let total_ms =
+        shard.sessions.get(queue).map_or(0, |session| outages::total_ms(shard, &session.key.vhost));
+    if let Some(session) = shard.sessions.get_mut(queue) {
+        session.earlier_outages_ms = total_ms;
+    }
     // Otherwise the next start does this.
     if shard.log.is_writable() {
         run_due(shard, queue);
@@ -268,6 +274,7 @@ fn end(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     if let Some(session) = shard.sessions.remove(queue) {
         shard.topology.restrict_session(&session.key.vhost, queue, None, false);
         stored::delete_keys(shard, &session.key);
+        outages::remove_if_unused(shard, &session.key.vhost);
         delete_queue(shard, queue, reason);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::super::Shard;
 use super::stored::{self, QueueOwner, SessionKey};
-use super::{audience, create, retained, save, subscriptions};
+use super::{audience, create, outages, retained, save, subscriptions};
 use crate::record::Record;
 use crate::shard::sessions::Session;
 use crate::types::internal::SESSION_QUEUE;
@@ -11,20 +11,26 @@ use crate::types::name::Name;
 
 /// Call this after the queues are registered. Stored times move forward by `shift_ms`.
 ///
-/// After a takeover, the time since `last_write_ms` is an outage, which does not count towards an expiry.
+/// After a takeover, the time since `last_write_ms` is one more outage. None counts towards an expiry.
 pub(crate) fn recover(shard: &mut Shard, shift_ms: u64, last_write_ms: u64) {
     let now_ms = shard.ctx.now.wall_ms;
     let is_takeover = shard.log.store().caps().shared;
-    let outage_ms = if is_takeover { now_ms.saturating_sub(last_write_ms + shift_ms) } else { 0 };
+    shard.outages.unlogged_ms = if is_takeover { now_ms.saturating_sub(last_write_ms + shift_ms) } else { 0 };
     let queues = shard.log.queues().filter(|state| state.spec.name == SESSION_QUEUE);
     for (queue, owner) in queues.map(|state| (state.id, stored::parse_queue(state))).collect::<Vec<_>>() {
         match owner {
             Some(QueueOwner::Group(key)) => subscriptions::add_group(shard, key, queue),
             Some(QueueOwner::Session(mut session, filter)) => {
                 let (stored_ms, window) = (session.offline_since_ms, session.window);
-                // A connection that the last run did not close has ended now.
-                session.offline_since_ms = if stored_ms == 0 { now_ms } else { stored_ms + shift_ms };
-                session.absent_since_ms = now_ms.min(session.offline_since_ms + outage_ms);
+                let total_ms = outages::total_ms(shard, &session.key.vhost);
+                if stored_ms == 0 {
+                    // A connection that the last run did not close has ended now.
+                    (session.offline_since_ms, session.earlier_outages_ms) = (now_ms, total_ms);
+                } else {
+                    session.offline_since_ms += shift_ms;
+                }
+                let outage_ms = total_ms.saturating_sub(session.earlier_outages_ms);
+                session.absent_since_ms = now_ms.min(session.offline_since_ms.saturating_add(outage_ms));
                 let has_changed = session.offline_since_ms != stored_ms;
                 shard.sessions.insert(queue, *session);
                 shard.sessions.set_filter(queue, filter);
@@ -45,9 +51,16 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64, last_write_ms: u64) {
         }
     }
 
-    let keys = shard.log.logged().kv.iter().filter(|value| value.key.is_of_session());
+    let keys = shard
+        .log
+        .logged()
+        .kv
+        .iter()
+        .filter(|value| value.key.is_of_session() || value.key.namespace == outages::NAMESPACE);
     for key in keys.map(|value| value.key.clone()).collect::<Vec<_>>() {
-        if let Some((id, meaning)) = stored::parse_session_key(&key.key) {
+        if !key.is_of_session() {
+            outages::remove_if_unused(shard, &key.vhost);
+        } else if let Some((id, meaning)) = stored::parse_session_key(&key.key) {
             restore(shard, key.sibling(id), meaning);
         }
     }

@@ -11,8 +11,10 @@
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
 //! | will, with its frame | the protocol's namespace | `id|w1|key|delay|TTL or -|persistent|retain`, optionally with `|login|client id` |
 //! | retained message, with its frame | `framegate.retained` | `key|1|persistent|TTL or -|expiry time or 0` |
+//! | the vhost's total of outages | `framegate.outages` | `1|milliseconds` |
 //!
-//! A connected session has `[window]` in place of its offline time, or 0 for the default window.
+//! A connected session has `[window]` in place of its offline time, or 0 for the default window. One that went
+//! offline after an outage has `[offline since, total of outages then]`.
 
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::Lsn;
@@ -77,7 +79,11 @@ pub(super) fn session_spec(
 ) -> QueueSpec {
     let Session { key, user, expiry_ms, .. } = session;
     let is_connected = session.connection.is_some() || session.offline_since_ms == 0;
-    let presence = if is_connected { json!([session.window]) } else { json!(session.offline_since_ms) };
+    let presence = match session.earlier_outages_ms {
+        _ if is_connected => json!([session.window]),
+        0 => json!(session.offline_since_ms),
+        outages_ms => json!([session.offline_since_ms, outages_ms]),
+    };
     let mut argument = json!([FORMAT, &*key.namespace, &*key.key, &**user, expiry_ms, presence]);
     if let Some(parts) = argument.as_array_mut().filter(|_| session.account != 0 || filter.is_some()) {
         parts.push(session.account.into());
@@ -103,9 +109,13 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
         [] => Some(QueueOwner::Group(key)),
         [user, expiry, presence, login @ ..] => {
             let mut session = Session::new(key, name(user)?, expiry.as_u64()?, 0);
-            match presence.get(0) {
-                Some(window) => session.window = window.as_u64()?.try_into().ok()?,
-                None => session.offline_since_ms = presence.as_u64()?,
+            match (presence.get(0), presence.get(1)) {
+                (Some(since), Some(outages)) => {
+                    (session.offline_since_ms, session.earlier_outages_ms) =
+                        (since.as_u64()?, outages.as_u64()?);
+                }
+                (Some(window), None) => session.window = window.as_u64()?.try_into().ok()?,
+                (None, _) => session.offline_since_ms = presence.as_u64()?,
             }
             session.may_have_leftovers = true;
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
