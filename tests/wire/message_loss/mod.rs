@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod abandoned_clients;
+mod abandoned_gets;
 mod amqp;
 mod dropped_children;
 mod failed_publishes;
