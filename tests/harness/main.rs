@@ -1,10 +1,11 @@
-//! The server under test: the product's entry point plus the example plugins, a test codec and counters of
-//! allocations and conversions.
+//! The server under test: the product's entry point plus the example plugins, a test codec, a test engine and
+//! counters of allocations and conversions.
 
 mod allocator;
 mod counting;
 #[path = "../../docs/examples/lines.rs"]
 mod lines;
+mod memory_engine;
 #[path = "../../docs/examples/redis.rs"]
 mod redis;
 mod refusing;

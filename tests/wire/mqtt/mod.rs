@@ -5,6 +5,7 @@ mod compliance;
 mod crossing;
 mod delivery;
 mod displacement;
+mod engines;
 mod limits;
 mod listeners;
 mod logins;

@@ -50,6 +50,7 @@ impl<'a> Envelope<'a> {
                 }
                 ("via", "dead-letter") => envelope.source = MessageSource::DeadLetter,
                 ("via", "broker-event") => envelope.source = MessageSource::BrokerEvent,
+                ("via", "best-effort") => envelope.source = MessageSource::BestEffort,
                 ("origin", _) => envelope.origin = Some(value),
                 ("kind", "request") => envelope.kind = Some(FrameKind::StreamRequest),
                 ("kind", "chunk") => envelope.kind = Some(FrameKind::StreamChunk),
@@ -77,6 +78,7 @@ impl<'a> Envelope<'a> {
         let via = match self.source {
             MessageSource::DeadLetter => Some("dead-letter"),
             MessageSource::BrokerEvent => Some("broker-event"),
+            MessageSource::BestEffort => Some("best-effort"),
             _ => None,
         };
         let fields = [

@@ -70,6 +70,8 @@ pub(crate) struct Targets {
     pub(crate) watches: SmallVec<[WatchId; 2]>,
     /// The queues of stored sessions. They refuse no message, and never slow a publisher.
     pub(crate) sessions: SmallVec<[QueueId; 4]>,
+    /// Whether those queues treat the message as transient, even if it is persistent.
+    pub(crate) is_transient_in_sessions: bool,
     /// Whether the message passed through `amq.topic`, in which case a disconnected subscriber may miss it.
     pub(crate) via_amq_topic: bool,
     /// Whether an exchange looked at more of the message than its routing keys.
@@ -122,6 +124,7 @@ impl Targets {
         self.topics.clear();
         self.watches.clear();
         self.sessions.clear();
+        self.is_transient_in_sessions = false;
         self.via_amq_topic = false;
         self.depends_on_content = false;
         self.delayed_exchanges.clear();

@@ -76,6 +76,9 @@ pub enum MessageSource {
     DeadLetter,
     /// It is a broker event, which causes no further events.
     BrokerEvent,
+    /// The client of a stored session published it as a transient message, such as MQTT's QoS 0. Sessions receive it
+    /// as one, although it is persistent in topics and queues.
+    BestEffort,
 }
 
 /// The exchange name recorded on a message that a route adds to an outbound queue. It replaces the original

@@ -298,7 +298,10 @@ pub(super) fn distribute(
         }
     }
     if !shard.sessions.is_empty() {
+        let persistent = envelope.persistent;
+        envelope.persistent &= !targets.is_transient_in_sessions;
         body = session::distribute(shard, &envelope, frame, body, targets, &mut outcome);
+        envelope.persistent = persistent;
     }
     for queue in route::missed_backlogs(shard, &envelope, targets) {
         // The LSN is not needed: the topic's record is written later, so its gate covers this one.
