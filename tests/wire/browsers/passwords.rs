@@ -21,7 +21,7 @@ const POLL: &str = "GET /v1/queues/q/events?ack=auto";
 
 fn start_with_password() -> Gateway {
     start(&format!(
-        "[http]\nallowed_origins = ['https://app.example']\n{LOGINS}\
+        "[listeners.amqp-http]\naddr = '127.0.0.1:0'\n[http]\nallowed_origins = ['https://app.example']\n{LOGINS}\
          [[auth.users]]\nname = 'ann'\npassword = 'a'\n\
          permissions = [{{ configure = '.*', write = '.*', read = '^[qt].*' }}]\n"
     ))
@@ -64,6 +64,32 @@ fn other_pages_cannot_embed_responses_of_the_admin_api() {
         let response = send(&gateway, route, &[ADMIN]);
         assert_eq!((response.status, response.header("x-frame-options")), (expected, Some("SAMEORIGIN")));
     }
+}
+
+#[test]
+fn only_listed_pages_can_embed_a_response_to_a_remembered_password() {
+    let gateway = start_with_password();
+    let (page, policy) = ([PASSWORD, GECKO, LANGUAGE], Some("frame-ancestors 'self' https://app.example"));
+    for (listener, path, expected) in [
+        ("http", "/v1/topics/t/history", policy),
+        ("amqp-http", "/api/queues/%2F/missing", policy),
+        ("http", "/v1/topics/t/history?access_token=secret", None),
+    ] {
+        let response = http::request(&gateway.address(listener), "GET", path, &page, b"");
+        assert_eq!(response.header("content-security-policy"), expected, "{path}");
+    }
+}
+
+#[test]
+fn the_stream_of_a_foreign_page_does_not_show_in_presence() {
+    let gateway = start_with_password();
+    assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);
+    let open = |page| Sse::open(&gateway.address("http"), "topic=t", &[PASSWORD, page]);
+    let users = || send(&gateway, "GET /v1/topics/t/presence", &[ADMIN]).json()["users"].take();
+    let foreign = open(FOREIGN);
+    assert_eq!((foreign.status, users()), (200, json!([])));
+    let _listed = open(LISTED);
+    assert_eq!(users()[0]["connections"], 1);
 }
 
 #[test]

@@ -3,10 +3,10 @@
 //! Only the shard knows whether the object is missing when a request runs, so it asks these questions.
 
 use crate::AMQ_TOPIC;
-use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS};
+use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT};
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::internal::RESERVED_PREFIX;
+use crate::types::internal::{RESERVED_PREFIX, is_remote_relay_queue};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::reply_address::has_reply_prefix;
@@ -39,6 +39,8 @@ impl Creator {
 
 /// Marks the ways in which a queue could later connect to a topic that its declarer's topic permission
 /// excludes. Such a topic may be created at any time, so a check at the declaration is not enough.
+///
+/// Also exempts the queue of a remote relay from regular policies, if its declarer may change those.
 pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut QueueSpec) {
     let properties = &mut spec.properties;
     if properties.dead_letter_exchange.as_ref().is_some_and(|exchange| exchange.is_empty())
@@ -48,6 +50,11 @@ pub(super) fn restrict_queue(principal: &Principal, vhost: &Name, spec: &mut Que
     }
     if !spec.name.is_empty() && principal.is_barred_from_topic(&spec.name, vhost) {
         properties.set_argument(NO_TOPIC_EVENTS, String::new());
+    }
+    if is_remote_relay_queue(&spec.name)
+        && (principal.has_tag("administrator") || principal.has_tag("policymaker"))
+    {
+        properties.set_argument(POLICY_EXEMPT, String::new());
     }
 }
 

@@ -17,7 +17,7 @@ pub use super::status::Progress;
 use super::url::RemoteUrl;
 use crate::handle::Broker;
 pub use crate::shared::{AckHolds, DefaultQueueType};
-use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER, REMOTE_RELAY_QUEUE_PREFIX, is_relay_queue};
+use crate::types::internal::{RELAY_AS_PUBLISHED, RELAY_USER, is_relay_queue};
 use crate::types::name::Name;
 
 /// The listener name of a relay's connections to this server. No configured listener has it.
@@ -29,9 +29,6 @@ pub const LISTENER: &str = "(route)";
 /// setting. Further keys are not routed: they are the exchange and the routing keys that the message keeps.
 /// A publish to another exchange is refused as a whole if any of its queues rejects it.
 pub const USER: &str = RELAY_USER;
-
-/// Starts the name of the queue that a relay binds to a source exchange behind a URL.
-pub const QUEUE_PREFIX: &str = REMOTE_RELAY_QUEUE_PREFIX;
 
 /// Returns whether `name` is that of a queue that a relay binds to a source exchange.
 #[must_use]

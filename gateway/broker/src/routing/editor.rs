@@ -200,7 +200,9 @@ impl TopologyEditor {
         let Some(tables) = self.current.vhosts.get(vhost) else { return false };
         let destination = match &binding.target {
             // Private queues cannot be bound, but older data directories can contain such a binding.
-            BindTarget::Queue(name) if internal::is_private(name) && !internal::is_route_backlog(name) => {
+            BindTarget::Queue(name)
+                if internal::is_private(name) && !name.starts_with(internal::ROUTE_BACKLOG_PREFIX) =>
+            {
                 None
             }
             BindTarget::Queue(name) => tables.queues.get(&**name).copied().map(Destination::Queue),

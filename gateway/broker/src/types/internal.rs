@@ -27,8 +27,23 @@ pub(crate) const REMOTE_RELAY_QUEUE_PREFIX: &str = "framegate.route.";
 /// waits for it. That release takes the name for a [route's backlog](ROUTE_BACKLOG_PREFIX), which is exempt.
 pub(crate) const LOCAL_RELAY_QUEUE_PREFIX: &str = "framegate.route-backlog.relay.";
 
+/// Returns whether a name consists of `prefix` and the 32 hexadecimal digits that a relay generates.
+fn has_relay_id(queue: &str, prefix: &str) -> bool {
+    queue.strip_prefix(prefix).is_some_and(|id| id.len() == 32 && id.bytes().all(|c| c.is_ascii_hexdigit()))
+}
+
+/// A relay behind a URL is an ordinary client, so such a name is not reserved.
+pub(crate) fn is_remote_relay_queue(queue: &str) -> bool {
+    has_relay_id(queue, REMOTE_RELAY_QUEUE_PREFIX)
+}
+
+/// Such a queue is [private](is_private), but administrators may read and configure it, and monitoring lists it.
+pub(crate) fn is_local_relay_queue(queue: &str) -> bool {
+    has_relay_id(queue, LOCAL_RELAY_QUEUE_PREFIX)
+}
+
 pub(crate) fn is_relay_queue(queue: &str) -> bool {
-    queue.starts_with(REMOTE_RELAY_QUEUE_PREFIX) || queue.starts_with(LOCAL_RELAY_QUEUE_PREFIX)
+    is_remote_relay_queue(queue) || is_local_relay_queue(queue)
 }
 
 /// See `relay::AS_PUBLISHED`. No exchange has this name, because its prefix is reserved.
@@ -80,7 +95,7 @@ pub(crate) const ROUTE_BACKLOG_PREFIX: &str = "framegate.route-backlog.";
 pub(crate) const OUTBOUND_QUEUE_PREFIX: &str = "framegate.engine-outbound.";
 
 pub(crate) fn is_route_backlog(queue: &str) -> bool {
-    queue.starts_with(ROUTE_BACKLOG_PREFIX) && !queue.starts_with(LOCAL_RELAY_QUEUE_PREFIX)
+    queue.starts_with(ROUTE_BACKLOG_PREFIX) && !is_local_relay_queue(queue)
 }
 
 fn find(queue: &str) -> Option<&'static InternalQueue> {
@@ -98,7 +113,7 @@ pub(crate) fn is_internal(queue: &str) -> bool {
     find(queue).is_some()
 }
 
-/// Whether the queue is internal and also closed to publishes.
+/// Whether the queue is closed to the publishes of all clients.
 pub(crate) fn is_private(queue: &str) -> bool {
     denies(queue, Access::Write)
 }
@@ -106,6 +121,7 @@ pub(crate) fn is_private(queue: &str) -> bool {
 /// Whether `access` to the queue is denied to clients, whatever their permissions.
 pub(crate) fn denies(queue: &str, access: Access) -> bool {
     find(queue).is_some_and(|internal| !(internal.accepts_publishes && access == Access::Write))
+        || is_local_relay_queue(queue)
 }
 
 /// Refuses a [reserved](InternalQueue::exists) publisher, which consumers trust, even from a user of that name.

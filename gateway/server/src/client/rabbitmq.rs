@@ -9,8 +9,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use framegate_broker::InternalQueue;
 use framegate_broker::routes::RemoteUrl;
-use framegate_broker::routes::relay::{QUEUE_PREFIX, RelayPlugin};
+use framegate_broker::routes::relay::{self, RelayPlugin};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -339,8 +340,10 @@ impl Queue {
             Some("a stream cannot be drained")
         } else if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
-        } else if name.starts_with(QUEUE_PREFIX) {
+        } else if relay::is_queue(&name) {
             Some("it belongs to a route")
+        } else if InternalQueue::exists(&name) {
+            Some("framegate reserves its name")
         } else if listed["auto_delete"] == true {
             Some("an interruption would auto-delete it")
         } else {

@@ -84,7 +84,11 @@ fn invalid_definitions_change_nothing() {
             "queue 'orders.paid' in vhost 'shop': invalid arg",
         ),
         ("/queues/2/name", json!("audit.#"), "has a wildcard"),
-        ("/queues/0/name", json!("framegate.a2a"), "is reserved"),
+        (
+            "/queues/0/arguments",
+            json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "framegate.a2a"}),
+            "is reserved",
+        ),
         ("/exchanges/3/type", json!("x-random"), "unknown exchange type 'x-random'"),
         ("/bindings/4/destination", json!("gone"), "queue 'gone' does not exist"),
         ("/bindings/0/arguments/x-match", json!("most"), "x-match"),

@@ -8,7 +8,7 @@ use framegate_broker::policy::{Policy, PolicyKind};
 use framegate_broker::routes::relay;
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, HeaderValue,
-    Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
+    InternalQueue, Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
 };
 use framegate_management::{Error, Management};
 use futures_util::future::try_join_all;
@@ -123,9 +123,11 @@ impl Plan {
     }
 }
 
-/// Returns whether a server or a relay chose the name. A copy of a relay's queue would fill without a consumer.
-fn is_generated(name: &str) -> bool {
-    name.starts_with(RESERVED_PREFIX) || relay::is_queue(name)
+/// Returns whether the name of a queue or exchange belongs to a server or a relay. A copy of a relay's queue would
+/// fill without a consumer.
+fn is_reserved(kind: &str, name: &str) -> bool {
+    name.starts_with(RESERVED_PREFIX)
+        || (kind == "queue" && (relay::is_queue(name) || InternalQueue::exists(name)))
 }
 
 /// A queue or a stream, for comparing two declarations.
@@ -254,10 +256,10 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Reads the name of an exchange or a queue. Returns `None` for one that the server gives.
-    fn name(&mut self, entry: Fields<'_>) -> Result<Option<Name>, String> {
+    /// Reads the name of an exchange or a queue. Returns `None` for a reserved one.
+    fn name(&mut self, kind: &str, entry: Fields<'_>) -> Result<Option<Name>, String> {
         let name = entry.required_text("name")?;
-        if name.is_empty() || is_generated(name) {
+        if name.is_empty() || is_reserved(kind, name) {
             self.notes.push("skipped, because the name is reserved".to_owned());
             return Ok(None);
         }
@@ -271,7 +273,7 @@ impl<'a> Planner<'a> {
     }
 
     fn add_exchange(&mut self, entry: Fields<'_>) -> Result<(), String> {
-        let Some(name) = self.name(entry)? else { return Ok(()) };
+        let Some(name) = self.name("exchange", entry)? else { return Ok(()) };
         let spec = parse_exchange(
             &self.plan.vhost,
             &name,
@@ -290,7 +292,7 @@ impl<'a> Planner<'a> {
     }
 
     fn add_queue(&mut self, entry: Fields<'_>) -> Result<(), String> {
-        let Some(name) = self.name(entry)? else { return Ok(()) };
+        let Some(name) = self.name("queue", entry)? else { return Ok(()) };
         let vhost = &self.plan.vhost;
         let plain = retries::without_argument(entry);
         let mut define = parse_queue(
@@ -306,11 +308,6 @@ impl<'a> Planner<'a> {
         {
             retries::import(entry, &mut spec.properties)?;
         }
-        let check_name = |access, name: &Name| {
-            let allowed = unrestricted().check(access, Kind::Queue, name, vhost);
-            allowed.map_err(|_| format!("the name '{name}' is reserved"))
-        };
-        check_name(Access::Configure, &name)?;
         let declared = match (define.declared_topic(), &define) {
             (Some(spec), _) => Declared::Stream(spec),
             (None, Define::Queue(spec)) => {
@@ -318,7 +315,8 @@ impl<'a> Planner<'a> {
                 if let (Some(""), Some(key)) =
                     (properties.dead_letter_exchange.as_deref(), &properties.dead_letter_key)
                 {
-                    check_name(Access::Write, key)?;
+                    let allowed = unrestricted().check(Access::Write, Kind::Queue, key, vhost);
+                    allowed.map_err(|_| format!("the name '{key}' is reserved"))?;
                 }
                 Declared::Queue(spec.clone())
             }
@@ -395,7 +393,7 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         // Such objects belong to RabbitMQ's plugins or to its clients' connections.
-        if is_generated(&missing) {
+        if is_reserved(kind, &missing) {
             self.notes.push(format!("skipped, because {kind} '{missing}' does not exist"));
             return Ok(());
         }

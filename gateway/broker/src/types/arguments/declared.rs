@@ -23,6 +23,8 @@ pub(crate) const DEAD_LETTERS_TO_QUEUE: &str = "framegate.dead-letters-to-queue"
 pub(crate) const NO_TOPIC_EVENTS: &str = "framegate.no-topic-events";
 /// Marks a queue that [retains exhausted messages](QueueProperties::retain_exhausted).
 pub(crate) const RETAINS_EXHAUSTED: &str = "framegate.retains-exhausted";
+/// Marks the queue of a relay behind a URL, whose login could have exempted it from the regular policies itself.
+pub(crate) const POLICY_EXEMPT: &str = "framegate.policy-exempt";
 /// Holds the size of arguments that are too large for a record. They can still redeclare an existing queue.
 const OVERSIZED: &str = "framegate.oversized";
 
@@ -30,7 +32,8 @@ type Arguments = Map<String, Value>;
 
 /// Returns whether an entry of `QueueProperties::arguments` belongs to this module.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    [DECLARED, OVERSIZED, DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, RETAINS_EXHAUSTED].contains(&name)
+    [DECLARED, OVERSIZED, DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT, RETAINS_EXHAUSTED]
+        .contains(&name)
 }
 
 /// Adds a record to `properties` if they need one, and returns whether they did.

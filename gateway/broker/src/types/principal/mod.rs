@@ -42,6 +42,8 @@ pub struct Principal {
     protocol: Option<&'static str>,
     has_client_id: bool,
     joins_private_groups: bool,
+    /// Whether its connection has ended. A stopping broker accepts its last publishes, which nobody could repeat.
+    pub(crate) is_leaving: bool,
     /// The topic permission on `amq.topic` for this client, if it differs from the user's.
     client_keys: Option<Arc<AccessRules>>,
 }
@@ -93,6 +95,7 @@ impl Principal {
             protocol: None,
             has_client_id: false,
             joins_private_groups: false,
+            is_leaving: false,
             client_keys: None,
         }
     }
@@ -301,7 +304,11 @@ impl Principal {
 
     /// Like `allows`, without topic permissions.
     fn allows_name(&self, access: Access, kind: Kind, name: &str, vhost: &str) -> bool {
-        if kind == Kind::Queue && !self.is_internal && internal::denies(name, access) {
+        let is_relay_operator = || {
+            access != Access::Write && internal::is_local_relay_queue(name) && self.has_tag("administrator")
+        };
+        if kind == Kind::Queue && !self.is_internal && internal::denies(name, access) && !is_relay_operator()
+        {
             return false;
         }
         self.grant(vhost).is_some_and(|grant| {

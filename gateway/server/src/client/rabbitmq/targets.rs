@@ -117,13 +117,14 @@ impl Queue {
         if let Some(flaw) = flaw {
             return Some(format!("framegate's queue of this name is {flaw}; delete it and repeat"));
         }
-        // RabbitMQ applies a policy's TTL only to later messages, and does not reveal which those are.
+        // RabbitMQ applies a policy's TTL only to later messages, and does not reveal which those are. A
+        // dead-letter exchange is no remedy, because it may be missing, unbound or part of a cycle.
         let declared_ms = self.arguments["x-message-ttl"].as_u64().unwrap_or(u64::MAX);
         let ms = policy["message-ttl"].as_u64().filter(|ms| *ms < declared_ms)?;
-        (exchange.is_none() && self.left != Some(0)).then(|| {
+        (self.left != Some(0)).then(|| {
             format!(
-                "a policy's message-ttl of {ms} ms would discard messages that are older than the policy; remove \
-                 it in both servers and repeat"
+                "a policy's message-ttl of {ms} ms would expire messages that are older than the policy; let \
+                 the queue drain in RabbitMQ, or remove the key in both servers, and repeat"
             )
         })
     }

@@ -69,6 +69,19 @@ impl AllowList {
         &self.origins
     }
 
+    /// Returns the `Content-Security-Policy` that lets only the server's own pages and listed ones embed a response.
+    pub(super) fn frame_ancestors(&self) -> HeaderValue {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+-._:/*".contains(&byte);
+        let mut policy = "frame-ancestors 'self'".to_owned();
+        for origin in &self.origins {
+            if origin != "*" && origin.bytes().all(is_plain) {
+                policy.push(' ');
+                policy.push_str(origin);
+            }
+        }
+        HeaderValue::from_str(&policy).unwrap_or(HeaderValue::from_static("frame-ancestors 'self'"))
+    }
+
     /// Allows more origins.
     pub(super) fn add_origins<'a>(&mut self, origins: impl Iterator<Item = &'a str>) {
         self.origins.extend(origins.map(|origin| origin.trim_end_matches('/').to_owned()));

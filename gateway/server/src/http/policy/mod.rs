@@ -14,7 +14,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use framegate_adaptor_api::http::origin::{FORGERY_DETAIL, UnknownPage};
+use framegate_adaptor_api::http::origin::{FORGERY_DETAIL, UnknownPage, may_be_remembered};
 use framegate_adaptor_api::problem;
 use framegate_management::identity::{GUEST, Identity, Source};
 use serde_json::Value;
@@ -97,13 +97,15 @@ impl Policy {
         let pages = Pages::new(self.allowed.origins().to_vec(), protocols, self.logins.clone(), &log);
         let lists = protocols.iter().filter_map(|(_, settings)| settings["cors_origins"].as_array());
         policy.allowed.add_origins(lists.flatten().filter_map(Value::as_str));
-        ListenerPolicy { policy, pages, log, tls, stats: Arc::clone(stats) }
+        let frame_ancestors = policy.allowed.frame_ancestors();
+        ListenerPolicy { policy, pages, frame_ancestors, log, tls, stats: Arc::clone(stats) }
     }
 }
 
 pub(super) struct ListenerPolicy {
     policy: Policy,
     pages: Pages,
+    frame_ancestors: HeaderValue,
     log: Arc<OriginLog>,
     tls: bool,
     stats: Arc<ListenerStats>,
@@ -117,6 +119,7 @@ pub(super) struct Admitted {
     is_public: bool,
     /// Whether the request is for the admin API.
     is_admin: bool,
+    has_remembered_password: bool,
     is_script: bool,
 }
 
@@ -169,6 +172,7 @@ impl ListenerPolicy {
             visit,
             is_public,
             is_admin,
+            has_remembered_password: is_page && may_be_remembered(request.headers()),
             is_script: request.headers().contains_key(REQUESTED_WITH),
         })
     }
@@ -185,9 +189,11 @@ impl ListenerPolicy {
         } else if admitted.is_public {
             response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
         }
+        // An `<object>` on another page carries a remembered password, and its events reveal the status.
         if admitted.is_admin {
-            // An `<object>` on another page carries a remembered password, and its events reveal the status.
             response.headers_mut().insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN"));
+        } else if admitted.has_remembered_password {
+            response.headers_mut().append(header::CONTENT_SECURITY_POLICY, self.frame_ancestors.clone());
         }
         if admitted.is_script && offers_basic(&response) {
             // A browser would answer with its own login dialog instead of passing the 401 to the page.

@@ -303,13 +303,14 @@ fn messages_are_not_moved_under_a_ttl_policy_that_may_be_newer_than_they_are() {
     let definition = json!({"message-ttl": 600_000, "dead-letter-exchange": "amq.direct"});
     admin(&old, "PUT /policies/retry", json!({"pattern": "retry", "definition": definition}));
 
-    assert_eq!(refused_queues(&old, &gateway, &["--dry-run"]), ["late", "operator"]);
-    assert_eq!(refused_queues(&old, &gateway, &[]), ["late", "operator"]);
-    for queue in ["late", "operator"] {
+    assert_eq!(refused_queues(&old, &gateway, &["--dry-run"]), ["late", "operator", "retry"]);
+    assert_eq!(refused_queues(&old, &gateway, &[]), ["late", "operator", "retry"]);
+    for queue in ["late", "operator", "retry"] {
         wait_for_ready(&old, queue, 2);
     }
     for server in [&old, &gateway] {
         admin(server, "DELETE /policies/ttl", Value::Null);
+        admin(server, "DELETE /policies/retry", Value::Null);
         admin(server, "DELETE /operator-policies/ttl", Value::Null);
     }
     assert_eq!(refused_queues(&old, &gateway, &[]), [""; 0]);
@@ -382,4 +383,23 @@ fn an_import_enforces_only_the_result_of_its_policies() {
     };
     assert_eq!(ready(&gateway), [10, 10, 10, 8]);
     assert_eq!(ready(&gateway.kill_and_restart())[..3], [10, 10, 10]);
+}
+
+#[test]
+fn an_import_skips_a_queue_with_a_reserved_name_and_its_bindings() {
+    let gateway = Gateway::start();
+    for name in ["framegate.route-backlog.y", "framegate.route-backlog.relay.y", "framegate.a2a"] {
+        let definitions = json!({
+            "queues": [{"vhost": "/", "name": name}, {"vhost": "/", "name": "plain"}],
+            "exchanges": [{"vhost": "/", "name": name, "type": "fanout"}],
+            "bindings": [{"vhost": "/", "source": name, "destination": name, "destination_type": "queue"}],
+        });
+        let warnings = admin(&gateway, "POST /definitions", definitions)["warnings"].take();
+        assert_eq!(
+            warnings[0],
+            format!("queue '{name}' in vhost '/': skipped, because the name is reserved")
+        );
+        assert_eq!(warnings.as_array().map(Vec::len), Some(2), "{warnings}");
+    }
+    assert_eq!(get(&gateway, "/queues")["queues"][0]["name"], "plain");
 }

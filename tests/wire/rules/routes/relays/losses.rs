@@ -338,10 +338,20 @@ fn a_deleted_relay_leaves_a_queue_that_has_delayed_messages_or_a_consumer() {
 #[test]
 fn an_import_leaves_the_queue_of_a_relay_in_its_source() {
     let (gateway, old) = (Gateway::start(), start_old());
-    fill(connect(&old, "/"), "framegate.route.1", &numbered(3));
-    admin(&old, "POST /bindings", json!({"exchange": "amq.topic", "queue": "framegate.route.1", "key": "#"}));
+    let queue = format!("framegate.route.{:032x}", 1);
+    fill(connect(&old, "/"), &queue, &numbered(3));
+    admin(&old, "POST /bindings", json!({"exchange": "amq.topic", "queue": queue, "key": "#"}));
     let (_, output) = importer(&gateway, &old)(&["--move-messages"]);
     assert!(output.contains("it belongs to a route"), "{output}");
     assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
-    assert_eq!(get(&old, "/queues/framegate.route.1")["ready"], 3);
+    assert_eq!(get(&old, &format!("/queues/{queue}"))["ready"], 3);
+}
+
+#[test]
+fn an_import_moves_a_queue_that_only_has_the_prefix_of_a_relay() {
+    let (gateway, old) = (Gateway::start(), start_old());
+    fill(connect(&old, "/"), "framegate.route.mine", &numbered(3));
+    let (code, output) = importer(&gateway, &old)(&["--move-messages"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert_eq!(get(&gateway, "/queues/framegate.route.mine")["ready"], 3);
 }

@@ -8,6 +8,7 @@ mod failures;
 mod flow;
 mod import;
 mod losses;
+mod queues;
 mod shovels;
 mod unroutable;
 mod waiting;

@@ -9,17 +9,18 @@ mod waiting;
 
 pub(super) use self::change::{handle, remove_vhost};
 pub(super) use self::waiting::{admit, prepare_task};
-use super::Shard;
+use super::{Shard, restrictions};
 use crate::shard::command::PayloadSize;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::recovery::StartError;
 use crate::shard::policy::{Object, Target};
 use crate::shard::queue::is_hidden;
 use crate::shared::ObjectKind;
+use crate::types::arguments::POLICY_EXEMPT;
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, TopicId};
-use crate::types::internal::{is_internal, is_relay_queue};
+use crate::types::internal::{is_internal, is_local_relay_queue, is_remote_relay_queue};
 use crate::types::name::Name;
 use crate::types::policy::{ObjectClass, Selection};
 use crate::types::properties::QueueProperties;
@@ -124,8 +125,9 @@ fn install(
 ) {
     store::save_outcomes(shard, vhost, subject);
     let (kind, name) = &subject.object;
-    // A relay's queue is the backlog of a route. Any client can declare such a name, so the operator's caps stay.
-    let is_backlog = matches!(target, Target::Queue(_)) && is_relay_queue(name);
+    // A relay's queue is the backlog of a route, which only the operator's caps limit.
+    let is_backlog = matches!(target, Target::Queue(id) if is_local_relay_queue(name)
+        || (is_remote_relay_queue(name) && restrictions::applies(shard, *id, POLICY_EXEMPT)));
     let selection = if is_backlog { selection.and_then(Selection::without_regular) } else { selection };
     if !shard.ctx.shared.policies.select(vhost, *kind, name, selection.as_ref()) {
         return;
