@@ -1,9 +1,16 @@
 //! A handover, or the stop of any gateway, costs consumers no message.
 
-use harness::Gateway;
+use std::thread;
+use std::time::{Duration, Instant};
+
 use harness::bunqueue::{Bunqueue, map};
 use harness::interrupted::{Holder, SlowReaders};
 use harness::matrix::with_optional_listeners;
+use harness::messagex::MessageX;
+use harness::{Gateway, http, wait_until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::json;
 
 use crate::gateways::{hand_over, options, wait_for_owner};
 use crate::nats::Nats;
@@ -65,6 +72,45 @@ fn a_stopping_edge_loses_nothing_of_its_consumers() {
 }
 
 #[test]
+fn a_stopping_edge_waits_for_requests_whose_acks_are_not_yet_stored() {
+    let nats = Nats::single();
+    let owner = Gateway::start_with(options(&nats, "g0", CONFIG));
+    let mut edge = Gateway::start_with(options(&nats, "e0", CONFIG).env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    let mut publisher = MessageX::connect(&owner.address("messagex"));
+    for queue in ["a", "b", "empty"] {
+        publisher.declare(queue);
+    }
+    for queue in ["a", "b"] {
+        publisher.publish(queue, &json!("payload"));
+    }
+    let send = |method: &'static str, path: &'static str| {
+        let address = edge.address("http");
+        thread::spawn(move || http::request(&address, method, path, &[], b""))
+    };
+    let waiting = send("GET", "/v1/queues/empty/events?ack=auto&wait=300");
+    let list = || http::request(&owner.address("http"), "GET", "/admin/v1/connections", &[], b"").text();
+    wait_until("the waiting poll", || list().contains("cloudevents").then_some(()));
+    let pid = Pid::from_raw(nats.pid(0).try_into().expect("a pid"));
+    kill(pid, Signal::SIGSTOP).expect("a signal");
+    harness::wait::wait_until_stopped(nats.pid(0));
+    let removals = [send("GET", "/v1/queues/a/events?ack=auto"), send("POST", "/admin/v1/queues/b/get")];
+    wait_until("the acks", || (owner.metric("framegate_acked_total") >= 2.0).then_some(()));
+
+    edge.terminate();
+    // A stopping gateway cuts off other requests after 1.5 s.
+    let cut_at = Instant::now() + Duration::from_millis(1700);
+    wait_until("the end of other requests", || (Instant::now() > cut_at).then_some(()));
+    kill(pid, Signal::SIGCONT).expect("a signal");
+
+    for removal in removals {
+        let response = removal.join().expect("a response");
+        assert!(response.text().contains("payload"), "{}", response.text());
+    }
+    assert_eq!(waiting.join().expect("a response").text(), "[]");
+    assert!(edge.wait().success(), "{}", edge.log());
+}
+
+#[test]
 fn a_killed_edge_loses_no_event_of_a_stream() {
     let nats = Nats::single();
     let [owner, _standby, mut edge] = cluster(&nats);
@@ -72,7 +118,7 @@ fn a_killed_edge_loses_no_event_of_a_stream() {
     assert!(owner.metric("framegate_queue_consumers") > 0.0);
     edge.kill();
     let received = readers.finish_streams();
-    harness::wait_until("the requeue", || (owner.metric("framegate_queue_consumers") == 0.0).then_some(()));
+    wait_until("the requeue", || (owner.metric("framegate_queue_consumers") == 0.0).then_some(()));
     received.assert_rest_is_on(&owner);
 }
 

@@ -9,7 +9,7 @@ use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCod
 use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{DirectRoute, LongPoll, extend_timeout};
-use framegate_adaptor_api::sharding::VhostRoutes;
+use framegate_adaptor_api::sharding::{VhostRoutes, client_stopping};
 use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::Name;
 use futures_util::future::BoxFuture;
@@ -181,7 +181,8 @@ async fn dispatch(
                 PollRequest::read_queue(name, query)?
             };
             query.warn_unused(codec, |parameter| poll.uses(parameter));
-            let (codec, stopping) = (codec.with_accept(query.accept()?), context.http.stopping.clone());
+            let (codec, stopping) =
+                (codec.with_accept(query.accept()?), client_stopping(&context.http.stopping));
             if !poll.wait().is_zero() {
                 let checked = LongPoll::cancel_if_ended(request.extensions(), context.http.state());
                 checked.await;

@@ -13,10 +13,10 @@ use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
-use framegate_adaptor_api::http::EndOfInput;
 use framegate_adaptor_api::http::sse::AcksOnWrite;
+use framegate_adaptor_api::http::{EndOfInput, Query};
 use framegate_adaptor_api::{problem, task};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -54,6 +54,19 @@ pub(crate) fn to_link_response(client: &Client) -> impl Fn(Response) -> Response
     }
 }
 
+/// Returns whether the request is a poll with automatic acks, or the `get` of a management API. The owner stores
+/// their acks before it responds.
+fn may_remove_messages(request: &Request) -> bool {
+    let uri = request.uri();
+    match *request.method() {
+        Method::GET => {
+            uri.path().ends_with("/events") && Query::parse(uri.query()).get("ack") == Some("auto")
+        }
+        Method::POST => uri.path().ends_with("/get"),
+        _ => false,
+    }
+}
+
 pub(super) enum Forwarded {
     Response(Response),
     /// This node became the owner while the request was waiting.
@@ -80,6 +93,8 @@ struct Channel {
     /// A channel that closes when the connection's task ends.
     ended: watch::Receiver<bool>,
     link_end: LinkEnd,
+    /// Whether the link was opened before this node's stop, of which the owner then tells its requests.
+    precedes_stop: bool,
 }
 
 enum Sender {
@@ -157,6 +172,8 @@ impl Forwarder {
                 };
             }
             let Some(channel) = &mut *slot else { continue };
+            let _removal = (channel.precedes_stop && may_remove_messages(&request))
+                .then(|| node.shards.track_removal(shard));
             let mut pending = channel.send(request);
             let mut ended = channel.ended.clone();
             let upgrade = upgrade.clone().map(|client| (client, channel.link_end.clone()));
@@ -238,7 +255,7 @@ impl Forwarder {
             LinkExecutor.execute(async move { (connection.await, running) });
             Sender::Http2(sender)
         };
-        Ok(Channel { sender, replaced, ended, link_end })
+        Ok(Channel { sender, replaced, ended, link_end, precedes_stop: !*node.stopping.borrow() })
     }
 
     fn spawn_tunnel(

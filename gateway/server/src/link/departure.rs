@@ -21,9 +21,16 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) async fn announce_departure(node: &Node, index: u16) {
     let Location::Remote(shard, _) = node.shards.get(index) else { return };
     if timeout(NOTICE_TIMEOUT, send_notice(node, &shard)).await == Ok(Some(DEPARTURE_ACCEPTED)) {
+        let closed = async {
+            sleep(CLOSE_TIMEOUT).await;
+            shard.end_input();
+            // The owner has ended the polls that were waiting. The others may have acknowledged messages, and are
+            // answered only once that is stored.
+            node.shards.removals_answered(index).await;
+        };
         let mut abort = node.abort.clone();
         tokio::select! {
-            () = sleep(CLOSE_TIMEOUT) => {}
+            () = closed => {}
             () = signalled(&mut abort) => {}
         }
     }

@@ -108,6 +108,8 @@ struct Entry {
     location: watch::Sender<Location>,
     takeovers: AtomicU64,
     succession: Succession,
+    /// Each forwarded request that may remove messages holds a receiver.
+    removals: watch::Sender<bool>,
 }
 
 impl ShardTable {
@@ -147,6 +149,16 @@ impl ShardTable {
             Location::Remote(shard, _) => Some(shard.input_ended.subscribe()),
             _ => None,
         }
+    }
+
+    /// Returns a guard for a forwarded request that may remove messages.
+    pub(crate) fn track_removal(&self, index: u16) -> watch::Receiver<bool> {
+        self.entry(index).removals.subscribe()
+    }
+
+    /// Waits until every guard of [`Self::track_removal`] is dropped. Cancel-safe.
+    pub(crate) async fn removals_answered(&self, index: u16) {
+        self.entry(index).removals.closed().await;
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, Location)> {
