@@ -279,10 +279,11 @@ fn a_revocation_does_not_truncate_a_poll_with_automatic_acks() {
 #[test]
 fn pipelined_requests_do_not_truncate_a_poll_with_automatic_acks() {
     let mut site = Site::start(Options::default());
-    site.admin("POST", "queues/work/publish", &json!({"data": "x".repeat(1 << 20)}));
+    site.messagex().declare("tasks");
+    site.admin("POST", "queues/tasks/publish", &json!({"data": "x".repeat(1 << 20)}));
     let mut poll = TcpStream::connect(&site.address).expect("a connection");
     poll.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-    let target = format!("/v1/queues/work/events?ack=auto&access_token={ADMIN}");
+    let target = format!("/v1/queues/tasks/events?ack=auto&access_token={ADMIN}");
     poll.write_all(format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).expect("a request");
     poll.peek(&mut [0]).expect("a response");
     site.gateway.terminate();
