@@ -2,8 +2,14 @@
 
 use std::fs;
 
+use harness::amqp_spec::*;
+use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::mqtt::{message, v3};
+use harness::peers::stomp::Stomp;
 use harness::sse::Sse;
+use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
@@ -116,4 +122,88 @@ fn consumer_that_never_reads_is_limited_by_its_window() {
         other.ack(&delivery);
         drained += 1;
     }
+}
+
+/// A server with the queues `in` and `out`, and another client than the one that stops reading.
+struct UnreadOutput {
+    gateway: Gateway,
+    observer: Amqp,
+}
+
+impl UnreadOutput {
+    fn start() -> Self {
+        let gateway = Gateway::start_with(with_optional_listeners(Options::default()));
+        let mut observer = Amqp::connect(&gateway.address("amqp"));
+        observer.declare("in");
+        observer.declare("out");
+        let binding = args().short(0).text("out").text("amq.topic").text("out").octet(0).table(&[]);
+        observer.send_method(1, QUEUE_BIND, binding);
+        observer.expect_method(QUEUE_BIND_OK);
+        Self { gateway, observer }
+    }
+
+    /// Publishes a message that exceeds a socket's buffers, and waits until its delivery has begun.
+    fn block(&mut self, exchange: &str, key: &str) {
+        let properties = args().short(property::CONTENT_TYPE).text("text/plain").0;
+        self.observer.publish(1, exchange, key, 0, &properties, &vec![b'x'; 6_000_000]);
+        let written = || self.gateway.metric("framegate_listener_bytes_out_total");
+        wait_until("the delivery", || (written() > 20_000.0).then_some(()));
+    }
+
+    /// Expects that each of a series of publishes is read. Their confirms arrive in separate batches.
+    fn assert_reads(&mut self, mut publish: impl FnMut()) {
+        for _ in 0..20 {
+            publish();
+            wait_until("the publish", || self.observer.get("out"));
+        }
+    }
+}
+
+#[test]
+fn an_amqp_client_is_read_while_its_stream_events_and_confirms_are_unread() {
+    let mut fixture = UnreadOutput::start();
+    let mut worker = Amqp::connect(&fixture.gateway.address("amqp"));
+    worker.send_declare(1, "log", DURABLE, &[("x-queue-type", Field::Text("stream"))]);
+    worker.expect_method(QUEUE_DECLARE_OK);
+    worker.send_method(1, CONFIRM_SELECT, args().octet(0));
+    worker.expect_method(CONFIRM_SELECT_OK);
+    worker.send_method(1, BASIC_QOS, args().long(0).short(100).octet(0));
+    worker.expect_method(BASIC_QOS_OK);
+    worker.consume("log", "c", 0);
+    fixture.block("", "log");
+    fixture.assert_reads(|| worker.publish(1, "", "out", 0, NO_PROPERTIES, b"result"));
+}
+
+#[test]
+fn a_stomp_send_that_declares_its_queue_does_not_wait_for_unread_deliveries() {
+    let mut fixture = UnreadOutput::start();
+    let mut worker = Stomp::connect(&fixture.gateway);
+    worker.call("SUBSCRIBE", &[("id", "s"), ("destination", "/amq/queue/in"), ("ack", "client")], b"");
+    fixture.block("", "in");
+    worker.send("SEND", &[("destination", "/queue/new"), ("x-max-length", "5")], b"first");
+    fixture.assert_reads(|| worker.send("SEND", &[("destination", "/amq/queue/out")], b"result"));
+}
+
+#[test]
+fn an_mqtt_client_is_read_while_its_deliveries_and_acknowledgements_are_unread() {
+    let mut fixture = UnreadOutput::start();
+    let mut worker = v3("worker").open(&fixture.gateway);
+    worker.subscribe("events", 1);
+    fixture.block("amq.topic", "events");
+    fixture.assert_reads(|| worker.send(&message("out", "result")));
+}
+
+#[test]
+fn a_websocket_client_is_read_while_its_events_are_unread() {
+    let mut fixture = UnreadOutput::start();
+    let mut worker = Ws::connect(&fixture.gateway.address("http"));
+    worker.subscribe("s", "events");
+    fixture.block("amq.topic", "events");
+    let mut id = 0;
+    fixture.assert_reads(|| {
+        id += 1;
+        let event =
+            json!({"specversion": "1.0", "id": id.to_string(), "source": "/worker", "type": "result"});
+        worker.send(json!({"op": "publish", "topic": "out", "event": event}));
+    });
 }

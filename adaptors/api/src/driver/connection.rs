@@ -8,6 +8,7 @@
 //! (RFC 6455), and byte streams ignore them.
 
 mod abandonment;
+mod backpressure;
 mod buffered;
 mod closing;
 mod effects;
@@ -30,13 +31,14 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::backpressure::UnwrittenReplies;
 use self::ending::{Cause, Ending};
 use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{
-    HALF_CLOSED_TIMEOUT, OUTPUT_BYTES_MAX, OUTPUT_WHILE_READING_BYTES, READ_BUFFER_BYTES, ROUNDS_MAX,
-    SCRATCH_BYTES_MAX, TIME_SLICE, UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
+    HALF_CLOSED_TIMEOUT, OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE,
+    UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
 };
 use super::metrics::DriverMetrics;
 use super::port::Port;
@@ -68,6 +70,7 @@ pub(super) struct Connection<P: Port, W> {
     session: Box<dyn Session>,
     transport: W,
     out: Outbound,
+    replies: UnwrittenReplies,
     phase: Phase,
     ending: Option<Box<Ending>>,
     /// Why the socket is unusable, while the session handles the input that had already arrived.
@@ -136,6 +139,7 @@ where
             feeds: Feeds::new(),
             session,
             out: transport.outbound(),
+            replies: UnwrittenReplies::default(),
             transport,
             phase: Phase::Open,
             ending: None,
@@ -245,7 +249,7 @@ where
                     self.phase = Phase::Closed;
                 }
             }
-            Phase::Closed => {}
+            _ => {}
         }
         if matches!(self.phase, Phase::Closed) {
             return Step::Done;
@@ -270,6 +274,7 @@ where
         if self.socket_lost.is_some() {
             // The output does not count as written, which would make room for more deliveries.
             self.transport.discard_output();
+            self.replies.on_written(0);
             return false;
         }
         if self.transport.unwritten() > 0 && !matches!(self.phase, Phase::Aborting { .. }) {
@@ -286,6 +291,7 @@ where
                 Poll::Pending => self.blocked_since = self.blocked_since.or(Some(now)),
             }
         }
+        self.replies.on_written(self.transport.unwritten());
         if self.transport.unwritten() == 0 {
             self.blocked_since = None;
             self.uplink.written();
@@ -399,24 +405,29 @@ where
         let progressed = self.session.poll_work(cx, &mut self.out).is_ready();
         if progressed {
             self.retry_input = true;
+            self.replies.add(0, self.out.len());
             self.apply_output(Ok(()), now);
         }
         progressed
     }
 
     fn poll_feeds(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        if !self.is_live() || self.transport.unwritten() > 0 {
+        if !self.is_live() || !self.accepts_replies() {
             return false;
         }
-        let mut busy = false;
+        let (mut busy, is_blocked) = (false, self.transport.unwritten() > 0);
         while let Poll::Ready((consumer, result)) = self.feeds.poll_started(cx) {
             let result = self.session.subscribed(consumer, result, &mut self.out);
             self.retry_input = true;
             busy = true;
+            self.replies.add(0, self.out.len());
             self.apply_output(result, now);
             if !self.is_live() {
                 return true;
             }
+        }
+        if is_blocked {
+            return busy;
         }
         match self.feeds.feed(cx, &mut *self.session, &mut self.out, OUTPUT_BYTES_MAX) {
             Ok(FeedOutcome::Idle) => return busy,
@@ -425,17 +436,6 @@ where
             Err(error) => self.apply_output(Err(error), now),
         }
         true
-    }
-
-    /// Returns whether to read more requests. Their replies would accumulate while output is blocked.
-    ///
-    /// Deliveries do not count, because a client may finish a blocking write before it reads them.
-    fn accepts_input(&mut self, cx: &mut Context<'_>) -> bool {
-        let unwritten = self.transport.unwritten();
-        self.uplink.idle()
-            && !self.uplink.is_flushing()
-            && unwritten <= OUTPUT_WHILE_READING_BYTES + self.uplink.unwritten_bytes
-            && (unwritten == 0 || !self.uplink.is_backlog_full(cx))
     }
 
     fn process_buffered(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
@@ -450,6 +450,7 @@ where
         let result = self.transport.process_buffered(&mut *self.session, &mut self.out);
         let progressed =
             self.transport.buffered_bytes() != before || !self.out.is_empty() || self.out.request_count() > 0;
+        self.replies.add(0, self.out.len());
         self.apply_output(result, now);
         self.track_unfinished(now);
         progressed
@@ -489,6 +490,7 @@ where
         let Poll::Ready(input) = self.transport.poll_read(cx, &mut *self.session, &mut self.out) else {
             return None;
         };
+        self.replies.add(0, self.out.len());
         match input {
             Input::Read(bytes) => {
                 DriverMetrics::add(&self.metrics.bytes_in_total, bytes);
@@ -518,6 +520,7 @@ where
         if self.out.take_feed_positions_request() && result.is_ok() && self.out.close.is_none() {
             self.feeds.report_positions(&mut *self.session, &mut self.out);
         }
+        self.replies.on_enqueued(self.out.len());
         if self.replayed_logins > 0 {
             self.out.take_chunks();
             self.out.take_formats();

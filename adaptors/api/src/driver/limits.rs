@@ -14,10 +14,12 @@ pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 pub(super) const SCRATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum output of one round of the connection loop. The last effect or item may exceed it.
 pub(super) const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
-/// Reading pauses above this much unwritten output, in addition to the deliveries of the window.
-pub(super) const OUTPUT_WHILE_READING_BYTES: usize = 256 * 1024;
-/// Reading pauses when this many effect batches wait behind unwritten output.
-pub(super) const EFFECT_BATCHES_MAX: usize = 16;
+/// Reading pauses while the unwritten output has more than this many bytes of replies.
+pub(super) const REPLY_BYTES_MAX: usize = 256 * 1024;
+/// Reading pauses when this many small replies wait behind unwritten output.
+pub(super) const REPLIES_WAITING_MAX: usize = 4096;
+/// The most that one batch of effects counts towards that limit, as it does if a reply may be large.
+pub(super) const REPLY_BATCH_WEIGHT_MAX: usize = REPLIES_WAITING_MAX / 16;
 /// Buffers per vectored write.
 pub(super) const SLICES_MAX: usize = 64;
 /// Effects are not processed while this many requests are queued.

@@ -1,5 +1,6 @@
 //! The broker side of a connection: login, request batches, effects and the delivery window.
 
+mod backlog;
 mod consuming;
 mod last_deliveries;
 
@@ -15,9 +16,10 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{Fuse, StreamExt as _};
 use tokio::time::Instant;
 
+pub(super) use self::backlog::is_reply;
 pub(super) use self::consuming::PeerCheck;
 use super::auto_ack::{AutoAck, Stage};
-use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
+use super::limits::REQUESTS_WAITING_MAX;
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
 use super::replies::PendingReplies;
@@ -80,6 +82,8 @@ pub(super) struct Uplink<P: Port> {
     message_bytes: u32,
     /// Effects that wait for output to be written.
     backlog: VecDeque<Vec<Effect>>,
+    /// The weight of the replies in `backlog`, unless that is empty.
+    backlog_weight: usize,
     /// A login that waits for the queued requests to be submitted, and its client id.
     login: Option<Box<(Login, Option<String>)>>,
     /// The login whose credentials are being checked.
@@ -89,7 +93,7 @@ pub(super) struct Uplink<P: Port> {
     /// The latest login, if it failed.
     failed_login: Option<Box<FailedLogin>>,
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
-    pub(super) unwritten_bytes: usize,
+    unwritten_bytes: usize,
     replies: PendingReplies,
     /// Created by the first request, so that a connection that only subscribes stays small.
     batching: Option<Box<ReadBatching>>,
@@ -118,6 +122,7 @@ impl<P: Port> Uplink<P> {
             queued: Vec::new(),
             message_bytes: 0,
             backlog: VecDeque::new(),
+            backlog_weight: 0,
             login: None,
             attempt: None,
             unadmitted: None,
@@ -361,24 +366,13 @@ impl<P: Port> Uplink<P> {
 
     /// Returns the next batch of effects, or `None` if the broker has stopped. Pending before login.
     pub(super) fn poll_effects(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<Effect>>> {
-        if let Some(effects) = self.backlog.pop_front() {
+        if let Some(effects) = self.pop_backlog() {
             return Poll::Ready(Some(effects));
         }
         match &mut self.current {
             Some(current) if self.unadmitted.is_none() => current.effects.poll_next_unpin(cx),
             _ => Poll::Pending,
         }
-    }
-
-    /// Moves effects to the backlog and returns whether it is full.
-    pub(super) fn is_backlog_full(&mut self, cx: &mut Context<'_>) -> bool {
-        while self.backlog.len() < EFFECT_BATCHES_MAX
-            && let Some(current) = &mut self.current
-            && let Poll::Ready(Some(effects)) = current.effects.poll_next_unpin(cx)
-        {
-            self.backlog.push_back(effects);
-        }
-        self.backlog.len() >= EFFECT_BATCHES_MAX
     }
 
     /// Accounts for an effect that is passed to the session.

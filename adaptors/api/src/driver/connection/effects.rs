@@ -13,6 +13,7 @@ use super::Connection;
 use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
+use crate::driver::uplink::is_reply;
 
 impl<P: Port, W: Transport> Connection<P, W>
 where
@@ -29,6 +30,10 @@ where
     }
 
     pub(super) fn on_submit_failed(&mut self, cx: &mut Context<'_>, error: BrokerError, now: Instant) {
+        // The session's drain would hide this bug behind an ordinary close.
+        if matches!(error, BrokerError::NotSupported { .. }) {
+            self.uplink.registration.log_error(&error.to_string());
+        }
         while self.uplink.is_flushing() && self.poll_effects(cx, now) {}
         if self.is_live() {
             self.on_broker_stopped(Some(error), now);
@@ -37,7 +42,7 @@ where
 
     pub(super) fn poll_effects(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         // A flush does not wait for the socket, because the delivery window limits its size.
-        if !self.is_live() || (self.transport.unwritten() > 0 && !self.uplink.is_flushing()) {
+        if !self.is_live() || !(self.accepts_replies() || self.uplink.is_flushing()) {
             return false;
         }
         let (mut busy, mut is_flushed) = (false, false);
@@ -54,7 +59,8 @@ where
                 }
                 Poll::Ready(Some(effects)) => {
                     busy = true;
-                    for effect in effects {
+                    let mut effects = effects.into_iter();
+                    while let Some(effect) = effects.next() {
                         if matches!(effect, Effect::Reply(ConnectionEvent::DRAINED, _)) {
                             is_flushed = self.uplink.is_flushing();
                             continue;
@@ -64,9 +70,15 @@ where
                         if self.socket_lost.is_some() && matches!(effect, Effect::Delivery(_)) {
                             continue;
                         }
+                        let reply_start = is_reply(&effect).then_some(self.out.len());
                         if let Err(error) = self.session.effect(effect, &mut self.out) {
+                            // The rest may include deliveries with automatic acks.
+                            self.uplink.return_effects(effects);
                             self.apply_output(Err(error), now);
                             return true;
+                        }
+                        if let Some(start) = reply_start {
+                            self.replies.add(start, self.out.len());
                         }
                     }
                 }

@@ -6,7 +6,7 @@ use tokio::time::{Duration, Instant, timeout};
 
 use super::fake_broker::delivery;
 use super::{FakeSession, Fixture};
-use crate::driver::limits::OUTPUT_WHILE_READING_BYTES;
+use crate::driver::limits::{REPLIES_WAITING_MAX, REPLY_BYTES_MAX};
 use crate::session::{Progress, Session as _};
 
 fn reply(id: u64) -> Effect {
@@ -64,16 +64,59 @@ async fn unread_replies_pause_reading() {
     assert_eq!(fixture.broker.batch().await, [1]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn unread_deliveries_do_not_pause_reading() {
+/// Returns a connection that has written the first byte of a large delivery.
+async fn with_unread_delivery() -> Fixture {
     let mut fixture = Fixture::new(64, 1 << 20, FakeSession::default());
     fixture.send("echo up\n").await;
     fixture.expect("up\n").await;
-    fixture.broker.emit(vec![delivery(&"d".repeat(2 * OUTPUT_WHILE_READING_BYTES))]);
+    fixture.broker.emit(vec![delivery(&"d".repeat(2 * REPLY_BYTES_MAX))]);
     fixture.expect("d").await;
+    fixture
+}
+
+async fn is_reading(fixture: &mut Fixture) -> bool {
+    tokio::time::sleep(Duration::from_millis(1)).await;
     fixture.send("ask\n").await;
+    timeout(Duration::from_secs(1), fixture.broker.batch()).await.is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_deliveries_do_not_pause_reading() {
+    let mut fixture = with_unread_delivery().await;
+    for _ in 0..REPLIES_WAITING_MAX {
+        fixture.broker.emit(vec![delivery("d")]);
+    }
+    assert!(is_reading(&mut fixture).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_confirms_pause_reading_at_their_limit() {
+    let mut fixture = with_unread_delivery().await;
+    for _ in 1..REPLIES_WAITING_MAX {
+        fixture.broker.emit(vec![Effect::Confirmed { upto: RequestId(1) }]);
+    }
+    assert!(is_reading(&mut fixture).await);
+    fixture.broker.emit(vec![Effect::Confirmed { upto: RequestId(1) }]);
+    assert!(!is_reading(&mut fixture).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replies_behind_a_delivery_pause_reading_at_their_limit() {
+    let mut fixture = with_unread_delivery().await;
+    fixture.send(&format!("flood {}\n", REPLY_BYTES_MAX / 1024)).await;
+    assert!(is_reading(&mut fixture).await);
+    fixture.send("flood 1\n").await;
+    assert!(!is_reading(&mut fixture).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn input_that_waits_for_a_reply_does_not_wait_for_unread_deliveries() {
+    let mut fixture = with_unread_delivery().await;
+    fixture.send("ask\nwait\nask\n").await;
+    assert_eq!(fixture.broker.batch().await, [1]);
+    fixture.broker.emit(vec![reply(1)]);
     let batch = timeout(Duration::from_secs(1), fixture.broker.batch()).await;
-    assert_eq!(batch.expect("the request is read"), [1]);
+    assert_eq!(batch.expect("the request is read"), [2]);
 }
 
 #[tokio::test(start_paused = true)]
