@@ -8,8 +8,11 @@ use harness::amqp_spec::*;
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
 use harness::gateway::binary;
 use harness::http::{self, Response};
+use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::mqtt::{PUBACK, PUBLISH, framed, message, v3};
+use harness::peers::stomp::Stomp;
 use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
@@ -35,7 +38,8 @@ fn engine(name: &str, kind: &str, port: &TcpSocket) -> String {
 }
 
 fn start_with(config: &str) -> Gateway {
-    Gateway::start_with(Options { binary: KAFKA_SERVER.map(Into::into), ..Options::default() }.config(config))
+    let options = Options { binary: KAFKA_SERVER.map(Into::into), ..Options::default() };
+    Gateway::start_with(with_optional_listeners(options.config(config)))
 }
 
 fn start() -> (Gateway, TcpSocket) {
@@ -144,6 +148,36 @@ fn amqp_commit_fails_without_storing_its_local_messages() {
     client.send_method(1, CHANNEL_CLOSE_OK, args());
     client.open(1);
     assert!(client.get("q").is_none());
+}
+
+#[test]
+fn a_stomp_ack_has_no_effect_behind_a_refused_send() {
+    let (gateway, _port) = start();
+    let mut client = Amqp::connect(&gateway.address("amqp"));
+    client.declare("q");
+    client.publish(1, "", "q", 0, NO_PROPERTIES, b"input");
+    let mut worker = Stomp::connect(&gateway);
+    worker.send("SUBSCRIBE", &[("id", "s"), ("destination", "/amq/queue/q"), ("ack", "client")], b"");
+    let input = worker.expect("MESSAGE");
+    worker.send("SEND", &[("destination", &format!("/topic/{TOPIC}"))], b"result");
+    worker.send("ACK", &[("id", input.header("ack"))], b"");
+    assert!(worker.expect("ERROR").header("message").contains("engine 'main'"));
+    assert_eq!(wait_until("the input", || client.get("q")).1.body, b"input");
+}
+
+#[test]
+fn an_mqtt_ack_has_no_effect_behind_a_refused_publish_that_closes_the_connection() {
+    let (gateway, _port) = start();
+    let (login, mut publisher) = (v3("worker").stored(), v3("").open(&gateway));
+    let mut worker = login.open(&gateway);
+    worker.subscribe("work", 1);
+    publisher.publish(&message("work", "input"));
+    let ack = framed(PUBACK << 4, &[&worker.expect(PUBLISH).id.to_be_bytes()]);
+    worker.write(&[message("orders/eu", "result").encode(false), ack].concat());
+    worker.closed();
+    let mut worker = login.resume(&gateway);
+    publisher.publish(&message("work", "next"));
+    assert_eq!(worker.expect(PUBLISH).body(), "input");
 }
 
 #[test]

@@ -1,12 +1,13 @@
-//! No command takes effect behind a publish that closes its AMQP channel or STOMP connection.
+//! No command takes effect behind a publish that closes its AMQP channel, or its STOMP or MQTT connection.
 
 use harness::amqp_spec::*;
 use harness::matrix::with_optional_listeners;
 use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::mqtt::{PUBACK, PUBLISH, framed, message, v3, v5};
 use harness::peers::stomp::Stomp;
 use harness::{Gateway, Options, wait_until};
 
-use super::{connect, declare, next_body, publish, removed_count};
+use super::{bind, connect, declare, next_body, publish, removed_count};
 
 const NO_WAIT: u8 = 16;
 const USERS: &str = r#"
@@ -208,6 +209,30 @@ fn an_ack_has_no_effect_behind_a_failed_nowait_consume_purge_or_delete() {
 }
 
 #[test]
+fn an_ack_has_no_effect_behind_a_failed_method_whose_reply_is_not_awaited() {
+    let (gateway, mut client) = start();
+    for queue in ["declare", "bind", "consume", "get"] {
+        fill(&mut client, queue);
+        let mut worker = Amqp::connect(&gateway.address("amqp"));
+        worker.get(queue).expect("a message");
+        worker.pipeline(|worker| {
+            let missing = args().short(0).text("missing");
+            match queue {
+                "declare" => worker.send_method(1, QUEUE_DECLARE, missing.octet(1).table(&[])),
+                "bind" => {
+                    worker.send_method(1, QUEUE_BIND, missing.text("acked").text("").octet(0).table(&[]))
+                }
+                "consume" => worker.send_method(1, BASIC_CONSUME, missing.text("c").octet(0).table(&[])),
+                _ => worker.send_method(1, BASIC_GET, missing.octet(0)),
+            }
+            worker.ack(1, false);
+        });
+        worker.expect_method(CHANNEL_CLOSE);
+        assert_eq!(next_body(&mut client, queue), b"input", "{queue}");
+    }
+}
+
+#[test]
 fn an_ack_takes_effect_behind_a_publish_that_closes_no_channel() {
     let (gateway, mut client) = start();
     fill(&mut client, "work");
@@ -265,5 +290,50 @@ fn no_stomp_command_takes_effect_behind_a_failed_send() {
             worker.expect("ERROR");
             assert_eq!(next_body(&mut client, &queue), b"input", "{queue}");
         }
+    }
+}
+
+#[test]
+fn no_mqtt_packet_takes_effect_behind_a_publish_that_closes_the_connection() {
+    const WORKER: &str = r"
+[[auth.users]]
+name = 'worker'
+password = 'worker'
+permissions = [{ vhost = '/', write = '.*', read = '.*' }]
+topic_permissions = [{ write = '^(full|later|other)$', read = '.*' }]
+";
+    let gateway =
+        Gateway::start_with(with_optional_listeners(Options::default().config(&[USERS, WORKER].concat())));
+    let mut client = connect(&gateway);
+    declare_full_queue(&mut client);
+    declare(&mut client, "later", &[]);
+    ["full", "later"].iter().for_each(|queue| bind(&mut client, queue, "amq.topic", queue, &[]));
+    let mut publisher = v5("").open(&gateway);
+    let cases = [
+        (false, message("forbidden", "")),
+        (false, message("forbidden", "").with_qos(0)),
+        (false, message("forbidden", "").with_qos(2)),
+        (false, message("forbidden", "result").retained()),
+        (false, message("full", "")),
+        (false, message(&"long".repeat(100), "")),
+        (true, message("forbidden", "").with_qos(0)),
+    ];
+    for (index, (is_v5, refused)) in cases.into_iter().enumerate() {
+        let id = format!("worker{index}");
+        let login = if is_v5 { v5(&id) } else { v3(&id) }.stored().with_login("worker", "worker");
+        let mut worker = login.open(&gateway);
+        worker.subscribe(&id, 1);
+        let [first, second] = ["first", "second"].map(|body| {
+            publisher.publish(&message(&id, body));
+            framed(PUBACK << 4, &[&worker.expect(PUBLISH).id.to_be_bytes()])
+        });
+        let [earlier, later] =
+            [("other", 2), ("later", 3)].map(|(topic, id)| message(topic, "").with_id(id).encode(is_v5));
+        worker.write(&[earlier, first, refused.encode(is_v5), second, later].concat());
+        while worker.receive().is_some() {}
+        let mut worker = login.resume(&gateway);
+        publisher.publish(&message(&id, "third"));
+        assert_eq!(worker.expect(PUBLISH).body(), "second", "{index}");
+        assert_eq!(declare(&mut client, "later", &[]), 0, "{index}");
     }
 }

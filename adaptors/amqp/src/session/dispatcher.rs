@@ -405,25 +405,15 @@ fn method(
 /// Returns whether a method has to wait for the outcome of earlier ones, because it would remove messages
 /// although one of them closes the channel. The broker does the same for a failed publish.
 fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
-    let is_unawaited = |pending: &Pending| match pending {
+    let may_close_channel = |pending: &Pending| match pending {
         // A transactional publish checks its exchange, but so does the commit.
-        Pending::Broker { method, continuation: Continuation::Plain { ok: None, .. }, .. } => {
-            *method != super::content::PUBLISH
-        }
-        Pending::Broker {
-            continuation:
-                Continuation::Declared { nowait, .. }
-                | Continuation::StreamDeclared { nowait, .. }
-                | Continuation::Purged { nowait }
-                | Continuation::Deleted { nowait, .. }
-                | Continuation::DeletingStream { nowait, .. }
-                | Continuation::Consuming { nowait, .. }
-                | Continuation::StreamLookup { nowait, .. },
-            ..
-        } => *nowait,
-        // The method has already failed, and the lookup only selects its error.
-        Pending::Broker { continuation: Continuation::Unsupported { .. }, .. } => true,
-        _ => false,
+        Pending::Broker { method, .. } if *method == super::content::PUBLISH => false,
+        // The broker skips what follows a failed commit, and the others do not fail.
+        Pending::Broker { continuation, .. } => !matches!(
+            continuation,
+            Continuation::Committed | Continuation::Cancelling { .. } | Continuation::QosBarrier
+        ),
+        Pending::LocalReply(_) => false,
     };
     match method {
         _ if channel.pending.is_empty() => false,
@@ -434,11 +424,10 @@ fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
         | Method::ExchangeUnbind { .. }
         | Method::BasicConsume { .. }
         | Method::BasicGet { .. } => true,
-        // A client that depends on any other method has waited for its reply.
         Method::BasicAck { .. }
         | Method::BasicNack { .. }
         | Method::BasicReject { .. }
-        | Method::TxCommit {} => channel.pending.iter().any(is_unawaited),
+        | Method::TxCommit {} => channel.pending.iter().any(may_close_channel),
         _ => false,
     }
 }

@@ -24,6 +24,9 @@ pub(super) struct Acks {
     waiting: VecDeque<Waiting>,
     /// The number of entries that have left.
     finished: u64,
+    /// Whether a waiting refusal will close the connection, so that no later packet may take effect.
+    pub(super) is_closing: bool,
+    has_new_request: bool,
     withheld_from: Option<RequestId>,
 }
 
@@ -38,8 +41,14 @@ impl Acks {
 
     /// Adds an entry, and returns the id for its request.
     pub(super) fn push(&mut self, packet: Option<(Ack, u16)>) -> RequestId {
+        self.has_new_request = true;
         self.waiting.push_back(Waiting { packet, result: None });
         RequestId(FIRST_NUMBERED + self.finished + self.waiting.len() as u64 - 1)
+    }
+
+    /// Returns whether an entry for a request was added since the last call.
+    pub(super) fn take_has_new_request(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_request)
     }
 
     /// Adds a packet that needs no request.

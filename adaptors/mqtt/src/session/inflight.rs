@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{
-    ConsumerId, Credit, Delivery, Lease, Outcome, PoolId, Request, Seq, Settle, StoreBatch,
+    ConsumerId, Credit, Delivery, Lease, Outcome, PoolId, Request, Seq, Settle, SettleDetails, SettleVerb,
+    StoreBatch,
 };
 
+use super::acks::Acks;
 use super::connect::Stored;
 use super::subscriptions::MANUAL_ACK;
 use super::{MqttSession, request};
@@ -125,6 +127,26 @@ pub(super) fn settle_delivery(consumer: ConsumerId, seq: Seq, outcome: Outcome, 
     }
 }
 
+/// Submits the client's acknowledgement, together with the previous one if that is possible. Unlike a plain
+/// settlement, the broker skips it behind a publish that closes the connection.
+fn submit_ack(acks: &mut Acks, consumer: ConsumerId, seq: Seq, out: &mut Outbound) {
+    // A publish in a commit is not among the requests, and the acknowledgement must not overtake it.
+    let may_merge = !acks.take_has_new_request();
+    match out.requests.last_mut() {
+        Some((_, Request::SettleAs(Settle { lease: Lease::Positions(earlier, seqs), .. }, details)))
+            if may_merge && *earlier == consumer =>
+        {
+            seqs.push(seq);
+            details.multiple = true;
+        }
+        _ => {
+            let settle = Settle::new(Lease::Positions(consumer, vec![seq]), Outcome::Ack);
+            let details = SettleDetails { word: SettleVerb::Ack, channel: None, tag: None, multiple: false };
+            out.request(request::IGNORED, Request::SettleAs(settle, details));
+        }
+    }
+}
+
 impl MqttSession {
     /// Removes a QoS 2 message and sends `PUBREL`. Its id stays in use until `PUBCOMP`.
     pub(super) fn release_delivery(&mut self, id: u16, consumer: ConsumerId, seq: Seq, out: &mut Outbound) {
@@ -136,7 +158,7 @@ impl MqttSession {
             self.push_ack(consumer, seq, &mut batch);
             out.commit(self.acks.push(Some((Ack::Released, id))), batch);
         } else {
-            settle_delivery(consumer, seq, Outcome::Ack, out);
+            submit_ack(&mut self.acks, consumer, seq, out);
             self.writer.ack(out, Ack::Released, id, None);
         }
     }
@@ -150,7 +172,10 @@ impl MqttSession {
             // A message that the client refuses is not sent again either.
             (_, Some(Step::Sent(expected, consumer, seq))) if expected == kind => {
                 self.inflight.steps.remove(&id);
-                self.finish_delivery(consumer, seq, out);
+                match self.stored_qos(consumer, seq.0) {
+                    Some(_) => self.finish_delivery(consumer, seq, out),
+                    None => submit_ack(&mut self.acks, consumer, seq, out),
+                }
             }
             (Ack::Completed, Some(Step::Released)) => {
                 self.inflight.steps.remove(&id);

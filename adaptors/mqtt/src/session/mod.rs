@@ -153,6 +153,7 @@ impl MqttSession {
     fn is_paused(&self) -> bool {
         !matches!(self.state, State::New | State::Connected)
             || self.acks.is_full()
+            || self.acks.is_closing
             || self.blocked.as_ref().is_some_and(|blocked| blocked.is_full)
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{
-    AMQ_TOPIC, Answer, BrokerError, Name, Publish, Request, RequestId, Retain, StoreBatch,
+    AMQ_TOPIC, Answer, BrokerError, ConnectionEvent, Name, Publish, Request, RequestId, Retain, StoreBatch,
 };
 
 use super::acks::Waiting;
@@ -30,6 +30,8 @@ pub(super) struct Publishing {
     received: BTreeSet<u16>,
     /// The fingerprints of those that an earlier connection has published.
     inherited: BTreeMap<u16, [u8; 8]>,
+    /// Whether the broker knows which refusals close the connection.
+    has_reported_refusals: bool,
 }
 
 impl Publishing {
@@ -95,6 +97,17 @@ pub(super) fn retain_of(packet: &PublishPacket<'_>) -> Retain {
 
 impl MqttSession {
     pub(super) fn publish(&mut self, packet: &PublishPacket<'_>, out: &mut Outbound) -> Result<(), Fault> {
+        if self.acks.is_closing {
+            return Ok(());
+        }
+        if !std::mem::replace(&mut self.publishing.has_reported_refusals, true) {
+            // 5.0 reports the refusal of a numbered request in its acknowledgement.
+            let last_id = if self.writer.is_v5() { request::QOS_0.0 } else { u64::MAX };
+            out.request(
+                request::IGNORED,
+                Request::Report(ConnectionEvent::ClosesAtFailedPublish { last_id }),
+            );
+        }
         let key = self.publishing.resolve(packet)?;
         let ack = (if packet.qos == 1 { Ack::Acknowledged } else { Ack::Received }, packet.id);
         // The client repeats this message in its stored session, which alone can recognize a duplicate.
@@ -112,6 +125,7 @@ impl MqttSession {
             Ok(publish) => publish,
             Err(fault) if packet.qos == 0 => return Err(fault),
             Err(fault) => {
+                self.acks.is_closing = !self.writer.is_v5();
                 self.acks.push_finished(ack, Err(fault));
                 return self.acknowledge(request::IGNORED, None, out);
             }

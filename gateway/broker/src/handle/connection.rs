@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, oneshot};
 
+use super::external::EngineWait;
 use super::transfers::Metered;
 use super::{ShutdownGuard, blob, external, route};
 use crate::destination;
@@ -52,6 +53,7 @@ pub struct Connection {
     window: Arc<Window>,
     /// The number of requests submitted since the fence closed.
     fenced_requests: AtomicUsize,
+    engine_wait: EngineWait,
     role: Role,
     /// Whether the churn counts the end of this connection, rather than that of its socket.
     pub(super) counts_close: bool,
@@ -125,6 +127,7 @@ impl Connection {
             outbox_principal,
             window,
             fenced_requests,
+            engine_wait: EngineWait::default(),
             role,
             counts_close: false,
             _guard: guard,
@@ -159,6 +162,13 @@ impl Connection {
         }
     }
 
+    /// Exempts further submissions from [`Broker::refuse_publishes`](super::Broker::refuse_publishes). It is for the
+    /// last will of a client that has left.
+    #[doc(hidden)]
+    pub fn allow_last_publishes(&mut self) {
+        self.submitter.principal.is_leaving = true;
+    }
+
     /// Returns a handle that authorizes publishes before they are buffered, as in a transaction.
     #[must_use]
     pub fn publish_check(&self) -> super::PublishCheck {
@@ -183,7 +193,10 @@ impl Connection {
         requests: Vec<(RequestId, Request)>,
     ) -> impl Future<Output = Result<(), BrokerError>> + Send + 'static {
         let is_fenced = self.must_wait_for_fence(requests.len());
-        self.submitter.clone().submit(requests, is_fenced)
+        if !self.shared().sinks.slots().is_empty() {
+            requests.iter().for_each(|(_, request)| self.engine_wait.on_request(request));
+        }
+        self.submitter.clone().submit(requests, is_fenced, self.engine_wait.is_needed())
     }
 
     /// Counts requests against the limit for a closed fence. Below that limit the client is still read, so
@@ -288,7 +301,12 @@ struct Submitter {
 }
 
 impl Submitter {
-    async fn submit(self, requests: Vec<(RequestId, Request)>, is_fenced: bool) -> Result<(), BrokerError> {
+    async fn submit(
+        self,
+        requests: Vec<(RequestId, Request)>,
+        is_fenced: bool,
+        awaits_engines: bool,
+    ) -> Result<(), BrokerError> {
         let shared = self.executor.shared();
         if shared.has_failed() {
             return Err(BrokerError::StorageFailed);
@@ -350,13 +368,9 @@ impl Submitter {
                     self.wait_until_unblocked().await;
                 }
             }
-            if !shared.sinks.slots().is_empty() {
-                for (_, task) in tasks.iter_mut().filter(|(_, task)| external::has_unsent(task)) {
-                    // The store cannot fence a write to an engine.
-                    shared.pass_fence().await?;
-                    // Boxed, so that the future of a connection without engines stays small.
-                    Box::pin(external::send(&self.executor, task)).await;
-                }
+            if !shared.sinks.slots().is_empty() && tasks.iter().any(|(_, task)| external::has_unsent(task)) {
+                // Boxed, so that the future of a connection without engines stays small.
+                Box::pin(external::send_batch(&self.executor, &mut tasks, awaits_engines)).await?;
             }
             let (notify, applied) = (has_definition && requests.len() > 0).then(oneshot::channel).unzip();
             self.send_batch(tasks, bytes + fanout_bytes, notify).await?;

@@ -1,5 +1,6 @@
 //! Sends publishes to topic engines before their tasks reach the shard.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::oneshot;
@@ -8,8 +9,41 @@ use crate::runtime::Executor;
 use crate::shard::command::{Command, RoutedPublish, Task};
 use crate::shared::{Shared, SinkSlot};
 use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
 use crate::types::external::{ExternalMessage, ExternalPosition, Receipt, system_time_ms};
-use crate::types::request::Answer;
+use crate::types::ids::RequestId;
+use crate::types::request::{Answer, Request};
+
+/// Decides whether a connection's batches wait for the engines. They do if an engine's refusal closes the
+/// connection, and an acknowledgement may follow the publish.
+#[derive(Default)]
+pub(super) struct EngineWait {
+    closes_at_refusal: AtomicBool,
+    has_consumed: AtomicBool,
+}
+
+impl EngineWait {
+    pub(super) fn on_request(&self, request: &Request) {
+        match request {
+            Request::Report(
+                ConnectionEvent::StopsAtFailedPublish { channel_mask: 0 }
+                | ConnectionEvent::ClosesAtFailedPublish { last_id: u64::MAX },
+            ) => self.closes_at_refusal.store(true, Ordering::Relaxed),
+            Request::Consume(consume) if !consume.auto_ack => self.on_consumer(),
+            Request::ConsumeGroup(..) => self.on_consumer(),
+            _ => {}
+        }
+    }
+
+    /// Records a consumer with manual acknowledgements.
+    pub(super) fn on_consumer(&self) {
+        self.has_consumed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_needed(&self) -> bool {
+        self.closes_at_refusal.load(Ordering::Relaxed) && self.has_consumed.load(Ordering::Relaxed)
+    }
+}
 
 /// Returns whether a task has a publish that has yet to be sent to an engine.
 pub(super) fn has_unsent(task: &Task) -> bool {
@@ -20,29 +54,66 @@ pub(super) fn has_unsent(task: &Task) -> bool {
     }
 }
 
-/// Sends the messages of a connection's task.
+/// Sends the messages of a connection's batch.
 ///
-/// An ordinary publish does not wait for the engine; the shard delays its confirm instead. A task with
-/// several messages does wait, and becomes a refusal if one of them fails.
-pub(super) async fn send(executor: &Arc<Executor>, task: &mut Task) {
-    match task {
-        Task::Publish(routed) if routed.targets.external.len() == 1 => send_one(executor, routed).await,
-        _ => {
-            let Err(error) = send_and_wait(executor.shared(), task).await else { return };
-            let answer = if let Task::Publish(routed) = task { routed.publish.answer } else { Answer::Reply };
-            *task = Task::RefusedPublish(error, answer);
+/// An ordinary publish does not wait for the engine unless `must_wait` is set; the shard delays its confirm instead.
+/// A task with several messages always waits. A task that waits becomes a refusal if one of its messages fails.
+pub(super) async fn send_batch(
+    executor: &Arc<Executor>,
+    tasks: &mut [(RequestId, Task)],
+    must_wait: bool,
+) -> Result<(), BrokerError> {
+    // Nothing is sent on this channel. It closes when the last awaited message has its receipt.
+    let (guard, answered) = must_wait.then(oneshot::channel::<()>).unzip();
+    let guard = guard.map(Arc::new);
+    for (_, task) in tasks.iter_mut().filter(|(_, task)| has_unsent(task)) {
+        // The store cannot fence a write to an engine.
+        executor.shared().pass_fence().await?;
+        match task {
+            Task::Publish(routed) if routed.targets.external.len() == 1 => {
+                let guard = guard.clone().filter(|_| routed.publish.answer != Answer::None);
+                send_one(executor, routed, guard).await;
+            }
+            _ => {
+                if let Err(error) = send_and_wait(executor.shared(), task).await {
+                    refuse(task, error);
+                }
+            }
         }
     }
+    drop(guard);
+    let Some(answered) = answered else { return Ok(()) };
+    let _ = answered.await;
+    for (_, task) in tasks {
+        if let Task::Publish(routed) = task
+            && routed.publish.answer != Answer::None
+            && let Some(Err(error)) = routed.receipt.as_ref().and_then(|receipt| receipt.get().cloned())
+        {
+            refuse(task, error);
+        }
+    }
+    Ok(())
 }
 
-/// Sends a publish with one external target. The engine's answer fills `routed.receipt` and wakes the shard.
-async fn send_one(executor: &Arc<Executor>, routed: &mut RoutedPublish) {
+fn refuse(task: &mut Task, error: BrokerError) {
+    let answer = if let Task::Publish(routed) = task { routed.publish.answer } else { Answer::Reply };
+    *task = Task::RefusedPublish(error, answer);
+}
+
+/// Sends a publish with one external target. The engine's answer fills `routed.receipt`, drops `guard` and wakes the
+/// shard.
+async fn send_one(
+    executor: &Arc<Executor>,
+    routed: &mut RoutedPublish,
+    guard: Option<Arc<oneshot::Sender<()>>>,
+) {
     let Some((slot, message)) = take_messages(executor.shared(), routed).pop() else { return };
     let receipt = Receipt::default();
     routed.receipt = Some(Arc::clone(&receipt));
     let confirmer = (routed.publish.answer != Answer::None).then(|| Arc::clone(executor));
     let done = move |result| {
         let _ = receipt.set(result);
+        drop(guard);
         if let Some(executor) = confirmer
             && executor.shared().sinks.note_receipt()
         {
@@ -97,7 +168,7 @@ fn collect_publishes<'t>(
 
 /// Removes the external targets of a publish, and returns a message for each.
 fn take_messages<'s>(shared: &'s Shared, routed: &mut RoutedPublish) -> Vec<(&'s SinkSlot, ExternalMessage)> {
-    let RoutedPublish { publish, targets, .. } = routed;
+    let RoutedPublish { publish, targets, source, .. } = routed;
     if targets.external.is_empty() {
         return Vec::new();
     }
@@ -108,7 +179,8 @@ fn take_messages<'s>(shared: &'s Shared, routed: &mut RoutedPublish) -> Vec<(&'s
     for target in targets.external.take() {
         targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);
         let message = ExternalMessage::new(target.topic, publish.frame.clone());
-        let message = ExternalMessage { priority: publish.priority, expires_at_ms, dedup, ..message };
+        let message =
+            ExternalMessage { priority: publish.priority, expires_at_ms, dedup, source: *source, ..message };
         messages.extend(shared.sinks.slots().get(target.engine).map(|slot| (slot, message)));
     }
     messages

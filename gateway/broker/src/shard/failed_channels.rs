@@ -1,31 +1,70 @@
 //! The channels on which a publish has failed, and whose sessions have yet to close them.
 
 use super::ids::{IdMap, IdSet};
+use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::request::Answer;
+
+/// What a failed publish ends. The fields are those of the session's `ConnectionEvent`.
+#[derive(Clone, Copy)]
+pub(crate) enum FailureScope {
+    Channel { mask: u32 },
+    Connection { last_id: u64 },
+}
+
+impl FailureScope {
+    fn is_ended_by(self, id: RequestId, answer: Answer, error: &BrokerError) -> bool {
+        use BrokerError::{Conflict, Engine, NotFound, QueueFull, StorageFailed};
+        match self {
+            Self::Channel { .. } => {
+                let is_nack = matches!(error, QueueFull { .. } | Engine { .. } | Conflict | StorageFailed);
+                answer == Answer::Reply || !is_nack
+            }
+            Self::Connection { last_id } => {
+                (1..=last_id).contains(&id.0) && !matches!(error, NotFound { .. })
+            }
+        }
+    }
+
+    fn channel_of(self, id: RequestId) -> u64 {
+        match self {
+            Self::Channel { mask } => id.0 & u64::from(mask),
+            Self::Connection { .. } => 0,
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct FailedChannels {
-    /// The connections that stop at a failed publish, each with the bits of its request ids that name a channel.
-    masks: IdMap<ConnectionId, u32>,
+    /// The connections that stop at a failed publish.
+    scopes: IdMap<ConnectionId, FailureScope>,
     /// Usually empty, which makes the check of each request cheap.
     failed: IdSet<(ConnectionId, u64)>,
 }
 
 impl FailedChannels {
-    pub(crate) fn add_connection(&mut self, connection: ConnectionId, channel_mask: u32) {
-        self.masks.insert(connection, channel_mask);
+    pub(crate) fn add_connection(&mut self, connection: ConnectionId, scope: FailureScope) {
+        self.scopes.insert(connection, scope);
     }
 
     pub(crate) fn remove_connection(&mut self, connection: ConnectionId) {
-        if self.masks.remove(&connection).is_some() && !self.failed.is_empty() {
+        if self.scopes.remove(&connection).is_some() && !self.failed.is_empty() {
             self.failed.retain(|key| key.0 != connection);
         }
     }
 
-    /// Marks the channel of a request, if its connection stops at a failed publish.
-    pub(crate) fn insert(&mut self, connection: ConnectionId, id: RequestId) {
-        if let Some(key) = self.key(connection, id) {
-            self.failed.insert(key);
+    /// Marks the channel of a failed request, if the failure ends it.
+    pub(crate) fn on_failure(
+        &mut self,
+        connection: ConnectionId,
+        id: RequestId,
+        answer: Answer,
+        error: &BrokerError,
+    ) {
+        if let Some(scope) = self.scopes.get(&connection)
+            && scope.is_ended_by(id, answer, error)
+        {
+            self.failed.insert((connection, scope.channel_of(id)));
         }
     }
 
@@ -40,6 +79,6 @@ impl FailedChannels {
     }
 
     fn key(&self, connection: ConnectionId, id: RequestId) -> Option<(ConnectionId, u64)> {
-        Some((connection, id.0 & u64::from(*self.masks.get(&connection)?)))
+        Some((connection, self.scopes.get(&connection)?.channel_of(id)))
     }
 }

@@ -145,6 +145,13 @@ pub enum ConnectionEvent {
         /// The bits of a request id that hold its channel number. Zero treats the connection as one channel.
         channel_mask: u32,
     },
+    /// Like [`StopsAtFailedPublish`](Self::StopsAtFailedPublish), for a session that closes its connection at every
+    /// failure of a publish or an atomic request other than `NotFound`.
+    #[doc(hidden)]
+    ClosesAtFailedPublish {
+        /// The session closes only at the failure of a request with an id from 1 up to this one.
+        last_id: u64,
+    },
 }
 
 impl ConnectionEvent {

@@ -18,7 +18,7 @@ use crate::types::error::BrokerError;
 use crate::types::ids::RequestId;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
 use crate::types::name::Name;
-use crate::types::request::{Reply, Request};
+use crate::types::request::{Answer, Reply, Request};
 use crate::types::session::{SessionRequest, SessionSpec};
 use crate::types::session_store::{Eviction, NAMESPACE_PREFIX, StoreBatch, StoreRequest};
 
@@ -50,11 +50,15 @@ impl Connection {
         on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> Pin<Box<dyn Future<Output = Result<(), BrokerError>> + Send>> {
         let (submitter, is_fenced) = (self.submitter.clone(), self.must_wait_for_fence(1));
+        if matches!(&request, StoreRequest::Session(SessionRequest::Consume(consume, _)) if !consume.auto_ack)
+        {
+            self.engine_wait.on_consumer();
+        }
         let is_supported = self.require_local_shard();
         Box::pin(async move {
             is_supported?;
             // This makes the checks that precede every submission.
-            submitter.clone().submit(Vec::new(), is_fenced).await?;
+            submitter.clone().submit(Vec::new(), is_fenced, false).await?;
             let result = match namespace(protocol) {
                 Ok(namespace) => {
                     Store { submitter: &submitter, namespace }.run(id, request, on_takeover).await
@@ -82,7 +86,7 @@ impl Connection {
         let is_supported = self.require_local_shard();
         Box::pin(async move {
             is_supported?;
-            submitter.clone().submit(Vec::new(), is_fenced).await?;
+            submitter.clone().submit(Vec::new(), is_fenced, false).await?;
             Store { submitter: &submitter, namespace: namespace(protocol)? }.commit(commits).await;
             Ok(())
         })
@@ -178,7 +182,8 @@ impl Store<'_> {
             if may_wait || bytes >= BATCH_FANOUT_BYTES_MAX {
                 self.send(mem::take(&mut tasks), mem::take(&mut bytes)).await;
             }
-            let task = self.prepare(batch).await.unwrap_or_else(Task::Refused);
+            let task =
+                self.prepare(batch).await.unwrap_or_else(|error| Task::RefusedPublish(error, Answer::Reply));
             bytes += route::admission_bytes(&task) + route::fanout_bytes(&task);
             tasks.push((id, task));
         }

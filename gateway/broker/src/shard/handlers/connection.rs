@@ -9,6 +9,7 @@ use super::{Shard, consume, define, job, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::command::{NewConnection, Peer};
 use crate::shard::consumer::{Leases, SafeSize};
+use crate::shard::failed_channels::FailureScope;
 use crate::shard::ids::DETACHED;
 use crate::shared::Window;
 use crate::types::event::{ConnectionEvent, EventKind};
@@ -84,7 +85,12 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
         ConnectionEvent::GatewayLost => shard.consumers.set_gateway_lost(id),
         ConnectionEvent::StopsAtFailedPublish { channel_mask } => {
             if shard.outboxes.peer(id).is_some() {
-                shard.failed_channels.add_connection(id, channel_mask);
+                shard.failed_channels.add_connection(id, FailureScope::Channel { mask: channel_mask });
+            }
+        }
+        ConnectionEvent::ClosesAtFailedPublish { last_id } => {
+            if shard.outboxes.peer(id).is_some() {
+                shard.failed_channels.add_connection(id, FailureScope::Connection { last_id });
             }
         }
         ConnectionEvent::Draining => {

@@ -15,12 +15,8 @@ use crate::types::request::{Answer, Effect, Lease, Request, Settle};
 /// Reports the failure of a publish or an atomic request.
 #[cold]
 pub(super) fn refuse(shard: &mut Shard, to: AnswerTo, answer: Answer, error: BrokerError) {
-    use BrokerError::{Conflict, Engine, QueueFull, StorageFailed};
     let AnswerTo::Request(connection, id) = to else { return reply::ungated(shard, to, Err(error)) };
-    let is_nack = matches!(error, QueueFull { .. } | Engine { .. } | Conflict | StorageFailed);
-    if answer == Answer::Reply || !is_nack {
-        shard.failed_channels.insert(connection, id);
-    }
+    shard.failed_channels.on_failure(connection, id, answer, &error);
     shard.ctx.shared.refusals.observe(&error);
     send_error(shard, connection, id, answer, error);
 }
@@ -51,10 +47,13 @@ pub(super) fn skip(shard: &mut Shard, connection: ConnectionId, id: RequestId, t
         _ => Answer::Reply,
     };
     if answer != Answer::None {
-        let (value, reason) = (id.0.to_string(), "follows a publish that failed");
-        send_error(shard, connection, id, answer, BrokerError::Invalid { what: "request", value, reason });
+        send_error(shard, connection, id, answer, skipped_error(id));
     }
     true
+}
+
+pub(super) fn skipped_error(id: RequestId) -> BrokerError {
+    BrokerError::Invalid { what: "request", value: id.0.to_string(), reason: "follows a publish that failed" }
 }
 
 fn send_error(

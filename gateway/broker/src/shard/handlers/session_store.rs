@@ -1,12 +1,13 @@
 //! The reads and claims of sessions, and the budget of their keys.
 
-use super::{Shard, kv, memory, reply, session};
+use super::{Shard, failure, kv, memory, reply, session};
 use crate::shard::command::{StoreCommand, StoreStep};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::frame_len;
 use crate::types::error::BrokerError;
 use crate::types::kv::KvWrite;
 use crate::types::name::Name;
+use crate::types::session::SessionRequest;
 
 pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
     // The vhost was deleted, and the connection is closing.
@@ -26,6 +27,12 @@ pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: Store
         StoreStep::RequireTakeover(error) => shard.claims.require_takeover(connection, error),
         // After a storage failure, sessions end because their outboxes are closed.
         StoreStep::Session(..) if !shard.log.is_writable() => {}
+        StoreStep::Session(id, _, _, request)
+            if shard.failed_channels.contains(connection, id)
+                && matches!(*request, SessionRequest::Subscribe(_) | SessionRequest::Unsubscribe(_)) =>
+        {
+            reply::ungated(shard, AnswerTo::Request(connection, id), Err(failure::skipped_error(id)));
+        }
         StoreStep::Session(id, namespace, principal, request) => {
             let vhost = peer.vhost.clone();
             session::handle(shard, (connection, id), (vhost, namespace), &principal, request.into_inner());
