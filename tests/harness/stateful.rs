@@ -10,10 +10,12 @@
 //! | `SEND queue count`, which publishes the numbers below `count` | `OK` |
 //! | `READY queue` | `READY count` |
 //! | `WILL key`, which stores the key when the connection ends | none |
+//! | `LAST queue`, which publishes `request` and commits `commit` when the connection ends | none |
 //! | `JOIN topic`, which declares and joins a group with a filter that panics | `OK`, twice |
 //! | `FLOOD` | more bytes than a socket buffers |
 //!
 //! On a listener named `faulty`, creating a session panics, and so does every later reading of the counters.
+//! On one named `undecided`, a session never stops selecting its vhost.
 
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
@@ -64,13 +66,15 @@ fn open(context: &SessionContext) -> Box<dyn Session> {
         context.state().get::<Broken>().0.get_or_init(|| ());
         inject_panic();
     }
-    Box::<Stateful>::default()
+    Box::new(Stateful { is_undecided: context.listener == "undecided", ..Stateful::default() })
 }
 
 #[derive(Default)]
 struct Stateful {
     commands: u64,
     will: Option<String>,
+    last_queue: Option<String>,
+    is_undecided: bool,
 }
 
 struct FaultyFilter;
@@ -173,6 +177,10 @@ impl Stateful {
                 self.will = Some(key.to_owned());
                 return Some(());
             }
+            ["LAST", queue] => {
+                self.last_queue = Some(queue.to_owned());
+                return Some(());
+            }
             ["FLOOD"] => out.put_bytes(vec![b'.'; 64 << 20].into()),
             _ => return None,
         }
@@ -183,6 +191,10 @@ impl Stateful {
 
 impl Session for Stateful {
     fn open(&mut self, _: &mut Outbound) {}
+
+    fn may_select_vhost(&self) -> bool {
+        self.is_undecided
+    }
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         let mut consumed = 0;
@@ -236,6 +248,12 @@ impl Session for Stateful {
         if let Some(key) = &self.will {
             let mut batch = StoreBatch::default();
             batch.put(key, end.reason.as_bytes());
+            out.commit(RequestId(0), batch);
+        }
+        if let Some(queue) = &self.last_queue {
+            let mut batch = StoreBatch::default();
+            batch.push(publish(queue, "commit").expect("a queue name"));
+            out.request(RequestId(0), publish(queue, "request").expect("a queue name"));
             out.commit(RequestId(0), batch);
         }
     }

@@ -321,3 +321,33 @@ fn full_budget_refuses_only_growth_also_after_a_restart() {
         ("COMMIT fill:new=100000", "OK"),
     ]);
 }
+
+#[test]
+fn last_publishes_of_a_session_survive_a_graceful_stop() {
+    let mut gateway = start();
+    let mut client = Client::ann(&gateway);
+    client.send("LAST wills");
+    client.ok("SEND wills 1");
+    gateway.terminate();
+    while !client.line().is_empty() {}
+    drop(client);
+    assert!(gateway.wait().success(), "{}", gateway.log());
+
+    let gateway = gateway.kill_and_restart();
+    let bodies = Vec::from_iter(Client::ann(&gateway).consume("wills").into_iter().map(|(_, body)| body));
+    assert_eq!(bodies, ["0", "request", "commit"]);
+}
+
+#[test]
+fn request_of_a_session_that_still_selects_its_vhost_is_logged() {
+    let listener = "[listeners.undecided]\nkind = 'stateful'\naddr = '127.0.0.1:0'\n";
+    let gateway = Gateway::start_with(Options::default().config(&format!("shards = 2\n{CONFIG}{listener}")));
+    for (earlier, request) in ["SEND q 1", "GET k", "COMMIT put:k=1"].into_iter().enumerate() {
+        let mut client = Client::login(&gateway, "undecided", "ann", "/");
+        client.send(request);
+        while !client.line().is_empty() {}
+        wait_until("a warning", || {
+            (gateway.log().matches("may_select_vhost").count() > earlier).then_some(())
+        });
+    }
+}

@@ -1,15 +1,17 @@
 //! When a consumer with automatic acks ends while it is behind, each message is delivered or stays queued.
 
 use std::io::Write as _;
-use std::net::Shutdown;
+use std::net::{Shutdown, TcpStream};
 
 use harness::amqp_spec::*;
 use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
 use harness::peers::stomp::Stomp;
+use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
+use tungstenite::Message;
 
 use super::{bind, connect, declare};
 
@@ -190,6 +192,35 @@ fn stomp_error_loses_no_message() {
     client.send("UNSUBSCRIBE", &[("id", "unknown")], b"");
     fixture.publish(1);
     fixture.assert_rest("stomp", read_stomp(&mut client, "ERROR"), MESSAGES + 1);
+}
+
+#[test]
+fn websocket_framing_error_loses_no_message() {
+    const UNMASKED_FRAME: [u8; 2] = [0x81, 0];
+    let config =
+        format!("[listeners.stomp-ws]\naddr = '127.0.0.1:0'\n[limits]\nwindow_bytes = 150000\n{GUEST}");
+    let mut fixture = Fixture::start_with(&["stomp"], &config);
+    let address = fixture.gateway.address("stomp-ws");
+    let socket = TcpStream::connect(&address).expect("a connection");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    let (mut client, _) = tungstenite::client(format!("ws://{address}/ws"), socket).expect("an upgrade");
+    for packet in [
+        "CONNECT\naccept-version:1.2\nlogin:ann\npasscode:secret\n\n\0",
+        "SUBSCRIBE\nid:s\ndestination:/amq/queue/stomp\nreceipt:r\n\n\0",
+    ] {
+        client.send(Message::text(packet)).expect("write");
+        client.read().expect("an answer");
+    }
+    for _ in 0..MESSAGES {
+        fixture.publish(1);
+        // The list waits for the consumer's task, which would otherwise encode its whole window at once.
+        fixture.admin("GET", "connections", "");
+    }
+    client.get_mut().write_all(&UNMASKED_FRAME).expect("write");
+    fixture.wait_until_unused("stomp");
+    let messages = std::iter::from_fn(|| client.read().ok().filter(|message| !message.is_close()));
+    let received = messages.filter(|message| message.len() > MESSAGE_BYTES).count() as u32;
+    fixture.assert_rest("stomp", received, MESSAGES);
 }
 
 #[test]

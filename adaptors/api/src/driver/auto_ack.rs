@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use framegate_broker::{Request, RequestId};
+use framegate_broker::{Request, RequestId, SessionRequest, StoreRequest};
 use tokio::time::Instant;
 
 use super::limits::{LINGER_TIMEOUT, LINGER_TIMEOUT_MAX};
@@ -68,13 +68,17 @@ impl AutoAck {
     /// Returns `None` unless the broker acknowledges what it delivers for `request`.
     pub(super) fn for_request(request: &Request) -> Option<Box<Self>> {
         let is_auto_ack = consumes(request) || matches!(request, Request::Mailbox { .. });
-        is_auto_ack.then(|| {
-            Box::new(Self {
-                stage: Stage::Running,
-                linger: Linger::new(Instant::now()),
-                held_acks: Vec::new(),
-            })
-        })
+        is_auto_ack.then(Self::start)
+    }
+
+    /// Like `for_request`, for a store request.
+    pub(super) fn for_store_request(request: &StoreRequest) -> Option<Box<Self>> {
+        matches!(request, StoreRequest::Session(SessionRequest::Consume(consume, _)) if consume.auto_ack)
+            .then(Self::start)
+    }
+
+    fn start() -> Box<Self> {
+        Box::new(Self { stage: Stage::Running, linger: Linger::new(Instant::now()), held_acks: Vec::new() })
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
 use super::connection::Connection;
-use super::port::{BrokerConnection, BrokerPort, Effects, Feed, Port};
+use super::port::{BrokerConnection, BrokerPort, Effects, Feed, NO_BROKER, Port};
 use super::stream::StreamTransport;
 use super::{DriverDeps, DriverMetrics, drive, endpoint_of};
 use crate::connections::{ConnectionEnd, ConnectionHandle, Endpoint, Registration, Transport};
@@ -313,7 +313,7 @@ impl Port for LoginPort {
         _: Name,
         _: Subscribe,
     ) -> BoxFuture<'static, Result<Infallible, BrokerError>> {
-        Box::pin(future::err(BrokerError::Stopping))
+        Box::pin(future::err(NO_BROKER))
     }
 }
 
@@ -327,7 +327,7 @@ impl BrokerConnection for NoBroker {
 
     fn submit(&self, batch: Vec<(RequestId, Request)>) -> BoxFuture<'static, Result<(), BrokerError>> {
         let only_reports = batch.iter().all(|(_, request)| matches!(request, Request::Report(_)));
-        Box::pin(future::ready(only_reports.then_some(()).ok_or(BrokerError::Stopping)))
+        Box::pin(future::ready(only_reports.then_some(()).ok_or(NO_BROKER)))
     }
 
     fn written(&self, _: usize) {}

@@ -15,6 +15,8 @@ pub(super) enum Phase {
     HalfClosed {
         until: Instant,
     },
+    /// The close is decided, and the session has yet to get the last deliveries with automatic acks.
+    Ending,
     /// The last requests and output are being flushed. `until` bounds the requests, and the write timeout
     /// bounds the output.
     Closing {
@@ -36,7 +38,7 @@ pub(super) enum Phase {
 impl Phase {
     pub(super) fn until(&self) -> Option<Instant> {
         match self {
-            Self::Open | Self::Closed => None,
+            Self::Open | Self::Ending | Self::Closed => None,
             Self::HalfClosed { until } | Self::Lingering { until, .. } | Self::Aborting { until } => {
                 Some(*until)
             }

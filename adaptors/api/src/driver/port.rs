@@ -20,6 +20,10 @@ use crate::session::{Credentials, LoginError};
 /// Yields one batch of effects per broker pass, and ends when the broker stops.
 pub(super) type Effects = BoxStream<'static, Vec<Effect>>;
 
+/// The error for a request on a login that has only checked the credentials.
+pub(super) const NO_BROKER: BrokerError =
+    BrokerError::NotSupported { what: "a request while Session::may_select_vhost is true" };
+
 /// Authenticates clients and opens their connections and subscriptions.
 pub(super) trait Port: Send {
     type BrokerConnection: BrokerConnection;
@@ -74,6 +78,8 @@ pub(super) trait BrokerConnection: Send {
         None
     }
     fn set_principal(&mut self, _principal: Principal) {}
+    /// See [`Connection::allow_last_publishes`].
+    fn allow_last_publishes(&mut self) {}
     fn require_takeover(&self, _error: BrokerError) {}
     fn submit_store(
         &self,
@@ -82,14 +88,14 @@ pub(super) trait BrokerConnection: Send {
         _request: StoreRequest,
         _on_takeover: Box<dyn FnOnce(Eviction) + Send>,
     ) -> BoxFuture<'static, Result<(), BrokerError>> {
-        Box::pin(std::future::ready(Err(BrokerError::Stopping)))
+        Box::pin(std::future::ready(Err(NO_BROKER)))
     }
     fn submit_commits(
         &self,
         _protocol: &'static str,
         _commits: Vec<(RequestId, StoreBatch)>,
     ) -> BoxFuture<'static, Result<(), BrokerError>> {
-        Box::pin(std::future::ready(Err(BrokerError::Stopping)))
+        Box::pin(std::future::ready(Err(NO_BROKER)))
     }
     fn publish_check(&self) -> Option<PublishCheck> {
         None
@@ -227,6 +233,10 @@ impl BrokerConnection for Connection {
 
     fn set_principal(&mut self, principal: Principal) {
         Connection::set_principal(self, principal);
+    }
+
+    fn allow_last_publishes(&mut self) {
+        Connection::allow_last_publishes(self);
     }
 
     fn require_takeover(&self, error: BrokerError) {

@@ -52,6 +52,9 @@ pub struct Progress {
 }
 
 /// Closes the connection. The session writes its protocol's error message before returning this.
+///
+/// [`Session::effect`] still gets the deliveries that the broker has acknowledged automatically; see
+/// [`Outbound::flush_deliveries`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct SessionError {
@@ -168,7 +171,7 @@ pub trait Session: Send {
 
     /// Returns whether the session may still request a login that names a vhost. It must not use the broker
     /// while this is true. It must already be false when the session requests its last login. With several shards, an
-    /// earlier login only checks the credentials, and a request after it closes the connection.
+    /// earlier login only checks the credentials, and a request after it closes the connection with a warning.
     ///
     /// Without this method, a stream protocol reaches only the vhosts on its listener's shard; see
     /// [`sharding`](crate::sharding).
@@ -355,7 +358,8 @@ pub trait Session: Send {
     /// Tells the client why the server is closing its connection, for example because its token expired.
     ///
     /// The session cannot delay the close: its leases are released, and the socket is closed within two
-    /// seconds, or seven after a takeover. Unless it calls [`Outbound::close`], a WebSocket closes with 1008 and the reason.
+    /// seconds, or seven after a takeover. A consumer with automatic acks has up to 128 s to read its last deliveries.
+    /// Unless it calls [`Outbound::close`], a WebSocket closes with 1008 and the reason.
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         let _ = (disconnect, out);
     }
@@ -373,8 +377,7 @@ pub trait Session: Send {
     /// Requests and commits in `out`, such as a last will, get no reply. They are dropped if the user
     /// has lost access, or if the server aborts the connection at shutdown. All else in `out` is ignored.
     ///
-    /// A server that is stopping refuses publishes, and commits that contain one. The
-    /// [`Will`](crate::broker::Will) of a stored session survives both a stop and a crash.
+    /// They take effect at a graceful stop. Only the [`Will`](crate::broker::Will) of a stored session survives a crash.
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {
         let _ = (end, out);
     }

@@ -74,6 +74,7 @@ pub struct Outbound {
     /// Set by the driver while deliveries that the broker has acknowledged may be on their way.
     pub(crate) has_acked_deliveries: bool,
     pub(crate) wants_delivery_flush: bool,
+    pub(crate) is_at_most_once: bool,
     extras: Option<Box<Extras>>,
     /// Set by the driver at each login.
     pub(crate) account: Option<Arc<Account>>,
@@ -237,7 +238,8 @@ impl Outbound {
         }
     }
 
-    /// Keeps a close from losing deliveries with automatic acks. Call it before writing the last packet.
+    /// Makes the last deliveries with automatic acks precede the session's last packet. Call it before writing that.
+    /// Otherwise the session gets them after its close or error, when its client may no longer read them.
     ///
     /// If it returns `true`, postpone the close. The driver stops all deliveries and passes on those that are on
     /// their way. It then calls [`Session::woken`](crate::Session::woken) and offers unconsumed input again, and
@@ -246,6 +248,13 @@ impl Outbound {
     pub fn flush_deliveries(&mut self) -> bool {
         self.wants_delivery_flush = self.has_acked_deliveries;
         self.has_acked_deliveries
+    }
+
+    /// Declares that the protocol may lose a stored session's deliveries with automatic acks, so that no close waits
+    /// for them.
+    #[doc(hidden)]
+    pub fn set_at_most_once(&mut self) {
+        self.is_at_most_once = true;
     }
 
     /// Closes after writing.

@@ -243,7 +243,10 @@ impl MqttSession {
         out: &mut Outbound,
     ) {
         let auto_ack = consumer == AUTO_ACK;
-        if !auto_ack {
+        if auto_ack {
+            // QoS 0 promises no delivery, so a client that has vanished need not delay a takeover or a stop.
+            out.set_at_most_once();
+        } else {
             self.inflight.update_credit(out);
         }
         let consume = Consume {

@@ -92,7 +92,9 @@ pub(crate) fn resolve_publish(
     }
     Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
     let creator = Creator(creates_queue(&publish).then(|| principal.clone()));
-    let (source, retain) = (MessageSource::Publish, Retain::Unchanged);
+    let is_best_effort = !targets.external.is_empty() && !publish.persistent && principal.has_client_id();
+    let source = if is_best_effort { MessageSource::BestEffort } else { MessageSource::Publish };
+    let retain = Retain::Unchanged;
     Ok(RoutedPublish {
         publish,
         targets,
@@ -149,6 +151,7 @@ pub(crate) fn resolve_external(
     let mut targets = Targets::default();
     deaths.truncate(DEATHS_MAX);
     find_targets(shared, principal, vhost, &mut publish, &mut targets, true)?;
+    targets.is_transient_in_sessions = source == MessageSource::BestEffort;
     if source == MessageSource::BrokerEvent {
         // The exchange marks a broker event, whose delivery must not cause another event.
         publish.exchange = Name::from_static(AMQ_EVENT);
@@ -187,7 +190,7 @@ fn find_targets(
     targets: &mut Targets,
     from_engine: bool,
 ) -> Result<(), BrokerError> {
-    if shared.stopping.load(Ordering::Acquire) {
+    if shared.stopping.load(Ordering::Acquire) && !principal.is_leaving {
         return Err(BrokerError::Stopping);
     }
     let (bytes, max) = (publish.frame.as_bytes().len() as u64, shared.limits.message_bytes_max as u64);

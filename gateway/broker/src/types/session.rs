@@ -31,9 +31,6 @@ pub enum SessionRequest {
     Unsubscribe(Vec<SessionSubscription>),
     /// Starts a consumer of the session's messages, or of those of one of its shared subscriptions.
     /// [`Consume::queue`] is not used. The reply is `Reply::Done`.
-    ///
-    /// With [`Consume::auto_ack`], a close does not wait for the deliveries that are on their way, as it does for a
-    /// queue's consumer, so they are lost. To keep them, acknowledge each delivery after it is written.
     Consume(Consume, Option<SessionSubscription>),
     /// Discards the will. The reply is `Reply::Done`.
     CancelWill,

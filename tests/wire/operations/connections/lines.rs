@@ -7,7 +7,8 @@ use std::time::Duration;
 use framegate_adaptor_api::broker::feed::From as Start;
 use framegate_adaptor_api::broker::{
     Broker, BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Position, Principal,
-    Query, QueueInfo, QueueSpec, Reply, Request, RequestId, Settle, Startup, Subscribe,
+    Query, QueueInfo, QueueSpec, Reply, Request, RequestId, SessionRequest, SessionSpec, SessionSubscription,
+    Settle, Startup, Subscribe,
 };
 use framegate_adaptor_api::connections::{
     ConnectionDetails, ConnectionEnd, ConnectionHandle, Connections, Disconnect,
@@ -89,6 +90,23 @@ impl Lines {
                 let spec = QueueSpec { durable: true, ..QueueSpec::default() };
                 self.consumers.start(id, Consume::new(consumer, name?), spec, out);
             }
+            "TAKE" => {
+                out.request(
+                    id,
+                    Request::Consume(Consume { auto_ack: true, ..Consume::new(consumer, name?) }),
+                );
+            }
+            // Takes the messages of a topic through a stored session. There are three replies.
+            "RESUME" => {
+                let mut spec = SessionSpec::new(argument, 100, 100);
+                spec.expiry_ms = SessionSpec::NEVER;
+                let subscription = SessionSubscription::new(name?, Name::default(), 0);
+                let consume = Consume { auto_ack: true, ..Consume::new(consumer, Name::default()) };
+                out.session(id, SessionRequest::Open(Box::new(spec)));
+                out.session(id, SessionRequest::Subscribe(vec![subscription]));
+                out.session(id, SessionRequest::Consume(consume, None));
+            }
+            "QUIT" => out.close(1000, argument),
             "ACK" => self.acknowledge(argument.parse().ok()?, out)?,
             "BINARY" => {
                 out.put(argument.as_bytes());
@@ -162,6 +180,9 @@ impl Session for Lines {
             Some(Effect::Reply(_, result)) => reply_with(out, result)?,
             Some(Effect::Delivery(delivery)) => {
                 assert_ne!(self.bug, Bug::PanicsOnDelivery, "this panic is intended");
+                if delivery.frame.data() == b"unacceptable" {
+                    return Err(SessionError::new("unacceptable message"));
+                }
                 let Position::Queue(seq) = delivery.position else { return Ok(()) };
                 let tag = self.unacked.push(delivery.consumer, seq);
                 reply(out, format_args!("MSG {tag} {}", delivery.frame.data().escape_ascii()));

@@ -2,11 +2,12 @@
 
 use framegate_adaptor_api::broker::{Define, Name, Principal, QueueProperties, QueueSpec, Request};
 use framegate_adaptor_api::compliance::{Report, Scenario, check_scenarios};
+use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
 use framegate_adaptor_api::{
     DefaultListener, Mount, ProtocolPlugin, SUBSCRIPTIONS_MAX, Session, SessionContext,
 };
 
-use super::lines::{self, Bug, Server, administrator};
+use super::lines::{self, Bug, Client, Server, administrator, message};
 
 fn check(open: fn(&SessionContext) -> Box<dyn Session>) -> Report {
     let mounts = Box::leak(Box::new([Mount::stream("lines", DefaultListener::Off(1), open)]));
@@ -157,4 +158,93 @@ async fn session_hears_of_every_end_once_and_can_leave_a_will() {
     ];
     assert_eq!(ends, expected);
     assert!(server.connections.is_empty());
+}
+
+/// The number of messages that wait for a consumer that does not read.
+const BACKLOG: usize = 8;
+
+/// Publishes messages that exceed the pipe, each in a pass of its own.
+async fn publish_backlog(publisher: &mut Client, command: &str) {
+    for _ in 0..BACKLOG {
+        assert_eq!(publisher.call(&format!("{command} {}", "x".repeat(5000))).await, "OK");
+    }
+}
+
+/// Counts the messages before the end of the connection, or before one with the body `last`.
+async fn count_messages(client: &mut Client) -> usize {
+    let mut count = 0;
+    loop {
+        let line = client.line().await;
+        if line.is_empty() || line.ends_with(" last") {
+            return count;
+        }
+        count += usize::from(line.starts_with("MSG "));
+    }
+}
+
+async fn resume(server: &Server) -> Client {
+    let mut client = server.log_in("ann").await;
+    assert_eq!([client.call("RESUME news").await, client.line().await, client.line().await], ["OK"; 3]);
+    client
+}
+
+#[tokio::test]
+async fn stored_session_with_automatic_acks_loses_no_message_when_the_server_closes_it() {
+    let mut counts = Vec::new();
+    for end in ["stop", "operator", "takeover"] {
+        let mut server = Server::start(administrator);
+        let (stop, stopped) = tokio::sync::watch::channel(false);
+        let running = std::mem::replace(&mut server.deps.stop, stopped);
+        let mut consumer = resume(&server).await;
+        server.deps.stop = running;
+        let mut publisher = server.log_in("bob").await;
+        publish_backlog(&mut publisher, "PUB news").await;
+
+        let handle = server.shared.handles.lock().unwrap().remove(0);
+        let mut successor = None;
+        match end {
+            "stop" => stop.send(true).unwrap(),
+            "operator" => assert!(handle.close(Disconnect::new(DisconnectCause::Operator, "test"))),
+            _ => successor = Some(resume(&server).await),
+        }
+        let received = count_messages(&mut consumer).await;
+        let mut successor = match successor {
+            Some(successor) => successor,
+            None => resume(&server).await,
+        };
+        assert_eq!(publisher.call("PUB news last").await, "OK");
+        counts.push(received + count_messages(&mut successor).await);
+    }
+    assert_eq!(counts, [BACKLOG; 3]);
+}
+
+#[tokio::test]
+async fn session_that_ends_without_a_flush_loses_no_message_with_automatic_acks() {
+    for last_words in ["NONSENSE x", "QUIT x"] {
+        let server = Server::start(administrator);
+        let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
+        let spec = QueueSpec { name: Name::from_static("q"), ..QueueSpec::default() };
+        server.call(Request::Define(Define::Queue(spec))).await.unwrap();
+        assert_eq!(consumer.call("TAKE q").await, "OK");
+        publish_backlog(&mut publisher, "SEND q").await;
+
+        consumer.send(&format!("{last_words}\nSEND ignored x")).await;
+
+        let received = count_messages(&mut consumer).await as u64;
+        assert_eq!(received + server.queue("q").await.unwrap().ready, BACKLOG as u64, "{last_words}");
+        assert!(server.queue("ignored").await.is_none(), "{last_words}");
+    }
+}
+
+#[tokio::test]
+async fn error_at_a_delivery_does_not_lose_the_rest_of_its_batch() {
+    let server = Server::start(administrator);
+    for body in ["first", "unacceptable", "third", "unacceptable", "fifth"] {
+        let publish = message(body).into_queue_publish(Name::from_static("q"));
+        server.call(Request::Publish(publish)).await.unwrap();
+    }
+    let mut consumer = server.log_in("ann").await;
+    assert_eq!(consumer.call("TAKE q").await, "OK");
+    let received = count_messages(&mut consumer).await as u64;
+    assert_eq!(received + server.queue("q").await.unwrap().ready, 3);
 }

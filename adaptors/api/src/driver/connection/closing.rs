@@ -160,7 +160,7 @@ where
     /// Closes the socket without flushing output. Requests are flushed only if the session adds last ones, or
     /// had already begun to close.
     pub(super) fn abort(&mut self, reason: CloseReason) {
-        let is_flushing = matches!(self.phase, Phase::Closing { until: Some(_), .. });
+        let is_flushing = matches!(self.phase, Phase::Ending | Phase::Closing { until: Some(_), .. });
         self.phase = match self.end(&reason) || is_flushing {
             true => Phase::Aborting { until: Instant::now() + CLOSING_TIMEOUT },
             false => Phase::Closed,
@@ -168,7 +168,8 @@ where
         self.blocked_since = None;
     }
 
-    /// Starts a graceful close, which first flushes the remaining requests and output.
+    /// Starts a graceful close, which first flushes the last deliveries with automatic acks, and the remaining
+    /// requests and output.
     pub(super) fn close(&mut self, mut reason: CloseReason, mut close: Close, now: Instant) {
         if self.is_live() {
             // A drained session assumes that the server is stopping.
@@ -179,16 +180,24 @@ where
                 reason = CloseReason::Session(notice.detail.clone());
                 close.reason = notice.detail;
             }
+            if self.out.has_acked_deliveries && self.socket_lost.is_none() && self.uplink.is_output_acked() {
+                return self.begin_ending(Cause::Close(reason, close), now);
+            }
             self.announce(&reason, &close);
             self.begin_closing(&reason, close, now);
         }
     }
 
     /// Lets the session send its positions and the cause of the close. Returns whether it wrote anything.
-    fn announce(&mut self, reason: &CloseReason, close: &Close) -> bool {
+    pub(super) fn announce(&mut self, reason: &CloseReason, close: &Close) -> bool {
         let Some(notice) = reason.to_notice(close).filter(|_| self.opened) else { return false };
         self.feeds.report_positions(&mut *self.session, &mut self.out);
         self.session.closing(&notice, &mut self.out);
+        self.enqueue_output()
+    }
+
+    /// Passes the session's output to the transport. Returns whether there was any.
+    pub(super) fn enqueue_output(&mut self) -> bool {
         let has_output = !self.out.is_empty();
         if has_output {
             self.transport.enqueue(self.out.take_chunks(), self.out.take_formats());
@@ -196,7 +205,7 @@ where
         has_output
     }
 
-    fn begin_closing(&mut self, reason: &CloseReason, close: Close, now: Instant) {
+    pub(super) fn begin_closing(&mut self, reason: &CloseReason, close: Close, now: Instant) {
         self.end(reason);
         self.phase = Phase::Closing { close, until: Some(now + CLOSING_TIMEOUT) };
         self.transport.discard();
@@ -248,6 +257,9 @@ where
             self.discard_requests();
         }
         let has_requests = self.out.request_count() > 0 && self.queue_requests();
+        if has_requests {
+            self.uplink.allow_last_publishes();
+        }
         self.uplink.store.cancel_reads();
         has_requests
     }

@@ -5,13 +5,13 @@
 
 use std::task::Context;
 
-use framegate_broker::{ConnectionEvent, Effect};
+use framegate_broker::{ConnectionEvent, Effect, Reply};
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::connections::{Disconnect, DisconnectCause};
+use crate::connections::Disconnect;
 use crate::driver::auto_ack::Stage;
-use crate::driver::lifecycle::CloseReason;
+use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::CLOSING_TIMEOUT;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -25,6 +25,8 @@ pub(super) enum Cause {
     Input(CloseReason, Close),
     /// The session has called [`Outbound::flush_deliveries`](crate::Outbound::flush_deliveries).
     Session,
+    /// Any other close, such as a session's error. The session gets nothing but the last deliveries.
+    Close(CloseReason, Close),
 }
 
 /// A close that waits for the last delivery.
@@ -42,13 +44,11 @@ where
 {
     /// Closes the connection, after its last delivery if it has automatic acks. This replaces an earlier cause.
     pub(super) fn begin_ending(&mut self, cause: Cause, now: Instant) {
-        let must_wait = match &cause {
-            // The previous holder has probably left, so further deliveries are better left to its successor.
-            Cause::Order(order) if order.cause == DisconnectCause::TakenOver => false,
-            Cause::Order(_) | Cause::SlowConsumer | Cause::Input(..) => self.uplink.is_output_acked(),
-            Cause::Session => true,
-        };
+        let must_wait = matches!(cause, Cause::Session) || self.uplink.is_output_acked();
         if must_wait && self.is_live() {
+            if matches!(cause, Cause::Close(..)) {
+                self.phase = Phase::Ending;
+            }
             self.ending = Some(Box::new(Ending { cause, until: None, is_timeout: false }));
         } else {
             self.finish_ending(cause, Ok(()), now);
@@ -58,7 +58,8 @@ where
     /// Returns whether there is progress.
     #[cold]
     pub(super) fn poll_ending(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        let Some(mut ending) = self.ending.take().filter(|_| self.is_live()) else { return true };
+        let is_waiting = self.is_live() || matches!(self.phase, Phase::Ending);
+        let Some(mut ending) = self.ending.take().filter(|_| is_waiting) else { return true };
         let until = *ending
             .until
             .get_or_insert_with(|| if self.uplink.stop_deliveries() { now + CLOSING_TIMEOUT } else { now });
@@ -85,18 +86,29 @@ where
 
     /// Gives the session the waiting effects. Replies are among them, because they start consumers and carry
     /// fetched messages. A delivery with a token is leased, and is left to be requeued.
+    ///
+    /// A session that has closed gets them only if there is a message. After a close or an error, only its output
+    /// is used.
     fn pass_backlog(&mut self) -> Result<(), SessionError> {
-        for effect in self.uplink.take_backlog().into_iter().flatten() {
+        let (backlog, is_closed) = (self.uplink.take_backlog(), !self.is_live());
+        if is_closed && !backlog.iter().any(|effects| effects.iter().any(has_acked_message)) {
+            return Ok(());
+        }
+        let mut result = Ok(());
+        for effect in backlog.into_iter().flatten() {
             self.uplink.on_effect(&effect);
             let is_skipped = match &effect {
                 Effect::Delivery(delivery) => delivery.token.is_some() || self.socket_lost.is_some(),
                 other => matches!(other, Effect::Reply(ConnectionEvent::DRAINED, _)),
             };
             if !is_skipped {
-                self.session.effect(effect, &mut self.out)?;
+                result = result.and(self.session.effect(effect, &mut self.out));
             }
         }
-        Ok(())
+        if is_closed || result.is_err() {
+            self.discard_requests();
+        }
+        result
     }
 
     /// `result` is that of the last effects.
@@ -104,10 +116,13 @@ where
         match cause {
             Cause::Order(order) => self.force_close(order, now),
             Cause::SlowConsumer => {
-                if !self.out.is_empty() {
-                    self.transport.enqueue(self.out.take_chunks(), self.out.take_formats());
-                }
+                self.enqueue_output();
                 self.close_slow_consumer(now);
+            }
+            Cause::Close(reason, close) => {
+                self.enqueue_output();
+                self.announce(&reason, &close);
+                self.begin_closing(&reason, close, now);
             }
             Cause::Input(reason, close) => {
                 self.apply_output(result, now);
@@ -119,5 +134,14 @@ where
                 self.apply_output(result, now);
             }
         }
+    }
+}
+
+/// Returns whether the broker may have acknowledged a message in `effect`.
+fn has_acked_message(effect: &Effect) -> bool {
+    match effect {
+        Effect::Delivery(delivery) => delivery.token.is_none(),
+        Effect::Reply(_, Ok(Reply::Fetched { messages, .. })) => !messages.is_empty(),
+        _ => false,
     }
 }

@@ -23,6 +23,9 @@ where
                 self.uplink.push(requests.by_ref().take(position - taken).collect());
                 taken = position;
             }
+            if !self.out.is_at_most_once {
+                self.uplink.track_auto_ack(&request);
+            }
             if !self.uplink.push_store(id, request) {
                 return false;
             }

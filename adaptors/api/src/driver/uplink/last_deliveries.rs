@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
-use framegate_broker::{ConnectionEvent, Effect};
+use framegate_broker::{ConnectionEvent, Effect, StoreRequest};
 use futures_util::stream::StreamExt as _;
 
 use super::Uplink;
+use crate::driver::auto_ack::AutoAck;
 use crate::driver::port::{BrokerConnection as _, Port};
 
 impl<P: Port> Uplink<P> {
@@ -18,6 +19,21 @@ impl<P: Port> Uplink<P> {
     pub(super) fn register_stopper(&self) {
         if self.auto_ack.is_some() {
             self.registration.set_delivery_stopper(self.stopper());
+        }
+    }
+
+    /// Notes whether a store request asks for deliveries with automatic acks.
+    pub(in crate::driver) fn track_auto_ack(&mut self, request: &StoreRequest) {
+        if self.auto_ack.is_none() {
+            self.auto_ack = AutoAck::for_store_request(request);
+            self.register_stopper();
+        }
+    }
+
+    /// Lets the unsubmitted requests of a connection that has ended publish while the server stops.
+    pub(in crate::driver) fn allow_last_publishes(&mut self) {
+        if let Some(current) = &mut self.current {
+            current.connection.allow_last_publishes();
         }
     }
 
