@@ -245,7 +245,8 @@ fn assert_large_poll_completes(mut poll: TcpStream) {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the length of the stall is the input of the test")]
 fn a_stop_waits_for_the_http1_reader_of_a_poll_with_automatic_acks() {
-    let mut site = Site::start(Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'"));
+    let config = "shutdown.grace_ms = 60000\nlisteners.amqp-http.addr = '127.0.0.1:0'";
+    let mut site = Site::start(Options::default().config(config));
     let poll = begin_large_poll(&site, ADMIN);
     let options = r#"{"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}"#;
     let lite = "GET /events/lite/poll?topic=p&lite=l&timeoutMs=0";

@@ -203,3 +203,20 @@ fn total_of_outages_ends_with_the_last_session() {
     wait(&mut rig, DEADLINE_MS);
     assert!(rig.shard.logged().stored_vhosts().is_empty());
 }
+
+/// The texts are a fixture. If they change, the old ones need a migration.
+#[test]
+fn outages_are_stored_in_session_format_1() {
+    let mut rig = Rig::new();
+    let (peer, _) = open(&mut rig, "device", DEADLINE_MS, None);
+    rig.suffer_outage(7000, 7000);
+    rig.disconnect(peer);
+    rig.suffer_outage(2000, 9000);
+
+    let state = rig.shard.logged();
+    let session = state.queues().find_map(|queue| queue.spec.properties.argument("framegate.session"));
+    assert_eq!(session, Some(r#"[1,"framegate.session.test","device","test",60000,[1007000,7000]]"#));
+    let keys: Vec<_> = state.kv.iter().map(|value| (&*value.key.namespace, &*value.key.key)).collect();
+    assert_eq!(keys, [("framegate.outages", "1\x009000")]);
+    assert_lasts(restart(&rig, 0), DEADLINE_MS, has_session);
+}
