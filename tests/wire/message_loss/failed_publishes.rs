@@ -220,7 +220,7 @@ fn an_ack_has_no_effect_behind_a_failed_method_whose_reply_is_not_awaited() {
             match queue {
                 "declare" => worker.send_method(1, QUEUE_DECLARE, missing.octet(1).table(&[])),
                 "bind" => {
-                    worker.send_method(1, QUEUE_BIND, missing.text("acked").text("").octet(0).table(&[]))
+                    worker.send_method(1, QUEUE_BIND, missing.text("acked").text("").octet(0).table(&[]));
                 }
                 "consume" => worker.send_method(1, BASIC_CONSUME, missing.text("c").octet(0).table(&[])),
                 _ => worker.send_method(1, BASIC_GET, missing.octet(0)),

@@ -249,7 +249,7 @@ where
                     self.phase = Phase::Closed;
                 }
             }
-            _ => {}
+            Phase::Ending | Phase::Closed => {}
         }
         if matches!(self.phase, Phase::Closed) {
             return Step::Done;
