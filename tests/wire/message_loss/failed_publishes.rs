@@ -233,6 +233,28 @@ fn an_ack_has_no_effect_behind_a_failed_method_whose_reply_is_not_awaited() {
 }
 
 #[test]
+fn no_publish_is_confirmed_behind_a_method_that_finds_no_queue() {
+    let (gateway, mut client) = start();
+    for queue in ["declare", "consume", "purge"] {
+        declare(&mut client, queue, &[]);
+        let mut worker = connect(&gateway);
+        worker.pipeline(|worker| {
+            let missing = args().short(0).text("missing");
+            match queue {
+                "declare" => worker.send_method(1, QUEUE_DECLARE, missing.octet(1).table(&[])),
+                "consume" => worker.send_method(1, BASIC_CONSUME, missing.text("c").octet(0).table(&[])),
+                _ => worker.send_method(1, QUEUE_PURGE, missing.octet(0)),
+            }
+            worker.publish(1, "", "missing", 0, NO_PROPERTIES, b"unroutable");
+            worker.publish(1, "", queue, 0, NO_PROPERTIES, b"routable");
+        });
+        let first = worker.method().summary();
+        assert!(first.starts_with("channel 404"), "{queue}: {first}");
+        assert_eq!(declare(&mut client, queue, &[]), 0, "{queue}");
+    }
+}
+
+#[test]
 fn an_ack_takes_effect_behind_a_publish_that_closes_no_channel() {
     let (gateway, mut client) = start();
     fill(&mut client, "work");

@@ -402,8 +402,8 @@ fn method(
     Ok(if consumed { FrameOutcome::Consumed } else { FrameOutcome::Retry })
 }
 
-/// Returns whether a method has to wait for the outcome of earlier ones, because it would remove messages
-/// although one of them closes the channel. The broker does the same for a failed publish.
+/// Returns whether a method has to wait for the outcome of earlier ones, because it would remove or confirm
+/// messages although one of them closes the channel. The broker does the same for a failed publish.
 fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
     let may_close_channel = |pending: &Pending| match pending {
         // A transactional publish checks its exchange, but so does the commit.
@@ -428,6 +428,10 @@ fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
         | Method::BasicNack { .. }
         | Method::BasicReject { .. }
         | Method::TxCommit {} => channel.pending.iter().any(may_close_channel),
+        // The error for a missing queue waits for a stream lookup, so a confirm could overtake it.
+        Method::BasicPublish { .. } if matches!(channel.mode, Mode::Confirm { .. }) => {
+            channel.pending.iter().any(may_close_channel)
+        }
         _ => false,
     }
 }
