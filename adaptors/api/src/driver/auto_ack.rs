@@ -51,7 +51,8 @@ pub(super) enum Stage {
 pub(super) struct AutoAck {
     pub(super) stage: Stage,
     pub(super) linger: Linger,
-    /// The session's acks for deliveries in the unwritten output, which limits their number.
+    /// The session's acks for deliveries in the unwritten output, which limits their number, and the requeues
+    /// that must follow them.
     pub(super) held_acks: Vec<(RequestId, Request)>,
 }
 

@@ -143,16 +143,20 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Queues requests. Returns `false` before login, which indicates a bug in the session.
-    pub(super) fn push(&mut self, requests: Vec<(RequestId, Request)>) -> bool {
+    pub(super) fn push(&mut self, mut requests: Vec<(RequestId, Request)>) -> bool {
         if self.current.is_none() {
             return false;
         }
-        // Otherwise these would requeue messages that the client is about to receive.
-        let ends_leases = |request: &Request| matches!(request, Request::Cancel(_) | Request::Recover(_));
-        if self.auto_ack.as_ref().is_some_and(|auto_ack| !auto_ack.held_acks.is_empty())
-            && requests.iter().any(|(_, request)| ends_leases(request))
+        // A requeue waits behind the held acks, or it would repeat messages that the client is about to receive.
+        // The acks cannot go early instead, because a close may still discard the output.
+        if let Some(auto_ack) = &mut self.auto_ack
+            && !auto_ack.held_acks.is_empty()
         {
-            self.release_acks();
+            while let Some(index) =
+                requests.iter().position(|(_, request)| matches!(request, Request::Recover(Some(_))))
+            {
+                auto_ack.held_acks.push(requests.remove(index));
+            }
         }
         let (mut bytes, had_auto_ack) = (self.waiting_bytes(), self.auto_ack.is_some());
         let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));

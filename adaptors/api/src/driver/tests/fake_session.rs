@@ -91,6 +91,10 @@ impl FakeSession {
                 write_line(out, "delivery");
                 out.request_after_write(RequestId(id.parse().unwrap()), Request::Query(Query::Stats));
             }
+            ("cancel", _) => {
+                out.request(RequestId(1), Request::Cancel(ConsumerId(1)));
+                out.request(RequestId(2), Request::Recover(Some(ConsumerId(1))));
+            }
             // Stops consuming input until the next reply.
             ("wait", _) => self.awaits_reply = true,
             ("login", user) => out.login = login(user),

@@ -204,6 +204,22 @@ async fn session_error_becomes_a_close_frame() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unsubscribe_acknowledges_and_requeues_only_after_the_write() {
+    for (is_blocked, expected) in [(true, &[1][..]), (false, &[1, 77, 2][..])] {
+        let pair = start_pair(MessageFormat::Text, is_blocked);
+        pair.text("mailbox\n");
+        assert_eq!(pair.broker.batch().await, [0]);
+        pair.text("ack 77\ncancel\n");
+        let mut requests = Vec::new();
+        while requests.len() < expected.len() {
+            requests.extend(pair.broker.batch().await);
+        }
+        assert_eq!(requests, expected);
+        assert!(!pair.broker.has_batch());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn stop_acknowledges_no_unwritten_delivery_after_the_peers_close_frame() {
     for has_peer_closed in [false, true] {
         let pair = start_pair(MessageFormat::Text, true);
