@@ -81,6 +81,22 @@ fn only_listed_pages_can_embed_a_response_to_a_remembered_password() {
 }
 
 #[test]
+fn other_pages_cannot_prefetch_a_response_to_a_remembered_password() {
+    let gateway = start_with_password();
+    let (prefetch, script) = ([PASSWORD, GECKO, LANGUAGE], [PASSWORD, GECKO, LISTED]);
+    for (listener, path, headers, expected) in [
+        ("http", "/admin/v1/whoami", prefetch, Some("same-origin")),
+        ("amqp-http", "/api/queues/%2F/missing", prefetch, Some("same-origin")),
+        ("http", "/v1/topics/t/history", prefetch, Some("same-origin")),
+        ("http", "/v1/topics/t/history", script, None),
+        ("http", "/v1/client.js", prefetch, None),
+    ] {
+        let response = http::request(&gateway.address(listener), "GET", path, &headers, b"");
+        assert_eq!(response.header("cross-origin-resource-policy"), expected, "{path}");
+    }
+}
+
+#[test]
 fn the_stream_of_a_foreign_page_does_not_show_in_presence() {
     let gateway = start_with_password();
     assert_eq!(status(&gateway, "POST /v1/topics/t/events", &[ADMIN]), 202);

@@ -31,6 +31,7 @@ use crate::listeners::ListenerStats;
 
 /// The JavaScript client, which holds no data and which every page may load.
 const CLIENT_MODULE: &str = "/v1/client.js";
+const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 const REQUESTED_WITH: HeaderName = HeaderName::from_static("x-requested-with");
 
 /// The validated settings that all listeners share.
@@ -120,6 +121,7 @@ pub(super) struct Admitted {
     /// Whether the request is for the admin API.
     is_admin: bool,
     has_remembered_password: bool,
+    has_origin: bool,
     is_script: bool,
 }
 
@@ -173,6 +175,7 @@ impl ListenerPolicy {
             is_public,
             is_admin,
             has_remembered_password: is_page && may_be_remembered(request.headers()),
+            has_origin: request.headers().contains_key(header::ORIGIN),
             is_script: request.headers().contains_key(REQUESTED_WITH),
         })
     }
@@ -194,6 +197,10 @@ impl ListenerPolicy {
             response.headers_mut().insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("SAMEORIGIN"));
         } else if admitted.has_remembered_password {
             response.headers_mut().append(header::CONTENT_SECURITY_POLICY, self.frame_ancestors.clone());
+        }
+        // So does a `<link rel="prefetch">`, which is no frame. The rules for origins cover requests that name one.
+        if (admitted.is_admin || admitted.has_remembered_password) && !admitted.has_origin {
+            response.headers_mut().insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
         }
         if admitted.is_script && offers_basic(&response) {
             // A browser would answer with its own login dialog instead of passing the 401 to the page.
