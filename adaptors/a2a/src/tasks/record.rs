@@ -181,6 +181,13 @@ impl TaskRecord {
         self.changed_steady_ms = Some(now.steady_ms);
     }
 
+    /// Limits a stored task's age to its age on the system clock. A restart or takeover can move the steady
+    /// clock forward to system time, which must not count towards retention.
+    pub(super) fn limit_age(&mut self, now: Now) {
+        let earliest_ms = now.steady_ms.saturating_sub(now.system_ms.saturating_sub(self.changed_ms));
+        self.changed_steady_ms = self.changed_steady_ms.map(|changed_ms| changed_ms.max(earliest_ms));
+    }
+
     pub(super) fn changed_steady_ms(&self) -> u64 {
         self.changed_steady_ms.unwrap_or(self.changed_ms)
     }

@@ -431,7 +431,8 @@ impl TaskTable {
     }
 
     /// Adds a stored task. Limits do not apply to it.
-    pub(crate) fn restore(&self, record: TaskRecord, merge_state: MergeState, now: Now) {
+    pub(crate) fn restore(&self, mut record: TaskRecord, merge_state: MergeState, now: Now) {
+        record.limit_age(now);
         let mut inner = self.lock();
         inner.remove(&record.key);
         inner.insert(Task::new(record, merge_state, now));

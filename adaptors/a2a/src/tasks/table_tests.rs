@@ -226,6 +226,24 @@ fn timeouts_and_retention_ignore_system_clock_steps() {
 }
 
 #[test]
+fn retention_ignores_a_restart_that_moves_the_steady_clock_to_system_time() {
+    let second = Duration::from_secs(1);
+    let settings = Settings { pending: 3 * second, keep: 5 * second, ..Settings::default() };
+    let lagging = |ms_ago: u64| {
+        let system_ms = NOW.system_ms - ms_ago;
+        Now { system_ms, steady_ms: system_ms.saturating_add_signed(-DAY_MS) }
+    };
+    let table = new_table(settings.clone());
+    let (task, _) = accepted(send_at(&table, "u", &message(1, 1), lagging(4000)));
+    let key = task.key.as_str();
+    assert_eq!(table.expire(lagging(0)), [key]);
+
+    let table = restart(&table, key, settings);
+    assert!(table.expire(after(5000)).is_empty());
+    assert_eq!(table.expire(after(5001)), [key]);
+}
+
+#[test]
 fn full_byte_budget_evicts_only_ended_tasks() {
     let table = new_table(global_budget(250_000));
     let send = |id, now| send_at(&table, "u", &message(id, 100_000), now);
