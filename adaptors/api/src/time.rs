@@ -34,6 +34,11 @@ impl SteadyClock {
     pub fn now_ms(&self) -> u64 {
         millis(self.started_since_epoch + self.started.elapsed())
     }
+
+    pub(crate) fn shifted(self, offset_ms: i64) -> Self {
+        let started_ms = millis(self.started_since_epoch).saturating_add_signed(offset_ms);
+        Self { started_since_epoch: Duration::from_millis(started_ms), ..self }
+    }
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -63,6 +63,15 @@ pub trait Ownership: Send + Sync {
     fn last_block_age(&self, _shard: ShardId) -> Result<Option<Duration>, StoreError> {
         Ok(None)
     }
+
+    /// Returns by how much this node's system clock is at least ahead of the store's clock. Blocks the calling
+    /// thread.
+    ///
+    /// # Errors
+    /// `Unavailable` if the store does not answer.
+    fn clock_lead(&self, _shard: ShardId) -> Result<Duration, StoreError> {
+        Ok(Duration::ZERO)
+    }
 }
 
 /// Decides from successive polls of [`Ownership::owner`] whether a lease has expired.

@@ -222,6 +222,10 @@ impl Ownership for JetStreamStore {
     fn last_block_age(&self, _shard: ShardId) -> Result<Option<Duration>> {
         self.stream.retry().run(|| self.stream.last_block_age())
     }
+
+    fn clock_lead(&self, _shard: ShardId) -> Result<Duration> {
+        self.stream.retry().run(|| self.stream.clock_lead())
+    }
 }
 
 impl ShardStore for JetStreamStore {

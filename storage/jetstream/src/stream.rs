@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use framegate_storage::{Epoch, Generation, LogStatus, StoreError};
@@ -273,11 +273,21 @@ impl Stream {
     pub(crate) fn last_block_age(&self) -> Result<Option<Duration>> {
         match self.ask_leader_with_time(Query::Last(subject::LOGS), TRANSFER_TIMEOUT)? {
             (Answer::Intact(message), Some(stored_ms)) if !message.header.adopting => {
-                let now_ms = parse_time_ms(&self.state(&json!({}), POLL_TIMEOUT)?.1["ts"]);
-                Ok(now_ms.map(|now_ms| Duration::from_millis(now_ms.saturating_sub(stored_ms))))
+                Ok(self.time_ms()?.map(|now_ms| Duration::from_millis(now_ms.saturating_sub(stored_ms))))
             }
             _ => Ok(None),
         }
+    }
+
+    /// Returns by how much the system clock is ahead of the leader's. A slow reply only lowers the result.
+    pub(crate) fn clock_lead(&self) -> Result<Duration> {
+        let own = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Ok(own.saturating_sub(self.time_ms()?.map_or(own, Duration::from_millis)))
+    }
+
+    /// Returns the time on the leader's clock.
+    fn time_ms(&self) -> Result<Option<u64>> {
+        Ok(parse_time_ms(&self.state(&json!({}), POLL_TIMEOUT)?.1["ts"]))
     }
 
     /// Returns the leader's answer, and the time at which NATS stored that message.

@@ -12,9 +12,12 @@ use framegate_storage::{
 };
 use framegate_storage_jetstream::JetStreamStore;
 use framegate_storage_memory::MemoryStore;
-use harness::Gateway;
+use harness::matrix::with_optional_listeners;
+use harness::peers::mqtt::{MESSAGE_EXPIRY, message, v5};
+use harness::{Gateway, Options};
 
 use crate::gateways::options;
+use crate::jetstream::proxy::{Mode, Proxy};
 use crate::nats::Nats;
 
 const SHARD: ShardId = ShardId(0);
@@ -33,16 +36,41 @@ fn write_an_hour_behind(store: &dyn ShardStore) -> Claim {
     claim
 }
 
-#[test]
-fn a_gateway_whose_clock_is_ahead_continues_the_time_of_the_log() {
-    let nats = Nats::single();
+/// Starts a gateway on a log whose last block has a timestamp of an hour ago.
+fn take_over(nats: &Nats, options: Options) -> Gateway {
     let store = JetStreamStore::open(nats.options()).expect("a store");
     write_an_hour_behind(&store);
     store.shutdown().expect("a release");
-    let gateway = Gateway::start_with(options(&nats, "g0", ""));
+    Gateway::start_with(with_optional_listeners(options))
+}
+
+#[test]
+fn a_stalled_last_write_does_not_set_broker_time_back() {
+    let nats = Nats::single();
+    let gateway = take_over(&nats, options(&nats, "g0", ""));
+    let offset = gateway.metric("framegate_clock_offset_seconds");
+    assert!(offset.abs() < 1.0, "the offset is {offset} s");
+}
+
+#[test]
+fn a_gateway_whose_clock_is_ahead_continues_the_time_of_the_log() {
+    let nats = Nats::single();
+    let proxy = Proxy::start(&nats);
+    proxy.set(Mode::SetClockBack);
+    let servers = format!("{:?}", proxy.route(nats.options()).servers);
+    let gateway =
+        take_over(&nats, options(&nats, "g0", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers));
     let offset = gateway.metric("framegate_clock_offset_seconds");
     assert!((offset + HOUR.as_secs_f64()).abs() < 30.0, "the offset is {offset} s");
     assert!(gateway.log().contains("the system clock is ahead"), "{}", gateway.log());
+
+    // A message's remaining time is measured in broker time too.
+    let mut subscriber = v5("").open(&gateway);
+    subscriber.subscribe("t", 1);
+    let mut publisher = v5("").open(&gateway);
+    publisher.publish(&message("t", "timed").with_number(MESSAGE_EXPIRY, 600));
+    let received = subscriber.take();
+    assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=600]), "{received:?}");
 }
 
 #[test]
@@ -54,7 +82,7 @@ fn the_time_before_a_migration_counts_as_downtime() {
     assert_eq!(store.last_block_age(SHARD).expect("an answer"), None);
 }
 
-/// A store whose own clock has jumped ahead by an hour since its last write.
+/// A store whose own clock has jumped ahead by an hour since its last write, and is still an hour behind this machine's.
 struct Jumped(MemoryStore);
 
 impl framegate_storage::StoreProxy for Jumped {
@@ -85,6 +113,9 @@ impl Ownership for Jumped {
     }
     fn last_block_age(&self, _: ShardId) -> Result<Option<Duration>, StoreError> {
         Ok(Some(HOUR))
+    }
+    fn clock_lead(&self, _: ShardId) -> Result<Duration, StoreError> {
+        Ok(HOUR)
     }
 }
 

@@ -4,7 +4,7 @@ mod connecting;
 mod format;
 mod outages;
 mod ownership;
-mod proxy;
+pub(crate) mod proxy;
 mod purges;
 mod replicas;
 mod space;

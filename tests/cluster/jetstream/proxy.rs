@@ -1,4 +1,4 @@
-//! A TCP proxy between a store and NATS that can lose replies and delay requests.
+//! A TCP proxy between a store and NATS that can lose replies, delay requests and set back NATS's clock.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -10,13 +10,15 @@ use framegate_storage_jetstream::Options;
 use crate::nats::Nats;
 
 #[derive(Clone, Copy, PartialEq, Default)]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     #[default]
     Forward,
     LoseReplies,
     DelayRequests,
     /// Delays requests but not pings, so that the client never notices the fault by itself.
     Stall,
+    /// Moves the timestamps in the replies of the JetStream API back to the year 2000.
+    SetClockBack,
 }
 
 #[derive(Default)]
@@ -26,13 +28,13 @@ struct State {
     delayed: Vec<(TcpStream, Vec<u8>)>,
 }
 
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     address: SocketAddr,
     state: Arc<Mutex<State>>,
 }
 
 impl Proxy {
-    pub(super) fn start(nats: &Nats) -> Self {
+    pub(crate) fn start(nats: &Nats) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("free port");
         let proxy = Self { address: listener.local_addr().expect("address"), state: Arc::default() };
         let (target, state) = (nats.address(0).to_owned(), Arc::downgrade(&proxy.state));
@@ -48,13 +50,13 @@ impl Proxy {
     }
 
     /// Returns `options` changed to connect through this proxy.
-    pub(super) fn route(&self, mut options: Options) -> Options {
+    pub(crate) fn route(&self, mut options: Options) -> Options {
         options.servers = vec![self.address.to_string()];
         options
     }
 
     /// Switches the mode and forwards the delayed requests.
-    pub(super) fn set(&self, mode: Mode) {
+    pub(crate) fn set(&self, mode: Mode) {
         let mut state = self.state.lock().expect("lock");
         // A connection cannot continue after it has lost bytes.
         if std::mem::replace(&mut state.mode, mode) == Mode::LoseReplies {
@@ -75,6 +77,16 @@ impl Proxy {
     }
 }
 
+fn set_clock_back(bytes: &mut [u8]) {
+    for field in [&br#""ts":""#[..], br#""time":""#] {
+        for start in 0..bytes.len().saturating_sub(field.len() + 3) {
+            if bytes[start..].starts_with(field) {
+                bytes[start + field.len()..][..4].copy_from_slice(b"2000");
+            }
+        }
+    }
+}
+
 fn clone(socket: &TcpStream) -> TcpStream {
     socket.try_clone().expect("socket")
 }
@@ -89,6 +101,9 @@ fn relay(mut from: TcpStream, mut to: TcpStream, fault: Mode, state: Arc<Mutex<S
                 Mode::Stall if &buffer[..len] != b"PING\r\n" => Mode::DelayRequests,
                 mode => mode,
             };
+            if mode == Mode::SetClockBack {
+                set_clock_back(&mut buffer[..len]);
+            }
             if mode != fault {
                 drop(state);
                 drop(to.write_all(&buffer[..len]));

@@ -3,10 +3,11 @@
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-use framegate_broker::contain;
 use framegate_broker::lock::LockExt as _;
+use framegate_broker::{Broker, contain};
 
 use crate::time::SteadyClock;
 
@@ -38,6 +39,8 @@ struct Inner {
     values: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     warnings: Mutex<BTreeMap<&'static str, BTreeSet<String>>>,
     clock: SteadyClock,
+    /// Broker time minus `clock`. Neither follows steps of the system clock, so this is constant.
+    broker_offset_ms: AtomicI64,
 }
 
 impl Drop for Inner {
@@ -91,6 +94,19 @@ impl ServerState {
     #[must_use]
     pub fn clock(&self) -> SteadyClock {
         self.0.clock
+    }
+
+    /// Returns a clock in broker time, for comparison with the times in envelopes.
+    #[must_use]
+    pub fn broker_clock(&self) -> SteadyClock {
+        self.0.clock.shifted(self.0.broker_offset_ms.load(Ordering::Relaxed))
+    }
+
+    /// Aligns [`broker_clock`](Self::broker_clock) with a broker. The server calls this before it serves a shard.
+    #[doc(hidden)]
+    pub fn align_broker_clock(&self, broker: &Broker) {
+        let broker_ms = crate::now_ms().cast_signed() + broker.clock_offset_ms();
+        self.0.broker_offset_ms.store(broker_ms - self.0.clock.now_ms().cast_signed(), Ordering::Relaxed);
     }
 
     /// Returns `true` the first time that `name` occurs in `scope`, for at most 256 names per scope.

@@ -117,7 +117,7 @@ impl MqttSession {
         let services = state.get_or_init(|| Services {
             headers: context.headers.clone(),
             converter: context.adaptors.converter().clone(),
-            clock: state.clock(),
+            clock: state.broker_clock(),
             counters: state.get(),
         });
         Self {

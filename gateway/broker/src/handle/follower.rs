@@ -7,6 +7,7 @@ use framegate_storage::{Block, BlockFlags, Claim, LogStatus, Lsn, Owner, ShardId
 
 use super::startup::{self, ReportChannel};
 use super::{Broker, KvReplica, Startup};
+use crate::clock::millis;
 use crate::limits::Limits;
 use crate::record::{Encoder, plan_parts, split_block};
 use crate::shard::log::recovery::{Batch, Recovered, StartError, check_bodies};
@@ -222,6 +223,7 @@ impl Follower {
         {
             // The store's clock can jump too, as when another of its servers becomes the leader.
             recovered.stored_at = Instant::now().checked_sub(age).max(self.stored_after);
+            recovered.clock_lead_ms = millis(ownership.clock_lead(SHARD)?);
         }
         Ok(recovered)
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use framegate_storage::{Claim, ReportFn, ShardStore};
 
-use crate::clock::{Clock, millis};
+use crate::clock::{Clock, millis, system_time_ms};
 use crate::limits::Limits;
 use crate::record::body_bytes_max;
 use crate::runtime;
@@ -87,6 +87,8 @@ pub(super) fn start(
     let latest_ms = recovered.stored_at.map_or(u64::MAX, |stored_at| {
         (recovered.time_ms + recovered.state.clock_lag_ms).saturating_add(millis(stored_at.elapsed()))
     });
+    // The last write may have stalled, and so be older than it seems. A clock that the store confirms is right.
+    let latest_ms = latest_ms.max(system_time_ms().saturating_sub(recovered.clock_lead_ms));
     let (clock, now) = Clock::start(recovered.time_ms, latest_ms);
     shared.clock_offset_ms.store(clock.offset().0, Ordering::Relaxed);
     let shard = Shard::new(recovered, claim, store, shared, &commands, now)?;

@@ -66,6 +66,7 @@ impl LocalShard {
         let config = &node.config;
         let adaptors = collect_adaptors(config)?;
         let state = adaptors.state().clone();
+        state.align_broker_clock(&broker);
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)
                 .with_id_source(broker.connection_id_source())
