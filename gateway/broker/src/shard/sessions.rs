@@ -125,6 +125,8 @@ pub(crate) struct Sweep {
     pub(crate) kept: Vec<u64>,
     /// The positions below which the persistent and the transient messages remain to be counted.
     pub(crate) below: [u64; 2],
+    /// For recent keys, one bit for each filter that allows the key. Empty between sweeps.
+    pub(crate) audiences: HashMap<Name, u64>,
 }
 
 pub(crate) struct Replay {

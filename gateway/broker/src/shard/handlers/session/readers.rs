@@ -18,6 +18,11 @@ use crate::types::read_filter::ReadFilter;
 const READERS_MAX: usize = u64::BITS as usize;
 /// A queue grows by this fraction between two sweeps, so that a publish has a constant share of their cost.
 const GROWTH_DIVISOR: u64 = 8;
+/// The messages and matches that one step of a sweep examines. With a step for each publish, even a sweep for
+/// `READERS_MAX` readers ends before the next one is due.
+const STEP_WORK: u64 = 1024;
+/// The number of keys whose readers a sweep remembers.
+const AUDIENCES_MAX: usize = 1024;
 
 /// Returns the readers among the members whose subscription has none of the options `excluded`. The sessions of
 /// deleted accounts never read again, and so do not count.
@@ -76,8 +81,10 @@ pub(super) fn trim(shard: &mut Shard, id: QueueId, max: u64) -> bool {
         let first = || length.saturating_sub(1).min(grown(max.saturating_mul(readers.len() as u64)));
         let due_above = sweep.due_above.unwrap_or_else(first).min(grown(length));
         sweep.due_above = Some(due_above);
+        // A sweep that has fallen behind takes longer steps.
+        let budget = length.saturating_sub(grown(due_above)).max(1).saturating_mul(STEP_WORK);
         if (length > due_above || !sweep.kept.is_empty())
-            && continue_sweep(shard, id, sweep, readers, max, length.saturating_sub(due_above).max(1))
+            && continue_sweep(shard, id, sweep, readers, max, budget)
         {
             sweep.due_above = Some(grown(shard.queues.ready_count(id, &shard.log)));
         }
@@ -97,7 +104,7 @@ fn continue_sweep(
     sweep: &mut Sweep,
     readers: &[ReadFilter],
     max: u64,
-    excess: u64,
+    mut budget: u64,
 ) -> bool {
     let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get(id)) else { return true };
     if sweep.kept.is_empty() {
@@ -105,9 +112,6 @@ fn continue_sweep(
         (sweep.kept, sweep.below) = (vec![0; readers.len()], [end; 2]);
     }
     let (mut expired, mut dropped) = (Vec::new(), Vec::new());
-    let mut budget = excess.saturating_mul(unwanted::EXAMINED_PER_EXCESS);
-    // One bit for each reader that may read the key.
-    let mut audiences = HashMap::<Name, u64>::new();
     for (below, persistent) in sweep.below.iter_mut().zip([true, false]) {
         for (number, _) in state.slots.iter_below(*below) {
             if budget == 0 {
@@ -126,9 +130,13 @@ fn continue_sweep(
                 expired.push(seq);
                 continue;
             }
+            if sweep.audiences.len() >= AUDIENCES_MAX {
+                sweep.audiences.clear();
+            }
             let mut audience = 0;
             for key in &envelope.keys {
-                audience |= *audiences.entry(key.clone()).or_insert_with(|| {
+                audience |= *sweep.audiences.entry(key.clone()).or_insert_with(|| {
+                    budget = budget.saturating_sub(readers.len() as u64);
                     let mut bits = 0;
                     for (index, reader) in readers.iter().enumerate() {
                         let is_allowed =
@@ -150,7 +158,7 @@ fn continue_sweep(
         }
     }
     if budget > 0 {
-        sweep.kept.clear();
+        (sweep.kept, sweep.audiences) = (Vec::new(), HashMap::new());
     }
     unwanted::remove(shard, id, expired, dropped);
     budget > 0

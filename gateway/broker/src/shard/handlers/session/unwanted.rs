@@ -20,7 +20,7 @@ use crate::types::read_filter::ReadFilter;
 use crate::types::session::SessionSubscription;
 
 /// The number of messages that are examined for each one that exceeds the limit.
-pub(super) const EXAMINED_PER_EXCESS: u64 = 256;
+const EXAMINED_PER_EXCESS: u64 = 256;
 
 /// Refuses a login if it would discard confirmed messages that the session's last login could read.
 pub(super) fn check_backlog(
