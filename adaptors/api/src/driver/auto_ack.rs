@@ -78,7 +78,7 @@ impl AutoAck {
             .then(Self::start)
     }
 
-    fn start() -> Box<Self> {
+    pub(super) fn start() -> Box<Self> {
         Box::new(Self { stage: Stage::Running, linger: Linger::new(Instant::now()), held_acks: Vec::new() })
     }
 }

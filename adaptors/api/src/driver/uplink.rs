@@ -186,7 +186,11 @@ impl<P: Port> Uplink<P> {
         match &mut self.auto_ack {
             _ if acks.is_empty() => {}
             Some(auto_ack) => auto_ack.held_acks.extend(acks),
-            None => _ = self.push(acks),
+            // The session leases its deliveries, and acknowledges them for its client.
+            None => {
+                self.auto_ack.insert(AutoAck::start()).held_acks = acks;
+                self.register_stopper();
+            }
         }
     }
 

@@ -240,6 +240,15 @@ async fn stalled_reader_with_automatic_acks_gets_the_waiting_deliveries_if_it_re
 }
 
 #[tokio::test(start_paused = true)]
+async fn ack_after_write_waits_for_the_output_without_an_auto_ack_consumer() {
+    let mut fixture = Fixture::new(100, 1 << 20, FakeSession::default());
+    fixture.send("flood 1\nack 77\nask\n").await;
+    assert_eq!(fixture.broker.batch().await, [1]);
+    fixture.expect(&format!("{}delivery\n", "x".repeat(1024))).await;
+    assert_eq!(fixture.broker.batch().await, [77]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_reader_that_makes_progress_is_not_closed() {
     let mut fixture = Fixture::new(1000, 1 << 20, FakeSession::default());
     fixture.send("flood 100\nquit\n").await;
