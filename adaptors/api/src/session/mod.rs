@@ -377,7 +377,9 @@ pub trait Session: Send {
     /// Requests and commits in `out`, such as a last will, get no reply. They are dropped if the user
     /// has lost access, or if the server aborts the connection at shutdown. All else in `out` is ignored.
     ///
-    /// They take effect at a graceful stop. Only the [`Will`](crate::broker::Will) of a stored session survives a crash.
+    /// They take effect at a graceful stop. Only the [`Will`](crate::broker::Will) of a stored session survives a crash,
+    /// or an alarm that blocks publishers: these requests wait for at most five seconds, and 250 ms after most
+    /// [forced closes](Self::disconnect).
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {
         let _ = (end, out);
     }

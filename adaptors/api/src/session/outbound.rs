@@ -81,6 +81,9 @@ pub struct Outbound {
     /// Requests for the broker, in order.
     pub requests: Vec<(RequestId, Request)>,
     /// A login to perform. Reading pauses until it completes.
+    ///
+    /// A successful login replaces the broker connection, and discards the effects that are on their way. So first cancel
+    /// any consumer with automatic acks and await the reply, or use [`renew_login`](Self::renew_login).
     pub login: Option<Login>,
     /// Subscriptions to start.
     pub subscribe: Vec<(ConsumerId, Subscribe)>,
