@@ -307,6 +307,7 @@ fn an_oversized_response_closes_the_connection() {
     let (engine, listener) = open_with_listener(Duration::from_secs(30));
     let listing = std::thread::spawn(move || engine.topics(&|_| true));
     let (mut socket, _) = listener.accept().unwrap();
+    socket.read_exact(&mut [0]).unwrap();
     socket.write_all(&u32::MAX.to_be_bytes()).unwrap();
     let _ = socket.read_to_end(&mut Vec::new());
     let message = listing.join().unwrap().unwrap_err().to_string();

@@ -140,7 +140,9 @@ fn assert_populated(gateway: &Gateway) {
     assert_eq!(watcher.bodies(), NONE);
     assert!(!v5("clean").stored().open(gateway).connack.session_present);
     v5("delayed").open(gateway).disconnect();
-    assert_eq!(topics(watcher.take_all()), ["wills/delayed"]);
+    // A restored will is routed only after its body has been read.
+    assert_eq!(watcher.take().topic, "wills/delayed");
+    assert_eq!(watcher.bodies(), NONE);
 
     let retained = subscriber(gateway, &v5(""), "#", 1).take_all();
     assert_eq!(retained[0].clone().with_id(1), state());

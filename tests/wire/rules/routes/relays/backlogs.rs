@@ -4,7 +4,7 @@ use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::failures::listening_at;
+use super::failures::start_on_reserved_port;
 use super::{add, admin, connect, get, numbered, publish, url, wait_for, wait_for_error, wait_for_ready};
 
 fn wait_for_routes(gateway: &Gateway, count: usize) {
@@ -83,7 +83,7 @@ fn a_relay_whose_key_or_url_is_reconfigured_forwards_its_old_backlog() {
 
 #[test]
 fn a_deleted_relay_forwards_its_backlog_once_its_source_is_back() {
-    let (gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let (gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
     let address = remote.address("fixed");
     add(&gateway, blocked_route("from_url", &format!("amqp://{address}")));
     wait_for_binding(&remote, "%2F", "amq.topic");
@@ -93,7 +93,7 @@ fn a_deleted_relay_forwards_its_backlog_once_its_source_is_back() {
     let gateway = gateway.kill_and_restart();
     assert_eq!(get(&gateway, "/routes/r")["state"], "draining");
 
-    let remote = remote.kill_and_restart_with(listening_at(&address));
+    let remote = remote.kill_and_restart();
     declare_target(&gateway);
     wait_for_ready(&gateway, "to", 5);
     wait_for_routes(&gateway, 0);

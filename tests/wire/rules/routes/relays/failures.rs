@@ -4,15 +4,23 @@ use harness::amqp_spec::{AUTO_DELETE, DURABLE, QUEUE_DECLARE_OK};
 use harness::peers::amqp::Field;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
+use tokio::net::TcpSocket;
 
 use super::{
     add, admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
     wait_for_ready,
 };
 
-/// Gives a server a listener whose address can be kept across a restart.
-pub(super) fn listening_at(address: &str) -> Options {
-    Options::default().config(&format!("[listeners.fixed]\nkind = 'amqp'\naddr = '{address}'\n"))
+/// Starts a server whose listener `fixed` keeps its address across a restart.
+///
+/// The socket reserves the port. Otherwise another test's server could take it, and receive the relay's messages.
+pub(super) fn start_on_reserved_port() -> (Gateway, TcpSocket) {
+    let port = TcpSocket::new_v4().expect("a socket");
+    port.set_reuseaddr(true).expect("SO_REUSEADDR");
+    port.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let address = port.local_addr().expect("an address");
+    let config = format!("[listeners.fixed]\nkind = 'amqp'\naddr = '{address}'\n");
+    (Gateway::start_with(Options::default().config(&config)), port)
 }
 
 #[test]
@@ -20,7 +28,7 @@ fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_win
     const COUNT: usize = 200;
     const PREFETCH: usize = 4;
     for (is_pull, kills_remote) in [(true, true), (true, false), (false, true), (false, false)] {
-        let (mut gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+        let (mut gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
         let address = remote.address("fixed");
         fill(connect(if is_pull { &remote } else { &gateway }, "/"), "from", &numbered(COUNT));
         let mut route =
@@ -29,7 +37,7 @@ fn kills_of_either_server_lose_nothing_keep_the_order_and_repeat_at_most_the_win
         add(&gateway, route);
         wait_until("progress", || (get(&gateway, "/routes/r")["forwarded"] != 0).then_some(()));
         if kills_remote {
-            remote = remote.kill_and_restart_with(listening_at(&address));
+            remote = remote.kill_and_restart();
         } else {
             gateway = gateway.kill_and_restart();
         }
@@ -90,7 +98,7 @@ fn a_deleted_target_queue_is_declared_again_and_a_missing_exchange_or_source_blo
 
 #[test]
 fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
-    let (gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let (gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
     let address = remote.address("fixed");
     remote.kill();
     add(
@@ -101,7 +109,7 @@ fn a_deleted_route_from_an_exchange_first_forwards_its_backlog() {
     admin(&gateway, "DELETE /routes/r", Value::Null);
     let gateway = gateway.restart();
     assert_eq!(wait_for(&gateway, "state", "draining")["pending"], 5);
-    let remote = remote.kill_and_restart_with(listening_at(&address));
+    let remote = remote.kill_and_restart();
     wait_until("the route to end", || (get(&gateway, "/routes")["routes"] == json!([])).then_some(()));
     assert_eq!(contents(connect(&remote, "/"), "to"), numbered(5));
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 
-use super::failures::listening_at;
+use super::failures::start_on_reserved_port;
 use super::{add, admin, call, connect, contents, get, numbered, publish, url, wait_for, wait_for_error};
 
 pub(super) const REFUSED: &str = "target: the broker refused a message";
@@ -76,13 +76,13 @@ fn restarts_of_a_blocked_relay_do_not_use_up_the_delivery_limit() {
 
 #[test]
 fn a_blocked_relay_that_loses_its_source_consumes_again_only_when_the_target_has_space() {
-    let (gateway, remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let (gateway, (remote, _port)) = (Gateway::start(), start_on_reserved_port());
     let address = remote.address("fixed");
     fill_limited(&remote, 3);
     declare_full(&gateway);
     add(&gateway, json!({"from": "queue:from", "from_url": format!("amqp://{address}"), "to": "queue:to"}));
     wait_for_error(&gateway, REFUSED);
-    let remote = remote.kill_and_restart_with(listening_at(&address));
+    let remote = remote.kill_and_restart();
     publish(connect(&remote, "/"), "", "from", &numbered(1));
     wait_for(&gateway, "pending", 4);
     assert_untouched(&remote, 4);
@@ -144,7 +144,7 @@ fn retries_slow_down_because_each_leaves_a_copy_in_the_other_queues_of_an_exchan
 
 #[test]
 fn a_source_does_not_expire_while_its_relay_waits_for_the_target() {
-    let (gateway, mut remote) = (Gateway::start(), Gateway::start_with(listening_at("127.0.0.1:0")));
+    let (gateway, (mut remote, _port)) = (Gateway::start(), start_on_reserved_port());
     let to_url = format!("amqp://{}", remote.address("fixed"));
     remote.kill();
     super::fill(connect(&gateway, "/"), "from", &numbered(3));
