@@ -82,8 +82,8 @@ pub(super) fn start(
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));
-    // The previous owner's clock may differ from this one, so their difference is not the downtime. Its own
-    // lag is allowed for, because the shard removes that by shifting the stored times.
+    // The previous owner's clock may differ from this one, so the downtime is the age of the last write. That
+    // owner's clock offset is added, because recovery shifts the stored times forward by it.
     let latest_ms = recovered.stored_at.map_or(u64::MAX, |stored_at| {
         (recovered.time_ms + recovered.state.clock_lag_ms).saturating_add(millis(stored_at.elapsed()))
     });

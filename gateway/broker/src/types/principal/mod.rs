@@ -42,7 +42,8 @@ pub struct Principal {
     protocol: Option<&'static str>,
     has_client_id: bool,
     joins_private_groups: bool,
-    /// Whether its connection has ended. A stopping broker accepts its last publishes, which nobody could repeat.
+    /// Whether the client has disconnected. A stopping broker still accepts its publishes, such as a last will,
+    /// because the client cannot retry them.
     pub(crate) is_leaving: bool,
     /// The topic permission on `amq.topic` for this client, if it differs from the user's.
     client_keys: Option<Arc<AccessRules>>,
