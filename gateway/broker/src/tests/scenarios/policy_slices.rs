@@ -247,3 +247,18 @@ fn a_new_policy_evaluates_only_its_own_pattern() {
     assert_even_queues_have(&rig, 10, "p099");
     assert_eq!(rig.shard.patterns_evaluated(), 100 * 10);
 }
+
+/// The texts are a fixture. If they change, the old ones need a migration.
+#[test]
+fn exemption_of_a_relays_queue_is_stored_in_format_1() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    let declaration = queue("framegate.route.0123456789abcdef0123456789abcdef", QueueProperties::default());
+    rig.call(&mut peer, declaration).expect("declare failed");
+
+    let state = rig.shard.logged();
+    let keys: Vec<_> = state.kv.iter().map(|value| (&*value.key.namespace, &*value.key.key)).collect();
+    let mark = "framegate.policy-exempt/framegate.route.0123456789abcdef0123456789abcdef";
+    assert_eq!(keys, [("framegate.restrictions", mark)]);
+    assert!(state.queues().all(|queue| queue.spec.properties.arguments.is_empty()));
+}
