@@ -56,6 +56,8 @@ fn a_public_topic_does_not_open_its_groups() {
         publisher.publish(&mqtt::message("shared", "x"));
         assert_eq!(member.take().topic, "shared");
     }
+    // Each refusal by the visitor's connection would take an entry of the index.
+    assert!(fixture.gateway.metric("framegate_mqtt_skipped_forbidden_total") < 1.0);
 }
 
 #[test]

@@ -204,6 +204,27 @@ fn resumed_session_has_the_current_permissions() {
 }
 
 #[test]
+fn narrower_login_is_refused_if_no_other_member_may_read_its_shared_backlog() {
+    let (gateway, connect) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
+    put_user(&gateway, "a|b");
+    subscriber(&gateway, &connect, "$share/g/+", 1).disconnect();
+    root().open(&gateway).publish(&message("a", "first"));
+    put_user(&gateway, "b");
+    assert_eq!(connect.code(&gateway), 0x87);
+    put_user(&gateway, "a|b");
+    let mut client = connect.resume(&gateway);
+    assert_eq!(client.take().body(), "first");
+    client.disconnect();
+
+    let other = Connect { client_id: "other".to_owned(), ..root() }.stored();
+    subscriber(&gateway, &other, "$share/g/+", 1).disconnect();
+    root().open(&gateway).publish(&message("a", "second"));
+    put_user(&gateway, "b");
+    let _narrower = connect.resume(&gateway);
+    assert_eq!(other.resume(&gateway).take().body(), "second");
+}
+
+#[test]
 fn qos_2_message_that_cannot_be_repeated_releases_its_packet_id() {
     for (pattern, packet_bytes_max) in [("b", 10_000), ("a|b", 500)] {
         let gateway = start(&format!("protocols.mqtt.queued_messages_max = 2\n{USERS}"));

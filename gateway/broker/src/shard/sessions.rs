@@ -5,6 +5,7 @@
 
 mod backlogs;
 mod retained_writers;
+mod scans;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use framegate_storage::Lsn;
 use self::backlogs::Backlogs;
 use self::retained_writers::RetainedWriters;
 pub(crate) use self::retained_writers::Writer;
+pub(crate) use self::scans::{CheckedBacklogs, Scan, Sweep};
+use super::command::StoreCommand;
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
@@ -96,37 +99,6 @@ pub(crate) struct Group {
     pub(crate) queue: QueueId,
     pub(crate) order: u64,
     pub(crate) members: BTreeSet<QueueId>,
-}
-
-/// The progress of the search for messages that a full queue can never deliver.
-#[derive(Default)]
-pub(crate) struct Scan {
-    /// The filters of the queue's receivers. Empty if every message may have one.
-    pub(crate) filters: Vec<ReadFilter>,
-    /// The next message to examine.
-    pub(crate) next: u64,
-    /// The messages before this one have passed the filters.
-    pub(crate) allowed_before: u64,
-    /// The latest expiry time of the examined messages.
-    pub(crate) latest_expiry_ms: u64,
-    /// When the first examined message expires behind one that has not.
-    pub(crate) restart_at_ms: u64,
-    /// The filters of a group's members that acknowledge, once they were needed.
-    pub(crate) keepers: Option<Vec<ReadFilter>>,
-    pub(crate) sweep: Sweep,
-}
-
-/// The progress of applying a group's length limit to each of its filters.
-#[derive(Default)]
-pub(crate) struct Sweep {
-    /// The queue length above which the next sweep starts.
-    pub(crate) due_above: Option<u64>,
-    /// The number of messages that each filter keeps. Empty between sweeps.
-    pub(crate) kept: Vec<u64>,
-    /// The positions below which the persistent and the transient messages remain to be counted.
-    pub(crate) below: [u64; 2],
-    /// For recent keys, one bit for each filter that allows the key. Empty between sweeps.
-    pub(crate) audiences: HashMap<Name, u64>,
 }
 
 pub(crate) struct Replay {
@@ -247,6 +219,10 @@ pub(crate) struct Sessions {
     filters: IdMap<QueueId, ReadFilter>,
     pub(crate) filter_cache: FilterCache,
     pub(crate) scans: IdMap<QueueId, Scan>,
+    /// For connections that have yet to open their session.
+    pub(crate) checked: IdMap<ConnectionId, CheckedBacklogs>,
+    /// The claims that wait for such a check, at most one for each connection.
+    pub(crate) waiting_claims: VecDeque<StoreCommand>,
     /// For each queue that has been full, where the search for best-effort messages continues.
     pub(crate) best_effort_from: IdMap<QueueId, u64>,
     /// The name that all hidden queues have, and that of their argument.

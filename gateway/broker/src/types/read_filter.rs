@@ -36,16 +36,24 @@ impl ReadFilter {
 
 /// Evaluates filters, and caches their compiled patterns.
 #[derive(Debug, Default)]
-pub(crate) struct FilterCache(HashMap<ReadFilter, Vec<Vec<Option<NamePattern>>>>);
+pub(crate) struct FilterCache {
+    compiled: HashMap<ReadFilter, Vec<Vec<Option<NamePattern>>>>,
+    #[cfg(test)]
+    pub(crate) evaluations: u64,
+}
 
 impl FilterCache {
     /// Returns whether a filter allows any of `keys`. What cannot be compiled allows every key, because a filter
     /// only decides what counts as a route and what a full queue discards first. Each delivery is checked separately.
     pub(crate) fn allows(&mut self, filter: &ReadFilter, keys: &[impl AsRef<str>]) -> bool {
-        if self.0.len() >= COMPILED_MAX && !self.0.contains_key(filter) {
-            self.0.clear();
+        #[cfg(test)]
+        {
+            self.evaluations += 1;
         }
-        let lists = self.0.entry(filter.clone()).or_insert_with(|| {
+        if self.compiled.len() >= COMPILED_MAX && !self.compiled.contains_key(filter) {
+            self.compiled.clear();
+        }
+        let lists = self.compiled.entry(filter.clone()).or_insert_with(|| {
             let lists: Vec<Vec<String>> = serde_json::from_str(&filter.0).unwrap_or_default();
             lists.iter().map(|list| list.iter().map(|text| compile(text)).collect()).collect()
         });

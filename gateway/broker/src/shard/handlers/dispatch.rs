@@ -105,14 +105,14 @@ fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
     shard.queues.mark_dirty(queue);
 }
 
-/// Dispatches a queue with job groups or skipped messages, where the next message depends on the receiver.
-/// Waiters that receive nothing keep their positions.
+/// Dispatches a queue with job groups, or skipped or passed-over messages, where the next message depends on the
+/// receiver. Waiters that receive nothing keep their positions.
 fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
     if shard.queues.ready_count(id, &shard.log) == 0 {
         return;
     }
     let mut unserved = Vec::new();
-    let mut served = 0;
+    let (mut served, mut passed) = (0, 0);
     while served < WORK_BATCH_MAX
         && let Some(entry) = shard.consumers.pop_waiter(id)
     {
@@ -124,13 +124,22 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             Waiter::Pull(pull) => shard.jobs.pulls.selector(pull),
             Waiter::Consumer(_) => JobSelector::default(),
         };
-        let Some(seq) = job::next_message(shard, id, &selector) else {
+        let head = job::next_message(shard, id, &selector);
+        let Some(seq) = head.and_then(|head| session::audience::next_for(shard, id, entry.waiter, head))
+        else {
             unserved.push(entry);
             continue;
         };
-        if session::audience::hide_if_forbidden(shard, id, Seq(seq), entry.waiter) {
-            shard.consumers.push_front(id, entry);
-            served += 1;
+        if (head != Some(seq) && expiry::expire_if_due(shard, id, Seq(seq)))
+            || session::audience::hide_if_forbidden(shard, id, Seq(seq), entry.waiter)
+        {
+            // A long search continues in the next pass, and the other waiters are served meanwhile.
+            passed += 1;
+            if passed < WORK_BATCH_MAX {
+                shard.consumers.push_front(id, entry);
+            } else {
+                unserved.push(entry);
+            }
             continue;
         }
         if reply_copy::skip_for(shard, entry.waiter, id, Seq(seq)) {
@@ -156,7 +165,7 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
     for entry in unserved.into_iter().rev() {
         shard.consumers.push_front(id, entry);
     }
-    if served == WORK_BATCH_MAX {
+    if served == WORK_BATCH_MAX || passed >= WORK_BATCH_MAX {
         shard.queues.mark_dirty(id);
     }
 }

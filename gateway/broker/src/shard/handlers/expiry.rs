@@ -16,6 +16,16 @@ pub(super) fn next_unexpired(shard: &mut Shard, queue: QueueId) -> Option<u64> {
     next
 }
 
+/// Expires a consumer's next message, which is not the head, if that is due. Returns whether it did.
+pub(super) fn expire_if_due(shard: &mut Shard, id: QueueId, seq: Seq) -> bool {
+    let Some((state, queue)) = shard.log.queue(id).zip(shard.queues.get_mut(id)) else { return false };
+    let has_expired = queue.take_if_expired(state, seq, shard.ctx.now.wall_ms);
+    if has_expired {
+        expire(shard, id, vec![seq]);
+    }
+    has_expired
+}
+
 /// Reports and dead-letters expired messages that have been taken out of the delivery order.
 pub(super) fn expire(shard: &mut Shard, queue: QueueId, seqs: Vec<Seq>) {
     job::on_expired(shard, queue, &seqs);

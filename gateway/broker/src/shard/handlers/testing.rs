@@ -77,6 +77,10 @@ impl Shard {
         self.policies.evaluations()
     }
 
+    pub(crate) fn read_filters_evaluated(&self) -> u64 {
+        self.sessions.filter_cache.evaluations
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         !self.work.is_empty()
     }

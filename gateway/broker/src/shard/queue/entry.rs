@@ -270,7 +270,7 @@ impl Queue {
 
     /// Returns whether the next message depends on who receives it.
     pub(crate) fn is_selective(&self) -> bool {
-        self.ready.job_groups().is_some() || self.ready.has_hidden()
+        self.ready.job_groups().is_some() || self.ready.has_hidden() || self.ready.has_passed_over()
     }
 
     /// Applies a new priority mode. Skipped messages are offered again, because their index is sorted by the
@@ -308,8 +308,9 @@ impl Queue {
         self.ready.job_groups_mut();
     }
 
-    /// Makes the next read-ahead start with a message, if it is in a job group.
+    /// Makes the next read-ahead start with a message, if it is in a job group or behind passed-over ones.
     pub(crate) fn prioritize_read(&mut self, seq: u64, attrs: DeliveryAttrs) {
+        self.ready.set_read_from(seq);
         if attrs.group.is_some() {
             self.ready.job_groups_mut().set_read_first(seq);
         }
@@ -429,6 +430,7 @@ impl Queue {
     /// of zero expire.
     pub(crate) fn end_dispatch(&mut self) {
         self.conceal_skipped();
+        self.ready.set_read_from(0);
         self.first_zero_ttl_seq = u64::MAX;
     }
 
@@ -529,13 +531,6 @@ impl Queue {
             self.arm_expiry_timer(expires_ms, ctx);
         }
         expired
-    }
-
-    /// Clears the refusals of `recipient`. Returns whether messages may have become deliverable.
-    pub(super) fn forget_recipient(&mut self, recipient: Recipient) -> bool {
-        let Some(skipped) = &mut self.skipped else { return false };
-        skipped.forget_recipient(&mut self.ready, recipient);
-        true
     }
 
     /// Withholds a message that can be dead-lettered only after its body has been read.

@@ -7,6 +7,7 @@
 
 mod activity;
 mod bit_set;
+mod cursors;
 mod dead_letter;
 mod dead_letter_retry;
 pub(crate) mod death_history;

@@ -4,11 +4,13 @@
 //! [`Lane`], a list of ready messages, per priority.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::bit_set::BitSet;
+use super::cursors::Cursors;
 use super::lane::Lane;
 use super::round_robin::RoundRobin;
+use super::skipped::Recipient;
 use crate::record::SeqSet;
 use crate::state::{DeliveryAttrs, QueueState};
 use crate::types::ids::Seq;
@@ -18,10 +20,12 @@ use crate::types::properties::PriorityMode;
 /// The ready and delayed messages of one queue.
 #[derive(Debug)]
 pub(crate) struct Ready {
-    /// One past the highest sequence number that was taken for delivery.
+    /// One past the highest sequence number that was taken for delivery or passed over.
     cursor: u64,
     /// The ready messages before the cursor in a FIFO queue.
-    requeued: BTreeSet<u64>,
+    requeued: BitSet,
+    /// Only a shared subscription has these, while a member that has passed over a message is consuming.
+    cursors: Option<Box<Cursors>>,
     delayed: BitSet,
     /// The non-empty lanes of a priority queue.
     lanes: Option<BTreeMap<Reverse<i32>, Lane>>,
@@ -38,7 +42,8 @@ impl Ready {
     pub(super) fn new(first: u64, priority: PriorityMode) -> Self {
         Self {
             cursor: first,
-            requeued: BTreeSet::new(),
+            requeued: BitSet::default(),
+            cursors: None,
             delayed: BitSet::default(),
             lanes: (priority != PriorityMode::None).then(BTreeMap::new),
             job_groups: None,
@@ -153,14 +158,63 @@ impl Ready {
             return lanes.values().find_map(|lane| lane.first_visible(queue, visible_up_to));
         }
         if let Some(seq) = self.requeued.first() {
-            return (*seq <= visible_up_to).then_some(*seq);
+            return (seq <= visible_up_to).then_some(seq);
         }
+        self.next_at_cursor(queue, visible_up_to)
+    }
+
+    #[inline]
+    fn next_at_cursor(&mut self, queue: &QueueState, visible_up_to: u64) -> Option<u64> {
         loop {
             let (seq, _) = queue.slots.at_or_after(self.cursor)?;
             if self.delayed.is_empty() || !self.delayed.contains(seq) {
                 return (seq <= visible_up_to).then_some(seq);
             }
             self.cursor = seq + 1;
+        }
+    }
+
+    /// Returns the first message that `recipient` has not passed over. `head` is the result of `next`.
+    pub(super) fn next_for(
+        &mut self,
+        queue: &QueueState,
+        visible_up_to: u64,
+        recipient: Recipient,
+        head: u64,
+    ) -> Option<u64> {
+        let start = self.cursors.as_mut().and_then(|cursors| cursors.start(recipient, &self.requeued));
+        let Some(start) = start else { return Some(head) };
+        let requeued = self.requeued.iter_from(start).next();
+        requeued.or_else(|| self.next_at_cursor(queue, visible_up_to))
+    }
+
+    /// Leaves the next message of `recipient` to other consumers. The queue must be a FIFO queue.
+    pub(super) fn pass_over(&mut self, seq: u64, recipient: Recipient) {
+        if seq >= self.cursor {
+            self.cursor = seq + 1;
+            self.requeued.insert(seq);
+        }
+        self.cursors.get_or_insert_default().advance(recipient, seq);
+    }
+
+    /// Returns whether a consumer may have passed over the next message.
+    pub(crate) fn has_passed_over(&self) -> bool {
+        self.cursors.is_some() && !self.requeued.is_empty()
+    }
+
+    /// Offers `recipient` the messages that it has passed over again. Returns whether it had a cursor.
+    pub(super) fn remove_cursor(&mut self, recipient: Recipient) -> bool {
+        let had_cursor = self.cursors.as_mut().is_some_and(|cursors| cursors.remove(recipient));
+        if self.cursors.as_ref().is_some_and(|cursors| cursors.is_empty()) {
+            self.cursors = None;
+        }
+        had_cursor
+    }
+
+    /// Makes `upcoming` omit the messages before `seq` that were passed over.
+    pub(super) fn set_read_from(&mut self, seq: u64) {
+        if let Some(cursors) = &mut self.cursors {
+            cursors.read_from = seq;
         }
     }
 
@@ -181,7 +235,7 @@ impl Ready {
             self.cursor = self.cursor.max(seq + 1);
             return;
         }
-        if !self.requeued.remove(&seq) {
+        if !self.requeued.remove(seq) {
             self.cursor = seq + 1;
         }
     }
@@ -197,7 +251,7 @@ impl Ready {
             let (seq, _) = queue.slots.at_or_after(self.cursor)?;
             self.cursor = seq + 1;
             if !self.delayed.contains(seq) {
-                if !keeps(seq, self.requeued.len() as u64) {
+                if !keeps(seq, self.requeued.len()) {
                     return Some(seq);
                 }
                 self.requeued.insert(seq);
@@ -242,6 +296,9 @@ impl Ready {
             Some(lanes) => lanes.entry(Reverse(attrs.priority)).or_default().insert(seq, attrs),
             None => {
                 self.requeued.insert(seq);
+                if let Some(cursors) = &mut self.cursors {
+                    cursors.on_returned(seq);
+                }
             }
         }
     }
@@ -316,7 +373,7 @@ impl Ready {
             self.bytes = self.bytes.saturating_sub(attrs.bytes.into());
         }
         self.end_delay(seq, attrs);
-        self.requeued.remove(&seq);
+        self.requeued.remove(seq);
         self.remove_from_lane(seq, attrs);
     }
 
@@ -343,7 +400,7 @@ impl Ready {
         }
         match &self.lanes {
             Some(lanes) => lanes.get(&Reverse(attrs.priority)).is_some_and(|lane| lane.contains(seq, attrs)),
-            None => (seq >= self.cursor && !self.delayed.contains(seq)) || self.requeued.contains(&seq),
+            None => (seq >= self.cursor && !self.delayed.contains(seq)) || self.requeued.contains(seq),
         }
     }
 
@@ -351,7 +408,7 @@ impl Ready {
     pub(super) fn clear(&mut self, next: u64) {
         self.unhide_all();
         self.cursor = next;
-        self.requeued.clear();
+        self.requeued = BitSet::default();
         if let Some(lanes) = &mut self.lanes {
             lanes.clear();
         }
@@ -368,9 +425,8 @@ impl Ready {
                 self.in_lanes(queue, lanes).chain(self.hidden.keys().copied()).map(Seq).collect(),
             );
         }
-        let mut seqs = SeqSet::from_unsorted(
-            self.requeued.iter().chain(self.hidden.keys()).map(|seq| Seq(*seq)).collect(),
-        );
+        let mut seqs =
+            SeqSet::from_unsorted(self.requeued.iter().chain(self.hidden.keys().copied()).map(Seq).collect());
         let mut first = self.cursor;
         for end in self.delayed.iter_from(first).chain([queue.slots.next()]) {
             if queue.slots.at_or_after(first).is_some_and(|(seq, _)| seq < end) {
@@ -403,6 +459,7 @@ impl Ready {
             position = seq + 1;
             Some(seq)
         });
-        Box::new(self.requeued.iter().copied().chain(undelivered))
+        let first = self.cursors.as_ref().map_or(0, |cursors| cursors.read_from);
+        Box::new(self.requeued.iter_from(first).chain(undelivered))
     }
 }

@@ -183,6 +183,10 @@ impl Skipped {
         self.entries.remove(&seq);
     }
 
+    pub(super) fn contains(&self, seq: u64) -> bool {
+        self.entries.contains_key(&seq)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -55,6 +55,7 @@ pub(super) mod rig;
 mod route_steps;
 mod schedules;
 mod sessions;
+mod shared_subscriptions;
 mod single_active;
 mod sizes;
 mod split_blocks;

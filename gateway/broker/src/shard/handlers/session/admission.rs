@@ -1,10 +1,12 @@
 //! Checks whether a login may open a session, without changing the session.
 
 use super::super::{Shard, memory};
-use super::{unwanted, will};
+use super::narrowing::{self, Login};
+use super::will;
+use crate::limits::WORK_BATCH_MAX;
 use crate::shard::sessions::PendingWill;
 use crate::types::error::BrokerError;
-use crate::types::ids::QueueId;
+use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::kv::ScopedKey;
 use crate::types::principal::Principal;
 use crate::types::read_filter::ReadFilter;
@@ -18,17 +20,45 @@ pub(super) struct Admitted {
     pub(super) will: Option<PendingWill>,
 }
 
+/// Examines a slice of the backlog that a login would resume. Returns `false` until little remains for [`check`].
+pub(crate) fn prepare(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    key: &ScopedKey,
+    principal: &Principal,
+    spec: &SessionSpec,
+) -> bool {
+    let Some(session) = find_resumed(shard, key, principal, spec) else { return true };
+    let filter = principal.read_filter(&key.vhost);
+    let login = Login { connection, session, principal, filter: filter.as_ref() };
+    // `check` reports a refusal.
+    narrowing::check_backlog(shard, &login, WORK_BATCH_MAX).unwrap_or(true)
+}
+
+/// Returns the queue of the session that a login continues.
+fn find_resumed(
+    shard: &Shard,
+    key: &ScopedKey,
+    principal: &Principal,
+    spec: &SessionSpec,
+) -> Option<QueueId> {
+    let queue = shard.sessions.find(key).filter(|_| !spec.is_fresh)?;
+    let session = shard.sessions.get(queue)?;
+    (session.expiry_ms > 0 && session.belongs_to(principal)).then_some(queue)
+}
+
 /// Makes the checks before the claim if the session has a client or belongs to another user. A refused login must
 /// neither disconnect that client nor hold a claim that keeps the owner out.
 pub(crate) fn check_takeover(
     shard: &mut Shard,
+    connection: ConnectionId,
     key: &ScopedKey,
     principal: &Principal,
     mut spec: SessionSpec,
 ) -> Result<(), BrokerError> {
     let session = shard.sessions.find(key).and_then(|queue| shard.sessions.get(queue));
     if session.is_some_and(|session| session.connection.is_some() || !session.admits(principal)) {
-        check(shard, key, principal, &mut spec)?;
+        check(shard, connection, key, principal, &mut spec)?;
     }
     Ok(())
 }
@@ -36,6 +66,7 @@ pub(crate) fn check_takeover(
 /// Checks the owner, the limits and the backlog. Takes the will out of `spec`.
 pub(super) fn check(
     shard: &mut Shard,
+    connection: ConnectionId,
     key: &ScopedKey,
     principal: &Principal,
     spec: &mut SessionSpec,
@@ -63,9 +94,10 @@ pub(super) fn check(
     memory::admit_subscriptions(shard, &key.vhost, growth, principal.may_write(&key.vhost))?;
     let will = spec.will.take().map(|will| will::admit(shard, key, will, principal)).transpose()?;
 
-    let resumed = existing.filter(|_| !spec.is_fresh && lasting.is_some_and(|s| s.belongs_to(principal)));
-    if let Some(queue) = resumed {
-        unwanted::check_backlog(shard, queue, principal, filter.as_ref())?;
+    let resumed = find_resumed(shard, key, principal, spec);
+    if let Some(session) = resumed {
+        let login = Login { connection, session, principal, filter: filter.as_ref() };
+        narrowing::check_backlog(shard, &login, usize::MAX)?;
     }
     Ok(Admitted { resumed, filter, will })
 }

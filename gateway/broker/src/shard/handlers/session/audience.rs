@@ -12,6 +12,7 @@ use crate::shard::ids::{AnswerTo, ConsumerKey};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::name::Name;
+use crate::types::principal::Principal;
 use crate::types::request::{Answer, Publish};
 use crate::types::session::SessionSubscription;
 
@@ -54,13 +55,29 @@ pub(crate) fn hide_if_forbidden(shard: &mut Shard, queue: QueueId, seq: Seq, wai
     }
 }
 
+/// Returns the first message from `head` onwards that is not hidden from a waiter.
+pub(crate) fn next_for(shard: &mut Shard, id: QueueId, waiter: Waiter, head: u64) -> Option<u64> {
+    match (waiter, shard.queues.get_mut(id)) {
+        (Waiter::Consumer(key), Some(queue)) if queue.ready().has_passed_over() => {
+            queue.next_for(shard.log.queue(id)?, shard.consumers.recipient(key), head)
+        }
+        _ => Some(head),
+    }
+}
+
 fn is_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
     let member = shard.sessions.of_connection(key.0).filter(|own| *own != id);
     if let Some(filter) = member.and_then(|own| shard.sessions.filter(own)).cloned()
         && let Some(state) = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE)
         && let Some(envelope) = state.envelope(seq)
     {
-        return !shard.sessions.filter_cache.allows(&filter, &envelope.keys[..]);
+        // The filter includes the public topics, which a shared subscription does not deliver.
+        let is_only_public = |login: &Principal| {
+            let own = login.own_rights();
+            !std::ptr::eq(own, login) && !envelope.keys.iter().any(|key| own.may_receive(key, &state.vhost))
+        };
+        return !shard.sessions.filter_cache.allows(&filter, &envelope.keys[..])
+            || shard.outboxes.connection_reader(key.0).is_some_and(|login| is_only_public(&login));
     }
     false
 }
@@ -70,10 +87,13 @@ fn hide_from_member(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) 
         && let Some(state) = shard.log.queue(id)
         && let Some(queue) = shard.queues.get_mut(id)
     {
-        let seqs = SeqSet::one(seq);
-        queue.take(seq.0, state.delivery_attrs(seq));
-        queue.refuse(state, &seqs, shard.consumers.recipient(key));
-        shard.queues.requeue_skipped(id, &seqs, &shard.log);
+        let recipient = shard.consumers.recipient(key);
+        if !queue.pass_over(seq, recipient) {
+            let seqs = SeqSet::one(seq);
+            queue.take(seq.0, state.delivery_attrs(seq));
+            queue.refuse(state, &seqs, recipient);
+            shard.queues.requeue_skipped(id, &seqs, &shard.log);
+        }
         return true;
     }
     false

@@ -6,6 +6,7 @@
 pub(super) mod admission;
 pub(super) mod audience;
 mod backlog;
+mod narrowing;
 pub(super) mod outages;
 mod readers;
 mod recovery;
@@ -122,8 +123,9 @@ fn open(
     }
     let existing = shard.sessions.find(&key);
     let writer = shard.sessions.retained_writers.writer(&key, principal.name(), &spec);
-    let admission::Admitted { resumed, filter, will: new_will } =
-        admission::check(shard, &key, principal, &mut spec)?;
+    let admitted = admission::check(shard, connection, &key, principal, &mut spec);
+    shard.sessions.checked.remove(&connection);
+    let admission::Admitted { resumed, filter, will: new_will } = admitted?;
     let queue = match resumed {
         Some(queue) => {
             unwanted::set_filter(shard, queue, filter);
@@ -213,6 +215,7 @@ fn save(shard: &mut Shard, id: QueueId) {
 /// Starts the expiry and the will delay of a closed connection's session.
 pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
     shard.sessions.backlogs.remove_connection(connection);
+    shard.sessions.checked.remove(&connection);
     let Some(queue) = shard.sessions.detach(connection, &shard.ctx) else { return };
     let total_ms =
         shard.sessions.get(queue).map_or(0, |session| outages::total_ms(shard, &session.key.vhost));

@@ -8,51 +8,17 @@
 use super::super::{Shard, dead_letter, expiry};
 use super::readers;
 use crate::record::SeqSet;
-use crate::routing::{Targets, session_matches};
+use crate::routing::Targets;
 use crate::shard::sessions::Scan;
-use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
-use crate::types::principal::Principal;
 use crate::types::read_filter::ReadFilter;
 use crate::types::session::SessionSubscription;
 
 /// The number of messages that are examined for each one that exceeds the limit.
 const EXAMINED_PER_EXCESS: u64 = 256;
-
-/// Refuses a login if it would discard confirmed messages that the session's last login could read.
-pub(super) fn check_backlog(
-    shard: &mut Shard,
-    id: QueueId,
-    principal: &Principal,
-    filter: Option<&ReadFilter>,
-) -> Result<(), BrokerError> {
-    let earlier = shard.sessions.filter(id).cloned();
-    let Some(state) = shard.log.queue(id) else { return Ok(()) };
-    if filter.is_none() || filter == earlier.as_ref() {
-        return Ok(());
-    }
-    for (number, _) in state.slots.iter() {
-        let Some(envelope) = state.envelope(Seq(number)).filter(|envelope| envelope.persistent) else {
-            continue;
-        };
-        let keys = &envelope.keys[..if envelope.retained_for().is_some() { 1 } else { envelope.keys.len() }];
-        if !(1..=shard.ctx.now.wall_ms).contains(&envelope.expires_at_ms)
-            && !keys.iter().any(|key| principal.may_receive(key, &state.vhost))
-            && earlier.as_ref().is_none_or(|earlier| shard.sessions.filter_cache.allows(earlier, keys))
-            && let Some(session) = shard.sessions.get(id)
-            && let Some(subscription) = session
-                .subscriptions()
-                .iter()
-                .find(|own| own.group.is_empty() && keys.iter().any(|key| session_matches(&own.pattern, key)))
-        {
-            return Err(principal.forbidden(Access::Read, Kind::Topic, &subscription.pattern, &state.vhost));
-        }
-    }
-    Ok(())
-}
 
 /// Records what the new login of a session may receive.
 pub(super) fn set_filter(shard: &mut Shard, queue: QueueId, filter: Option<ReadFilter>) {
@@ -215,7 +181,7 @@ pub(super) fn take_scan(shard: &mut Shard, id: QueueId) -> Scan {
     }
     let filters = match shard.sessions.get(id) {
         Some(_) => shard.sessions.filter(id).into_iter().cloned().collect(),
-        None => match readers::of_group(shard, id, 0) {
+        None => match readers::of_group(shard, id, 0, None) {
             only if only == [ReadFilter::unrestricted()] => Vec::new(),
             readers => readers,
         },
