@@ -155,6 +155,76 @@ fn a_client_that_closes_its_channel_learns_of_the_failed_publish() {
     worker.declare("other");
 }
 
+/// The channel, method and reply of the two closes.
+const CLOSES: [(u16, MethodId, MethodId); 2] =
+    [(1, CHANNEL_CLOSE, CHANNEL_CLOSE_OK), (0, CONNECTION_CLOSE, CONNECTION_CLOSE_OK)];
+
+#[test]
+fn a_close_is_answered_after_the_error_of_an_earlier_method_or_publish() {
+    type Command = fn(&mut Amqp);
+    let commands: [(&str, Command); 4] = [
+        ("60.40", |worker| {
+            worker.publish(1, "missing", "", 0, NO_PROPERTIES, b"failed");
+            worker.publish(1, "", "other", 0, NO_PROPERTIES, b"skipped");
+        }),
+        ("50.10", |worker| worker.send_declare(1, "missing", PASSIVE, &[])),
+        // The octet sets `no-wait`.
+        ("50.20", |worker| {
+            let bind = args().short(0).text("other").text("missing").text("").octet(1).table(&[]);
+            worker.send_method(1, QUEUE_BIND, bind);
+        }),
+        ("60.80", |worker| worker.ack(1, false)),
+    ];
+    let (gateway, mut client) = start();
+    declare(&mut client, "other", &[]);
+    for (method, command) in commands {
+        for (channel, close, close_ok) in CLOSES {
+            for mut worker in [Amqp::connect(&gateway.address("amqp")), connect(&gateway)] {
+                // The error of a channel with a no-ack consumer waits for the last delivery.
+                if method == "60.80" {
+                    worker.consume("other", "c", NO_ACK);
+                }
+                worker.pipeline(|worker| {
+                    command(worker);
+                    worker.send_method(channel, close, args().short(200).text("").short(0).short(0));
+                });
+                let error = worker.method().summary();
+                assert!(error.starts_with("channel 40") && error.ends_with(method), "{method}: {error}");
+                worker.expect_method(close_ok);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_close_is_answered_after_a_returned_message_and_a_failed_commit() {
+    let (gateway, mut client) = start();
+    declare_full_queue(&mut client);
+    for (channel, close, close_ok) in CLOSES {
+        for is_transaction in [false, true] {
+            let mut worker = Amqp::connect(&gateway.address("amqp"));
+            worker.pipeline(|worker| {
+                if is_transaction {
+                    worker.send_method(1, TX_SELECT, args());
+                    worker.publish(1, "", "full", 0, NO_PROPERTIES, b"refused");
+                    worker.send_method(1, TX_COMMIT, args());
+                } else {
+                    worker.publish(1, "", "missing", MANDATORY, NO_PROPERTIES, b"returned");
+                }
+                worker.send_method(channel, close, args().short(200).text("").short(0).short(0));
+            });
+            if is_transaction {
+                worker.expect_method(TX_SELECT_OK);
+                worker.expect_method(CHANNEL_CLOSE);
+            } else {
+                worker.expect_method(BASIC_RETURN);
+                assert_eq!(worker.content().body, b"returned");
+            }
+            worker.expect_method(close_ok);
+        }
+    }
+}
+
 #[test]
 fn no_message_is_removed_behind_a_failed_nowait_method() {
     let (gateway, mut client) = start();

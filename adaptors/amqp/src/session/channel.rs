@@ -84,7 +84,7 @@ pub(super) struct Channel {
     pub(super) reply_queue: Option<Name>,
     /// The exchange whose existence was last checked for a transactional publish.
     pub(super) checked_exchange: Option<Name>,
-    /// Whether the next `basic.qos-ok` or `channel.close-ok` must wait for the broker. It is set by a publish,
+    /// Whether the next `basic.qos-ok` or `close-ok` must wait for the broker. It is set by a publish,
     /// whose error would have to be sent first.
     pub(super) needs_barrier: bool,
     /// Counts the channel against its user's limit.
@@ -151,6 +151,13 @@ impl Channel {
             Request::Credit(Credit::Consumer(NO_CONSUMER, None)),
             out,
         )
+    }
+
+    /// Makes a close wait for the errors of earlier publishes.
+    pub(super) fn await_publishes(&mut self, connection: &mut ConnectionState, out: &mut Outbound) {
+        if self.phase == Phase::Open && std::mem::take(&mut self.needs_barrier) {
+            self.request_barrier(connection, MethodId::NONE, Continuation::PublishBarrier, out);
+        }
     }
 
     /// Sends a reply after all pending ones.
@@ -254,12 +261,12 @@ impl Channel {
         self.reply(LocalReply::Fail(failure), out);
     }
 
-    /// Handles the client's `channel.close`.
+    /// Handles the client's `channel.close`, once all earlier methods have their replies.
     pub(super) fn on_client_close(&mut self, connection: &mut ConnectionState, out: &mut Outbound) {
         match self.phase {
             Phase::Open => {}
-            Phase::Failing | Phase::Closing => self.pending.clear(),
-            Phase::ClientClosing | Phase::Closed => return,
+            Phase::Closing => self.pending.clear(),
+            Phase::Failing | Phase::ClientClosing | Phase::Closed => return,
         }
         self.phase = Phase::ClientClosing;
         match self.release(connection, out) {
@@ -376,13 +383,7 @@ impl Channel {
         let Some(Pending::Broker { method, continuation, .. }) = self.pending.remove(index) else {
             return Ok(());
         };
-        let outcome = match self.phase {
-            Phase::ClientClosing if !matches!(continuation, Continuation::Closed) => {
-                result.map(drop).or(Ok(()))
-            }
-            _ => self.complete(connection, method, continuation, result, out),
-        };
-        match outcome {
+        match self.complete(connection, method, continuation, result, out) {
             Err(failure) if failure.scope == Scope::Channel => self.fail_now(connection, failure, out),
             Err(failure) => return Err(failure),
             Ok(()) => {}
@@ -403,28 +404,43 @@ impl Channel {
             Ok(_) | Err(BrokerError::UnknownDelivery | BrokerError::QueueFull { .. }) => Ok(()),
             // Without confirms there is no way to report it. The bridge logs and counts the failure.
             Err(BrokerError::Engine { .. }) => Ok(()),
-            // Without confirms, nothing else tells a closing client that its later publishes were skipped.
-            Err(error) if self.phase == Phase::ClientClosing && self.has_barrier_after(id) => {
-                self.put_close(&connection.failure(error, super::content::PUBLISH), out);
-                Ok(())
-            }
-            Err(_) if self.phase != Phase::Open => Ok(()),
-            Err(error) => {
-                let failure = connection.failure(error, super::content::PUBLISH);
-                if failure.scope == Scope::Connection {
-                    return Err(failure);
-                }
-                self.fail_now(connection, failure, out);
-                Ok(())
-            }
+            Err(error) if self.reports(id) => self.fail_publish(connection, error, out),
+            Err(_) => Ok(()),
         }
     }
 
-    fn has_barrier_after(&self, publish: RequestId) -> bool {
-        use Continuation::{PublishBarrier, QosBarrier};
-        self.pending.iter().any(
-            |p| matches!(p, Pending::Broker { id, continuation: PublishBarrier | QosBarrier, .. } if *id > publish),
-        )
+    /// Returns whether the client still learns that a publish has failed or was returned.
+    pub(super) fn reports(&self, publish: RequestId) -> bool {
+        match (self.phase, self.pending.front()) {
+            (Phase::Open, _) => true,
+            (
+                Phase::ClientClosing,
+                Some(Pending::Broker { id, continuation: Continuation::PublishBarrier, .. }),
+            ) => *id > publish,
+            _ => false,
+        }
+    }
+
+    /// Closes the channel with the error of a publish that it [reports](Self::reports).
+    pub(super) fn fail_publish(
+        &mut self,
+        connection: &mut ConnectionState,
+        error: BrokerError,
+        out: &mut Outbound,
+    ) -> Result<(), Failure> {
+        let failure = connection.failure(error, super::content::PUBLISH);
+        if failure.scope == Scope::Connection {
+            return Err(failure);
+        }
+        if self.phase == Phase::ClientClosing {
+            self.put_close(&failure, out);
+            // Without the barrier, the publishes that the broker skips cause no further error.
+            self.pending.pop_front();
+            self.flush_local_replies(out);
+        } else {
+            self.fail_now(connection, failure, out);
+        }
+        Ok(())
     }
 
     /// Continues the operation that waited for `result`: sends its reply, or its next broker request.

@@ -62,10 +62,13 @@ impl Dispatcher {
         };
         let connection = &mut self.connection;
         if channel.phase != Phase::Open {
-            // A client may reuse the number without waiting for `close-ok`.
-            if channel.phase == Phase::ClientClosing
-                && kind == FrameType::Method
-                && matches!(Method::decode(payload), Ok(Method::ChannelOpen { .. }))
+            // A client may reuse the number without waiting for `close-ok`, and a queued error precedes `close-ok`.
+            if kind == FrameType::Method
+                && matches!(
+                    (channel.phase, Method::decode(payload)),
+                    (Phase::ClientClosing, Ok(Method::ChannelOpen { .. }))
+                        | (Phase::Failing, Ok(Method::ChannelClose { .. }))
+                )
             {
                 return Ok(FrameOutcome::Retry);
             }
@@ -99,6 +102,17 @@ impl Dispatcher {
             self.remove_channel(number, out);
         }
         Ok(FrameOutcome::Consumed)
+    }
+
+    /// Returns whether the client's `connection.close` must wait, because an earlier method or publish may still
+    /// fail.
+    pub(super) fn must_defer_close(&mut self, out: &mut Outbound) -> bool {
+        let mut must_wait = false;
+        for channel in self.channels.values_mut() {
+            channel.await_publishes(&mut self.connection, out);
+            must_wait |= !channel.pending.is_empty();
+        }
+        must_wait
     }
 
     fn remove_channel(&mut self, number: u16, out: &mut Outbound) {
@@ -183,8 +197,7 @@ impl Dispatcher {
             }
             Effect::Returned { id, envelope, frame } => {
                 let (number, _) = split_id(id);
-                let channel = self.channels.get(&number);
-                if let Some(channel) = channel.filter(|c| c.owns(id) && c.phase == Phase::Open) {
+                if let Some(channel) = self.channels.get(&number).filter(|c| c.owns(id) && c.reports(id)) {
                     let vhost = self.connection.vhost.clone();
                     let origin = Origin { vhost, name: Default::default(), id: 0, seq: 0 };
                     let headers = &self.connection.headers;
@@ -264,19 +277,21 @@ impl Dispatcher {
         if let Ok(index) = self.connection.unconfirmed.binary_search(&id) {
             self.connection.unconfirmed.remove(index);
         }
-        let Some(channel) = self.channel_of(id).filter(|c| c.phase == Phase::Open) else { return Ok(()) };
+        let Some(channel) = self.channel_of(id).filter(|c| c.reports(id)) else { return Ok(()) };
         let number = channel.number;
         let Some(channel) = self.channels.get_mut(&number) else { return Ok(()) };
         use framegate_broker::BrokerError::{Conflict, Engine, QueueFull, StorageFailed};
         if matches!(error, QueueFull { .. } | Engine { .. } | Conflict | StorageFailed) {
-            channel.nack_publish(out);
+            // A closing channel no longer counts its confirms.
+            if channel.phase == Phase::Open {
+                channel.nack_publish(out);
+            }
             return Ok(());
         }
-        let failure = self.connection.failure(error, super::content::PUBLISH);
-        if failure.scope == Scope::Connection {
-            return Err(failure);
+        channel.fail_publish(&mut self.connection, error, out)?;
+        if channel.phase == Phase::Closed {
+            self.remove_channel(number, out);
         }
-        channel.fail_now(&mut self.connection, failure, out);
         Ok(())
     }
 
@@ -372,9 +387,7 @@ fn method(
             return Err(Failure::new(Code::ChannelError, id, "second 'channel.open' seen"));
         }
         Method::ChannelClose { .. } => {
-            if channel.needs_barrier && matches!(channel.mode, Mode::Plain) {
-                channel.request_barrier(connection, id, Continuation::PublishBarrier, out);
-            }
+            channel.await_publishes(connection, out);
             channel.on_client_close(connection, out);
             true
         }
@@ -403,7 +416,8 @@ fn method(
 }
 
 /// Returns whether a method has to wait for the outcome of earlier ones, because it would remove or confirm
-/// messages although one of them closes the channel. The broker does the same for a failed publish.
+/// messages, or hide the error, although one of them closes the channel. The broker does the same for a failed
+/// publish.
 fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
     let may_close_channel = |pending: &Pending| match pending {
         // A transactional publish checks its exchange, but so does the commit.
@@ -417,7 +431,8 @@ fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
     };
     match method {
         _ if channel.pending.is_empty() => false,
-        Method::QueuePurge { .. }
+        Method::ChannelClose { .. }
+        | Method::QueuePurge { .. }
         | Method::QueueDelete { .. }
         | Method::QueueUnbind { .. }
         | Method::ExchangeDelete { .. }
@@ -428,8 +443,9 @@ fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
         | Method::BasicNack { .. }
         | Method::BasicReject { .. }
         | Method::TxCommit {} => channel.pending.iter().any(may_close_channel),
-        // The error for a missing queue waits for a stream lookup, so a confirm could overtake it.
-        Method::BasicPublish { .. } if matches!(channel.mode, Mode::Confirm { .. }) => {
+        // The error for a missing queue waits for a stream lookup, so a confirm could overtake it. A transaction
+        // routes its publishes at once, which needs the earlier bindings.
+        Method::BasicPublish { .. } if !matches!(channel.mode, Mode::Plain) => {
             channel.pending.iter().any(may_close_channel)
         }
         _ => false,

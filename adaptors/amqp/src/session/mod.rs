@@ -192,6 +192,10 @@ impl AmqpSession {
         }
         let id = MethodId::from_payload(payload);
         let method = Method::decode(payload).map_err(|error| Failure::from_decode(error, id))?;
+        let is_close = matches!(method, Method::ConnectionClose { .. }) && self.state == State::Open;
+        if is_close && self.dispatcher.must_defer_close(out) {
+            return Ok(FrameOutcome::Retry);
+        }
         self.connection_method(channel, &method, out).map(|()| FrameOutcome::Consumed)
     }
 

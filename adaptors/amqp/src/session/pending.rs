@@ -62,7 +62,7 @@ pub(super) enum Continuation {
     Get { consumer: ConsumerId, no_ack: bool },
     /// A no-op that orders `basic.qos-ok` after the errors of earlier publishes.
     QosBarrier,
-    /// A no-op that orders `channel.close-ok` after the errors of earlier publishes.
+    /// A no-op that orders a channel's or connection's `close-ok` after the errors of earlier publishes.
     PublishBarrier,
     /// A `tx.commit`.
     Committed,
