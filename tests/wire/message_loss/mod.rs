@@ -11,6 +11,7 @@ mod lagging_consumers;
 mod layers;
 mod outages;
 mod stream_limits;
+mod transactions;
 mod undeliverable;
 
 use harness::amqp_spec::*;

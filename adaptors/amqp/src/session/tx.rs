@@ -1,9 +1,13 @@
 //! Transactions. Publishes and settlements are buffered in the session until `tx.commit`.
+//!
+//! As in RabbitMQ, the bindings at the time of a publish decide where its message goes.
 
 use std::collections::HashSet;
 
 use framegate_adaptor_api::{Held, Outbound};
-use framegate_broker::{BrokerError, Define, Lease, Name, Outcome, Publish, Request, Settle};
+use framegate_broker::{
+    BrokerError, ConnectionEvent, Define, Lease, Name, Outcome, Publish, Request, Settle,
+};
 
 use super::channel::{Channel, Mode};
 use super::connection::ConnectionState;
@@ -37,15 +41,20 @@ pub(super) struct TxUsage {
 /// One buffered operation of a transaction.
 #[derive(Debug)]
 pub(super) enum Part {
-    Publish(Box<Publish>),
-    Settle { tag: u64, multiple: bool, outcome: Outcome },
+    /// A publish and its route.
+    Publish(Box<(Publish, Option<ConnectionEvent>)>),
+    Settle {
+        tag: u64,
+        multiple: bool,
+        outcome: Outcome,
+    },
 }
 
 impl Tx {
     fn add(
         &mut self,
         usage: &mut TxUsage,
-        part: Part,
+        mut part: Part,
         bytes: usize,
         method: MethodId,
         out: &Outbound,
@@ -56,8 +65,8 @@ impl Tx {
             );
             return Err(Failure::new(Code::ResourceError, method, text));
         }
-        let held = match &part {
-            Part::Publish(publish) => out.hold_publish(&mut self.held, publish),
+        let held = match &mut part {
+            Part::Publish(routed) => out.hold_routed(&mut self.held, &routed.0).map(|route| routed.1 = route),
             Part::Settle { .. } => out.hold(&mut self.held, SETTLE_BYTES),
         };
         held.map_err(|error| match &error {
@@ -135,7 +144,7 @@ impl Channel {
         let exchange: Name = publish.exchange.clone();
         let bytes = publish.frame.as_bytes().len();
         if let Mode::Tx(tx) = &mut self.mode {
-            tx.add(&mut connection.tx_usage, Part::Publish(Box::new(publish)), bytes, method, out)?;
+            tx.add(&mut connection.tx_usage, Part::Publish(Box::new((publish, None))), bytes, method, out)?;
         }
         if !exchange.is_empty() && self.checked_exchange.as_ref() != Some(&exchange) {
             self.checked_exchange = Some(exchange.clone());
@@ -197,8 +206,10 @@ impl Channel {
         let mut requests = Vec::with_capacity(parts.len());
         for part in parts {
             let (tag, multiple, outcome) = match part {
-                Part::Publish(publish) => {
-                    requests.push(Request::Publish(*publish));
+                Part::Publish(routed) => {
+                    let (publish, route) = *routed;
+                    requests.extend(route.map(Request::Report));
+                    requests.push(Request::Publish(publish));
                     continue;
                 }
                 Part::Settle { tag, multiple, outcome } => (tag, multiple, outcome),

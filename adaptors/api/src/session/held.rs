@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{BrokerError, Name, Publish, PublishCheck};
+use framegate_broker::{BrokerError, ConnectionEvent, Name, Publish, PublishCheck};
 
 use super::budget::{Hold, UnfinishedBudget};
 
@@ -44,8 +44,18 @@ impl Account {
         publish: &Publish,
     ) -> Result<(), BrokerError> {
         self.check.check(publish)?;
-        let keys = publish.keys.iter().map(|key| size_of::<Name>() + key.len()).sum::<usize>();
-        self.charge(held, PUBLISH_BYTES + keys + publish.frame.as_bytes().len())
+        self.charge(held, publish_bytes(publish))
+    }
+
+    pub(crate) fn charge_routed(
+        self: &Arc<Self>,
+        held: &mut Held,
+        publish: &Publish,
+    ) -> Result<Option<ConnectionEvent>, BrokerError> {
+        let route = self.check.route(publish)?;
+        let route_bytes = if let Some(ConnectionEvent::Routed(kept)) = &route { kept.bytes() } else { 0 };
+        self.charge(held, publish_bytes(publish) + route_bytes)?;
+        Ok(route)
     }
 
     pub(crate) fn charge(self: &Arc<Self>, held: &mut Held, bytes: usize) -> Result<(), BrokerError> {
@@ -60,6 +70,11 @@ impl Account {
     fn hold(&self) -> MutexGuard<'_, Hold> {
         self.hold.locked()
     }
+}
+
+fn publish_bytes(publish: &Publish) -> usize {
+    let keys = publish.keys.iter().map(|key| size_of::<Name>() + key.len()).sum::<usize>();
+    PUBLISH_BYTES + keys + publish.frame.as_bytes().len()
 }
 
 impl fmt::Debug for Account {

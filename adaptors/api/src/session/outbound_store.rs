@@ -1,7 +1,10 @@
 //! The methods with which a session uses the key-value store and claims names.
 
-use framegate_broker::{RequestId, SessionRequest, StoreBatch, StoreRequest};
+use framegate_broker::{
+    BrokerError, ConnectionEvent, Publish, RequestId, SessionRequest, StoreBatch, StoreRequest,
+};
 
+use super::held::Held;
 use super::outbound::Outbound;
 
 /// # Stored state and claims
@@ -20,6 +23,20 @@ impl Outbound {
     /// the keys and values of all sessions. While publishers are blocked, only a batch that publishes waits.
     pub fn commit(&mut self, id: RequestId, batch: StoreBatch) {
         self.push_store(id, StoreRequest::Commit(batch));
+    }
+
+    /// Like [`hold_publish`](Self::hold_publish), and also returns the current route of the publish. Report that
+    /// directly before the publish, within the atomic request.
+    ///
+    /// # Errors
+    /// As for `hold_publish`.
+    #[doc(hidden)]
+    pub fn hold_routed(
+        &self,
+        held: &mut Held,
+        publish: &Publish,
+    ) -> Result<Option<ConnectionEvent>, BrokerError> {
+        self.account.as_ref().map_or(Ok(None), |account| account.charge_routed(held, publish))
     }
 
     /// Reads a key. The reply is `Reply::Value`, once the value is durable. It reflects the session's earlier

@@ -10,10 +10,12 @@ use super::{Broker, route};
 use crate::runtime::Executor;
 use crate::shard::command::Task;
 use crate::types::error::{BrokerError, Kind};
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Publish, Request};
+use crate::types::targets::KeptRoute;
 
 impl Broker {
     /// Returns the estimated memory of exchanges, bindings and queue arguments, and the limit for new ones.
@@ -60,16 +62,32 @@ impl PublishCheck {
     /// `Forbidden` if one is missing, or the error of an invalid destination or an oversized message. Other
     /// errors are left to the submission, which checks again.
     pub fn check(&self, publish: &Publish) -> Result<(), BrokerError> {
+        self.route(publish).map(drop)
+    }
+
+    /// Like [`check`](Self::check), and also returns the destinations that the bindings select now. The default
+    /// exchange has no bindings, so it yields no route.
+    ///
+    /// # Errors
+    /// As for `check`.
+    #[doc(hidden)]
+    pub fn route(&self, publish: &Publish) -> Result<Option<ConnectionEvent>, BrokerError> {
         let (shared, principal) = (self.executor.shared(), self.principal.load());
         let task = route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone()));
-        let Task::RefusedPublish(error, _) = task else { return Ok(()) };
+        let error = match task {
+            Task::Publish(routed) if !routed.publish.exchange.is_empty() => {
+                return Ok(Some(ConnectionEvent::Routed(KeptRoute(Box::new(routed.targets)))));
+            }
+            Task::RefusedPublish(error, _) => error,
+            _ => return Ok(None),
+        };
         match error {
             // The last three are found before the permissions are checked.
             BrokerError::Forbidden { .. }
             | BrokerError::Invalid { .. }
             | BrokerError::TooLarge { .. }
             | BrokerError::Reserved { kind: Kind::Queue, .. } => Err(error),
-            _ => Ok(()),
+            _ => Ok(None),
         }
     }
 }

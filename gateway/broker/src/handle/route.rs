@@ -11,6 +11,7 @@ use crate::shard::command::Task;
 use crate::shared::Shared;
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::RequestId;
 use crate::types::internal;
 use crate::types::kv::WriteBatch;
@@ -32,7 +33,18 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
             }
         }
         Request::Atomic(requests) => {
-            let tasks = requests.into_iter().map(|r| route(shared, principal, vhost, r)).collect();
+            let (mut tasks, mut kept) = (Vec::with_capacity(requests.len()), None);
+            for request in requests {
+                if let Request::Report(ConnectionEvent::Routed(earlier)) = request {
+                    kept = Some(earlier);
+                    continue;
+                }
+                let mut task = route(shared, principal, vhost, request);
+                if let (Task::Publish(routed), Some(earlier)) = (&mut task, kept.take()) {
+                    routed.targets = *earlier.0;
+                }
+                tasks.push(task);
+            }
             check_atomic_size(shared, Task::Atomic(tasks))
         }
         Request::Job(mut request) => {

@@ -2,6 +2,7 @@
 
 use crate::types::ids::RequestId;
 use crate::types::name::Name;
+use crate::types::targets::KeptRoute;
 
 /// The predeclared exchange for broker events. Clients may bind to it but not publish to it.
 pub const AMQ_EVENT: &str = "amq.framegate.event";
@@ -152,6 +153,10 @@ pub enum ConnectionEvent {
         /// The session closes only at the failure of a request with an id from 1 up to this one.
         last_id: u64,
     },
+    /// Within an atomic request, the publish that follows was routed earlier. It is authorized again, but keeps these
+    /// destinations. Created by [`PublishCheck::route`](crate::PublishCheck::route).
+    #[doc(hidden)]
+    Routed(KeptRoute),
 }
 
 impl ConnectionEvent {

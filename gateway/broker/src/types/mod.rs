@@ -39,6 +39,7 @@ pub(crate) mod schedule;
 pub(crate) mod session;
 pub(crate) mod session_store;
 pub(crate) mod statistics;
+pub(crate) mod targets;
 pub(crate) mod topic_grant;
 pub(crate) mod transfer;
 pub(crate) mod vhost_bytes;

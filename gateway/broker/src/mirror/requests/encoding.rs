@@ -190,7 +190,8 @@ enums! {
         0 ChannelOpened(channel), 1 ChannelClosed(channel), 2 ChannelFlow { channel, active }, 3 Failed(error),
         4 Closing(reason), 5 SafeDeliverySize { data_bytes, attribute_bytes }, 6 EventSkipped { topic },
         7 AcksOnWrite, 8 Draining, 9 GatewayLost, 10 StopsAtFailedPublish { channel_mask },
-        11 ClosesAtFailedPublish { last_id }
+        11 ClosesAtFailedPublish { last_id };
+        Self::Routed(_)
     }
     Answer { 0 None, 1 Watermark, 2 Reply }
     Lease { 0 Positions(consumer, positions), 1 Token(token) }

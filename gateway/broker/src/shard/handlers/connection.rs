@@ -93,6 +93,8 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
                 shard.failed_channels.add_connection(id, FailureScope::Connection { last_id });
             }
         }
+        // Routing consumes this event.
+        ConnectionEvent::Routed(_) => {}
         ConnectionEvent::Draining => {
             shard.consumers.set_draining(id);
             stop_deliveries(shard, id);
