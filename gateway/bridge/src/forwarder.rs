@@ -83,7 +83,8 @@ impl Forwarder {
 
     /// Sends a message under each of its routing keys that belongs to the engine.
     fn send(&self, Delivery { envelope, frame, .. }: &Delivery) -> Vec<oneshot::Receiver<SendResult>> {
-        let clock_offset_ms = self.context.broker.clock_offset_ms();
+        let broker = &self.context.broker;
+        let clock_offset_ms = broker.clock_offset_ms() + broker.calendar().lead_ms().cast_signed();
         let keys = envelope.keys.iter().filter(|key| self.context.settings.topics.contains(key));
         keys.map(|topic| {
             let mut message = ExternalMessage::new(topic.clone(), frame.clone());

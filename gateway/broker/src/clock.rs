@@ -3,6 +3,8 @@
 //! Deadlines are stored as broker time, so TTLs, delays and intervals keep their length when the system clock
 //! is set. Calendar times, such as those of cron patterns, are converted with the current `ClockOffset`.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -31,7 +33,7 @@ pub(crate) struct ClockOffset(pub(crate) i64);
 
 impl ClockOffset {
     /// Rounds an offset below the step threshold to zero.
-    fn significant(ms: i64) -> Self {
+    pub(crate) fn significant(ms: i64) -> Self {
         Self(if ms.abs() < STEP_MS_MIN { 0 } else { ms })
     }
 
@@ -46,6 +48,39 @@ impl ClockOffset {
 
     pub(crate) fn to_system(self, broker_ms: u64) -> u64 {
         broker_ms.saturating_add_signed(-self.0)
+    }
+}
+
+/// The clock for absolute times that come from other machines, such as an event's expiry time.
+///
+/// It is the system clock without the lead that a takeover found, over both the log and the store. Unlike broker
+/// time, it follows a forward step, which usually corrects the system clock.
+#[derive(Debug, Clone, Default)]
+pub struct CalendarClock {
+    lead_ms: Arc<AtomicU64>,
+}
+
+impl CalendarClock {
+    /// Returns the time in ms since the Unix epoch.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        system_time_ms().saturating_sub(self.lead_ms())
+    }
+
+    /// Returns by how much the system clock is ahead of this clock.
+    #[must_use]
+    pub fn lead_ms(&self) -> u64 {
+        self.lead_ms.load(Ordering::Relaxed)
+    }
+
+    /// Takes the lead from the offset with which a broker starts.
+    pub(crate) fn start(&self, offset: ClockOffset) {
+        self.lead_ms.store(offset.lag_ms(), Ordering::Relaxed);
+    }
+
+    /// Drops the part of the lead that a backward step has corrected.
+    pub(crate) fn on_step(&self, offset: ClockOffset) {
+        self.lead_ms.fetch_min(offset.lag_ms(), Ordering::Relaxed);
     }
 }
 

@@ -54,6 +54,8 @@ mod state;
 mod tests;
 mod types;
 
+#[doc(hidden)]
+pub use clock::CalendarClock;
 pub use compat::*;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
 pub use handle::{Broker, Connection, Follower, KvStore, Outbox, Startup};

@@ -64,13 +64,13 @@ pub trait Ownership: Send + Sync {
         Ok(None)
     }
 
-    /// Returns by how much this node's system clock is at least ahead of the store's clock. Blocks the calling
-    /// thread.
+    /// Returns this node's system time minus the store's time. Of the values that a slow reply allows, it is the
+    /// closest to zero. Blocks the calling thread.
     ///
     /// # Errors
     /// `Unavailable` if the store does not answer.
-    fn clock_lead(&self, _shard: ShardId) -> Result<Duration, StoreError> {
-        Ok(Duration::ZERO)
+    fn clock_skew_ms(&self, _shard: ShardId) -> Result<i64, StoreError> {
+        Ok(0)
     }
 }
 

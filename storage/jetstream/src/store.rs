@@ -223,8 +223,8 @@ impl Ownership for JetStreamStore {
         self.stream.retry().run(|| self.stream.last_block_age())
     }
 
-    fn clock_lead(&self, _shard: ShardId) -> Result<Duration> {
-        self.stream.retry().run(|| self.stream.clock_lead())
+    fn clock_skew_ms(&self, _shard: ShardId) -> Result<i64> {
+        self.stream.retry().run(|| self.stream.clock_skew_ms())
     }
 }
 

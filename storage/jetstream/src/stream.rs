@@ -279,10 +279,12 @@ impl Stream {
         }
     }
 
-    /// Returns by how much the system clock is ahead of the leader's. A slow reply only lowers the result.
-    pub(crate) fn clock_lead(&self) -> Result<Duration> {
-        let own = UNIX_EPOCH.elapsed().unwrap_or_default();
-        Ok(own.saturating_sub(self.time_ms()?.map_or(own, Duration::from_millis)))
+    /// Returns system time minus the leader's time. A slow reply only brings the result closer to zero.
+    pub(crate) fn clock_skew_ms(&self) -> Result<i64> {
+        let own_ms = || UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+        let sent_ms = own_ms();
+        let Some(leader_ms) = self.time_ms()?.map(u64::cast_signed) else { return Ok(0) };
+        Ok((sent_ms - leader_ms).max(0) + (own_ms() - leader_ms).min(0))
     }
 
     /// Returns the time on the leader's clock.

@@ -14,14 +14,17 @@ use framegate_storage_jetstream::JetStreamStore;
 use framegate_storage_memory::MemoryStore;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{MESSAGE_EXPIRY, message, v5};
-use harness::{Gateway, Options};
+use harness::websocket::Ws;
+use harness::{Gateway, Options, http};
+use serde_json::json;
 
-use crate::gateways::options;
+use crate::gateways::{hand_over, options, wait_for_owner};
 use crate::jetstream::proxy::{Mode, Proxy};
 use crate::nats::Nats;
 
 const SHARD: ShardId = ShardId(0);
 const HOUR: Duration = Duration::from_secs(3600);
+const SHIFTED: &str = "adjusting stored times";
 
 /// Claims a store and writes an empty record, with a timestamp that is an hour behind this machine's clock.
 fn write_an_hour_behind(store: &dyn ShardStore) -> Claim {
@@ -44,22 +47,29 @@ fn take_over(nats: &Nats, options: Options) -> Gateway {
     Gateway::start_with(with_optional_listeners(options))
 }
 
+/// Returns the options of a gateway to which NATS's clock shows another year.
+fn with_nats_in(nats: &Nats, year: [u8; 4]) -> (Proxy, Options) {
+    let proxy = Proxy::start(nats);
+    proxy.set(Mode::SetYear(year));
+    let servers = format!("{:?}", proxy.route(nats.options()).servers);
+    (proxy, options(nats, "g0", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers))
+}
+
 #[test]
 fn a_stalled_last_write_does_not_set_broker_time_back() {
     let nats = Nats::single();
     let gateway = take_over(&nats, options(&nats, "g0", ""));
     let offset = gateway.metric("framegate_clock_offset_seconds");
     assert!(offset.abs() < 1.0, "the offset is {offset} s");
+    let log = gateway.log();
+    assert!(!log.contains("the system clock is") && !log.contains(SHIFTED), "{log}");
 }
 
 #[test]
 fn a_gateway_whose_clock_is_ahead_continues_the_time_of_the_log() {
     let nats = Nats::single();
-    let proxy = Proxy::start(&nats);
-    proxy.set(Mode::SetClockBack);
-    let servers = format!("{:?}", proxy.route(nats.options()).servers);
-    let gateway =
-        take_over(&nats, options(&nats, "g0", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers));
+    let (_proxy, options) = with_nats_in(&nats, *b"2000");
+    let gateway = take_over(&nats, options);
     let offset = gateway.metric("framegate_clock_offset_seconds");
     assert!((offset + HOUR.as_secs_f64()).abs() < 30.0, "the offset is {offset} s");
     assert!(gateway.log().contains("the system clock is ahead"), "{}", gateway.log());
@@ -71,6 +81,41 @@ fn a_gateway_whose_clock_is_ahead_continues_the_time_of_the_log() {
     publisher.publish(&message("t", "timed").with_number(MESSAGE_EXPIRY, 600));
     let received = subscriber.take();
     assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=600]), "{received:?}");
+}
+
+#[test]
+fn a_gateway_whose_clock_is_ahead_does_not_expire_an_event_early() {
+    let nats = Nats::single();
+    let (_proxy, options) = with_nats_in(&nats, *b"2000");
+    let gateway = take_over(&nats, options);
+    let mut subscriber = v5("").open(&gateway);
+    subscriber.subscribe("t", 1);
+
+    // The publishers agree with the log, and their events have ten minutes left.
+    let expiry = (jiff::Timestamp::now() - Duration::from_secs(3000)).to_string();
+    let event =
+        |id| json!({"specversion": "1.0", "id": id, "source": "/", "type": "t", "expirytime": expiry});
+    let address = gateway.address("http");
+    assert_eq!(http::publish(&address, "t", &event("http")).status, 202);
+    Ws::connect(&address).call(json!({"op": "publish", "topic": "t", "event": event("ws")}));
+    for _ in 0..2 {
+        let received = subscriber.take();
+        assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=630]), "{received:?}");
+    }
+}
+
+#[test]
+fn the_next_owner_makes_up_for_a_gateway_whose_clock_is_behind() {
+    let nats = Nats::single();
+    let (_proxy, behind) = with_nats_in(&nats, *b"2100");
+    let first = Gateway::start_with(behind);
+    assert!(first.log().contains("the system clock is behind"), "{}", first.log());
+    assert!(first.metric("framegate_clock_offset_seconds").abs() < 1.0);
+
+    let second = Gateway::start_with(options(&nats, "g1", ""));
+    hand_over(&first, "0", "g1").expect("a handover");
+    wait_for_owner(&second, 0, "g1");
+    assert!(second.log().contains(SHIFTED), "{}", second.log());
 }
 
 #[test]
@@ -114,8 +159,8 @@ impl Ownership for Jumped {
     fn last_block_age(&self, _: ShardId) -> Result<Option<Duration>, StoreError> {
         Ok(Some(HOUR))
     }
-    fn clock_lead(&self, _: ShardId) -> Result<Duration, StoreError> {
-        Ok(HOUR)
+    fn clock_skew_ms(&self, _: ShardId) -> Result<i64, StoreError> {
+        Ok(3_600_000)
     }
 }
 

@@ -1,4 +1,4 @@
-//! A TCP proxy between a store and NATS that can lose replies, delay requests and set back NATS's clock.
+//! A TCP proxy between a store and NATS that can lose replies, delay requests and set NATS's clock.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -17,8 +17,8 @@ pub(crate) enum Mode {
     DelayRequests,
     /// Delays requests but not pings, so that the client never notices the fault by itself.
     Stall,
-    /// Moves the timestamps in the replies of the JetStream API back to the year 2000.
-    SetClockBack,
+    /// Moves the timestamps in the replies of the JetStream API to this year.
+    SetYear([u8; 4]),
 }
 
 #[derive(Default)]
@@ -77,11 +77,11 @@ impl Proxy {
     }
 }
 
-fn set_clock_back(bytes: &mut [u8]) {
+fn set_year(bytes: &mut [u8], year: [u8; 4]) {
     for field in [&br#""ts":""#[..], br#""time":""#] {
         for start in 0..bytes.len().saturating_sub(field.len() + 3) {
             if bytes[start..].starts_with(field) {
-                bytes[start + field.len()..][..4].copy_from_slice(b"2000");
+                bytes[start + field.len()..][..4].copy_from_slice(&year);
             }
         }
     }
@@ -101,8 +101,8 @@ fn relay(mut from: TcpStream, mut to: TcpStream, fault: Mode, state: Arc<Mutex<S
                 Mode::Stall if &buffer[..len] != b"PING\r\n" => Mode::DelayRequests,
                 mode => mode,
             };
-            if mode == Mode::SetClockBack {
-                set_clock_back(&mut buffer[..len]);
+            if let Mode::SetYear(year) = mode {
+                set_year(&mut buffer[..len], year);
             }
             if mode != fault {
                 drop(state);

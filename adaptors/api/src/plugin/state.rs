@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Broker, contain};
+use framegate_broker::{Broker, CalendarClock, contain};
 
 use crate::time::SteadyClock;
 
@@ -41,6 +41,7 @@ struct Inner {
     clock: SteadyClock,
     /// Broker time minus `clock`. Neither follows steps of the system clock, so this is constant.
     broker_offset_ms: AtomicI64,
+    calendar: OnceLock<CalendarClock>,
 }
 
 impl Drop for Inner {
@@ -102,9 +103,18 @@ impl ServerState {
         self.0.clock.shifted(self.0.broker_offset_ms.load(Ordering::Relaxed))
     }
 
-    /// Aligns [`broker_clock`](Self::broker_clock) with a broker. The server calls this before it serves a shard.
+    /// Returns the time in ms since the Unix epoch, for comparison with a deadline that a client supplies.
+    ///
+    /// This is the system time, unless the server took its shard over with a clock that is ahead.
+    #[must_use]
+    pub fn calendar_now_ms(&self) -> u64 {
+        self.0.calendar.get().map_or_else(crate::now_ms, CalendarClock::now_ms)
+    }
+
+    /// Aligns the clocks with a broker. The server calls this once, before it serves a shard.
     #[doc(hidden)]
     pub fn align_broker_clock(&self, broker: &Broker) {
+        self.0.calendar.get_or_init(|| broker.calendar().clone());
         let broker_ms = crate::now_ms().cast_signed() + broker.clock_offset_ms();
         self.0.broker_offset_ms.store(broker_ms - self.0.clock.now_ms().cast_signed(), Ordering::Relaxed);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use framegate_adaptor_api::{SessionContext, now_ms};
+use framegate_adaptor_api::SessionContext;
 use framegate_broker::Name;
 
 use crate::codec::Codec;
@@ -56,7 +56,7 @@ impl Publisher {
             fallback: None,
             vhost,
             user,
-            now_ms: now_ms(),
+            now_ms: self.codec.state.calendar_now_ms(),
             settings,
         };
         let read = |(index, text): (usize, &Bytes)| {

@@ -19,7 +19,7 @@ use crate::types::callback::contain;
 use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
-use crate::types::external::{ExternalMessage, MessageSource, Receipt, system_time_ms};
+use crate::types::external::{ExternalMessage, MessageSource, Receipt};
 use crate::types::headers::DeathHeaderPlugin;
 use crate::types::ids::QueueId;
 use crate::types::job_message::JOB_REPLY_PREFIX;
@@ -146,7 +146,7 @@ pub(crate) fn resolve_external(
     let ExternalMessage { topic, mut frame, priority, expires_at_ms, dedup, mut deaths, source } = message;
     let user = frame.attr(FRAMEGATEUSER).map(str::to_owned);
     identify(&shared.headers, &mut frame, user.as_deref())?;
-    let ttl_ms = expires_at_ms.map(|deadline_ms| deadline_ms.saturating_sub(system_time_ms()));
+    let ttl_ms = expires_at_ms.map(|deadline_ms| deadline_ms.saturating_sub(shared.calendar.now_ms()));
     let mut publish = Publish { priority, ttl_ms, dedup, ..Publish::to_topic(topic, frame) };
     let mut targets = Targets::default();
     deaths.truncate(DEATHS_MAX);

@@ -10,7 +10,7 @@ use crate::shard::command::{Command, RoutedPublish, Task};
 use crate::shared::{Shared, SinkSlot};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
-use crate::types::external::{ExternalMessage, ExternalPosition, Receipt, system_time_ms};
+use crate::types::external::{ExternalMessage, ExternalPosition, Receipt};
 use crate::types::ids::RequestId;
 use crate::types::request::{Answer, Request};
 
@@ -174,7 +174,7 @@ fn take_messages<'s>(shared: &'s Shared, routed: &mut RoutedPublish) -> Vec<(&'s
     }
     // If a local copy recorded the key, the record would be dropped as a duplicate when it is read back.
     let dedup = publish.dedup.take();
-    let expires_at_ms = publish.ttl_ms.map(|ttl_ms| system_time_ms().saturating_add(ttl_ms));
+    let expires_at_ms = publish.ttl_ms.map(|ttl_ms| shared.calendar.now_ms().saturating_add(ttl_ms));
     let mut messages = Vec::with_capacity(targets.external.len());
     for target in targets.external.take() {
         targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);

@@ -7,7 +7,6 @@ use framegate_storage::{Block, BlockFlags, Claim, LogStatus, Lsn, Owner, ShardId
 
 use super::startup::{self, ReportChannel};
 use super::{Broker, KvReplica, Startup};
-use crate::clock::millis;
 use crate::limits::Limits;
 use crate::record::{Encoder, plan_parts, split_block};
 use crate::shard::log::recovery::{Batch, Recovered, StartError, check_bodies};
@@ -218,13 +217,12 @@ impl Follower {
     fn recover(&mut self, end: Lsn) -> Result<Box<Recovered>, StartError> {
         let mut recovered = self.replay_timed(Some(end))?;
         check_bodies(&recovered.state, &*self.store, SHARD)?;
-        if let Some(ownership) = self.store.ownership()
-            && let Some(age) = ownership.last_block_age(SHARD)?
-        {
+        let Some(ownership) = self.store.ownership() else { return Ok(recovered) };
+        if let Some(age) = ownership.last_block_age(SHARD)? {
             // The store's clock can jump too, as when another of its servers becomes the leader.
             recovered.stored_at = Instant::now().checked_sub(age).max(self.stored_after);
-            recovered.clock_lead_ms = millis(ownership.clock_lead(SHARD)?);
         }
+        recovered.clock_skew_ms = ownership.clock_skew_ms(SHARD)?;
         Ok(recovered)
     }
 

@@ -29,6 +29,7 @@ use tokio::sync::{oneshot, watch};
 use self::connection::Role;
 use self::pending_call::PendingCall;
 use self::transfers::Metered;
+use crate::clock::CalendarClock;
 use crate::destination::{self, AuthorizedSubscribe};
 use crate::feed::{self, Subscribe, Subscription};
 use crate::limits::Limits;
@@ -445,6 +446,13 @@ impl Broker {
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.shared().clock_offset_ms.load(Ordering::Relaxed)
+    }
+
+    /// Returns the clock for absolute times that come from other machines.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn calendar(&self) -> &CalendarClock {
+        &self.shared().calendar
     }
 
     /// Watches for a fatal storage error, after which the broker must be restarted.

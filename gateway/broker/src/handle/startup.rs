@@ -88,9 +88,11 @@ pub(super) fn start(
         (recovered.time_ms + recovered.state.clock_lag_ms).saturating_add(millis(stored_at.elapsed()))
     });
     // The last write may have stalled, and so be older than it seems. A clock that the store confirms is right.
-    let latest_ms = latest_ms.max(system_time_ms().saturating_sub(recovered.clock_lead_ms));
+    let lead_ms = recovered.clock_skew_ms.max(0).cast_unsigned();
+    let latest_ms = latest_ms.max(system_time_ms().saturating_sub(lead_ms));
     let (clock, now) = Clock::start(recovered.time_ms, latest_ms);
     shared.clock_offset_ms.store(clock.offset().0, Ordering::Relaxed);
+    shared.calendar.start(clock.offset());
     let shard = Shard::new(recovered, claim, store, shared, &commands, now)?;
     runtime::spawn(ShardDriver::new(shard, clock, receiver), &executor)?;
     Ok(executor)

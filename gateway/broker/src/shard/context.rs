@@ -48,6 +48,11 @@ impl Context {
         ClockOffset(self.shared.clock_offset_ms.load(Ordering::Relaxed))
     }
 
+    /// Returns broker time minus the time of the `CalendarClock`, for absolute times that clients supply.
+    pub(crate) fn calendar_offset(&self) -> ClockOffset {
+        ClockOffset(self.clock_offset().0 + self.shared.calendar.lead_ms().cast_signed())
+    }
+
     /// Converts a deadline in broker time to monotonic time. A past deadline is due now.
     pub(crate) fn to_monotonic(&self, wall_ms: u64) -> u64 {
         self.now.mono_ms.saturating_add(wall_ms.saturating_sub(self.now.wall_ms))

@@ -29,6 +29,7 @@ pub(crate) use self::route_links::RouteLink;
 use self::route_links::RouteLinks;
 use self::space::Space;
 use self::vhosts::ServedVhosts;
+use crate::clock::CalendarClock;
 use crate::feed::{FeedSource, Hub};
 use crate::histogram::Latencies;
 use crate::limits::{Limits, PACING_LATENCY_MS};
@@ -128,6 +129,7 @@ pub(crate) struct Shared {
     pub(crate) deleted_accounts: std::sync::Mutex<Option<AccountTest>>,
     /// Broker time minus system time.
     pub(crate) clock_offset_ms: AtomicI64,
+    pub(crate) calendar: CalendarClock,
     /// The number of live topic subscriptions.
     pub(crate) subscriptions: AtomicU64,
     /// Mirrors `failure`, so that the publish path takes no lock.
@@ -193,6 +195,7 @@ impl Shared {
             login_restorer: AssertUnwindSafe(OnceLock::new()),
             deleted_accounts: std::sync::Mutex::new(None),
             clock_offset_ms: AtomicI64::new(0),
+            calendar: CalendarClock::default(),
             subscriptions: AtomicU64::new(0),
             failed: AtomicBool::new(false),
             failure: watch::channel(None).0,

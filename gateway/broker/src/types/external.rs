@@ -1,7 +1,6 @@
 //! Topics that are stored outside the broker, in an engine such as Kafka.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use framegate_frame::Frame;
 
@@ -55,7 +54,8 @@ pub struct ExternalMessage {
     pub frame: Frame,
     /// The publisher's priority.
     pub priority: Option<i32>,
-    /// When the publisher's TTL ends, in Unix milliseconds of system time.
+    /// When the publisher's TTL ends, in Unix milliseconds. It is not in broker time, whose offset other
+    /// gateways do not share.
     pub expires_at_ms: Option<u64>,
     /// The deduplication key. It takes effect when the message is read back.
     pub dedup: Option<Dedup>,
@@ -105,13 +105,6 @@ impl ExternalMessage {
         let (deaths, source) = Default::default();
         Self { topic, frame, priority: None, expires_at_ms: None, dedup: None, deaths, source }
     }
-}
-
-/// Returns the system time in Unix milliseconds. Times sent to an engine use it, because broker time has a
-/// local offset that other gateways do not share.
-pub(crate) fn system_time_ms() -> u64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Where an engine stored a message.

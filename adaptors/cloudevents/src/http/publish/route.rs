@@ -4,8 +4,8 @@ use axum::body::Body;
 use axum::extract::Request as HttpRequest;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Response, StatusCode};
+use framegate_adaptor_api::Client;
 use framegate_adaptor_api::http::EngineTopics;
-use framegate_adaptor_api::{Client, now_ms};
 use framegate_broker::external::EngineFailure;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Answer, BrokerError, Effect, Publish, Request, RequestId};
@@ -68,7 +68,7 @@ pub(crate) async fn read_request(
         fallback: query.get("topic"),
         vhost: &client.vhost,
         user: client.principal.name(),
-        now_ms: now_ms(),
+        now_ms: context.codec.state.calendar_now_ms(),
         settings: &context.settings,
     };
     let submission = read(&publish_context, mode, body)?;

@@ -108,6 +108,8 @@ pub(crate) struct Shard {
     pacing: Pacing,
     compactor: Compactor,
     outages: pass::OutageProgress,
+    /// How far broker time trails the clock of a shared store. The logged lag is never less.
+    store_lag_ms: u64,
 }
 
 impl Shard {
@@ -121,7 +123,7 @@ impl Shard {
         now: Now,
     ) -> Result<Self, StartError> {
         let log = ShardLog::new(recovered.state, store, claim, Arc::clone(&shared));
-        startup::recover(log, recovered.time_ms, Context::new(shared, now), commands)
+        startup::recover(log, recovered.time_ms, recovered.clock_skew_ms, Context::new(shared, now), commands)
     }
 
     /// Handles one command. Its records and effects are buffered until [`end_pass`](Self::end_pass).
@@ -178,9 +180,11 @@ impl Shard {
         }
         self.ctx.advance(now);
         self.ctx.shared.clock_offset_ms.store(offset.0, Ordering::Relaxed);
+        self.ctx.shared.calendar.on_step(offset);
         if self.log.is_writable() {
-            if offset.lag_ms() != self.log.logged().clock_lag_ms {
-                self.log.append_synced(Record::Clock { shift_ms: 0, lag_ms: offset.lag_ms() });
+            let lag_ms = offset.lag_ms().max(self.store_lag_ms);
+            if lag_ms != self.log.logged().clock_lag_ms {
+                self.log.append_synced(Record::Clock { shift_ms: 0, lag_ms });
             }
             job::realign_schedules(self, step_ms);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use super::{Shard, arguments, connection, define, external, group, job, policy, session};
+use crate::clock::ClockOffset;
 use crate::record::Record;
 use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, PayloadSizes};
@@ -20,10 +21,12 @@ use crate::shard::topic::Topics;
 use crate::state::State;
 use crate::types::name::Name;
 
-/// Builds a shard on a recovered log. `last_write_ms` is the timestamp of the log's newest block.
+/// Builds a shard on a recovered log. `last_write_ms` is the timestamp of the log's newest block, and `skew_ms`
+/// is system time minus the time of a shared store.
 pub(super) fn recover(
     mut log: ShardLog,
     last_write_ms: u64,
+    skew_ms: i64,
     mut ctx: Context,
     commands: &CommandSender,
 ) -> Result<Shard, StartError> {
@@ -31,7 +34,12 @@ pub(super) fn recover(
     // `Start` is logged even after a clean stop. Otherwise, if this run's records were lost, the next run
     // would start as clean too and reuse sequence numbers.
     log.append_synced(Record::Start { clean: log.claim().clean });
-    let shift_ms = remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms), &ctx);
+    if ClockOffset::significant(skew_ms).lag_ms() > 0 {
+        tracing::warn!(skew_ms, "the system clock is behind the clock of the shared store");
+    }
+    let store_lag_ms = ClockOffset::significant(ctx.clock_offset().0 + skew_ms).lag_ms();
+    let elapsed_ms = ctx.now.wall_ms.saturating_sub(last_write_ms);
+    let shift_ms = remove_clock_lag(&mut log, elapsed_ms, store_lag_ms, &ctx);
     let mut shard = Shard {
         topology: build_topology(log.logged(), &ctx.shared.vhosts),
         bodies: BodyCache::start(&log, Arc::clone(&ctx.shared), commands.clone())?,
@@ -55,6 +63,7 @@ pub(super) fn recover(
         flow_control: Default::default(),
         pacing: Default::default(),
         outages: Default::default(),
+        store_lag_ms,
         log,
         ctx,
     };
@@ -75,13 +84,16 @@ pub(super) fn recover(
 /// broker time, which ignores such steps but restarts at system time. Without the shift, the step would count
 /// as downtime. `elapsed_ms` is the time since the last write. Returns the shift.
 ///
-/// Also logs the lag with which this run starts, if it took the shard over with a clock that is ahead.
-fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64, ctx: &Context) -> u64 {
-    let (lag_ms, new_lag_ms) = (log.logged().clock_lag_ms, ctx.clock_offset().lag_ms());
+/// Also logs the lag with which this run starts: behind its own system clock, or by `store_lag_ms` behind a shared
+/// store. Only the owner can measure the latter, because in the log a slow clock looks like a stalled write.
+fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64, store_lag_ms: u64, ctx: &Context) -> u64 {
+    let (lag_ms, new_lag_ms) = (log.logged().clock_lag_ms, ctx.clock_offset().lag_ms().max(store_lag_ms));
+    // Broker time has not made up the part of the lag by which this run trails the store too.
+    let made_up = ClockOffset::significant(store_lag_ms.cast_signed() - lag_ms.cast_signed());
     // The step may have been undone while the broker was stopped.
-    let shift_ms = lag_ms.min(elapsed_ms);
-    if lag_ms > 0 {
-        tracing::info!(shift_ms, "adjusting stored times for an earlier step of the system clock");
+    let shift_ms = made_up.lag_ms().min(elapsed_ms);
+    if shift_ms > 0 {
+        tracing::info!(shift_ms, "adjusting stored times for an earlier lag of broker time");
     }
     if lag_ms > 0 || new_lag_ms > 0 {
         log.append_synced(Record::Clock { shift_ms, lag_ms: new_lag_ms });

@@ -7,7 +7,7 @@ use crate::state::{JobEntry, State};
 use crate::types::job::{Job, JobId, JobPhase, JobRepeat, JobState};
 
 impl JobRepeat {
-    /// Returns the system time of the next run, or `None` if the series has ended.
+    /// Returns the calendar time of the next run, or `None` if the series has ended.
     fn next_ms(&self, now_ms: u64) -> Option<u64> {
         if self.max.is_some_and(|max| self.count >= max) {
             return None;
@@ -35,7 +35,7 @@ impl JobRepeat {
 /// Returns the broker time at which a job's successor runs, or `None` if it has no successor.
 pub(crate) fn next_run_ms(job: &Job, now_ms: u64, offset: ClockOffset) -> Option<u64> {
     let repeat = job.terms.repeat.as_deref()?;
-    // Patterns, start dates and end dates are in system time.
+    // Patterns, start dates and end dates are calendar times.
     let last_ms = repeat.last_ms.map(|ms| offset.to_system(ms));
     let next_ms = JobRepeat { last_ms, ..repeat.clone() }.next_ms(offset.to_system(now_ms))?;
     Some(offset.to_broker(next_ms))

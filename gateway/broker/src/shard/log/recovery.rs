@@ -66,8 +66,8 @@ pub(crate) struct Recovered {
     pub(crate) time_ms: u64,
     /// When the newest block of a shared log was stored, if that is known without this node's system clock.
     pub(crate) stored_at: Option<Instant>,
-    /// By how much this node's system clock is ahead of the shared store's.
-    pub(crate) clock_lead_ms: u64,
+    /// This node's system time minus the shared store's time.
+    pub(crate) clock_skew_ms: i64,
     /// The first record that was read from the log rather than the snapshot.
     pub(crate) from: Lsn,
     /// The timestamp of the snapshot, or zero if there is none.
@@ -90,7 +90,7 @@ impl Recovered {
             state: State::default(),
             time_ms: 0,
             stored_at: None,
-            clock_lead_ms: 0,
+            clock_skew_ms: 0,
             from,
             snapshot_time_ms: 0,
             next: from,

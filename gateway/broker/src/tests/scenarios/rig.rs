@@ -167,7 +167,11 @@ impl Rig {
 
     /// Recovers a shard without running a pass.
     pub(crate) fn start(store: impl Into<Store>, now: Now, limits: Limits) -> Self {
-        let store: Store = store.into();
+        Self::start_with_skew(store.into(), now, limits, 0)
+    }
+
+    /// Like `start`, with a system clock that is `skew_ms` later than the store's.
+    pub(crate) fn start_with_skew(store: Store, now: Now, limits: Limits, skew_ms: i64) -> Self {
         let (sender, commands) = CommandSender::channel();
         let reports = sender.clone();
         let durable_lsn = Arc::new(AtomicU64::new(0));
@@ -179,7 +183,8 @@ impl Rig {
             let _ = reports.send(Command::Report(report));
         });
         let claim = store.claim(ShardId(0), report).expect("claim failed");
-        let recovered = recovery::load(&*store, claim.shard).expect("recovery failed");
+        let mut recovered = recovery::load(&*store, claim.shard).expect("recovery failed");
+        recovered.clock_skew_ms = skew_ms;
         let vhosts = vec![name("/")];
         let generation = claim.generation;
         durable_lsn.store(claim.next.0 - 1, Ordering::SeqCst);

@@ -147,7 +147,7 @@ pub(crate) fn on_removed_results_timer(shard: &mut Shard) {
 /// Builds the next job of a repeating series. This must happen before the current job's message is removed.
 fn prepare_successor(shard: &mut Shard, entry: &JobEntry) -> Option<(Job, JobMessage)> {
     let now_ms = shard.ctx.now.wall_ms;
-    let run_ms = repeat::next_run_ms(&entry.job, now_ms, shard.ctx.clock_offset())?;
+    let run_ms = repeat::next_run_ms(&entry.job, now_ms, shard.ctx.calendar_offset())?;
     let mut message = JobMessage::existing(shard, entry.location, JobPhase::Queued)?;
     message.envelope.deliver_at_ms = run_ms;
     message.envelope.attempts = 0;

@@ -173,7 +173,7 @@ fn store_new(
     let target = if is_dependent { ensure_archive(shard, vhost)? } else { queue };
 
     let now_ms = shard.ctx.now.wall_ms;
-    let created_ms = new.created_ms.map_or(now_ms, |ms| shard.ctx.clock_offset().to_broker(ms));
+    let created_ms = new.created_ms.map_or(now_ms, |ms| shard.ctx.calendar_offset().to_broker(ms));
     let overdue_ms = lifecycle::overdue_ms(&new.frame);
     let run_ms = created_ms.saturating_add(new.delay_ms).saturating_sub(overdue_ms);
     let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
