@@ -41,7 +41,7 @@ pub(crate) enum FaultKind {
     /// A rate or resource limit is reached.
     Limit,
     Forbidden,
-    /// The engine that stores a topic did not answer, or an operator closed the connection.
+    /// The gateway is starting or stopping, a topic's engine did not answer, or an operator closed the connection.
     Unavailable,
 }
 
@@ -165,7 +165,9 @@ impl From<BrokerError> for Fault {
             // The same as for a body above the protocol's own limit.
             BrokerError::TooLarge { .. } => FaultKind::Request,
             BrokerError::Limit { .. } | BrokerError::QueueFull { .. } => FaultKind::Limit,
-            BrokerError::Engine { failure: EngineFailure::Unavailable, .. } => FaultKind::Unavailable,
+            BrokerError::Stopping
+            | BrokerError::Interrupted
+            | BrokerError::Engine { failure: EngineFailure::Unavailable, .. } => FaultKind::Unavailable,
             BrokerError::Engine { .. } => FaultKind::Params,
             BrokerError::Inequivalent { .. } | BrokerError::Locked { .. } => FaultKind::Unsupported,
             _ => FaultKind::Internal,
@@ -177,6 +179,12 @@ impl From<BrokerError> for Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stopping_gateway_is_unavailable() {
+        let body: Value = serde_json::from_str(&Fault::from(BrokerError::Stopping).to_rest_json()).unwrap();
+        assert_eq!((&body["error"]["code"], &body["error"]["status"]), (&json!(503), &json!("UNAVAILABLE")));
+    }
 
     #[test]
     fn encodes_errors_for_both_bindings() {

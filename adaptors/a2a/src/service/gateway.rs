@@ -178,7 +178,7 @@ impl Gateway {
     pub(crate) async fn ready(&self) -> Result<(), Fault> {
         match timeout(LOAD_TIMEOUT, self.ready.subscribe().wait_for(|ready| *ready)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(Fault::new(FaultKind::Internal, "The gateway is starting")),
+            _ => Err(Fault::new(FaultKind::Unavailable, "The gateway is starting")),
         }
     }
 
