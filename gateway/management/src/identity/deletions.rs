@@ -49,13 +49,21 @@ impl TokenRecord {
 
 impl Settings {
     pub(super) fn record_deletion(&mut self, name: &str, account: u64, now_ms: u64) {
+        self.add_deletion(name, account, now_ms, false);
+    }
+
+    fn add_deletion(&mut self, name: &str, account: u64, now_ms: u64, was_overridden: bool) {
         let deletions = &mut self.deleted_accounts;
         let time_ms = now_ms.max(created_at_ms(account)).max(deletions.last().map_or(0, |last| last.time_ms));
-        deletions.retain(|deletion| deletion.name != name || !covers(account, deletion.account));
+        deletions.retain(|deletion| {
+            deletion.name != name
+                || !covers(account, deletion.account)
+                || (was_overridden && !deletion.was_overridden)
+        });
         if deletions.len() >= ACCOUNT_DELETIONS_MAX {
             deletions.remove(0);
         }
-        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms });
+        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms, was_overridden });
     }
 
     /// Returns the creation time for a new account, which no earlier deletion of its name covers.
@@ -90,6 +98,15 @@ impl Settings {
         let deletions = &self.deleted_accounts;
         deletions.iter().any(|deletion| deletion.name == name && covers(deletion.account, account))
             || (deletions.len() >= ACCOUNT_DELETIONS_MAX && created_at_ms(account) <= deletions[0].time_ms)
+    }
+
+    /// Returns whether no login may inherit the data of an account. What a stored and a configured user both owned is
+    /// withheld once the stored one is deleted in the absence of the other.
+    fn withholds(&self, name: &str, account: u64) -> bool {
+        let Some(stored) = overridden_user(account) else { return self.may_have_deleted(name, account) };
+        self.deleted_accounts.iter().any(|deletion| {
+            deletion.name == name && !deletion.was_overridden && covers(deletion.account, stored)
+        })
     }
 }
 
@@ -132,10 +149,12 @@ impl Directory {
     }
 }
 
-/// Adds to a shard's copy of the deletions, and passes all of them to its broker.
+/// Adds to a shard's copy of the deletions, and passes all of them to its broker. `kept` has the configured namesakes of
+/// the deleted accounts.
 pub(super) async fn copy_deletions(
     broker: &Broker,
     deleted: &HashMap<Arc<str>, Vec<u64>>,
+    kept: &[(Arc<str>, u64)],
 ) -> Result<(), IdentityError> {
     let (store, mut known) = (broker.kv_store(&system_vhost(), NAMESPACE), Settings::default());
     if let Some(value) = store.get(KEY).await? {
@@ -145,7 +164,9 @@ pub(super) async fn copy_deletions(
     for (name, accounts) in deleted {
         for account in accounts {
             if !known.may_have_deleted(name, *account) {
-                known.record_deletion(name, *account, now_ms());
+                let was_overridden =
+                    kept.iter().any(|(other, id)| other == name && is_same_kind(*id, *account));
+                known.add_deletion(name, *account, now_ms(), was_overridden);
                 is_changed = true;
             }
         }
@@ -155,7 +176,7 @@ pub(super) async fn copy_deletions(
         put(&mut writes, KEY, &known.deleted_accounts)?;
         store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
     }
-    broker.set_deleted_accounts(Box::new(move |name, account| known.may_have_deleted(name, account)));
+    broker.set_deleted_accounts(Box::new(move |name, account| known.withholds(name, account)));
     Ok(())
 }
 
@@ -193,7 +214,6 @@ pub(super) async fn apply_deletions(
     if deleted.is_empty() {
         return Ok(());
     }
-    copy_deletions(broker, &deleted).await?;
     // A deletion covers the id of a configured namesake too, which keeps its sessions.
     let mut kept = Vec::new();
     for name in deleted.keys() {
@@ -202,6 +222,7 @@ pub(super) async fn apply_deletions(
             configured.filter(|id| directory.has_account(name, *id)).map(|id| (Arc::clone(name), id)),
         );
     }
+    copy_deletions(broker, &deleted, &kept).await?;
     let is_deleted = move |name: &str, account: u64| {
         let account = if overridden_user(account).is_some() { CONFIGURED_USER } else { account };
         deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, account)))

@@ -62,6 +62,9 @@ pub(super) struct AccountDeletion {
     pub(super) account: u64,
     /// Not earlier than any deletion before it, nor than the creation of the account.
     pub(super) time_ms: u64,
+    /// Whether a configured user of this name existed, who keeps what both owned. Only a shard's copy records this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) was_overridden: bool,
 }
 
 impl Default for Settings {

@@ -73,7 +73,7 @@ impl ServedVhosts {
     /// `Unavailable` if the broker has stopped.
     pub async fn load(broker: Broker, routes: Option<Arc<Routes>>) -> Result<Self, IdentityError> {
         let store = broker.kv_store(&system_vhost(), NAMESPACE);
-        copy_deletions(&broker, &HashMap::new()).await?;
+        copy_deletions(&broker, &HashMap::new(), &[]).await?;
         let mut recorded = BTreeMap::new();
         store
             .for_each("", |entry| {

@@ -215,6 +215,25 @@ fn a_user_who_is_stored_and_configured_keeps_its_tasks_when_one_definition_is_re
 }
 
 #[test]
+fn a_configured_user_inherits_no_tasks_from_the_override_of_a_deleted_user() {
+    let entry = format!("[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}");
+    let gateway = Gateway::start_with(options(""));
+    put_user(&gateway, "ann");
+    let gateway = gateway.kill_and_restart_with(options(&entry));
+    leave_session_and_task(&gateway, &user("ann"));
+    let gateway = gateway.kill_and_restart_with(options(""));
+    assert_eq!(reach(&gateway, &user("ann")), OWNER);
+    admin(&gateway, "DELETE /users/ann", Value::Null);
+    // The later deletion of an overridden namesake does not release the first user's tasks.
+    put_user(&gateway, "ann");
+
+    let gateway = gateway.kill_and_restart_with(options(&entry));
+    assert_eq!(reach(&gateway, &user("ann")), NEW);
+    admin(&gateway, "DELETE /users/ann", Value::Null);
+    assert!(!reach(&gateway, &user("ann")).1);
+}
+
+#[test]
 fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
     let configured = format!(
         "[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}[[auth.tokens]]\nname = 'app'\ntoken = 'secret'\n{ALL}"
