@@ -3,10 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use harness::amqp_spec::PERSISTENT;
 use harness::bunqueue::{Bunqueue, map};
 use harness::interrupted::{Holder, SlowReaders};
 use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
+use harness::peers::amqp::Amqp;
 use harness::{Gateway, http, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -108,6 +110,24 @@ fn a_stopping_edge_waits_for_requests_whose_acks_are_not_yet_stored() {
     }
     assert_eq!(waiting.join().expect("a response").text(), "[]");
     assert!(edge.wait().success(), "{}", edge.log());
+}
+
+#[test]
+fn a_stopping_owner_delivers_a_large_get_through_an_edge() {
+    const BYTES: usize = 12_000_000;
+    let nats = Nats::single();
+    let [mut owner, _standby, edge] = cluster(&nats);
+    let mut publisher = Amqp::connect(&owner.address("amqp"));
+    MessageX::connect(&owner.address("messagex")).declare("q");
+    publisher.publish(1, "", "q", 0, PERSISTENT, &vec![255; BYTES]);
+    let address = edge.address("http");
+    let queue = || http::request(&address, "GET", "/admin/v1/queues/q", &[], b"").json();
+    wait_until("the message", || (queue()["ready"] == 1).then_some(()));
+    let get = thread::spawn(move || http::request(&address, "POST", "/admin/v1/queues/q/get", &[], b""));
+    wait_until("the ack", || (owner.metric("framegate_acked_total") >= 1.0).then_some(()));
+    owner.terminate();
+    let response = get.join().expect("a response");
+    assert!(response.body.len() > BYTES, "{}", response.text());
 }
 
 #[test]

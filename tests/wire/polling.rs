@@ -333,3 +333,24 @@ fn the_attempt_of_a_job_counts_its_failures() {
         post_acks(&gateway, &json!({"nacks": [{"id": event["framegateackid"], "requeue": false}]}));
     }
 }
+
+#[test]
+fn an_event_that_no_eventmesh_poll_takes_returns_without_a_failed_attempt() {
+    let gateway = Gateway::start();
+    let address = gateway.address("eventmesh-http");
+    for topic in ["a", "b"] {
+        let body = json!({"clientId": "c", "topic": topic, "mode": "LOAD_BALANCE", "group": "g"}).to_string();
+        assert_eq!(http::request(&address, "POST", "/events/subscribe", &[], body.as_bytes()).status, 200);
+    }
+    // The poll ends with the first event, while its fetch from the other topic goes on.
+    publish(&gateway, "a", "1");
+    let polled = http::request(&address, "GET", "/events/poll?clientId=c&timeoutMs=30000", &[], b"");
+    assert_eq!(polled.json()[0]["event"]["id"], "1");
+    wait_until("the fetch", || {
+        (get(&gateway, "/v1/topics/b/presence")["members"][0]["group"] == "g").then_some(())
+    });
+    publish(&gateway, "b", "2");
+
+    let returned = wait_until("the event", || poll(&gateway, "b", "group=g&wait=5").pop());
+    assert_eq!(returned["framegateattempt"], 1);
+}

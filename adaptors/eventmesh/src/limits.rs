@@ -51,6 +51,9 @@ pub(crate) const CLIENT_ID_BYTES_MAX: usize = 128;
 pub(crate) const SUBSCRIBERS_MAX: usize = 100_000;
 /// Default time after which an inactive HTTP client loses its subscriptions.
 pub(crate) const SUBSCRIPTION_IDLE_DEFAULT: Duration = Duration::from_secs(90);
+/// A delivery that waits this long for a poll is requeued. That must precede the end of its lease, which would count
+/// as a failed attempt.
+pub(crate) const BUFFERED_TIME_MAX: Duration = Duration::from_secs(5);
 /// How often idle subscribers are removed.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of events per poll.

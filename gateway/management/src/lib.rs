@@ -35,4 +35,4 @@ pub use plugin::{AdminRoutes, DefinitionsImporter, VhostSelector};
 pub use service::Management;
 pub use shards::{ShardCall, ShardService, Shards, Transport};
 pub use topic_lists::{TopicCount, TopicList, TopicOrder, TopicQuery};
-pub use vhost::VhostAdmin;
+pub use vhost::{LeasedMessages, VhostAdmin};

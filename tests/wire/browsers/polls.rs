@@ -1,4 +1,4 @@
-//! A request that has removed messages from a queue returns them.
+//! A request that takes messages from a queue either delivers them or leaves them ready.
 
 use std::thread;
 
@@ -13,15 +13,29 @@ const READERS: usize = 8;
 const RABBITMQ_GET: &str = r#"{"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}"#;
 
 /// The queue, listener, method, path and body of each request that takes one message.
-const ROUTES: [[&str; 5]; 4] = [
+const ROUTES: [[&str; 5]; 5] = [
     ["a", "http", "GET", "/v1/queues/a/events?ack=auto&max=1", ""],
     ["b", "http", "GET", "/v1/queues/b/events?ack=auto&max=1&wait=5", ""],
     ["c", "http", "POST", "/admin/v1/queues/c/get", ""],
     ["d", "amqp-http", "POST", "/api/queues/%2F/d/get", RABBITMQ_GET],
+    ["e", "http", "GET", "/v1/queues/e/events?max=1&lease=600", ""],
 ];
 
+/// Declares a queue that drops a message after one failed delivery.
+fn declare(site: &Site, queue: &str) {
+    let declaration = json!({"name": queue, "durable": true, "arguments": {"x-delivery-limit": 0}});
+    site.messagex().ok("QUEUE_DECLARE", declaration);
+}
+
+fn wait_until_ready(site: &Site, queue: &str, count: u64) -> Value {
+    wait_until(&format!("{count} ready messages in {queue}"), || {
+        let info = site.admin("GET", &format!("queues/{queue}"), &Value::Null);
+        (info["ready"] == count).then_some(info)
+    })
+}
+
 fn fill(site: &Site, queue: &str) {
-    site.messagex().declare(queue);
+    declare(site, queue);
     let event = |n: u64| json!({"specversion": "1.0", "id": n.to_string(), "source": "/t", "type": "t", "data": "payload"});
     let batch = Value::Array((0..EVENTS).map(event).collect()).to_string();
     let bearer = format!("Bearer {}", jwt("ann", EVERYTHING));
@@ -71,7 +85,7 @@ fn the_expiry_of_a_token_loses_no_message_of_requests_in_progress() {
     });
 
     for ([queue, _, _, path, _], taken) in ROUTES.into_iter().zip(taken) {
-        let info = site.admin("GET", &format!("queues/{queue}"), &Value::Null);
-        assert_eq!(info["messages"], EVENTS - taken, "{path}");
+        let info = wait_until_ready(&site, queue, EVENTS - taken);
+        assert_eq!(info["unacked"], if path.contains("lease") { taken } else { 0 }, "{path}");
     }
 }

@@ -6,6 +6,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::http::Extensions;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -67,7 +68,12 @@ pub(super) struct GetBody {
     outcome: Option<String>,
 }
 
-async fn take(admin: Admin, Path(queue): Path<String>, extensions: Extensions, bytes: Bytes) -> ApiResult {
+async fn take(
+    admin: Admin,
+    Path(queue): Path<String>,
+    extensions: Extensions,
+    bytes: Bytes,
+) -> Result<Response, Error> {
     let vhost = admin.vhost()?;
     let GetBody { count, outcome } = if bytes.is_empty() { GetBody::default() } else { body(&bytes)? };
     let outcome = match outcome.as_deref().unwrap_or("ack") {
@@ -82,13 +88,16 @@ async fn take(admin: Admin, Path(queue): Path<String>, extensions: Extensions, b
     };
     // Even a requeue can remove a message, because it counts against the delivery limit.
     LongPoll::cancel_if_abandoned(&extensions, admin.context.state()).await;
-    let (deliveries, remaining) = vhost.get(&queue_name(&queue)?, count.unwrap_or(1), outcome).await?;
+    let leased =
+        vhost.lease_messages(&queue_name(&queue)?, count.unwrap_or(1), outcome, &mut |_| true).await?;
     let describe = |Delivery { redelivered, envelope, frame, origin, .. }| {
         let browsed = Browsed { seq: Seq(origin.seq), held: false, redelivered, envelope, frame, origin };
         json!(message(&browsed, admin.context.adaptors.headers(), usize::MAX))
     };
-    let messages: Vec<Value> = deliveries.into_iter().map(describe).collect();
-    Ok(Json::ok(json!({ "messages": messages, "remaining": remaining })))
+    let messages: Vec<Value> = leased.messages.iter().cloned().map(describe).collect();
+    let response = Json::ok(json!({ "messages": messages, "remaining": leased.remaining })).into_response();
+    vhost.settle_messages(&leased).await;
+    Ok(response)
 }
 
 #[derive(Deserialize)]

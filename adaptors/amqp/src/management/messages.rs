@@ -116,13 +116,15 @@ pub(super) async fn get(call: Call) -> ApiResult {
     let mut add_row = |delivery: &Delivery| {
         message_row(&call.context.adaptors, delivery, is_quorum, &options).map(|row| rows.push(row)).is_some()
     };
-    let fetched = admin.get_if(&name, options.count, options.outcome, &mut add_row).await;
-    let (_, remaining) = fetched.map_err(|error| ApiError::in_vhost(error, &vhost, MethodId::NONE))?;
-    for (count, row) in (remaining..).zip(rows.iter_mut().rev()) {
+    let leased = admin.lease_messages(&name, options.count, options.outcome, &mut add_row).await;
+    let leased = leased.map_err(|error| ApiError::in_vhost(error, &vhost, MethodId::NONE))?;
+    for (count, row) in (leased.remaining..).zip(rows.iter_mut().rev()) {
         row["message_count"] = count.into();
     }
-    // Nothing may fail after the messages were removed, so the list parameters do not apply.
-    Ok(json_response(StatusCode::OK, &rows.into()))
+    // The list parameters do not apply, because they would hide removed messages.
+    let response = json_response(StatusCode::OK, &rows.into());
+    admin.settle_messages(&leased).await;
+    Ok(response)
 }
 
 /// Describes a message as `basic.get` would deliver it. Returns `None` if a layer refuses it.

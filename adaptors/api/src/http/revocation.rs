@@ -12,12 +12,13 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
-use framegate_broker::{Name, Principal, Revocation};
+use framegate_broker::{Broker, Delivery, Name, Principal, Revocation};
 use futures_util::future::BoxFuture;
 use http_body::Frame;
 use tokio::sync::watch;
 use tokio::task::{unconstrained, yield_now};
 
+use super::leases::ResponseLeases;
 use super::problem::problem_with_reason;
 use super::sse::AcksOnWrite;
 use super::timeout::extend_timeout;
@@ -35,6 +36,7 @@ struct WatchedRequest {
     login: Option<WatchedLogin>,
     /// Whether the route has called [`begin_removal`].
     is_removing: bool,
+    leases: Option<ResponseLeases>,
 }
 
 struct WatchedLogin {
@@ -110,14 +112,18 @@ fn poll_login(cx: &mut Context<'_>) -> Poll<Revocation> {
     REQUEST.with(|request| request.borrow_mut().login.as_mut().map_or(Poll::Pending, |login| login.poll(cx)))
 }
 
-/// Passes the login on to a body that is streamed, and marks a response that carries removed messages.
+/// Passes the login on to a body that is streamed, and the leases to any body. Marks a response that carries removed
+/// messages.
 fn watch_body(mut response: Response) -> Response {
-    if is_removing() {
+    let WatchedRequest { login, is_removing, leases } = REQUEST.with(RefCell::take);
+    if is_removing {
         response.extensions_mut().insert(AcksOnWrite);
     }
-    let is_streamed = response.body().size_hint().exact().is_none();
-    match is_streamed.then(|| REQUEST.with(RefCell::take).login).flatten() {
-        Some(login) => response.map(|body| Body::new(WatchedBody(Some((body, login))))),
+    if let Some(login) = login.filter(|_| response.body().size_hint().exact().is_none()) {
+        response = response.map(|body| Body::new(WatchedBody(Some((body, login)))));
+    }
+    match leases {
+        Some(leases) => leases.attach(response),
         None => response,
     }
 }
@@ -149,13 +155,29 @@ pub fn unwatch_login() {
     update(|login| *login = None);
 }
 
+/// Ties fetched messages to the response of the current request. If the request fails or is cancelled, or the server
+/// aborts its response, those that are still leased are requeued without counting a delivery attempt.
+///
+/// A route calls this before its next `.await`. Only deliveries with a token are covered.
+pub fn hold_for_response(broker: &Broker, deliveries: &[Delivery]) {
+    if deliveries.is_empty() {
+        return;
+    }
+    let _ = REQUEST.try_with(|request| {
+        let mut request = request.borrow_mut();
+        let leases = request.leases.get_or_insert_with(|| ResponseLeases::new(broker.clone()));
+        leases.tokens.extend(deliveries.iter().filter_map(|delivery| delivery.token));
+    });
+}
+
 /// Lets the current request finish even if its login ends or an operator closes it, and gives its client the whole
 /// grace period of a stop. A route awaits this after it has leased the messages for its response, and before it
 /// acknowledges them, because they are lost if it is cancelled later.
 pub async fn begin_removal() {
     // The login is checked between two polls, so it was still valid after the messages had been fetched.
     yield_now().await;
-    let _ = REQUEST.try_with(|request| request.replace(WatchedRequest { login: None, is_removing: true }));
+    unwatch_login();
+    let _ = REQUEST.try_with(|request| request.borrow_mut().is_removing = true);
     extend_timeout(REMOVAL_TIMEOUT);
 }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Response;
 use framegate_adaptor_api::Client;
-use framegate_adaptor_api::http::begin_removal;
+use framegate_adaptor_api::http::{begin_removal, hold_for_response};
 use framegate_broker::{BrokerError, ConsumerId, Fetch, Lease, Name, Outcome, Reply, Request, Settle, Token};
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use super::problem::Problem;
@@ -102,28 +102,29 @@ pub(crate) async fn poll(
         Ok(_) = stopping.wait_for(|stopping| *stopping) => return Ok(batch_response(Vec::new())),
     };
     let Reply::Fetched { messages, .. } = reply else { return Ok(batch_response(Vec::new())) };
+    hold_for_response(&client.broker, &messages);
     let mut events = Vec::with_capacity(messages.len());
-    let mut acks = Vec::new();
+    let mut settlements = Vec::new();
     for mut delivery in messages {
         let token = delivery.token;
         let to_ack = delivery.token.take_if(|_| poll.auto_ack);
         match codec.chunked_json(codec.delivery(&delivery), Receipt::for_delivery(&delivery)) {
             Ok(json) => {
                 events.push(json);
-                acks.extend(to_ack);
+                settlements.extend(to_ack.map(|token| (token, Outcome::Ack)));
             }
             Err(_) => {
                 codec.counters.undeliverable.add(1);
-                if let Some(token) = token {
-                    settle(&client, token, Outcome::Undeliverable).await?;
-                }
+                settlements.extend(token.map(|token| (token, Outcome::Undeliverable)));
             }
         }
     }
-    if !acks.is_empty() {
+    if poll.auto_ack && !events.is_empty() {
         begin_removal().await;
     }
-    try_join_all(acks.into_iter().map(|token| settle(&client, token, Outcome::Ack))).await?;
+    // An error must not withhold the batch, because the other acks have removed their messages. A message whose ack
+    // failed may be delivered again.
+    join_all(settlements.into_iter().map(|(token, outcome)| settle(&client, token, outcome))).await;
     Ok(batch_response(events))
 }
 

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use framegate_adaptor_api::http::begin_removal;
+use framegate_adaptor_api::http::{begin_removal, hold_for_response};
 use framegate_adaptor_api::{Client, task};
 use framegate_broker::{
     Access, BrokerError, ConsumerId, Define, Delivery, Fetch, GroupSpec, GroupStart, Kind, Member, Name,
@@ -17,7 +17,6 @@ use framegate_broker::{
 };
 use framegate_frame::FrameKind;
 use serde_json::json;
-use tokio::sync::oneshot;
 
 use super::event;
 use super::request::RequestContext;
@@ -104,37 +103,31 @@ async fn take(
     topic: Name,
     max: u32,
     wait: Duration,
-    encode: impl Fn(&Delivery) -> Option<[Bytes; 2]> + Send + 'static,
+    encode: impl Fn(&Delivery) -> Option<[Bytes; 2]> + Send,
 ) -> Result<Vec<[Bytes; 2]>, BrokerError> {
-    let (sender, receiver) = oneshot::channel();
-    let (accept, accepted) = oneshot::channel();
-    let client = client.clone();
-    task::spawn(async move {
-        let deliveries = match fetch(&client, topic, Name::from_static(GROUP), max, wait).await {
-            Ok(deliveries) => deliveries,
-            Err(error) => return drop(sender.send(Err(error))),
-        };
-        let (mut events, mut leases) = (Vec::new(), Vec::new());
-        for delivery in deliveries {
-            let event = encode(&delivery);
-            leases.extend(delivery.token.map(|token| (token, event.is_some())));
-            events.extend(event);
-        }
-        let _ = sender.send(Ok(events));
-        let outcome = match accepted.await {
-            Ok(()) => Outcome::Ack,
-            Err(_) => Outcome::Requeue { delay_ms: 0 },
-        };
-        for (token, is_encoded) in leases {
-            // If this fails, the event is redelivered after its lease expires.
-            let _ = settle(&client, token, if is_encoded { outcome } else { Outcome::Undeliverable }).await;
-        }
-    });
-    let events = receiver.await.unwrap_or(Err(BrokerError::Stopping))?;
+    let deliveries = fetch(client, topic, Name::from_static(GROUP), max, wait).await?;
+    if deliveries.is_empty() {
+        return Ok(Vec::new());
+    }
+    hold_for_response(&client.broker, &deliveries);
+    let (mut events, mut leases) = (Vec::new(), Vec::new());
+    for delivery in deliveries {
+        let event = encode(&delivery);
+        let outcome = if event.is_some() { Outcome::Ack } else { Outcome::Undeliverable };
+        leases.extend(delivery.token.map(|token| (token, outcome)));
+        events.extend(event);
+    }
     if !events.is_empty() {
         begin_removal().await;
     }
-    let _ = accept.send(());
+    let client = client.clone();
+    // The response does not wait for the acks to be stored.
+    task::spawn(async move {
+        for (token, outcome) in leases {
+            // If this fails, the event is redelivered after its lease expires.
+            let _ = settle(&client, token, outcome).await;
+        }
+    });
     Ok(events)
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::subscription::{ClientKey, Subscription};
-use crate::limits::{ACK_TIMEOUT_MS, SUBSCRIBERS_MAX, SWEEP_INTERVAL};
+use crate::limits::{ACK_TIMEOUT_MS, BUFFERED_TIME_MAX, SUBSCRIBERS_MAX, SWEEP_INTERVAL};
 use crate::store::RecordStore;
 
 /// The state of one client.
@@ -99,6 +99,17 @@ impl Mailbox {
             }
         }
         taken
+    }
+
+    /// Requeues the deliveries that no poll has taken for `BUFFERED_TIME_MAX`.
+    fn return_stale(&self, broker: &Broker) {
+        let (mut buffered, mut tokens) = (lock(&self.buffered), Vec::new());
+        while let Some((.., delivery)) =
+            buffered.pop_front_if(|(since, ..)| since.elapsed() >= BUFFERED_TIME_MAX)
+        {
+            tokens.extend(delivery.token);
+        }
+        broker.return_unsent(tokens);
     }
 
     /// The ID with which the client acknowledges a delivery.
@@ -352,7 +363,7 @@ impl Mailboxes {
         let _ = self.broker.call(&principal, &self.vhost, request).await;
     }
 
-    /// Removes idle clients and their subscriptions. Outages do not count as idle time.
+    /// Removes idle clients and their subscriptions, and requeues stale deliveries. Outages do not count as idle time.
     async fn sweep(self: Arc<Self>, idle: Duration, mut stopping: watch::Receiver<bool>) {
         let mut outage_time = self.broker.outage_time();
         loop {
@@ -363,6 +374,7 @@ impl Mailboxes {
             let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
             let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
             for mailbox in lock(&self.table).by_client.values() {
+                mailbox.return_stale(&self.broker);
                 let mut last_seen = lock(&mailbox.last_seen);
                 *last_seen = now.min(*last_seen + unserved);
             }

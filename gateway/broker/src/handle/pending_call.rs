@@ -2,9 +2,11 @@
 
 use tokio::sync::oneshot;
 
+use super::Broker;
 use crate::runtime::Executor;
 use crate::shard::command::Command;
 use crate::types::error::BrokerError;
+use crate::types::ids::Token;
 use crate::types::request::Reply;
 
 type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
@@ -46,5 +48,16 @@ impl Drop for PendingCall<'_> {
             _ => Vec::new(),
         };
         self.executor.send(Command::CallCancelled { unread });
+    }
+}
+
+impl Broker {
+    /// Requeues fetched messages that never reached a client, without counting a delivery attempt. A token whose
+    /// lease has ended is ignored. This does not block, and checks no permission.
+    #[doc(hidden)]
+    pub fn return_unsent(&self, tokens: Vec<Token>) {
+        if !tokens.is_empty() {
+            self.executor.send(Command::CallCancelled { unread: tokens });
+        }
     }
 }

@@ -20,7 +20,7 @@ use super::log::ShardLog;
 use crate::shared::mailbox;
 use crate::types::error::BrokerError;
 use crate::types::external::Receipt;
-use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
+use crate::types::ids::{ConnectionId, ConsumerId, RequestId, Token};
 use crate::types::message::Delivery;
 use crate::types::principal::Principal;
 use crate::types::request::{Effect, Reply};
@@ -305,10 +305,13 @@ impl Outboxes {
         Some(self.peer(id)?.principal.as_ref()?.load_full())
     }
 
-    /// Replies to a call now. Returns the reply if the caller has stopped waiting.
-    pub(crate) fn complete_call(&mut self, call: u64, result: Result<Reply, BrokerError>) -> Option<Reply> {
+    /// Replies to a call now. If the caller has stopped waiting, returns the tokens of the reply's messages.
+    pub(crate) fn complete_call(&mut self, call: u64, result: Result<Reply, BrokerError>) -> Vec<Token> {
         self.call_readers.remove(&call);
-        self.calls.remove(&call)?.send(result).err()?.ok()
+        match self.calls.remove(&call).and_then(|caller| caller.send(result).err()) {
+            Some(Ok(Reply::Fetched { messages, .. })) => messages.iter().filter_map(|m| m.token).collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Replies to a call once `gate` is durable.
@@ -333,10 +336,11 @@ impl Outboxes {
         mem::take(&mut self.has_cancelled_calls)
     }
 
-    /// Releases the effects whose gates are durable. Returns the consumers that may now start.
-    pub(crate) fn release_up_to(&mut self, lsn: Lsn) -> Vec<ConsumerKey> {
+    /// Releases the effects whose gates are durable. Returns the consumers that may now start, and adds the messages
+    /// of cancelled calls to `unread`.
+    pub(crate) fn release_up_to(&mut self, lsn: Lsn, unread: &mut Vec<Token>) -> Vec<ConsumerKey> {
         while let Some(reply) = self.gated_replies.pop_front_if(|reply| reply.gate <= lsn) {
-            self.complete_call(reply.call, reply.result);
+            unread.append(&mut self.complete_call(reply.call, reply.result));
         }
         let mut started = Vec::new();
         self.gated.retain(|&id| {

@@ -1,13 +1,13 @@
 //! Publishes, inspects, takes and moves the messages of a vhost.
 
 use framegate_adaptor_api::Client;
-use framegate_adaptor_api::http::begin_removal;
+use framegate_adaptor_api::http::{begin_removal, hold_for_response};
 use framegate_broker::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use framegate_broker::{
     Browse, Browsed, ConsumerId, Delivery, Fetch, GroupStart, HistoryQuery, Lease, Moved, Name, Offset,
-    Outcome, Publish, Published, Query, Reply, Request, Seq, Settle,
+    Outcome, Publish, Published, Query, Reply, Request, Seq, Settle, Token,
 };
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 
 use super::VhostAdmin;
 use crate::caller::complete;
@@ -15,8 +15,20 @@ use crate::{Error, Role};
 
 /// A page of [`VhostAdmin::peek`] ends once its frames reach this size.
 const PEEK_BYTES_MAX: u64 = 1024 * 1024;
-/// If a request is abandoned before it has settled its messages, they return to the queue after this time.
+/// The time within which a get must settle its messages.
 const GET_LEASE_MS: u64 = 60_000;
+
+/// The result of [`VhostAdmin::lease_messages`].
+#[derive(Debug)]
+pub struct LeasedMessages {
+    /// The messages that the caller can deliver.
+    pub messages: Vec<Delivery>,
+    /// The number of other messages that are ready.
+    pub remaining: u64,
+    queue: Name,
+    outcome: Outcome,
+    leases: Vec<(Token, Outcome)>,
+}
 
 impl VhostAdmin {
     /// Publishes a message and waits for its confirm. Like any other publish, it is not logged.
@@ -84,18 +96,20 @@ impl VhostAdmin {
         count: u32,
         outcome: Outcome,
     ) -> Result<(Vec<Delivery>, u64), Error> {
-        self.get_if(queue, count, outcome, &mut |_| true).await
+        let leased = self.lease_messages(queue, count, outcome, &mut |_| true).await?;
+        self.settle_messages(&leased).await;
+        Ok((leased.messages, leased.remaining))
     }
 
-    /// Like [`get`](Self::get), but returns only the messages that the caller can deliver. The others are
+    /// The first step of [`get`](Self::get). Returns only the messages that the caller can deliver. The others are
     /// undeliverable, or are requeued if `outcome` says so.
-    pub async fn get_if(
+    pub async fn lease_messages(
         &self,
         queue: &Name,
         count: u32,
         outcome: Outcome,
         can_deliver: &mut (dyn FnMut(&Delivery) -> bool + Send),
-    ) -> Result<(Vec<Delivery>, u64), Error> {
+    ) -> Result<LeasedMessages, Error> {
         self.caller.require(Role::Operator)?;
         if !(1..=BROWSE_MESSAGES_MAX).contains(&count) {
             return Err(Error::invalid(format!(
@@ -119,22 +133,31 @@ impl VhostAdmin {
                 Err(_) => break,
             };
             let Some(message) = message else { break };
+            hold_for_response(&self.client.broker, std::slice::from_ref(&message));
             bytes += message.frame.as_bytes().len() as u64;
             let is_taken = can_deliver(&message);
             leases.extend(message.token.map(|token| (token, if is_taken { outcome } else { if_refused })));
             messages.extend(is_taken.then_some(message));
         }
-        if !messages.is_empty() && !matches!(outcome, Outcome::Requeue { .. }) {
+        Ok(LeasedMessages { messages, remaining, queue: queue.clone(), outcome, leases })
+    }
+
+    /// The second step of [`get`](Self::get). A route encodes its response before this, because a gateway that forwards
+    /// the request gives up on an owner that is silent after a handover.
+    pub async fn settle_messages(&self, leased: &LeasedMessages) {
+        let LeasedMessages { messages, queue, outcome, leases, .. } = leased;
+        // Even a requeue can remove a message, because it counts against the delivery limit.
+        if !messages.is_empty() {
             begin_removal().await;
         }
         let settle =
             |(token, outcome)| Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: true });
-        let settlements: Vec<_> = leases.into_iter().map(|lease| self.client.call(settle(lease))).collect();
-        try_join_all(settlements).await?;
+        let settlements: Vec<_> = leases.iter().map(|lease| self.client.call(settle(*lease))).collect();
+        // An error must not withhold the messages, because the other settlements have removed theirs.
+        join_all(settlements).await;
         if !messages.is_empty() {
             self.audit("get messages", &format!("{} from {queue} with {outcome:?}", messages.len()));
         }
-        Ok((messages, remaining))
     }
 
     /// Moves up to `count` parked and ready messages, or all of them, to another queue.

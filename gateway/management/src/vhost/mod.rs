@@ -10,6 +10,7 @@ mod sessions;
 use framegate_adaptor_api::Client;
 use framegate_broker::{BrokerError, Kind, Name};
 
+pub use self::messages::LeasedMessages;
 use crate::caller::complete;
 use crate::{Caller, Error, Role};
 

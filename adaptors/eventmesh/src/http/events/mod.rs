@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use framegate_adaptor_api::ServerSocket;
 use framegate_adaptor_api::connections::Transport;
-use framegate_adaptor_api::http::LongPoll;
+use framegate_adaptor_api::http::{LongPoll, hold_for_response};
 use framegate_broker::Outcome;
 use serde::Deserialize;
 use serde_json::json;
@@ -162,6 +162,7 @@ async fn poll(state: &HttpState, request: RequestContext) -> HttpResult {
             deliveries = poll::poll(&request.client, &mailbox, &state.converter.payloads, max, deadline) => deliveries?,
             () = shutdown(&mut stopping) => Vec::new(),
         };
+        hold_for_response(&request.client.broker, &deliveries);
         for delivery in deliveries {
             let Some(token) = delivery.token else { continue };
             match encoder.write(&mailbox, token, &delivery) {

@@ -22,8 +22,9 @@ pub(super) fn send(shard: &mut Shard, to: AnswerTo, gate: Lsn, result: Result<Re
         AnswerTo::Call(call) => {
             // The caller may publish to a new definition as soon as it has the reply.
             define::publish_topology(shard);
-            if let Some(Reply::Fetched { messages, .. }) = shard.outboxes.complete_call(call, result) {
-                pull::on_call_cancelled(shard, messages.iter().filter_map(|message| message.token).collect());
+            let unread = shard.outboxes.complete_call(call, result);
+            if !unread.is_empty() {
+                pull::on_call_cancelled(shard, unread);
             }
         }
         AnswerTo::Discard => {}

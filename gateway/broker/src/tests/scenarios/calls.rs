@@ -4,9 +4,12 @@
 use tokio::sync::oneshot;
 
 use super::groups::{declare, event, group, info, publish};
-use super::rig::{Peer, Rig, name, text};
+use super::rig::{Peer, Rig, message, name, queue, text};
+use super::store::Store;
+use crate::clock::Now;
 use crate::destination::Authorized;
 use crate::shard::command::{Command, Task};
+use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::group::Member;
 use crate::types::ids::{ConsumerId, Token};
@@ -23,8 +26,8 @@ fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
     answer
 }
 
-fn pull(rig: &mut Rig) -> ReplyReceiver {
-    let fetch = Fetch {
+fn fetch() -> Fetch {
+    Fetch {
         consumer: ConsumerId(0),
         queue: name("orders"),
         max: 1,
@@ -32,8 +35,11 @@ fn pull(rig: &mut Rig) -> ReplyReceiver {
         auto_ack: false,
         lease_ms: None,
         tokens: true,
-    };
-    call(rig, Request::FetchGroup(fetch, Member::of(name("g"))))
+    }
+}
+
+fn pull(rig: &mut Rig) -> ReplyReceiver {
+    call(rig, Request::FetchGroup(fetch(), Member::of(name("g"))))
 }
 
 fn expect_fetched(answer: &mut ReplyReceiver) -> Vec<Delivery> {
@@ -82,6 +88,23 @@ fn unread_reply_does_not_count_as_an_attempt() {
     let redelivered = expect_fetched(&mut pull(&mut rig));
     assert_eq!(redelivered.iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
     assert_eq!(info(&mut rig, &mut peer, "g").unacked, 1);
+}
+
+#[test]
+fn pull_that_is_cancelled_while_its_reply_waits_for_durability_returns_the_message() {
+    let mut rig = Rig::on(Store::shared_files(), Now { wall_ms: 1_000_000, mono_ms: 10 });
+    let mut peer = rig.connect();
+    rig.call(&mut peer, queue("orders", QueueProperties::default())).expect("declaration failed");
+    let mut cancelled = call(&mut rig, Request::Fetch(fetch()));
+    rig.send(&mut peer, vec![Request::Publish(message("orders", "a"))]);
+    rig.pass();
+    assert!(cancelled.try_recv().is_err(), "the message is not durable yet");
+    drop(cancelled);
+    cancel_call(&mut rig, Vec::new());
+    let mut next = call(&mut rig, Request::Fetch(fetch()));
+    rig.run_until_idle();
+    let redelivered = expect_fetched(&mut next);
+    assert_eq!(redelivered.iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
 }
 
 #[test]
