@@ -194,9 +194,8 @@ fn stomp_error_loses_no_message() {
     fixture.assert_rest("stomp", read_stomp(&mut client, "ERROR"), MESSAGES + 1);
 }
 
-#[test]
-fn websocket_framing_error_loses_no_message() {
-    const UNMASKED_FRAME: [u8; 2] = [0x81, 0];
+/// Ends a lagging STOMP consumer's WebSocket with `frames`, and expects every message and then a close frame.
+fn check_websocket_end(frames: &[u8]) {
     let config =
         format!("[listeners.stomp-ws]\naddr = '127.0.0.1:0'\n[limits]\nwindow_bytes = 150000\n{GUEST}");
     let mut fixture = Fixture::start_with(&["stomp"], &config);
@@ -216,11 +215,32 @@ fn websocket_framing_error_loses_no_message() {
         // The list waits for the consumer's task, which would otherwise encode its whole window at once.
         fixture.admin("GET", "connections", "");
     }
-    client.get_mut().write_all(&UNMASKED_FRAME).expect("write");
+    client.get_mut().write_all(frames).expect("write");
+    // Reading earlier could let the server empty its output before it sees the frames.
     fixture.wait_until_unused("stomp");
-    let messages = std::iter::from_fn(|| client.read().ok().filter(|message| !message.is_close()));
+    let messages = std::iter::repeat_with(|| client.read().expect("a message or a close frame"));
+    let messages = messages.take_while(|message| !message.is_close());
     let received = messages.filter(|message| message.len() > MESSAGE_BYTES).count() as u32;
     fixture.assert_rest("stomp", received, MESSAGES);
+}
+
+#[test]
+fn websocket_framing_error_loses_no_message() {
+    const UNMASKED_FRAME: [u8; 2] = [0x81, 0];
+    check_websocket_end(&UNMASKED_FRAME);
+}
+
+const PING_FRAME: [u8; 6] = [0x89, 0x80, 0, 0, 0, 0];
+const CLOSE_FRAME: [u8; 6] = [0x88, 0x80, 0, 0, 0, 0];
+
+#[test]
+fn websocket_close_frame_loses_no_message() {
+    check_websocket_end(&CLOSE_FRAME);
+}
+
+#[test]
+fn websocket_close_frame_behind_an_unanswered_ping_loses_no_message() {
+    check_websocket_end(&[PING_FRAME, CLOSE_FRAME].concat());
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod ending_links;
 mod entry;
 mod http;
 mod log;
+mod losses;
 mod messages;
 mod mirror;
 mod notice;

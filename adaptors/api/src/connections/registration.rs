@@ -29,7 +29,7 @@ pub(crate) struct Signals {
 
 /// Keeps a connection in the registry until it ends or is dropped.
 pub(crate) struct Registration {
-    registry: Arc<Connections>,
+    pub(super) registry: Arc<Connections>,
     pub(super) entry: Arc<Entry>,
     /// A copy of the entry's waker, to compare without the lock.
     waker: Option<Waker>,

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::ending_links::EndingLinks;
 use super::entry::{Entry, State};
 use super::log::{ConnectionLog, LogLimit};
+use super::losses::Losses;
 use super::mirror::Unreported;
 use super::remote::Gateway;
 use super::{ClientId, ConnectionStatus, Disconnect, Endpoint, Transport};
@@ -49,6 +50,7 @@ pub struct Connections {
     /// The source only counts, so a panic in it cannot expose a broken state.
     id_source: AssertUnwindSafe<Option<IdSource>>,
     pub(super) log: ConnectionLog,
+    pub(super) losses: Losses,
     pub(super) ending_links: EndingLinks,
     /// The lookup only reads, so a panic in it cannot expose a broken state.
     limits: AssertUnwindSafe<OnceLock<(VhostLimit, LimitRefusals)>>,
@@ -94,6 +96,7 @@ impl Connections {
             step: shards.max(1).into(),
             id_source: AssertUnwindSafe(None),
             log: ConnectionLog::default(),
+            losses: Losses::default(),
             ending_links: EndingLinks::default(),
             limits: AssertUnwindSafe(OnceLock::new()),
             timeout_check: AssertUnwindSafe(OnceLock::new()),

@@ -54,6 +54,8 @@ pub(super) struct AutoAck {
     /// The session's acks for deliveries in the unwritten output, which limits their number, and the requeues
     /// that must follow them.
     pub(super) held_acks: Vec<(RequestId, Request)>,
+    /// Whether there have been such acks, so that unsent deliveries return to their queues.
+    pub(super) acks_after_write: bool,
 }
 
 /// Returns whether `request` takes messages from a queue or group with automatic acks.
@@ -79,7 +81,8 @@ impl AutoAck {
     }
 
     pub(super) fn start() -> Box<Self> {
-        Box::new(Self { stage: Stage::Running, linger: Linger::new(Instant::now()), held_acks: Vec::new() })
+        let linger = Linger::new(Instant::now());
+        Box::new(Self { stage: Stage::Running, linger, held_acks: Vec::new(), acks_after_write: false })
     }
 }
 

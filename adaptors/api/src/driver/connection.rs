@@ -14,10 +14,12 @@ mod closing;
 mod effects;
 mod ending;
 mod login;
+mod panics;
 mod requests;
 mod signals;
 mod subscriber;
 mod ticks;
+mod will;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -33,12 +35,13 @@ use tokio::time::Instant;
 
 use self::backpressure::UnwrittenReplies;
 use self::ending::{Cause, Ending};
+use self::will::Will;
 use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{
     HALF_CLOSED_TIMEOUT, OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE,
-    UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
+    WRITE_TIMEOUT,
 };
 use super::metrics::DriverMetrics;
 use super::port::Port;
@@ -77,6 +80,7 @@ pub(super) struct Connection<P: Port, W> {
     socket_lost: Option<Box<CloseReason>>,
     /// Whether the reason for closing has been reported.
     has_ended: bool,
+    will: Will,
     /// Whether `Session::woken` is due.
     is_woken: bool,
     /// Whether `Session::open` has been called.
@@ -145,6 +149,7 @@ where
             ending: None,
             socket_lost: None,
             has_ended: false,
+            will: Will::None,
             is_woken: false,
             opened: false,
             login_required: !context.anonymous,
@@ -312,18 +317,6 @@ where
         [blocked, phase, self.abort_at, tick, unfinished, transport, pause].into_iter().flatten().min()
     }
 
-    /// Returns when an incomplete message times out, unless the server is causing the delay.
-    fn unfinished_deadline(&self) -> Option<Instant> {
-        let since = self.unfinished_since.filter(|_| !self.paused && !self.has_deferred_input());
-        since.map(|since| since + UNFINISHED_TIMEOUT)
-    }
-
-    /// Returns whether the session has left input unconsumed while it waits for a reply or for its own work.
-    fn has_deferred_input(&self) -> bool {
-        self.transport.has_deferred_input()
-            && (self.uplink.awaits_any_reply() || self.session.has_pending_work())
-    }
-
     fn handle_timeouts(&mut self, now: Instant) -> bool {
         if self.deadline().is_none_or(|deadline| deadline > now) {
             return false;
@@ -335,6 +328,9 @@ where
         if due(self.blocked_since.map(|since| since + WRITE_TIMEOUT)) && !due(self.abort_at) {
             self.begin_ending(Cause::SlowConsumer, now);
             return true;
+        }
+        if due(self.phase.until()) {
+            self.let_will_overtake(now);
         }
         match self.phase {
             Phase::HalfClosed { until } if until <= now => {
@@ -390,6 +386,9 @@ where
                 self.check_admitted_consumers(cx, now);
             }
             Poll::Ready(Event::Failed(error)) => self.on_submit_failed(cx, error, now),
+            // Any other ending also passes on the last deliveries.
+            Poll::Ready(Event::Replacing) if self.ending.is_some() => {}
+            Poll::Ready(Event::Replacing) => self.begin_ending(Cause::Login, now),
             Poll::Ready(Event::LoggedIn { result, user, keeps_access }) => {
                 self.on_logged_in(cx, result, &user, keeps_access, now);
             }
@@ -503,7 +502,13 @@ where
                 self.track_unfinished(now);
                 return Some(bytes);
             }
-            Input::Eof => self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT },
+            Input::Eof => {
+                self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT };
+                // A browser discards what it receives after its close frame, so no further message is taken.
+                if self.transport.has_peer_closed() {
+                    self.uplink.stop_deliveries();
+                }
+            }
             Input::Closed => self.on_socket_lost(CloseReason::Peer, now),
             Input::Failed(error) => self.on_socket_lost(CloseReason::Failed(error), now),
             Input::Session(error) => self.apply_output(Err(error), now),
@@ -550,11 +555,15 @@ where
         if std::mem::take(&mut self.out.tick) {
             self.tick_at = Some(now);
         }
-        self.uplink.hold_acks(self.out.take_acks_after_write());
+        let acks = self.out.take_acks_after_write();
+        if !self.transport.has_peer_closed() {
+            self.uplink.hold_acks(acks);
+        }
         let mut before_login = self.out.request_count() > 0 && !self.queue_requests();
         if let Some(auto_ack) = &self.uplink.auto_ack {
             self.out.has_acked_deliveries = auto_ack.stage != Stage::Flushed;
-            if std::mem::take(&mut self.out.wants_delivery_flush) && self.ending.is_none() && self.is_live() {
+            self.transport.delay_close_reply(!auto_ack.acks_after_write);
+            if self.ending.is_none() && std::mem::take(&mut self.out.wants_delivery_flush) && self.is_live() {
                 self.begin_ending(Cause::Session, now);
             }
         }

@@ -133,14 +133,20 @@ fn drive_broker<W: Transport>(
     }
 }
 
-/// Polls a connection until it closes or its session panics.
+/// Polls a connection until it closes.
 async fn drive<P: Port, W: Transport>(mut connection: Box<Connection<P, W>>, metrics: &DriverMetrics)
 where
     P::Feed: 'static,
 {
-    if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| connection.poll(cx))).catch_unwind().await {
+    // The second run writes the output that a panic has left.
+    for _ in 0..2 {
+        let Err(panic) = AssertUnwindSafe(poll_fn(|cx| connection.poll(cx))).catch_unwind().await else {
+            return;
+        };
         DriverMetrics::add(&metrics.panics_total, 1);
-        connection.on_panic(panic_text(&*panic));
+        if !connection.on_panic(panic_text(&*panic)) {
+            return;
+        }
     }
 }
 

@@ -21,6 +21,12 @@ pub(super) trait DirectWrite {
     fn try_append(&mut self, _payload: &[Bytes], _format: MessageFormat) -> bool {
         false
     }
+
+    /// Withholds the reply to the close frame that was just read until a close frame is sent, so that messages can
+    /// precede it (RFC 6455 5.5.1). The socket must not be read meanwhile. Returns `false` if it cannot do so.
+    fn hold_close_reply(&mut self) -> bool {
+        false
+    }
 }
 
 impl DirectWrite for WebSocket {}

@@ -80,6 +80,8 @@ pub(super) trait BrokerConnection: Send {
     fn set_principal(&mut self, _principal: Principal) {}
     /// See [`Connection::allow_last_publishes`].
     fn allow_last_publishes(&mut self) {}
+    /// See [`Connection::admit_will`].
+    fn admit_will(&mut self, _bytes: usize) {}
     fn require_takeover(&self, _error: BrokerError) {}
     fn submit_store(
         &self,
@@ -237,6 +239,10 @@ impl BrokerConnection for Connection {
 
     fn allow_last_publishes(&mut self) {
         Connection::allow_last_publishes(self);
+    }
+
+    fn admit_will(&mut self, bytes: usize) {
+        Connection::admit_will(self, bytes);
     }
 
     fn require_takeover(&self, error: BrokerError) {

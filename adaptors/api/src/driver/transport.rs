@@ -88,6 +88,9 @@ pub(super) trait Transport: Send {
         false
     }
 
+    /// Sets whether output may still be sent after a WebSocket's close frame, which then counts as [`Input::Eof`].
+    fn delay_close_reply(&mut self, _is_delayed: bool) {}
+
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written;
 
     /// Performs the closing handshake after all output is written. The driver applies a timeout.

@@ -45,7 +45,7 @@ thread_local! {
 
 pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
-    /// Whether a close frame has been sent or received. No data frame may follow it.
+    /// Whether tungstenite may have sent a close frame. No data frame may follow it.
     is_closing: bool,
     /// Set if compression was negotiated.
     compressors: Option<Arc<Compressors>>,
@@ -76,7 +76,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             reservation: budget.reservation(),
             budget_wait: None,
             output: BytesMut::new(),
-            is_control_blocked: false,
+            control_bytes: 0,
+            holds_close_reply: false,
             trusted,
             untrusted_bytes: 0,
             added_bytes: 0,
@@ -169,6 +170,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
         payload.iter().for_each(|segment| output.extend_from_slice(segment));
         true
     }
+
+    /// tungstenite has only queued its reply, which it writes at its next read or flush.
+    fn hold_close_reply(&mut self) -> bool {
+        (self.is_closing, self.socket.get_mut().holds_close_reply) = (false, true);
+        true
+    }
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
@@ -186,6 +193,13 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
             Message::Frame(frame) => frame,
             Message::Text(text) => Frame::message(text, OpCode::Data(Data::Text), true),
             Message::Binary(data) => Frame::message(data, OpCode::Data(Data::Binary), true),
+            // tungstenite refuses control frames after the peer's close. Its reply takes the place of ours.
+            control if self.socket.get_ref().holds_close_reply => {
+                if control.is_close() {
+                    (self.is_closing, self.socket.get_mut().holds_close_reply) = (true, false);
+                }
+                return Ok(());
+            }
             control => {
                 self.is_closing |= control.is_close();
                 return self.socket.start_send_unpin(control).map_err(Error::new);
@@ -200,8 +214,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        if self.is_closing || self.socket.get_ref().is_control_blocked {
-            return self.socket.poll_flush_unpin(cx).map_err(Error::new);
+        if self.is_closing || self.socket.get_ref().control_bytes > 0 {
+            let flushed = self.socket.poll_flush_unpin(cx);
+            let io = self.socket.get_ref();
+            if !io.holds_close_reply || io.control_bytes > 0 {
+                return flushed.map_err(Error::new);
+            }
         }
         let flushed = Pin::new(self.socket.get_mut()).poll_flush(cx);
         flushed.map_err(|error| Error::new(tungstenite::Error::Io(error)))
@@ -227,8 +245,10 @@ struct BufferedIo<I> {
     budget_wait: Option<BoxFuture<'static, ()>>,
     /// Encoded data frames. They are written before any control frame from tungstenite.
     output: BytesMut,
-    /// Whether tungstenite holds unwritten control frames. Data frames wait, so that they split none.
-    is_control_blocked: bool,
+    /// The unwritten bytes of tungstenite's control frames. Data frames wait for them, so that they split none.
+    control_bytes: usize,
+    /// Whether tungstenite may write only `control_bytes`, and not the close frame that follows them.
+    holds_close_reply: bool,
     /// Whether the peer has logged in or the listener allows anonymous access.
     trusted: Arc<AtomicBool>,
     /// The bytes that tungstenite took before `trusted` was set.
@@ -246,7 +266,7 @@ impl<I> BufferedIo<I> {
 
     /// Returns whether a data frame must wait until the output is written.
     fn must_flush(&self) -> bool {
-        self.is_control_blocked || self.output.len() >= WEBSOCKET_WRITE_BYTES
+        self.control_bytes > 0 || self.output.len() >= WEBSOCKET_WRITE_BYTES
     }
 
     fn reserve_output(&mut self, bytes: usize) -> &mut BytesMut {
@@ -329,10 +349,16 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
 impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedIo<I> {
     /// Writes tungstenite's control frames.
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.is_control_blocked = true;
+        if !self.holds_close_reply {
+            self.control_bytes = bytes.len();
+        } else if self.control_bytes == 0 {
+            // No wakeup is needed, because the socket's flush ignores this result.
+            return Poll::Pending;
+        }
         ready!(self.poll_write_output(cx))?;
+        let bytes = bytes.get(..self.control_bytes).unwrap_or(bytes);
         let written = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
-        self.is_control_blocked = written < bytes.len();
+        self.control_bytes = bytes.len() - written;
         Poll::Ready(Ok(written))
     }
 

@@ -31,6 +31,8 @@ use crate::session::{Credentials, Login, LoginError, Welcome};
 pub(super) enum Event {
     /// The broker accepted a batch.
     Submitted,
+    /// A login is about to replace a broker connection with automatic acks. The next poll does so.
+    Replacing,
     /// A login completed. `keeps_access` is set if it has the previous user, vhost and rights.
     LoggedIn { result: Result<Welcome, LoginError>, user: String, keeps_access: bool },
     /// New credentials for the current login were checked.
@@ -62,6 +64,8 @@ struct LoginAttempt {
     vhost: Result<Name, BrokerError>,
     client_id: Option<String>,
     principal: BoxFuture<'static, Result<Principal, LoginError>>,
+    /// Whether [`Event::Replacing`] has been returned.
+    is_announced: bool,
 }
 
 struct FailedLogin {
@@ -183,14 +187,16 @@ impl<P: Port> Uplink<P> {
 
     /// Keeps acks until the output has been written.
     pub(super) fn hold_acks(&mut self, acks: Vec<(RequestId, Request)>) {
-        match &mut self.auto_ack {
-            _ if acks.is_empty() => {}
-            Some(auto_ack) => auto_ack.held_acks.extend(acks),
-            // The session leases its deliveries, and acknowledges them for its client.
-            None => {
-                self.auto_ack.insert(AutoAck::start()).held_acks = acks;
-                self.register_stopper();
-            }
+        if acks.is_empty() {
+            return;
+        }
+        let had_auto_ack = self.auto_ack.is_some();
+        // The session leases its deliveries, and acknowledges them for its client.
+        let auto_ack = self.auto_ack.get_or_insert_with(AutoAck::start);
+        auto_ack.held_acks.extend(acks);
+        auto_ack.acks_after_write = true;
+        if !had_auto_ack {
+            self.register_stopper();
         }
     }
 
@@ -332,9 +338,16 @@ impl<P: Port> Uplink<P> {
         }
         let Some(attempt) = &mut self.attempt else { return Poll::Pending };
         let Poll::Ready(result) = attempt.principal.poll_unpin(cx) else { return Poll::Pending };
-        let Some(attempt) = self.attempt.take() else { return Poll::Pending };
         let result =
             result.and_then(|principal| self.registration.check_peer(&principal).map(|()| principal));
+        // Deliveries cannot be resumed, so they are stopped only for a login that ends the connection.
+        let replaces =
+            self.kind == LoginKind::New && self.current.is_some() && result.is_ok() && attempt.vhost.is_ok();
+        if replaces && self.auto_ack.is_some() && !attempt.is_announced {
+            (attempt.principal, attempt.is_announced) = (std::future::ready(result).boxed(), true);
+            return Poll::Ready(Event::Replacing);
+        }
+        let Some(attempt) = self.attempt.take() else { return Poll::Pending };
         let vhost = self.principal().map(|(_, vhost)| vhost).filter(|_| self.kind != LoginKind::New);
         let result = match attempt.client_id.as_ref().zip(vhost.or(attempt.vhost.as_ref().ok())) {
             Some((id, vhost)) => result.map(|principal| principal.with_client_id(id, vhost)),
@@ -460,11 +473,16 @@ impl<P: Port> Uplink<P> {
         self.unadmitted = None;
     }
 
-    /// Closes the broker connection, releasing its leases and dropping unsubmitted requests.
-    pub(super) fn disconnect(&mut self) {
+    /// Drops the requests that have not reached the broker.
+    pub(super) fn drop_requests(&mut self) {
         self.submitting = None;
         (self.queued, self.has_unchecked) = (Vec::new(), false);
         self.store = StoreQueue::default();
+    }
+
+    /// Closes the broker connection, releasing its leases and dropping unsubmitted requests.
+    pub(super) fn disconnect(&mut self) {
+        self.drop_requests();
         self.backlog.clear();
         self.take_held_acks();
         self.cancel_login();
@@ -485,7 +503,7 @@ impl<P: Port> Uplink<P> {
         if let Some(answered) = client_id.as_ref().and_then(|_| self.registration.ask_gateway()) {
             principal = answered.then(|()| principal).boxed();
         }
-        LoginAttempt { user, vhost, client_id, principal }
+        LoginAttempt { user, vhost, client_id, principal, is_announced: false }
     }
 
     fn finish_login(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {

@@ -61,8 +61,9 @@ pub(super) struct WebSocketTransport<S, M> {
     /// An EOF or error that is reported after the messages before it.
     end: Option<Input>,
     read_failed: bool,
-    /// Whether the peer's close frame has been read. The socket refuses messages after it.
+    /// Whether the peer's close frame has been read. The socket refuses messages after it, unless it holds its reply.
     has_peer_closed: bool,
+    delays_close_reply: bool,
     close_state: CloseState,
     login_flag: Option<Arc<AtomicBool>>,
 }
@@ -85,6 +86,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             end: None,
             read_failed: false,
             has_peer_closed: false,
+            delays_close_reply: false,
             close_state: CloseState::None,
             login_flag: None,
         }
@@ -248,6 +250,9 @@ where
                 (Message::Ping(_), _) => continue,
                 (Message::Close(_), _) => {
                     self.has_peer_closed = true;
+                    if self.delays_close_reply && self.socket.hold_close_reply() {
+                        return self.end_input(total, Input::Eof);
+                    }
                     continue;
                 }
             };
@@ -341,6 +346,10 @@ where
 
     fn has_peer_closed(&self) -> bool {
         self.has_peer_closed
+    }
+
+    fn delay_close_reply(&mut self, is_delayed: bool) {
+        self.delays_close_reply = is_delayed;
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written {

@@ -377,9 +377,12 @@ pub trait Session: Send {
     /// Requests and commits in `out`, such as a last will, get no reply. They are dropped if the user
     /// has lost access, or if the server aborts the connection at shutdown. All else in `out` is ignored.
     ///
-    /// They take effect at a graceful stop. Only the [`Will`](crate::broker::Will) of a stored session survives a crash,
-    /// or an alarm that blocks publishers: these requests wait for at most five seconds, and 250 ms after most
-    /// [forced closes](Self::disconnect).
+    /// They take effect at a graceful stop, and during an alarm up to 4 MiB for all connections. Earlier requests get
+    /// five seconds to go first, or 250 ms after most [forced closes](Self::disconnect). If an alarm still blocks
+    /// those, only a will that consists of publishes proceeds without them.
+    ///
+    /// A dropped will is logged, and counted in `framegate_plugin_dropped_wills_total`. Only the
+    /// [`Will`](crate::broker::Will) of a stored session survives a crash.
     fn closed(&mut self, end: &ConnectionEnd, out: &mut Outbound) {
         let _ = (end, out);
     }

@@ -66,6 +66,8 @@ pub struct Outbound {
     chunk_bytes: usize,
     current: BytesMut,
     copied_bytes: usize,
+    /// The length of the output after the last effect, which a later panic leaves intact.
+    complete_bytes: u32,
     /// Whether packet boundaries are dropped, so that small packets share a chunk.
     joined: bool,
     /// Whether `login` only replaces the credentials.
@@ -82,8 +84,8 @@ pub struct Outbound {
     pub requests: Vec<(RequestId, Request)>,
     /// A login to perform. Reading pauses until it completes.
     ///
-    /// A successful login replaces the broker connection, and discards the effects that are on their way. So first cancel
-    /// any consumer with automatic acks and await the reply, or use [`renew_login`](Self::renew_login).
+    /// A successful login replaces the broker connection, unlike [`renew_login`](Self::renew_login). The session first
+    /// gets the deliveries that were acknowledged automatically. Other effects on their way may be discarded.
     pub login: Option<Login>,
     /// Subscriptions to start.
     pub subscribe: Vec<(ConsumerId, Subscribe)>,
@@ -287,8 +289,32 @@ impl Outbound {
     /// Removes the output in order, keeping the buffer's spare capacity.
     pub fn take_chunks(&mut self) -> Vec<Chunk> {
         self.flush_current();
-        self.chunk_bytes = 0;
+        (self.chunk_bytes, self.complete_bytes) = (0, 0);
         std::mem::take(&mut self.chunks)
+    }
+
+    /// Records that the output so far ends with a whole packet.
+    pub(crate) fn mark_complete(&mut self) {
+        self.complete_bytes = u32::try_from(self.len()).unwrap_or(u32::MAX);
+    }
+
+    /// Discards the output after the last [`mark_complete`](Self::mark_complete), which may be part of a packet.
+    pub(crate) fn discard_incomplete(&mut self) {
+        self.flush_current();
+        let (mut bytes_left, mut count) = (self.complete_bytes as usize, 0);
+        self.chunk_bytes = self.chunk_bytes.min(bytes_left);
+        for chunk in &mut self.chunks {
+            match chunk {
+                Chunk::Bytes(_) if bytes_left == 0 => break,
+                Chunk::Bytes(bytes) => {
+                    bytes.truncate(bytes_left);
+                    bytes_left -= bytes.len();
+                }
+                Chunk::EndPacket => {}
+            }
+            count += 1;
+        }
+        self.chunks.truncate(count);
     }
 
     /// Removes the message types that were chosen for the chunks of the last `take_chunks`.

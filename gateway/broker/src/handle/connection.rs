@@ -16,6 +16,7 @@ use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PENDING_BATCHES
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
 use crate::shared::{Meter, Remote, RemotePeer, Shared, Window, mailbox};
+use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::fence::Fence;
@@ -120,7 +121,8 @@ impl Connection {
             remote,
         };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
-        let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
+        let (vhost, principal) = (vhost.clone(), principal.clone());
+        let submitter = Submitter { id, vhost, principal, executor, slots, ignores_alarms: false };
         let fenced_requests = AtomicUsize::new(0);
         let connection = Self {
             submitter,
@@ -167,6 +169,15 @@ impl Connection {
     #[doc(hidden)]
     pub fn allow_last_publishes(&mut self) {
         self.submitter.principal.is_leaving = true;
+    }
+
+    /// Lets further submissions, which must be a last will of `bytes`, proceed while publishers are blocked. It has no
+    /// effect once the wills of this alarm have used up their budget.
+    #[doc(hidden)]
+    pub fn admit_will(&mut self, bytes: usize) {
+        let Shared { gate, space, .. } = self.shared();
+        self.submitter.ignores_alarms =
+            gate.blocked_reason().is_none() || (!space.is_reserve_low() && gate.admit_will(bytes));
     }
 
     /// Returns a handle that authorizes publishes before they are buffered, as in a transaction.
@@ -298,6 +309,8 @@ struct Submitter {
     executor: Arc<Executor>,
     /// Limits the batches that are queued for the shard.
     slots: Arc<Semaphore>,
+    /// Set by [`Connection::admit_will`].
+    ignores_alarms: bool,
 }
 
 impl Submitter {
@@ -328,7 +341,7 @@ impl Submitter {
             // A definition ends the batch, because later requests must be routed with the new topology.
             let mut has_definition = false;
             while !has_definition && let Some((_, next)) = requests.as_slice().first() {
-                let is_blocked = route::waits_when_blocked(next) && shared.gate.blocked_reason().is_some();
+                let is_blocked = route::waits_when_blocked(next) && self.blocked_reason().is_some();
                 let is_large = blob::is_large(&self.executor, next);
                 if (is_blocked || is_large) && !tasks.is_empty() {
                     // Earlier requests do not wait for this one.
@@ -341,7 +354,7 @@ impl Submitter {
                 has_definition = matches!(request, Request::Define(_) | Request::Mailbox { .. });
                 let mut task = route::route(shared, &self.principal, &self.vhost, request);
                 if is_large {
-                    if let Some(reason) = shared.gate.blocked_reason() {
+                    if let Some(reason) = self.blocked_reason() {
                         route::reject_blocked(&mut task, reason);
                     }
                     blob::store(&self.executor, &self.vhost, &mut task).await?;
@@ -358,7 +371,7 @@ impl Submitter {
                 }
             }
             if bytes > 0
-                && let Some(reason) = shared.gate.blocked_reason()
+                && let Some(reason) = self.blocked_reason()
             {
                 tasks.iter_mut().for_each(|(_, task)| route::reject_blocked(task, reason));
                 bytes = tasks.iter().map(|(_, task)| route::admission_bytes(task)).sum();
@@ -379,6 +392,11 @@ impl Submitter {
             }
         }
         Ok(())
+    }
+
+    /// Returns why this connection's publishes must wait, if they must.
+    fn blocked_reason(&self) -> Option<BlockedReason> {
+        if self.ignores_alarms { None } else { self.executor.shared().gate.blocked_reason() }
     }
 
     async fn wait_until_unblocked(&self) {

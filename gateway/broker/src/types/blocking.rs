@@ -4,9 +4,14 @@
 //! a confirm. Consumers and settlements bypass it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::watch;
+
+/// The bytes of wills that may pass the gate each time it is closed.
+const WILLS_BYTES_MAX: usize = 4 << 20;
+/// The least that a will is charged, because it also takes index memory.
+const WILL_BYTES_MIN: usize = 256;
 
 /// The reason publishers are blocked. Publishing resumes automatically when the condition clears.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +94,8 @@ pub(crate) struct Gate {
     closed: AtomicBool,
     /// Set at shutdown. The gate then stays open.
     shut_down: AtomicBool,
+    /// The bytes of the wills that have passed since the gate closed.
+    will_bytes: AtomicUsize,
 }
 
 impl Default for Gate {
@@ -97,6 +104,7 @@ impl Default for Gate {
             reason: watch::channel(None).0,
             closed: AtomicBool::new(false),
             shut_down: AtomicBool::new(false),
+            will_bytes: AtomicUsize::new(0),
         }
     }
 }
@@ -105,7 +113,9 @@ impl Gate {
     /// Closes the gate for the given reason, or opens it for `None`.
     pub(crate) fn set(&self, reason: Option<BlockedReason>) {
         let reason = reason.filter(|_| !self.shut_down.load(Ordering::SeqCst));
-        self.closed.store(reason.is_some(), Ordering::SeqCst);
+        if !self.closed.swap(reason.is_some(), Ordering::SeqCst) {
+            self.will_bytes.store(0, Ordering::Relaxed);
+        }
         self.reason.send_replace(reason);
         if self.shut_down.load(Ordering::SeqCst) && reason.is_some() {
             self.open_permanently();
@@ -124,6 +134,13 @@ impl Gate {
         if self.closed.load(Ordering::SeqCst) { *self.reason.borrow() } else { None }
     }
 
+    /// Charges a will that is to pass the closed gate. Returns `false` if it does not fit.
+    pub(crate) fn admit_will(&self, bytes: usize) -> bool {
+        let bytes = bytes.max(WILL_BYTES_MIN);
+        let charge = |used: usize| (bytes <= WILLS_BYTES_MAX - used).then(|| used + bytes);
+        self.will_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, charge).is_ok()
+    }
+
     /// Waits until the gate is open.
     pub(crate) async fn wait_until_open(&self) {
         // This cannot fail, because the gate owns the sender.
@@ -134,6 +151,19 @@ impl Gate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wills_have_a_budget_until_every_alarm_has_cleared() {
+        let gate = Gate::default();
+        gate.set(Some(BlockedReason::DiskLow));
+        assert!(!gate.admit_will(WILLS_BYTES_MAX + 1));
+        assert!(gate.admit_will(WILLS_BYTES_MAX - WILL_BYTES_MIN) && gate.admit_will(1));
+        gate.set(Some(BlockedReason::IndexMemory));
+        assert!(!gate.admit_will(1));
+        gate.set(None);
+        gate.set(Some(BlockedReason::DiskLow));
+        assert!(gate.admit_will(WILLS_BYTES_MAX));
+    }
 
     #[test]
     fn set_reports_the_most_urgent_reason_until_all_clear() {

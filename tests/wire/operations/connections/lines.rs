@@ -80,6 +80,7 @@ impl Lines {
         let (id, consumer) = (RequestId(self.last_id.into()), ConsumerId(self.last_id));
         match command {
             "LOGIN" => out.login = Some(Login::new(Credentials::token(argument))),
+            "ANONYMOUS" => out.login = Some(Login::new(Credentials::Anonymous)),
             "RENEW" => out.renew_login(Credentials::token(argument)),
             "NAME" => self.name = Some(argument.to_owned()),
             "WILL" => self.will = name,
@@ -106,6 +107,7 @@ impl Lines {
                 out.session(id, SessionRequest::Subscribe(vec![subscription]));
                 out.session(id, SessionRequest::Consume(consume, None));
             }
+            "PANIC" => panic!("this panic is intended"),
             "QUIT" => out.close(1000, argument),
             "ACK" => self.acknowledge(argument.parse().ok()?, out)?,
             "BINARY" => {
@@ -182,6 +184,10 @@ impl Session for Lines {
                 assert_ne!(self.bug, Bug::PanicsOnDelivery, "this panic is intended");
                 if delivery.frame.data() == b"unacceptable" {
                     return Err(SessionError::new("unacceptable message"));
+                }
+                if delivery.frame.data() == b"fatal" {
+                    out.put(b"MSG incomplete");
+                    panic!("this panic is intended");
                 }
                 let Position::Queue(seq) = delivery.position else { return Ok(()) };
                 let tag = self.unacked.push(delivery.consumer, seq);
@@ -277,10 +283,17 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(users: impl Fn(&str) -> Principal + Send + Sync + 'static) -> Self {
+        Self::with_limits(Default::default(), users)
+    }
+
+    pub(super) fn with_limits(
+        limits: framegate_adaptor_api::broker::Limits,
+        users: impl Fn(&str) -> Principal + Send + Sync + 'static,
+    ) -> Self {
         let context = session_context("lines", Value::Null).expect("context");
         let startup = Startup {
             store: Arc::new(MemoryStore::new()),
-            limits: Default::default(),
+            limits,
             headers: Default::default(),
             vhosts: vec![context.vhost.clone()],
         };

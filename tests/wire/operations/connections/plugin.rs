@@ -1,10 +1,10 @@
 //! The helpers for plugins, and the compliance suite's ability to find bugs in a session.
 
-use framegate_adaptor_api::broker::{Define, Name, Principal, QueueProperties, QueueSpec, Request};
+use framegate_adaptor_api::broker::{Define, Limits, Name, Principal, QueueProperties, QueueSpec, Request};
 use framegate_adaptor_api::compliance::{Report, Scenario, check_scenarios};
 use framegate_adaptor_api::connections::{Disconnect, DisconnectCause};
 use framegate_adaptor_api::{
-    DefaultListener, Mount, ProtocolPlugin, SUBSCRIPTIONS_MAX, Session, SessionContext,
+    DefaultListener, Mount, ProtocolPlugin, SUBSCRIPTIONS_MAX, Session, SessionContext, server_counters,
 };
 
 use super::lines::{self, Bug, Client, Server, administrator, message};
@@ -247,4 +247,121 @@ async fn error_at_a_delivery_does_not_lose_the_rest_of_its_batch() {
     assert_eq!(consumer.call("TAKE q").await, "OK");
     let received = count_messages(&mut consumer).await as u64;
     assert_eq!(received + server.queue("q").await.unwrap().ready, 3);
+}
+
+fn counter(server: &Server, name: &str) -> u64 {
+    let counters = server_counters(server.deps.context.state());
+    counters.iter().find(|sample| (sample.0, sample.1) == ("plugin", name)).map_or(0, |sample| sample.2)
+}
+
+/// Returns a consumer of the queue `q` that has not read its backlog, and the publisher.
+async fn lagging_consumer(server: &Server) -> (Client, Client) {
+    let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
+    let spec = QueueSpec { name: Name::from_static("q"), ..QueueSpec::default() };
+    server.call(Request::Define(Define::Queue(spec))).await.unwrap();
+    assert_eq!(consumer.call("TAKE q").await, "OK");
+    publish_backlog(&mut publisher, "SEND q").await;
+    (consumer, publisher)
+}
+
+/// Counts the messages before the next reply.
+async fn count_until_reply(client: &mut Client) -> usize {
+    let mut count = 0;
+    while client.line().await.starts_with("MSG ") {
+        count += 1;
+    }
+    count
+}
+
+#[tokio::test]
+async fn second_login_loses_no_message_with_automatic_acks() {
+    let server = Server::start(administrator);
+    let (mut consumer, mut publisher) = lagging_consumer(&server).await;
+    consumer.send("LOGIN cat").await;
+    assert_eq!(count_until_reply(&mut consumer).await, BACKLOG);
+
+    // The close of the new broker connection is flushed too.
+    assert_eq!(consumer.call("TAKE q").await, "OK");
+    publish_backlog(&mut publisher, "SEND q").await;
+    consumer.send("QUIT x").await;
+    assert_eq!(count_messages(&mut consumer).await, BACKLOG);
+}
+
+#[tokio::test]
+async fn refused_second_login_stops_no_delivery() {
+    let server = Server::start(administrator);
+    let (mut consumer, mut publisher) = lagging_consumer(&server).await;
+    consumer.send("ANONYMOUS x").await;
+    let received = count_until_reply(&mut consumer).await;
+    assert_eq!(publisher.call("SEND q last").await, "OK");
+    assert_eq!(received + count_messages(&mut consumer).await, BACKLOG);
+}
+
+#[tokio::test]
+async fn panic_writes_the_encoded_deliveries_and_counts_the_others() {
+    let server = Server::start(administrator);
+    let (mut consumer, _publisher) = lagging_consumer(&server).await;
+    consumer.send("PANIC x").await;
+    let received = count_messages(&mut consumer).await as u64;
+    assert!(received > 0);
+    assert_eq!(received + counter(&server, "lost_deliveries"), BACKLOG as u64);
+}
+
+#[tokio::test]
+async fn panic_at_a_delivery_writes_the_earlier_ones_and_no_partial_packet() {
+    let server = Server::start(administrator);
+    for body in ["first", "second", "fatal", "fourth"] {
+        let publish = message(body).into_queue_publish(Name::from_static("q"));
+        server.call(Request::Publish(publish)).await.unwrap();
+    }
+    let mut consumer = server.log_in("ann").await;
+    assert_eq!(consumer.call("TAKE q").await, "OK");
+    let lines = [consumer.line().await, consumer.line().await, consumer.line().await];
+    assert_eq!(lines, ["MSG 1 first", "MSG 2 second", ""]);
+    assert_eq!(counter(&server, "lost_deliveries") + server.queue("q").await.unwrap().ready, 2);
+}
+
+/// Starts a server with a memory alarm, and a client that has a will for the queue `wills`.
+async fn will_during_an_alarm() -> (Server, Client) {
+    let limits = Limits { index_bytes_max: 100_000, look_every_ms: 10, ..Limits::default() };
+    let server = Server::with_limits(limits, administrator);
+    let spec = QueueSpec { name: Name::from_static("wills"), ..QueueSpec::default() };
+    server.call(Request::Define(Define::Queue(spec))).await.unwrap();
+    let mut client = server.log_in("ann").await;
+    assert_eq!(client.call("WILL wills\nSEND q x").await, "OK");
+    while !server.deps.broker.alarms().memory {
+        let mut publish = message("x").into_queue_publish(Name::from_static("q"));
+        publish.refuse_held = true;
+        let _ = server.call(Request::Publish(publish)).await;
+    }
+    (server, client)
+}
+
+#[tokio::test]
+async fn will_passes_an_alarm() {
+    let (server, client) = will_during_an_alarm().await;
+    client.hang_up().await;
+    assert_eq!((server.queue("wills").await.unwrap().ready, counter(&server, "dropped_wills")), (1, 0));
+}
+
+#[tokio::test]
+async fn will_passes_an_alarm_without_the_blocked_publishes_before_it() {
+    let (server, mut client) = will_during_an_alarm().await;
+    client.send("SEND wills blocked\nECHO read").await;
+    client.wait_for_output().await;
+    let handle = server.shared.handles.lock().unwrap().remove(0);
+    assert!(handle.close(Disconnect::new(DisconnectCause::Operator, "test")));
+    assert_eq!(count_messages(&mut client).await, 0);
+    client.hang_up().await;
+    assert_eq!((server.queue("wills").await.unwrap().ready, counter(&server, "dropped_wills")), (1, 0));
+}
+
+#[tokio::test]
+async fn dropped_will_is_counted() {
+    let server = Server::start(administrator);
+    let mut client = server.log_in("ann").await;
+    assert_eq!(client.call("WILL wills\nSEND q x").await, "OK");
+    client.driver.abort();
+    assert!(client.driver.await.is_err());
+    assert_eq!(counter(&server, "dropped_wills"), 1);
 }

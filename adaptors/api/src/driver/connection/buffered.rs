@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::driver::lifecycle::CloseReason;
-use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES};
+use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES, UNFINISHED_TIMEOUT};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::session::budget::SMALL_BYTES_MAX;
@@ -18,6 +18,18 @@ where
 {
     pub(super) fn unfinished_bytes(&self) -> usize {
         self.transport.buffered_bytes() + self.session.unfinished_bytes()
+    }
+
+    /// Returns when an incomplete message times out, unless the server is causing the delay.
+    pub(super) fn unfinished_deadline(&self) -> Option<Instant> {
+        let since = self.unfinished_since.filter(|_| !self.paused && !self.has_deferred_input());
+        since.map(|since| since + UNFINISHED_TIMEOUT)
+    }
+
+    /// Returns whether the session has left input unconsumed while it waits for a reply or for its own work.
+    pub(super) fn has_deferred_input(&self) -> bool {
+        self.transport.has_deferred_input()
+            && (self.uplink.awaits_any_reply() || self.session.has_pending_work())
     }
 
     /// Restarts the stall timeout and charges the buffered input to the server's memory budget. Before login,

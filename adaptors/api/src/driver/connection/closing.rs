@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use super::ending::Cause;
+use super::will::Will;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
@@ -18,6 +19,8 @@ use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::driver::uplink::Event;
 use crate::session::outbound::Close;
+
+const NOT_ADMITTED: &str = "the broker did not admit it in time";
 
 impl<P: Port, W: Transport> Connection<P, W>
 where
@@ -95,17 +98,27 @@ where
 
     /// Submits the remaining requests and then disconnects from the broker. Returns whether that is done.
     pub(super) fn flush_requests(&mut self, cx: &mut Context<'_>) -> bool {
-        self.uplink.finish_check(true);
-        while let Poll::Ready(event) = self.uplink.poll(cx) {
-            if !matches!(event, Event::Submitted) {
-                self.uplink.disconnect();
+        loop {
+            self.uplink.finish_check(true);
+            while let Poll::Ready(event) = self.uplink.poll(cx) {
+                if !matches!(event, Event::Submitted) {
+                    self.uplink.disconnect();
+                }
+            }
+            if !self.uplink.idle() {
+                return false;
+            }
+            if !self.queue_will() {
+                break;
             }
         }
-        let is_done = self.uplink.idle();
-        if is_done {
-            self.uplink.disconnect();
+        // Only a failure or a timeout has disconnected by now.
+        if self.uplink.principal().is_none() {
+            self.drop_will(NOT_ADMITTED);
         }
-        is_done
+        self.will = Will::None;
+        self.uplink.disconnect();
+        true
     }
 
     /// Tells the session that the server or its broker is stopping.
@@ -251,29 +264,24 @@ where
         // A failed login has its own line.
         let is_warning = reason.is_warning() && !self.uplink.has_failed_login();
         self.uplink.registration.end(&end.reason, is_warning);
+        let is_access_lost = matches!(reason, CloseReason::Forced(order) if order.is_access_lost());
+        let has_requests = !is_access_lost && self.out.request_count() > 0 && self.queue_requests();
+        self.discard_requests();
         self.session.closed(&end, &mut self.out);
         self.out.take_chunks();
-        if matches!(reason, CloseReason::Forced(order) if order.is_access_lost()) {
-            self.discard_requests();
+        if self.out.request_count() > 0 && self.uplink.principal().is_some() {
+            self.will = Will::Waiting;
         }
-        let has_requests = self.out.request_count() > 0 && self.queue_requests();
+        if is_access_lost {
+            self.discard_requests();
+            self.drop_will("the user has lost access");
+        }
+        let has_requests = has_requests || self.will == Will::Waiting;
         if has_requests {
             self.uplink.allow_last_publishes();
         }
         self.uplink.store.cancel_reads();
         has_requests
-    }
-
-    /// Leaves the registry without calling the session again.
-    pub(in crate::driver) fn on_panic(&mut self, message: &str) {
-        self.has_ended = true;
-        let connection = self.uplink.registration.handle().id().0;
-        tracing::error!(
-            connection,
-            panic = message,
-            "connection closed: its session panicked; its messages are requeued; report this as a bug"
-        );
-        self.uplink.registration.end("the session panicked", false);
     }
 }
 
@@ -285,7 +293,11 @@ impl<P: Port, W> Drop for Connection<P, W> {
             if self.opened {
                 // While unwinding, a second panic in the session's destructor would abort the process.
                 framegate_broker::contain("session", || self.session.closed(&end, &mut self.out));
+                if self.out.request_count() > 0 {
+                    self.uplink.registration.report_dropped_will(&end.reason);
+                }
             }
         }
+        self.drop_will(NOT_ADMITTED);
     }
 }

@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
 use super::Connection;
+use super::panics::pass_effect;
 use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -71,7 +72,11 @@ where
                             continue;
                         }
                         let reply_start = is_reply(&effect).then_some(self.out.len());
-                        if let Err(error) = self.session.effect(effect, &mut self.out) {
+                        let (session, registration) =
+                            (&mut *self.session, self.uplink.auto_ack_registration());
+                        if let Err(error) =
+                            pass_effect(session, &mut self.out, effect, &mut effects, registration)
+                        {
                             // The rest may include deliveries with automatic acks.
                             self.uplink.return_effects(effects);
                             self.apply_output(Err(error), now);

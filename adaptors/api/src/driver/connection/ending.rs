@@ -1,4 +1,4 @@
-//! Delays a close until the session has every delivery that the broker has acknowledged.
+//! Delays a close or a second login until the session has every delivery that the broker has acknowledged.
 //!
 //! The driver stops the deliveries and waits for the last one. Meanwhile it reads, writes and submits nothing, so
 //! a revoked client gains nothing from the wait.
@@ -9,6 +9,7 @@ use framegate_broker::{ConnectionEvent, Effect, Reply};
 use tokio::time::Instant;
 
 use super::Connection;
+use super::panics::{pass_effect, report_lost};
 use crate::connections::Disconnect;
 use crate::driver::auto_ack::Stage;
 use crate::driver::lifecycle::{CloseReason, Phase};
@@ -27,6 +28,10 @@ pub(super) enum Cause {
     Session,
     /// Any other close, such as a session's error. The session gets nothing but the last deliveries.
     Close(CloseReason, Close),
+    /// A login replaces the broker connection, and the socket stays open.
+    Login,
+    /// The session has panicked, so the last deliveries are only counted.
+    Panic,
 }
 
 /// A close that waits for the last delivery.
@@ -38,18 +43,24 @@ pub(super) struct Ending {
     pub(super) is_timeout: bool,
 }
 
+impl Ending {
+    pub(super) fn new(cause: Cause) -> Box<Self> {
+        Box::new(Self { cause, until: None, is_timeout: false })
+    }
+}
+
 impl<P: Port, W: Transport> Connection<P, W>
 where
     P::Feed: 'static,
 {
     /// Closes the connection, after its last delivery if it has automatic acks. This replaces an earlier cause.
     pub(super) fn begin_ending(&mut self, cause: Cause, now: Instant) {
-        let must_wait = matches!(cause, Cause::Session) || self.uplink.is_output_acked();
+        let must_wait = matches!(cause, Cause::Session | Cause::Login) || self.uplink.is_output_acked();
         if must_wait && self.is_live() {
             if matches!(cause, Cause::Close(..)) {
                 self.phase = Phase::Ending;
             }
-            self.ending = Some(Box::new(Ending { cause, until: None, is_timeout: false }));
+            self.ending = Some(Ending::new(cause));
         } else {
             self.finish_ending(cause, Ok(()), now);
         }
@@ -67,8 +78,14 @@ where
             self.ending = Some(ending);
             return self.timer.poll(cx, until);
         }
+        if matches!(ending.cause, Cause::Panic) {
+            report_lost(0, &mut self.uplink.take_backlog().into_iter().flatten(), &self.uplink.registration);
+        }
         let result = self.pass_backlog();
-        self.set_flushed();
+        // The next broker connection may have deliveries of its own.
+        if !matches!(ending.cause, Cause::Login) {
+            self.set_flushed();
+        }
         self.finish_ending(ending.cause, result, now);
         if ending.is_timeout && !self.is_live() {
             self.on_timed_out(now);
@@ -94,15 +111,16 @@ where
         if is_closed && !backlog.iter().any(|effects| effects.iter().any(has_acked_message)) {
             return Ok(());
         }
-        let mut result = Ok(());
-        for effect in backlog.into_iter().flatten() {
+        let (mut result, mut effects) = (Ok(()), backlog.into_iter().flatten());
+        while let Some(effect) = effects.next() {
             self.uplink.on_effect(&effect);
             let is_skipped = match &effect {
                 Effect::Delivery(delivery) => delivery.token.is_some() || self.socket_lost.is_some(),
                 other => matches!(other, Effect::Reply(ConnectionEvent::DRAINED, _)),
             };
             if !is_skipped {
-                result = result.and(self.session.effect(effect, &mut self.out));
+                let (session, registration) = (&mut *self.session, self.uplink.auto_ack_registration());
+                result = result.and(pass_effect(session, &mut self.out, effect, &mut effects, registration));
             }
         }
         if is_closed || result.is_err() {
@@ -127,6 +145,11 @@ where
             Cause::Input(reason, close) => {
                 self.apply_output(result, now);
                 self.close(reason, close, now);
+            }
+            Cause::Login => self.apply_output(result, now),
+            Cause::Panic => {
+                let close = Close { code: 1011, reason: "internal error".to_owned() };
+                self.begin_closing(&CloseReason::Session(close.reason.clone()), close, now);
             }
             Cause::Session => {
                 let result = result.and_then(|()| self.session.woken(&mut self.out));

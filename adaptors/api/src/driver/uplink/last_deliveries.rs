@@ -7,6 +7,7 @@ use framegate_broker::{ConnectionEvent, Effect, StoreRequest};
 use futures_util::stream::StreamExt as _;
 
 use super::Uplink;
+use crate::connections::Registration;
 use crate::driver::auto_ack::AutoAck;
 use crate::driver::port::{BrokerConnection as _, Port};
 
@@ -34,6 +35,19 @@ impl<P: Port> Uplink<P> {
     pub(in crate::driver) fn allow_last_publishes(&mut self) {
         if let Some(current) = &mut self.current {
             current.connection.allow_last_publishes();
+        }
+    }
+
+    /// Returns the registration if the connection has automatic acks.
+    pub(in crate::driver) fn auto_ack_registration(&self) -> Option<&Registration> {
+        self.auto_ack.is_some().then_some(&self.registration)
+    }
+
+    /// Lets the queued requests, which must be only a will, pass an alarm.
+    pub(in crate::driver) fn admit_will(&mut self) {
+        let bytes = self.waiting_bytes();
+        if let Some(current) = &mut self.current {
+            current.connection.admit_will(bytes);
         }
     }
 

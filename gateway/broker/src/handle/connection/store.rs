@@ -177,7 +177,7 @@ impl Store<'_> {
         let (mut tasks, mut bytes) = (Vec::with_capacity(commits.len()), 0);
         for (id, batch) in commits {
             // Earlier commits must not wait for an alarm or an engine with this one.
-            let may_wait = shared.gate.blocked_reason().is_some()
+            let may_wait = self.submitter.blocked_reason().is_some()
                 || (!shared.sinks.slots().is_empty() && !batch.requests.is_empty());
             if may_wait || bytes >= BATCH_FANOUT_BYTES_MAX {
                 self.send(mem::take(&mut tasks), mem::take(&mut bytes)).await;
@@ -207,7 +207,7 @@ impl Store<'_> {
         let publishes = batch.requests.iter().any(|request| matches!(request, Request::Publish(_)));
         let request = Request::Atomic(batch.requests);
         // Writes and settlements proceed while publishers are blocked, because they may drain the backlog.
-        if let Some(hold) = shared.gate.blocked_reason().filter(|_| publishes) {
+        if let Some(hold) = self.submitter.blocked_reason().filter(|_| publishes) {
             if !route::waits_when_blocked(&request) {
                 return Err(BrokerError::Held { hold });
             }

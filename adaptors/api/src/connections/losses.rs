@@ -1,0 +1,46 @@
+//! Counts and logs what the end of a connection discards.
+
+use super::{Connections, Registration, Severity};
+use crate::counter::Counter;
+use crate::plugin::counters::ServerCounterPlugin;
+
+#[derive(Default)]
+pub(super) struct Losses {
+    deliveries: Counter,
+    wills: Counter,
+}
+
+const HELP: &[(&str, &str)] = &[
+    (
+        "lost_deliveries",
+        "Deliveries to a connection with automatic acks that were lost because its session panicked",
+    ),
+    ("dropped_wills", "Connections whose last requests, such as a will, never reached the broker"),
+];
+
+inventory::submit! {
+    ServerCounterPlugin::new("plugin", |state| {
+        let connections = state.get::<Connections>();
+        let Losses { deliveries, wills } = &connections.losses;
+        vec![("lost_deliveries", deliveries.get()), ("dropped_wills", wills.get())]
+    })
+    .with_help(HELP)
+}
+
+impl Registration {
+    /// Reports acknowledged deliveries that a session could not encode, because it has panicked.
+    pub(crate) fn report_lost_deliveries(&self, count: usize) {
+        if count > 0 {
+            self.registry.losses.deliveries.add(count as u64);
+            let reason = format!("the session panicked, with {count} left to encode");
+            let message = "acknowledged deliveries lost";
+            self.registry.log.write(Severity::Warning, &self.entry, message, None, Some(&reason));
+        }
+    }
+
+    /// Reports that the requests of [`Session::closed`](crate::Session::closed) are discarded.
+    pub(crate) fn report_dropped_will(&self, reason: &str) {
+        self.registry.losses.wills.increment();
+        self.registry.log.write(Severity::Warning, &self.entry, "last will dropped", None, Some(reason));
+    }
+}
