@@ -6,13 +6,14 @@ use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::*;
 use harness::{Gateway, Options, wait_until};
 
-use super::{NONE, numbers, subscriber};
+use super::{NONE, RESTRICTED_USER, numbers, subscriber};
 
 /// Starts a server, and returns it with a function that raises or clears its disk alarm.
-fn start_with_alarm() -> (Gateway, impl Fn(&Gateway, bool)) {
+fn start_with_alarm(config: &str) -> (Gateway, impl Fn(&Gateway, bool) + use<>) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let faults = format!("low-when={}", dir.path().join("low").display());
-    let options = Options::default().env("FRAMEGATE_FAULTS", &faults).config("limits.look_every_ms = 10");
+    let config = format!("limits.look_every_ms = 10\n{config}");
+    let options = Options::default().env("FRAMEGATE_FAULTS", &faults).config(&config);
     let set_alarm = move |gateway: &Gateway, is_raised: bool| {
         let file = dir.path().join("low");
         if is_raised { fs::write(file, "") } else { fs::remove_file(file) }.expect("the fault's file");
@@ -25,7 +26,7 @@ fn start_with_alarm() -> (Gateway, impl Fn(&Gateway, bool)) {
 
 #[test]
 fn blocked_publisher_still_acknowledges_subscribes_and_pings() {
-    let (gateway, set_alarm) = start_with_alarm();
+    let (gateway, set_alarm) = start_with_alarm("");
     let connect = v5("device").stored().with_number(RECEIVE_MAX, 2);
     subscriber(&gateway, &connect, "commands", 2).disconnect();
     let mut watcher = subscriber(&gateway, &v5(""), "status", 1);
@@ -50,7 +51,7 @@ fn blocked_publisher_still_acknowledges_subscribes_and_pings() {
 
 #[test]
 fn blocked_publisher_keeps_its_keep_alive_and_will() {
-    let (gateway, set_alarm) = start_with_alarm();
+    let (gateway, set_alarm) = start_with_alarm("");
     let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);
     set_alarm(&gateway, true);
     let open = |id: &str, keep_alive| {
@@ -68,7 +69,7 @@ fn blocked_publisher_keeps_its_keep_alive_and_will() {
 
 #[test]
 fn publishes_beyond_the_limit_wait_in_the_socket() {
-    let (gateway, set_alarm) = start_with_alarm();
+    let (gateway, set_alarm) = start_with_alarm("");
     let (mut watcher, mut device) = (subscriber(&gateway, &v5(""), "t", 1), v5("").open(&gateway));
     set_alarm(&gateway, true);
     for id in 1..=21 {
@@ -83,4 +84,26 @@ fn publishes_beyond_the_limit_wait_in_the_socket() {
     let acknowledged: Vec<_> = replies.filter(|reply| reply.kind == PUBACK).map(|reply| reply.id).collect();
     assert_eq!(acknowledged, Vec::from_iter(1..=21));
     (1..=21).for_each(|id| assert_eq!(watcher.take().payload[0], id));
+}
+
+#[test]
+fn no_packet_overtakes_a_blocked_publish_that_will_close_the_connection() {
+    let (gateway, set_alarm) = start_with_alarm(&format!("[auth]\nallow_anonymous = true{RESTRICTED_USER}"));
+    let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
+    let login = v3("relay").stored().with_login("user", "user");
+    let mut relay = subscriber(&gateway, &login.clone().with_will(message("wills", "gone")), "input", 1);
+    watcher.publish(&message("input", "first"));
+    let ack = framed(PUBACK << 4, &[&relay.expect(PUBLISH).id.to_be_bytes()]);
+
+    set_alarm(&gateway, true);
+    relay.write(&[vec![0xc0, 0], message("forbidden", "").encode(false), ack, vec![0xe0, 0]].concat());
+    // The reply to the ping shows that the server has read the packets during the alarm.
+    relay.expect(PINGRESP);
+    set_alarm(&gateway, false);
+    while relay.receive().is_some() {}
+
+    let mut relay = login.resume(&gateway);
+    watcher.publish(&message("input", "second"));
+    assert_eq!(relay.expect(PUBLISH).body(), "first");
+    assert_eq!(watcher.bodies(), ["gone"]);
 }

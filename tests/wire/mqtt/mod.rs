@@ -28,6 +28,14 @@ use serde_json::Value;
 
 const VERSIONS: [fn(&str) -> Connect; 2] = [v3, v5];
 const NONE: [&str; 0] = [];
+/// A user who may not publish to `forbidden`.
+const RESTRICTED_USER: &str = r"
+[[auth.users]]
+name = 'user'
+password = 'user'
+permissions = [{ vhost = '/', write = '.*', read = '.*' }]
+topic_permissions = [{ write = '^(wills|input|.marker.*)$', read = '.*' }]
+";
 
 fn start(config: &str) -> Gateway {
     Gateway::start_with(with_optional_listeners(Options::default().config(config)))

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use harness::peers::mqtt::*;
 
-use super::{NONE, VERSIONS, start, subscriber};
+use super::{NONE, RESTRICTED_USER, VERSIONS, start, subscriber};
 
 #[test]
 fn will_is_published_on_every_end_but_a_normal_disconnect() {
@@ -28,6 +28,22 @@ fn will_is_published_on_every_end_but_a_normal_disconnect() {
         assert_eq!(watcher.take().payload, [code]);
     }
     assert_eq!(watcher.bodies(), NONE);
+}
+
+#[test]
+fn disconnect_behind_a_publish_that_closes_the_connection_keeps_the_will() {
+    let gateway = start(RESTRICTED_USER);
+    let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
+    // 5.0 refuses QoS 1 without closing the connection.
+    for (is_v5, qos, wills) in [(false, 0, 1), (false, 1, 1), (true, 0, 1), (true, 1, 0)] {
+        let login = if is_v5 { v5("c") } else { v3("c") }.with_login("user", "user");
+        let mut client = login.clone().with_will(message("wills", "gone")).open(&gateway);
+        client.write(&[message("forbidden", "").with_qos(qos).encode(is_v5), vec![0xe0, 0]].concat());
+        while client.receive().is_some() {}
+        // This waits for the end of the previous connection.
+        login.open(&gateway).disconnect();
+        assert_eq!(watcher.bodies().len(), wills, "5.0: {is_v5}, QoS {qos}");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use framegate_adaptor_api::{Held, Outbound};
 
 use super::{MqttSession, State};
 use crate::codec::{Fault, Header, Packet};
+use crate::topic;
 
 /// Reading pauses when the packets and the requests that they will become reach this size.
 const BYTES_MAX: usize = 1024 * 1024;
@@ -19,7 +20,8 @@ pub(super) struct Blocked {
     packets: Vec<u8>,
     bytes: usize,
     held: Held,
-    pub(super) is_full: bool,
+    /// Whether reading waits for the end of the alarm.
+    pub(super) is_paused: bool,
     end_of_alarm: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -31,7 +33,7 @@ impl Blocked {
             packets: Vec::new(),
             bytes: 0,
             held: Held::default(),
-            is_full: false,
+            is_paused: false,
             end_of_alarm,
         }))
     }
@@ -39,16 +41,29 @@ impl Blocked {
     /// Keeps a packet, or returns `false` if there is no room.
     pub(super) fn push(&mut self, packet: &[u8], out: &Outbound) -> bool {
         let bytes = packet.len() + REQUEST_BYTES;
-        self.is_full = self.bytes + bytes > BYTES_MAX || out.hold(&mut self.held, bytes).is_err();
-        if !self.is_full {
+        self.is_paused = self.bytes + bytes > BYTES_MAX || out.hold(&mut self.held, bytes).is_err();
+        if !self.is_paused {
             self.bytes += bytes;
             self.packets.extend_from_slice(packet);
         }
-        !self.is_full
+        !self.is_paused
     }
 }
 
 impl MqttSession {
+    /// Returns whether a `PUBLISH` packet is invalid or forbidden, and its refusal will close the connection.
+    pub(super) fn closes_connection(&mut self, header: Header, input: &[u8], out: &Outbound) -> bool {
+        let parsed = header.body(input).map(|body| Packet::parse(header, body, self.writer.version));
+        let Some(Ok(Packet::Publish(packet))) = parsed else { return true };
+        // 5.0 refuses QoS 1 and 2 in the acknowledgement, and a kept packet may define the alias.
+        if self.writer.is_v5() && (packet.qos > 0 || packet.topic.is_empty()) {
+            return false;
+        }
+        let key = topic::check_name(packet.topic).and_then(|()| topic::to_key(packet.topic));
+        let publish = key.and_then(|key| self.convert(key, &packet));
+        !publish.is_ok_and(|publish| out.hold_publish(&mut Held::default(), &publish).is_ok())
+    }
+
     /// Publishes the kept packets once the alarm has ended.
     pub(super) fn poll_blocked(&mut self, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<()> {
         let (State::Connected, Some(blocked)) = (&self.state, &mut self.blocked) else {

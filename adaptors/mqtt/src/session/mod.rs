@@ -154,7 +154,7 @@ impl MqttSession {
         !matches!(self.state, State::New | State::Connected)
             || self.acks.is_full()
             || self.acks.is_closing
-            || self.blocked.as_ref().is_some_and(|blocked| blocked.is_full)
+            || self.blocked.as_ref().is_some_and(|blocked| blocked.is_paused)
     }
 
     /// Handles the complete packets at the start of the input.
@@ -179,8 +179,12 @@ impl MqttSession {
             }
             if header.is_publish() {
                 self.blocked = self.blocked.take().or_else(|| Blocked::start(out));
+                let is_fatal = self.blocked.is_some() && self.closes_connection(header, rest, out);
                 if let Some(blocked) = &mut self.blocked {
-                    if blocked.push(&rest[..header.packet_len], out) {
+                    if is_fatal {
+                        // Later packets must not take effect, so this one waits in the input.
+                        blocked.is_paused = true;
+                    } else if blocked.push(&rest[..header.packet_len], out) {
                         consumed += header.packet_len;
                     }
                     continue;

@@ -160,7 +160,7 @@ impl MqttSession {
         Ok(())
     }
 
-    fn convert(&mut self, key: Name, packet: &PublishPacket<'_>) -> Result<Publish, Fault> {
+    pub(super) fn convert(&mut self, key: Name, packet: &PublishPacket<'_>) -> Result<Publish, Fault> {
         // A later subscription can find a retained message.
         let publisher =
             if packet.retain || self.subscriptions.has_no_local() { &*self.client_id } else { "" };

@@ -73,7 +73,7 @@ fn run(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
         StoreStep::Session(..) if !shard.log.is_writable() => {}
         StoreStep::Session(id, _, _, request)
             if shard.failed_channels.contains(connection, id)
-                && matches!(*request, SessionRequest::Subscribe(_) | SessionRequest::Unsubscribe(_)) =>
+                && !matches!(*request, SessionRequest::Open(_) | SessionRequest::Consume(..)) =>
         {
             reply::ungated(shard, AnswerTo::Request(connection, id), Err(failure::skipped_error(id)));
         }
