@@ -116,7 +116,7 @@ fn a_stopping_edge_waits_for_requests_whose_acks_are_not_yet_stored() {
 fn a_stopping_owner_delivers_a_large_get_through_an_edge() {
     const BYTES: usize = 12_000_000;
     let nats = Nats::single();
-    let [mut owner, _standby, edge] = cluster(&nats);
+    let [owner, _standby, edge] = cluster(&nats);
     let mut publisher = Amqp::connect(&owner.address("amqp"));
     MessageX::connect(&owner.address("messagex")).declare("q");
     publisher.publish(1, "", "q", 0, PERSISTENT, &vec![255; BYTES]);

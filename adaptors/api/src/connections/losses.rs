@@ -20,9 +20,11 @@ const HELP: &[(&str, &str)] = &[
 
 inventory::submit! {
     ServerCounterPlugin::new("plugin", |state| {
-        let connections = state.get::<Connections>();
-        let Losses { deliveries, wills } = &connections.losses;
-        vec![("lost_deliveries", deliveries.get()), ("dropped_wills", wills.get())]
+        // Only the server may create the list, because it sets the range of ids.
+        let (deliveries, wills) = state
+            .existing::<Connections>()
+            .map_or((0, 0), |list| (list.losses.deliveries.get(), list.losses.wills.get()));
+        vec![("lost_deliveries", deliveries), ("dropped_wills", wills)]
     })
     .with_help(HELP)
 }

@@ -81,6 +81,11 @@ impl ServerState {
         Arc::clone(self.slot().get_or_init(|| Arc::new(init())))
     }
 
+    /// Returns the server's `T` if it has been created.
+    pub(crate) fn existing<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
+        self.slot().get().cloned()
+    }
+
     fn slot<T: Send + Sync + 'static>(&self) -> Arc<OnceLock<Arc<T>>> {
         let mut values = self.0.values.locked();
         let existing = values.get(&TypeId::of::<T>()).and_then(|slot| Arc::clone(slot).downcast().ok());

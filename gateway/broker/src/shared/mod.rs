@@ -222,7 +222,7 @@ impl Shared {
             return Ok(None);
         }
         let requested_at = Instant::now();
-        // Only a plugin's own writes start while publishers are blocked, and they may be what frees space.
+        // Only wills and a plugin's own writes start while publishers are blocked. The latter may free space.
         let may_use_reserve = bytes <= RESERVE_WRITE_BYTES_MAX && self.gate.blocked_reason().is_some();
         loop {
             let reserved = self.admission.reserve(bytes).await.map_err(|_| self.closed_error())?;

@@ -29,7 +29,7 @@ pub(super) struct Login<'a> {
 /// whether it has examined all. After a refusal, the next call starts with the same message.
 pub(super) fn check_backlog(
     shard: &mut Shard,
-    login: &Login,
+    login: &Login<'_>,
     mut budget: usize,
 ) -> Result<bool, BrokerError> {
     let earlier = shard.sessions.filter(login.session).cloned();
@@ -63,7 +63,7 @@ pub(super) fn check_backlog(
 /// Like `check_backlog`, for one queue from the position `next`.
 fn check_queue(
     shard: &mut Shard,
-    &Login { session, principal, .. }: &Login,
+    &Login { session, principal, .. }: &Login<'_>,
     earlier: Option<&ReadFilter>,
     (id, next): (QueueId, &mut u64),
     budget: &mut usize,
