@@ -35,14 +35,17 @@ fn disconnect_behind_a_publish_that_closes_the_connection_keeps_the_will() {
     let gateway = start(RESTRICTED_USER);
     let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
     // 5.0 refuses QoS 1 without closing the connection.
-    for (is_v5, qos, wills) in [(false, 0, 1), (false, 1, 1), (true, 0, 1), (true, 1, 0)] {
+    let cases = [(false, 0, 1), (false, 1, 1), (true, 0, 1), (true, 1, 0)];
+    for ((is_v5, qos, wills), retain) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
+        let forbidden = message("forbidden", "x").with_qos(qos);
+        let forbidden = if retain { forbidden.retained() } else { forbidden };
         let login = if is_v5 { v5("c") } else { v3("c") }.with_login("user", "user");
         let mut client = login.clone().with_will(message("wills", "gone")).open(&gateway);
-        client.write(&[message("forbidden", "").with_qos(qos).encode(is_v5), vec![0xe0, 0]].concat());
+        client.write(&[forbidden.encode(is_v5), vec![0xe0, 0]].concat());
         while client.receive().is_some() {}
         // This waits for the end of the previous connection.
         login.open(&gateway).disconnect();
-        assert_eq!(watcher.bodies().len(), wills, "5.0: {is_v5}, QoS {qos}");
+        assert_eq!(watcher.bodies().len(), wills, "5.0: {is_v5}, QoS {qos}, retain: {retain}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use framegate_adaptor_api::{Held, Outbound};
 
 use super::{MqttSession, State};
-use crate::codec::{Fault, Header, Packet};
+use crate::codec::{Fault, Header, Packet, property};
 use crate::topic;
 
 /// Reading pauses when the packets and the requests that they will become reach this size.
@@ -51,15 +51,23 @@ impl Blocked {
 }
 
 impl MqttSession {
-    /// Returns whether a `PUBLISH` packet is invalid or forbidden, and its refusal will close the connection.
+    /// Returns whether a `PUBLISH` packet is invalid or forbidden, and its refusal can close the connection.
     pub(super) fn closes_connection(&mut self, header: Header, input: &[u8], out: &Outbound) -> bool {
         let parsed = header.body(input).map(|body| Packet::parse(header, body, self.writer.version));
         let Some(Ok(Packet::Publish(packet))) = parsed else { return true };
-        // 5.0 refuses QoS 1 and 2 in the acknowledgement, and a kept packet may define the alias.
-        if self.writer.is_v5() && (packet.qos > 0 || packet.topic.is_empty()) {
+        let alias = packet.properties.number(property::TOPIC_ALIAS).map(|alias| alias as u16);
+        // 5.0 refuses QoS 1 and 2 in the acknowledgement, but a later QoS 0 may use the alias that they define.
+        if self.writer.is_v5() && packet.qos > 0 && (alias.is_none() || packet.topic.is_empty()) {
             return false;
         }
-        let key = topic::check_name(packet.topic).and_then(|()| topic::to_key(packet.topic));
+        let key = match alias.filter(|_| packet.topic.is_empty()) {
+            Some(alias) => {
+                // A kept packet that defines the alias has passed this check.
+                let Some(key) = self.publishing.key_of_alias(alias) else { return false };
+                Ok(key)
+            }
+            None => topic::check_name(packet.topic).and_then(|()| topic::to_key(packet.topic)),
+        };
         let publish = key.and_then(|key| self.convert(key, &packet));
         !publish.is_ok_and(|publish| out.hold_publish(&mut Held::default(), &publish).is_ok())
     }

@@ -42,6 +42,10 @@ impl Publishing {
         }
     }
 
+    pub(super) fn key_of_alias(&self, alias: u16) -> Option<Name> {
+        self.aliases.get(&alias).cloned()
+    }
+
     /// Returns whether a QoS 2 packet repeats a message that awaits `PUBREL`. A delayed connection can leave an id
     /// behind that its client has released since, and a different message with that id is new.
     fn is_repeat(&mut self, key: Option<&Name>, packet: &PublishPacket<'_>) -> bool {
@@ -148,7 +152,7 @@ impl MqttSession {
                 batch.put(&self.stored_key(Stored::Received, packet.id), &value);
             }
             batch.push_retained(publish, retain_of(packet));
-            out.commit(self.acks.push((packet.qos > 0).then_some(ack)), batch);
+            out.commit(if packet.qos == 0 { request::QOS_0 } else { self.acks.push(Some(ack)) }, batch);
         } else if packet.qos == 0 {
             out.request(request::QOS_0, Request::Publish(publish));
         } else {
