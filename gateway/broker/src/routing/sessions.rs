@@ -177,7 +177,12 @@ impl Vhost {
         match self.audiences.get(&queue) {
             None => true,
             Some(Audience::Members(members)) => {
-                members.iter().any(|member| self.receives(*member, key, false))
+                members.iter().any(|member| match self.audiences.get(member) {
+                    Some(Audience::Session { filter: Some(filter), .. }) => {
+                        self.filter_cache.locked().allows(filter.for_groups(), std::slice::from_ref(key))
+                    }
+                    _ => true,
+                })
             }
             Some(Audience::Session { skips_live_only: true, .. }) if is_live_only => false,
             Some(Audience::Session { filter, .. }) => filter

@@ -16,7 +16,7 @@ use framegate_storage::Lsn;
 use self::backlogs::Backlogs;
 use self::retained_writers::RetainedWriters;
 pub(crate) use self::retained_writers::Writer;
-pub(crate) use self::scans::{CheckedBacklogs, Scan, Sweep};
+pub(crate) use self::scans::{CheckedBacklogs, CheckedQueue, Scan, Sweep};
 use super::command::StoreCommand;
 use super::context::Context;
 use super::ids::IdMap;

@@ -10,34 +10,55 @@ use crate::types::name_pattern::NamePattern;
 /// The number of filters that stay compiled.
 const COMPILED_MAX: usize = 256;
 
-/// A JSON list of lists of patterns. A key must match a pattern of every list.
+/// The keys that a login may receive.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct ReadFilter(Arc<str>);
+pub(crate) struct ReadFilter {
+    /// A JSON list of lists of patterns. A key must match a pattern of every list.
+    lists: Arc<str>,
+    /// The filter without the public topics, if they make a difference.
+    own: Option<Arc<ReadFilter>>,
+}
 
 impl ReadFilter {
     /// Returns the filter that allows every key.
     pub(crate) fn unrestricted() -> Self {
-        Self("[]".into())
+        Self { lists: "[]".into(), own: None }
     }
 
     pub(crate) fn from_json(lists: &serde_json::Value) -> Self {
-        Self(lists.to_string().into())
+        Self { lists: lists.to_string().into(), own: None }
     }
 
+    /// Adds the filter of the login's own rights, which exclude the public topics.
+    pub(crate) fn with_own(self, own: Option<Self>) -> Self {
+        let own = own.filter(|own| own.lists != self.lists).map(Arc::new);
+        Self { lists: self.lists, own }
+    }
+
+    pub(crate) fn own(&self) -> Option<&Self> {
+        self.own.as_deref()
+    }
+
+    /// Returns the filter for shared subscriptions, which do not deliver public topics.
+    pub(crate) fn for_groups(&self) -> &Self {
+        self.own().unwrap_or(self)
+    }
+
+    /// Returns the patterns, without those of [`own`](Self::own).
     pub(crate) fn to_json(&self) -> serde_json::Value {
-        serde_json::from_str(&self.0).unwrap_or_default()
+        serde_json::from_str(&self.lists).unwrap_or_default()
     }
 
     /// Returns the estimated memory, including the routing entry and the copy in the definition of the session's queue.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        128 + 2 * self.0.len() as u64
+        128 + 2 * self.lists.len() as u64 + self.own().map_or(0, Self::memory_bytes)
     }
 }
 
 /// Evaluates filters, and caches their compiled patterns.
 #[derive(Debug, Default)]
 pub(crate) struct FilterCache {
-    compiled: HashMap<ReadFilter, Vec<Vec<Option<NamePattern>>>>,
+    compiled: HashMap<Arc<str>, Vec<Vec<Option<NamePattern>>>>,
     #[cfg(test)]
     pub(crate) evaluations: u64,
 }
@@ -50,11 +71,11 @@ impl FilterCache {
         {
             self.evaluations += 1;
         }
-        if self.compiled.len() >= COMPILED_MAX && !self.compiled.contains_key(filter) {
+        if self.compiled.len() >= COMPILED_MAX && !self.compiled.contains_key(&filter.lists) {
             self.compiled.clear();
         }
-        let lists = self.compiled.entry(filter.clone()).or_insert_with(|| {
-            let lists: Vec<Vec<String>> = serde_json::from_str(&filter.0).unwrap_or_default();
+        let lists = self.compiled.entry(Arc::clone(&filter.lists)).or_insert_with(|| {
+            let lists: Vec<Vec<String>> = serde_json::from_str(&filter.lists).unwrap_or_default();
             lists.iter().map(|list| list.iter().map(|text| compile(text)).collect()).collect()
         });
         keys.iter().any(|key| {

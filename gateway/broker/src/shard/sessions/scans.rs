@@ -42,7 +42,15 @@ pub(crate) struct Sweep {
 pub(crate) struct CheckedBacklogs {
     /// The session's filter during the check.
     pub(crate) earlier: Option<ReadFilter>,
-    /// The next message to examine in each queue.
-    pub(crate) next: IdMap<QueueId, u64>,
+    pub(crate) queues: IdMap<QueueId, CheckedQueue>,
     pub(crate) slices: usize,
+}
+
+/// The progress of that check in one queue.
+#[derive(Default)]
+pub(crate) struct CheckedQueue {
+    /// The next message to examine.
+    pub(crate) next: u64,
+    /// The other readers that messages were left to, each with the first such message, in the order of the queue.
+    pub(crate) left_to: Vec<(ReadFilter, u64)>,
 }

@@ -220,6 +220,59 @@ fn narrower_login_is_checked_against_a_backlog_in_slices() {
     }
 }
 
+/// Opens the session `id`, and returns whether the login was admitted.
+fn is_admitted(rig: &mut Rig, peer: &mut Peer, id: &str, login: Principal, messages_max: u64) -> bool {
+    let open = Authorized::unchecked(SessionRequest::Open(spec(id, messages_max)));
+    submit(rig, peer, StoreStep::Session(RequestId(1), namespace(), login, open));
+    rig.run_until_idle();
+    let effects = peer.effects();
+    let [Effect::Reply(_, result)] = &effects[..] else { panic!("{effects:?}") };
+    result.is_ok()
+}
+
+#[test]
+fn only_one_of_two_simultaneous_narrower_logins_is_admitted() {
+    let mut rig = Rig::new();
+    add_absent_member(&mut rig, "first", "a|b");
+    add_absent_member(&mut rig, "second", "a|b");
+    publish(&mut rig, "b", 1);
+    publish(&mut rig, "a", 2 * SLICE);
+    let (mut first, mut second) = (rig.connect(), rig.connect());
+    let _first_claim = claim(&mut rig, &first, "first", "a");
+    let _second_claim = claim(&mut rig, &second, "second", "a");
+    rig.run_until_idle();
+    assert!(is_admitted(&mut rig, &mut first, "first", login("a"), BACKLOG));
+    assert!(!is_admitted(&mut rig, &mut second, "second", login("a"), BACKLOG));
+}
+
+#[test]
+fn public_topics_do_not_displace_the_backlog_of_a_group() {
+    const LIMIT: u64 = 10;
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    assert!(is_admitted(&mut rig, &mut peer, "b", login("b|public").with_own_rights(login("b")), LIMIT));
+    request(&mut rig, &peer, "b", SessionRequest::Subscribe(vec![subscription()]));
+    rig.run_until_idle();
+    rig.disconnect(peer);
+    publish(&mut rig, "b", 2);
+    publish(&mut rig, "public", 2 * LIMIT);
+    let mut rig = Rig::on(&rig.store, rig.now);
+    publish(&mut rig, "public", 2 * LIMIT);
+    assert_eq!(start_member(&mut rig, "b", "b").texts(), ["b.0", "b.1"]);
+}
+
+#[test]
+fn login_that_keeps_only_public_access_to_the_backlog_of_a_group_is_refused() {
+    for public in ["a|b", ".*"] {
+        let mut rig = Rig::new();
+        add_absent_member(&mut rig, "member", "a|b");
+        publish(&mut rig, "b", 1);
+        let mut peer = rig.connect();
+        let narrower = login(public).with_own_rights(login("a"));
+        assert!(!is_admitted(&mut rig, &mut peer, "member", narrower, BACKLOG), "{public}");
+    }
+}
+
 #[test]
 fn login_that_is_being_checked_does_not_take_over_from_a_later_one() {
     let mut rig = with_backlog();

@@ -47,8 +47,19 @@ impl Principal {
             && self.allows_key(Access::Read, AMQ_TOPIC, None, vhost)
     }
 
-    /// Returns the equivalent of [`may_receive`](Self::may_receive), unless that holds for every key.
+    /// Returns the equivalent of [`may_receive`](Self::may_receive), unless that holds for every key, even
+    /// without the public topics.
     pub(crate) fn read_filter(&self, vhost: &str) -> Option<ReadFilter> {
+        let (filter, own) = (self.key_filter(vhost), self.own_rights());
+        if !std::ptr::eq(own, self)
+            && let Some(own) = own.key_filter(vhost)
+        {
+            return Some(filter.unwrap_or_else(ReadFilter::unrestricted).with_own(Some(own)));
+        }
+        filter
+    }
+
+    fn key_filter(&self, vhost: &str) -> Option<ReadFilter> {
         if self.may_receive_all(vhost) {
             return None;
         }

@@ -7,7 +7,7 @@ use super::super::Shard;
 use super::{readers, stored};
 use crate::routing::session_matches;
 use crate::shard::ids::IdMap;
-use crate::shard::sessions::CheckedBacklogs;
+use crate::shard::sessions::{CheckedBacklogs, CheckedQueue};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::name::Name;
@@ -45,13 +45,13 @@ pub(super) fn check_backlog(
     // Another login may have resumed the session since the last slice.
     let checked =
         shard.sessions.checked.remove(&login.connection).filter(|checked| checked.earlier == earlier);
-    let mut checked = checked.unwrap_or(CheckedBacklogs { earlier, next: IdMap::default(), slices: 0 });
+    let mut checked = checked.unwrap_or(CheckedBacklogs { earlier, queues: IdMap::default(), slices: 0 });
     checked.slices += 1;
     budget = budget.saturating_mul(1 + checked.slices / SLICES_PER_GROWTH);
     let mut result = Ok(true);
     for id in queues {
-        let next = checked.next.entry(id).or_insert(0);
-        result = check_queue(shard, login, checked.earlier.as_ref(), (id, next), &mut budget);
+        let progress = checked.queues.entry(id).or_default();
+        result = check_queue(shard, login, checked.earlier.as_ref(), (id, progress), &mut budget);
         if !matches!(result, Ok(true)) {
             break;
         }
@@ -60,18 +60,34 @@ pub(super) fn check_backlog(
     result
 }
 
-/// Like `check_backlog`, for one queue from the position `next`.
+/// Like `check_backlog`, for one queue.
 fn check_queue(
     shard: &mut Shard,
     &Login { session, principal, .. }: &Login<'_>,
     earlier: Option<&ReadFilter>,
-    (id, next): (QueueId, &mut u64),
+    (id, progress): (QueueId, &mut CheckedQueue),
     budget: &mut usize,
 ) -> Result<bool, BrokerError> {
     let Some(state) = shard.log.queue(id) else { return Ok(true) };
-    let mut others = None;
-    for (number, _) in state.slots.iter_from(*next) {
-        *next = number;
+    // A shared subscription does not deliver public topics.
+    let (rights, earlier) = if id == session {
+        (principal, earlier)
+    } else {
+        (principal.own_rights(), earlier.map(ReadFilter::for_groups))
+    };
+    let mut others: Option<Vec<ReadFilter>> = None;
+    if !progress.left_to.is_empty() {
+        // A member that an earlier slice relied on may have left or changed its permissions since.
+        let current = readers::of_group(shard, id, 0, Some(session));
+        if let Some(index) = progress.left_to.iter().position(|(reader, _)| !current.contains(reader)) {
+            progress.next = progress.left_to[index].1;
+            progress.left_to.truncate(index);
+        }
+        others = Some(current);
+    }
+    let start = progress.next;
+    for (number, _) in state.slots.iter_from(start) {
+        progress.next = number;
         if *budget == 0 {
             return Ok(false);
         }
@@ -81,7 +97,7 @@ fn check_queue(
         };
         let keys = &envelope.keys[..if envelope.retained_for().is_some() { 1 } else { envelope.keys.len() }];
         if (1..=shard.ctx.now.wall_ms).contains(&envelope.expires_at_ms)
-            || keys.iter().any(|key| principal.may_receive(key, &state.vhost))
+            || keys.iter().any(|key| rights.may_receive(key, &state.vhost))
             || earlier.is_some_and(|earlier| !shard.sessions.filter_cache.allows(earlier, keys))
         {
             continue;
@@ -90,7 +106,10 @@ fn check_queue(
             // The message is not stranded if another member may read it.
             let others = others.get_or_insert_with(|| readers::of_group(shard, id, 0, Some(session)));
             *budget = budget.saturating_sub(others.len());
-            if others.iter().any(|other| shard.sessions.filter_cache.allows(other, keys)) {
+            if let Some(other) = others.iter().find(|other| shard.sessions.filter_cache.allows(other, keys)) {
+                if !progress.left_to.iter().any(|(reader, _)| reader == other) {
+                    progress.left_to.push((other.clone(), number));
+                }
                 continue;
             }
         }

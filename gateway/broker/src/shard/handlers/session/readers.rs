@@ -45,7 +45,7 @@ pub(super) fn of_group(
         let session =
             sessions.get(*member).filter(|session| !session.is_disowned() && except != Some(*member));
         let subscription = session.and_then(|session| session.subscription(&name, &pattern));
-        let filter = sessions.filter(*member).unwrap_or(&unrestricted);
+        let filter = sessions.filter(*member).unwrap_or(&unrestricted).for_groups();
         if subscription.is_none_or(|own| own.options & excluded != 0) || readers.contains(filter) {
             continue;
         }

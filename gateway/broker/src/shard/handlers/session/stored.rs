@@ -5,7 +5,7 @@
 //!
 //! | object | where | text |
 //! |---|---|---|
-//! | session | queue argument | `[1, namespace, id, user, expiry, offline since]`, optionally with the account and the read filter |
+//! | session | queue argument | `[1, namespace, id, user, expiry, offline since]`, optionally with the account, the read filter, and that filter without public topics |
 //! | shared subscription | queue argument | `[1, namespace, "group|pattern"]` |
 //! | subscription | the protocol's namespace | `id|s1|group|pattern|options` |
 //! | unfinished replay | the protocol's namespace | `id|r1|pattern|last retained key or nothing` |
@@ -88,6 +88,7 @@ pub(super) fn session_spec(
     if let Some(parts) = argument.as_array_mut().filter(|_| session.account != 0 || filter.is_some()) {
         parts.push(session.account.into());
         parts.extend(filter.map(ReadFilter::to_json));
+        parts.extend(filter.and_then(ReadFilter::own).map(ReadFilter::to_json));
     }
     queue_spec(&argument, durable, length_max)
 }
@@ -119,7 +120,9 @@ pub(super) fn parse_queue(state: &QueueState) -> Option<QueueOwner> {
             }
             session.may_have_leftovers = true;
             session.account = login.first().map_or(Some(0), serde_json::Value::as_u64)?;
-            Some(QueueOwner::Session(Box::new(session), login.get(1).map(ReadFilter::from_json)))
+            let own = login.get(2).map(ReadFilter::from_json);
+            let filter = login.get(1).map(|lists| ReadFilter::from_json(lists).with_own(own));
+            Some(QueueOwner::Session(Box::new(session), filter))
         }
         _ => None,
     }
