@@ -2,9 +2,9 @@
 
 use harness::Gateway;
 use harness::amqp_spec::*;
-use harness::peers::amqp::{Amqp, args};
+use harness::peers::amqp::{Amqp, Field, args};
 
-use super::{bind, connect, declare, next_body};
+use super::{bind, connect, declare, next_body, publish};
 
 /// Starts a server with the queues `old`, which is bound to `amq.direct`, and `new`, and begins a transaction.
 fn start() -> (Gateway, Amqp) {
@@ -42,16 +42,61 @@ fn transaction_uses_the_bindings_at_the_time_of_each_publish() {
     assert_eq!(next_body(&mut reader, "new"), b"after");
 }
 
-#[test]
-fn commit_returns_a_mandatory_message_whose_queue_was_deleted() {
-    let (_gateway, mut client) = start();
-    client.publish(1, "amq.direct", "key", MANDATORY, NO_PROPERTIES, b"returned");
-    client.send_method(1, QUEUE_DELETE, args().short(0).text("old").octet(0));
+fn delete(client: &mut Amqp, queue: &str) {
+    client.send_method(1, QUEUE_DELETE, args().short(0).text(queue).octet(0));
     client.expect_method(QUEUE_DELETE_OK);
+}
+
+#[test]
+fn commit_follows_the_current_route_once_if_a_queue_was_recreated() {
+    let (_gateway, mut client) = start();
     bind(&mut client, "new", "amq.direct", "key", &[]);
+    client.publish(1, "amq.direct", "key", 0, NO_PROPERTIES, b"bound");
+    client.publish(1, "", "old", 0, NO_PROPERTIES, b"named");
+    delete(&mut client, "old");
+    declare(&mut client, "old", &[]);
+    bind(&mut client, "old", "amq.direct", "key", &[]);
     client.send_method(1, TX_COMMIT, args());
-    client.expect_method(BASIC_RETURN);
-    assert_eq!(client.content().body, b"returned");
     client.expect_method(TX_COMMIT_OK);
-    assert_eq!(client.get("new"), None);
+    assert_eq!(["old", "new"].map(|queue| declare(&mut client, queue, &[])), [2, 1]);
+}
+
+#[test]
+fn commit_applies_no_ack_if_the_only_queue_of_a_message_was_deleted() {
+    for (exchange, key, flags) in [("amq.direct", "key", 0), ("amq.direct", "key", MANDATORY), ("", "old", 0)]
+    {
+        let (gateway, mut worker) = start();
+        let mut client = connect(&gateway);
+        publish(&mut client, "new", NO_PROPERTIES, b"input");
+        worker.get("new").expect("a message");
+        worker.publish(1, exchange, key, flags, NO_PROPERTIES, b"output");
+        worker.ack(1, false);
+        delete(&mut worker, "old");
+        worker.send_method(1, TX_COMMIT, args());
+        worker.expect_method(CHANNEL_CLOSE);
+        assert_eq!(next_body(&mut client, "new"), b"input", "{exchange}");
+    }
+}
+
+#[test]
+fn delayed_message_arrives_if_its_exchange_changes_type_before_the_commit() {
+    let (_gateway, mut client) = start();
+    let declare_bound = |client: &mut Amqp, kind: &str, arguments: &[(&str, Field)]| {
+        client.send_method(
+            1,
+            EXCHANGE_DECLARE,
+            args().short(0).text("later").text(kind).octet(0).table(arguments),
+        );
+        client.expect_method(EXCHANGE_DECLARE_OK);
+        bind(client, "new", "later", "key", &[]);
+    };
+    declare_bound(&mut client, "x-delayed-message", &[("x-delayed-type", Field::Text("direct"))]);
+    let properties = args().short(property::HEADERS).table(&[("x-delay", Field::Int(20))]).0;
+    client.publish(1, "later", "key", 0, &properties, b"late");
+    client.send_method(1, EXCHANGE_DELETE, args().short(0).text("later").octet(0));
+    client.expect_method(EXCHANGE_DELETE_OK);
+    declare_bound(&mut client, "direct", &[]);
+    client.send_method(1, TX_COMMIT, args());
+    client.expect_method(TX_COMMIT_OK);
+    assert_eq!(next_body(&mut client, "new"), b"late");
 }

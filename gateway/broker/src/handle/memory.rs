@@ -8,7 +8,8 @@ use arc_swap::ArcSwap;
 
 use super::{Broker, route};
 use crate::runtime::Executor;
-use crate::shard::command::Task;
+use crate::shard::command::{RoutedPublish, Task};
+use crate::state::VOLATILE_BIT;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
@@ -66,7 +67,7 @@ impl PublishCheck {
     }
 
     /// Like [`check`](Self::check), and also returns the destinations that the bindings select now. The default
-    /// exchange has no bindings, so it yields no route.
+    /// exchange yields a route only to a durable queue.
     ///
     /// # Errors
     /// As for `check`.
@@ -75,8 +76,9 @@ impl PublishCheck {
         let (shared, principal) = (self.executor.shared(), self.principal.load());
         let task = route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone()));
         let error = match task {
-            Task::Publish(routed) if !routed.publish.exchange.is_empty() => {
-                return Ok(Some(ConnectionEvent::Routed(KeptRoute(Box::new(routed.targets)))));
+            Task::Publish(routed) if keeps_route(&routed) => {
+                let kept = KeptRoute { delay_ms: routed.publish.delay_ms, targets: Box::new(routed.targets) };
+                return Ok(Some(ConnectionEvent::Routed(kept)));
             }
             Task::RefusedPublish(error, _) => error,
             _ => return Ok(None),
@@ -90,4 +92,15 @@ impl PublishCheck {
             _ => Ok(None),
         }
     }
+}
+
+/// The default exchange has no bindings, so its route serves only to detect a deleted queue. Volatile queues are
+/// exempt, because a reply to a caller that has left must not fail a commit.
+fn keeps_route(routed: &RoutedPublish) -> bool {
+    let RoutedPublish { publish, targets, .. } = routed;
+    !publish.exchange.is_empty()
+        || (publish.keys.len() == 1
+            && !publish.create_queue
+            && targets.external.is_empty()
+            && targets.only_queue().is_some_and(|queue| queue.0 & VOLATILE_BIT == 0))
 }

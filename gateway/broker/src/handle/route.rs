@@ -3,6 +3,8 @@
 //! A `Task` is a request that is ready for the shard. The *admission budget* limits the bytes that are
 //! accepted but not yet durable.
 
+use std::mem;
+
 use super::{blob, external};
 use crate::destination::{self, Forwarding, RepeatedRoute};
 use crate::limits::FANOUT_BYTES_PER_QUEUE;
@@ -40,10 +42,23 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
                     continue;
                 }
                 let mut task = route(shared, principal, vhost, request);
-                if let (Task::Publish(routed), Some(earlier)) = (&mut task, kept.take()) {
-                    routed.targets = *earlier.0;
+                let mut current = None;
+                if let (Task::Publish(routed), Some(mut other)) = (&mut task, kept.take()) {
+                    mem::swap(&mut routed.targets, &mut *other.targets);
+                    mem::swap(&mut routed.publish.delay_ms, &mut other.delay_ms);
+                    // An engine takes its message before the shard does, and must not get a second copy.
+                    current = routed.targets.external.is_empty().then_some(other);
                 }
                 tasks.push(task);
+                // Only the shard knows whether the kept targets still exist, so it also gets the current route.
+                if let Some(current) = current {
+                    tasks.push(route(
+                        shared,
+                        principal,
+                        vhost,
+                        Request::Report(ConnectionEvent::Routed(current)),
+                    ));
+                }
             }
             check_atomic_size(shared, Task::Atomic(tasks))
         }

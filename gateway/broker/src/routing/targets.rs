@@ -5,7 +5,7 @@ pub(crate) use crate::types::targets::{ExternalTarget, Targets};
 
 impl Targets {
     /// Removes duplicates, keeping the first occurrence.
-    pub(super) fn dedup(&mut self) {
+    pub(crate) fn dedup(&mut self) {
         for queues in [&mut self.queues, &mut self.sessions] {
             if queues.len() > 1 {
                 let mut seen = VisitedSet::default();

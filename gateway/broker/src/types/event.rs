@@ -154,7 +154,8 @@ pub enum ConnectionEvent {
         last_id: u64,
     },
     /// Within an atomic request, the publish that follows was routed earlier. It is authorized again, but keeps these
-    /// destinations. Created by [`PublishCheck::route`](crate::PublishCheck::route).
+    /// destinations, and also follows its current route if one was deleted. Created by
+    /// [`PublishCheck::route`](crate::PublishCheck::route).
     #[doc(hidden)]
     Routed(KeptRoute),
 }

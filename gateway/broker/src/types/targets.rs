@@ -136,14 +136,18 @@ impl Targets {
 /// connection.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeptRoute(pub(crate) Box<Targets>);
+pub struct KeptRoute {
+    pub(crate) targets: Box<Targets>,
+    /// Whether a publish is delayed depends on the type of its exchange, so the delay is part of the route.
+    pub(crate) delay_ms: u64,
+}
 
 impl KeptRoute {
     /// Returns an estimate of its memory.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let Targets { queues, sessions, topics, watches, .. } = &*self.0;
+        let Targets { queues, sessions, topics, watches, .. } = &*self.targets;
         let ids = queues.capacity() + sessions.capacity() + topics.capacity() + watches.capacity();
-        size_of::<Targets>() + ids * size_of::<QueueId>() + size_of_val(&*self.0.delayed_exchanges)
+        size_of::<Targets>() + ids * size_of::<QueueId>() + size_of_val(&*self.targets.delayed_exchanges)
     }
 }

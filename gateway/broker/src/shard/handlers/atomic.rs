@@ -13,10 +13,12 @@ use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::request::{Answer, Outcome, Publish, Reply, Request};
 use crate::types::session::Retain;
+use crate::types::targets::{KeptRoute, Targets};
 
 const UNSUPPORTED: BrokerError =
     BrokerError::NotSupported { what: "an operation other than publish or settle in an atomic request" };
@@ -28,6 +30,9 @@ pub(super) fn handle(
     vhost: &Name,
     mut tasks: Vec<Task>,
 ) {
+    if let Err(error) = replace_deleted_targets(shard, &mut tasks) {
+        return failure::refuse(shard, to, Answer::Reply, error);
+    }
     for task in &mut tasks {
         if let Task::Publish(routed) = task {
             reply_copy::resolve_candidate(shard, routed);
@@ -66,6 +71,69 @@ pub(super) fn handle(
         gate,
         Ok(if is_superseded { Reply::Superseded } else { Reply::Atomic(published) }),
     );
+}
+
+/// Checks each publish that was routed earlier, and removes the task behind it, which holds its current route.
+fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), BrokerError> {
+    let mut has_routes = false;
+    for index in 1..tasks.len() {
+        if let [.., Task::Publish(routed), next] = &mut tasks[..=index]
+            && let Some(current) = current_route(next)
+        {
+            has_routes = true;
+            if remove_deleted_targets(shard, &mut routed.targets) {
+                follow_current_route(shard, routed, current)?;
+            }
+        }
+    }
+    if has_routes {
+        tasks.retain(|task| current_route(task).is_none());
+    }
+    Ok(())
+}
+
+fn current_route(task: &Task) -> Option<&KeptRoute> {
+    let Task::Request(request) = task else { return None };
+    let Request::Report(ConnectionEvent::Routed(current)) = &**request else { return None };
+    Some(current)
+}
+
+/// Returns whether a queue or topic was removed.
+fn remove_deleted_targets(shard: &Shard, targets: &mut Targets) -> bool {
+    let count = targets.queues.len() + targets.topics.len();
+    shard.queues.remove_stale_targets(targets);
+    targets.topics.retain(|topic| shard.log.logged().topic(*topic).is_some());
+    targets.queues.len() + targets.topics.len() < count
+}
+
+/// Adds the current route, which reaches a queue that was declared and bound again. Fails if the message still
+/// has no destination, because the request may also acknowledge its only other copy.
+fn follow_current_route(
+    shard: &Shard,
+    routed: &mut RoutedPublish,
+    current: &KeptRoute,
+) -> Result<(), BrokerError> {
+    let RoutedPublish { publish, targets, .. } = routed;
+    let mut added = Targets::clone(&current.targets);
+    remove_deleted_targets(shard, &mut added);
+    targets.queues.extend_from_slice(&added.queues);
+    targets.topics.extend_from_slice(&added.topics);
+    targets.watches.extend_from_slice(&added.watches);
+    targets.sessions.extend_from_slice(&added.sessions);
+    targets.via_amq_topic |= added.via_amq_topic;
+    targets.dedup();
+    if targets.delayed_exchanges.is_empty() && !added.delayed_exchanges.is_empty() {
+        targets.delayed_exchanges = added.delayed_exchanges;
+        publish.delay_ms = current.delay_ms;
+    }
+    if targets.is_empty() {
+        return Err(BrokerError::Invalid {
+            what: "routing key",
+            value: publish.keys.first().map_or("", Name::as_str).to_owned(),
+            reason: "led to a queue or topic that was deleted before the commit",
+        });
+    }
+    Ok(())
 }
 
 fn validate(
