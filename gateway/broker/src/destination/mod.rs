@@ -22,7 +22,7 @@ use std::ops::Deref;
 pub(crate) use creation::{Creator, Usage, check_reader_creation};
 pub(crate) use forwarding::Forwarding;
 pub(crate) use identity::identify_jobs;
-pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
+pub(crate) use publish::{RoutedPublish, check_kept_route, resolve_external, resolve_publish};
 pub(crate) use repeat::RepeatedRoute;
 pub(crate) use request::{authorize, filter_error, filter_list, may_settle};
 pub(crate) use route::{authorize_route_task, check_route_endpoint};

@@ -108,6 +108,21 @@ pub(crate) fn resolve_publish(
     })
 }
 
+/// Authorizes the targets of a publish again, which were found earlier than its current route.
+#[cold]
+pub(crate) fn check_kept_route(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    RoutedPublish { publish, targets, .. }: &RoutedPublish,
+) -> Result<(), BrokerError> {
+    let topology = shared.topology.load();
+    check_reached_topics(&topology, principal, vhost, publish, targets)?;
+    let forwarding = Forwarding { shared, topology: &topology, principal, vhost };
+    forwarding.check_publish(&publish.keys, &targets.queues)?;
+    forwarding.check_delayed(&publish.keys, &targets.delayed_exchanges)
+}
+
 /// Routes a relay's publish by its first key, and then restores the exchange and keys that follow that.
 /// Dead-lettering depends on them. A stream keeps the first key, because its subscribers are matched by it.
 #[cold]

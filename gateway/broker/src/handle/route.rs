@@ -48,6 +48,10 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
                     mem::swap(&mut routed.publish.delay_ms, &mut other.delay_ms);
                     // An engine takes its message before the shard does, and must not get a second copy.
                     current = routed.targets.external.is_empty().then_some(other);
+                    if let Err(error) = destination::check_kept_route(shared, principal, vhost, routed) {
+                        tasks.push(Task::RefusedPublish(error, Answer::Reply));
+                        continue;
+                    }
                 }
                 tasks.push(task);
                 // Only the shard knows whether the kept targets still exist, so it also gets the current route.

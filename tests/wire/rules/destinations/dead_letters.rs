@@ -56,6 +56,30 @@ fn a_publish_that_creates_its_queue_is_checked() {
 }
 
 #[test]
+fn a_commit_checks_the_queues_that_its_publishes_were_routed_to() {
+    for (key, expected) in [("pay.x", CHANNEL_CLOSE), ("news.x", TX_COMMIT_OK)] {
+        let server = start("amq.topic");
+        bind_new_queue(&server, "first");
+        let mut client = Amqp::login_as(&server.0.address("amqp"), "/", b"\0ann\0ann");
+        client.expect_method(CONNECTION_OPEN_OK);
+        client.open(1);
+        client.send_method(1, TX_SELECT, args());
+        client.expect_method(TX_SELECT_OK);
+        client.publish(1, "amq.fanout", key, 0, NO_PROPERTIES, b"");
+        client.send_method(
+            1,
+            QUEUE_UNBIND,
+            args().short(0).text("first").text("amq.fanout").text("").table(&[]),
+        );
+        client.expect_method(QUEUE_UNBIND_OK);
+        let definition = json!({"dead-letter-exchange": "amq.topic"});
+        server.admin("PUT /policies/q", json!({"pattern": "^first$", "definition": definition}));
+        client.send_method(1, TX_COMMIT, args());
+        client.expect_method(expected);
+    }
+}
+
+#[test]
 fn header_bindings_are_followed() {
     let server = start("amq.headers");
     bind_new_queue(&server, "work");
