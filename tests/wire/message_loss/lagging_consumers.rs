@@ -244,6 +244,27 @@ fn websocket_close_frame_behind_an_unanswered_ping_loses_no_message() {
 }
 
 #[test]
+fn websocket_close_frame_in_the_same_read_as_the_first_subscribe_loses_no_message() {
+    let config = format!("[listeners.stomp-ws]\naddr = '127.0.0.1:0'\n{GUEST}");
+    let mut fixture = Fixture::start_with(&["stomp"], &config);
+    fixture.publish(3);
+    let address = fixture.gateway.address("stomp-ws");
+    let socket = TcpStream::connect(&address).expect("a connection");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    let (mut client, _) = tungstenite::client(format!("ws://{address}/ws"), socket).expect("an upgrade");
+    client
+        .send(Message::text("CONNECT\naccept-version:1.2\nlogin:ann\npasscode:secret\n\n\0"))
+        .expect("write");
+    client.read().expect("an answer");
+    // This only buffers the packet, so the close sends both frames in one write.
+    client.write(Message::text("SUBSCRIBE\nid:s\ndestination:/amq/queue/stomp\n\n\0")).expect("write");
+    client.close(None).expect("write");
+    let messages = std::iter::from_fn(|| client.read().ok());
+    let received = messages.filter(|message| message.len() > MESSAGE_BYTES).count() as u32;
+    fixture.assert_rest("stomp", received, 3);
+}
+
+#[test]
 fn messagex_framing_error_loses_no_message() {
     let mut fixture = Fixture::start(&["messagex"]);
     let mut client = fixture.messagex();

@@ -56,6 +56,8 @@ pub(super) struct AutoAck {
     pub(super) held_acks: Vec<(RequestId, Request)>,
     /// Whether there have been such acks, so that unsent deliveries return to their queues.
     pub(super) acks_after_write: bool,
+    /// Whether the session has asked the broker for automatic acks, instead of only sending its own.
+    pub(super) is_requested: bool,
 }
 
 /// Returns whether `request` takes messages from a queue or group with automatic acks.
@@ -68,21 +70,24 @@ fn consumes(request: &Request) -> bool {
 }
 
 impl AutoAck {
-    /// Returns `None` unless the broker acknowledges what it delivers for `request`.
-    pub(super) fn for_request(request: &Request) -> Option<Box<Self>> {
-        let is_auto_ack = consumes(request) || matches!(request, Request::Mailbox { .. });
-        is_auto_ack.then(Self::start)
+    /// Returns whether the broker acknowledges what it delivers for `request`.
+    pub(super) fn is_requested_by(request: &Request) -> bool {
+        consumes(request) || matches!(request, Request::Mailbox { .. })
     }
 
-    /// Like `for_request`, for a store request.
-    pub(super) fn for_store_request(request: &StoreRequest) -> Option<Box<Self>> {
+    /// Like `is_requested_by`, for a store request.
+    pub(super) fn is_requested_by_store(request: &StoreRequest) -> bool {
         matches!(request, StoreRequest::Session(SessionRequest::Consume(consume, _)) if consume.auto_ack)
-            .then(Self::start)
     }
 
     pub(super) fn start() -> Box<Self> {
-        let linger = Linger::new(Instant::now());
-        Box::new(Self { stage: Stage::Running, linger, held_acks: Vec::new(), acks_after_write: false })
+        Box::new(Self {
+            stage: Stage::Running,
+            linger: Linger::new(Instant::now()),
+            held_acks: Vec::new(),
+            acks_after_write: false,
+            is_requested: false,
+        })
     }
 }
 

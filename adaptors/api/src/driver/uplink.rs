@@ -103,6 +103,8 @@ pub(super) struct Uplink<P: Port> {
     batching: Option<Box<ReadBatching>>,
     /// Created by the first request for deliveries with automatic acks.
     pub(super) auto_ack: Option<Box<AutoAck>>,
+    /// Whether the session has no safe delivery size, so that the broker leases even with automatic acks.
+    pub(super) leases_all: bool,
     /// Whether a queued request takes messages, and the peer has yet to be checked for it.
     pub(super) has_unchecked: bool,
     pub(super) check: PeerCheck,
@@ -135,6 +137,7 @@ impl<P: Port> Uplink<P> {
             replies: PendingReplies::default(),
             batching: None,
             auto_ack: None,
+            leases_all: false,
             has_unchecked: false,
             check: PeerCheck::None,
             kind: LoginKind::New,
@@ -169,8 +172,8 @@ impl<P: Port> Uplink<P> {
             self.replies.on_request(*id, request);
             batching.on_request(*id, request);
             self.has_unchecked |= consuming::consumes(request);
-            if self.auto_ack.is_none() {
-                self.auto_ack = AutoAck::for_request(request);
+            if AutoAck::is_requested_by(request) {
+                self.auto_ack.get_or_insert_with(AutoAck::start).is_requested = true;
             }
         }
         self.message_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -421,7 +424,11 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Queues the held acks and reopens the delivery window after all output has been written.
-    pub(super) fn written(&mut self) {
+    pub(super) fn written(&mut self, has_peer_closed: bool) {
+        // A browser discards what it receives after its close frame, so those messages are left to be requeued.
+        if has_peer_closed {
+            self.take_held_acks();
+        }
         self.release_acks();
         if let Some(current) = self.current.as_ref().filter(|_| self.unwritten_bytes > 0) {
             current.connection.written(self.unwritten_bytes);

@@ -107,6 +107,7 @@ impl Lines {
                 out.session(id, SessionRequest::Subscribe(vec![subscription]));
                 out.session(id, SessionRequest::Consume(consume, None));
             }
+            "ACK_AFTER_WRITE" => out.ack_after_write(id, Lease::Positions(consumer, Vec::new())),
             "PANIC" => panic!("this panic is intended"),
             "QUIT" => out.close(1000, argument),
             "ACK" => self.acknowledge(argument.parse().ok()?, out)?,

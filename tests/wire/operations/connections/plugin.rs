@@ -288,6 +288,17 @@ async fn second_login_loses_no_message_with_automatic_acks() {
 }
 
 #[tokio::test]
+async fn close_with_an_ack_after_write_loses_no_message_with_automatic_acks() {
+    for last_words in ["NONSENSE x", "QUIT x"] {
+        let server = Server::start(administrator);
+        let (mut consumer, _publisher) = lagging_consumer(&server).await;
+        consumer.send(&format!("ACK_AFTER_WRITE x\n{last_words}")).await;
+        let received = count_messages(&mut consumer).await as u64;
+        assert_eq!(received + server.queue("q").await.unwrap().ready, BACKLOG as u64, "{last_words}");
+    }
+}
+
+#[tokio::test]
 async fn refused_second_login_stops_no_delivery() {
     let server = Server::start(administrator);
     let (mut consumer, mut publisher) = lagging_consumer(&server).await;

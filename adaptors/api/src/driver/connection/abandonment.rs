@@ -42,7 +42,8 @@ where
             if !has_left {
                 self.uplink.check = PeerCheck::Passed(now);
             }
-            self.uplink.finish_check(has_left);
+            // The reply to a close frame may have been sent already, and no delivery can follow it.
+            self.uplink.finish_check(has_left || self.transport.has_peer_closed());
         }
     }
 

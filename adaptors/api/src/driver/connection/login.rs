@@ -53,6 +53,7 @@ where
             if !self.is_live() {
                 return;
             }
+            self.uplink.leases_all = self.session.safe_delivery_size() == Some((0, 0));
         }
         let result = finish_login(&mut *self.session, result, &mut self.out);
         match failure {

@@ -30,7 +30,11 @@ struct FakeSocket {
     is_blocked: bool,
 }
 
-impl DirectWrite for FakeSocket {}
+impl DirectWrite for FakeSocket {
+    fn hold_close_reply(&mut self) -> bool {
+        !self.is_blocked
+    }
+}
 
 impl Stream for FakeSocket {
     type Item = Result<Message, Error>;
@@ -238,6 +242,20 @@ async fn stop_acknowledges_no_unwritten_delivery_after_the_peers_close_frame() {
         }
         assert_eq!(requests.contains(&77), !has_peer_closed, "{requests:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn close_frame_waits_for_automatic_acks_after_an_ack_after_write() {
+    let mut pair = pair(MessageFormat::Text);
+    pair.text("mailbox\n");
+    assert_eq!(pair.broker.batch().await, [0]);
+    pair.text("ack 77\n");
+    pair.expect_text("delivery\n").await;
+    assert_eq!(pair.broker.batch().await, [77]);
+    pair.send.send(Message::Close(None)).unwrap();
+    drop(pair.send);
+    pair.broker.emit(vec![delivery("last")]);
+    assert_eq!(pair.receive.recv().await, Some(Message::Text("last\n".into())));
 }
 
 /// Starts a server with a message limit of 1000 bytes and returns its URL.

@@ -25,9 +25,12 @@ impl<P: Port> Uplink<P> {
 
     /// Notes whether a store request asks for deliveries with automatic acks.
     pub(in crate::driver) fn track_auto_ack(&mut self, request: &StoreRequest) {
-        if self.auto_ack.is_none() {
-            self.auto_ack = AutoAck::for_store_request(request);
-            self.register_stopper();
+        if AutoAck::is_requested_by_store(request) {
+            let had_auto_ack = self.auto_ack.is_some();
+            self.auto_ack.get_or_insert_with(AutoAck::start).is_requested = true;
+            if !had_auto_ack {
+                self.register_stopper();
+            }
         }
     }
 
@@ -76,9 +79,14 @@ impl<P: Port> Uplink<P> {
         std::mem::take(&mut self.backlog)
     }
 
-    /// Returns whether the broker may have acknowledged deliveries that are not written yet. Held acks mean that the
-    /// output is still leased, so the broker requeues what is not written.
+    /// Returns whether the broker acknowledges some of the deliveries itself, so that a close cannot requeue them.
+    pub(in crate::driver) fn has_broker_acks(&self) -> bool {
+        !self.leases_all && self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.is_requested)
+    }
+
+    /// Returns whether the broker may have acknowledged deliveries that are not written yet. If only the session
+    /// acknowledges, held acks mean that the output is still leased, so the broker requeues what is not written.
     pub(in crate::driver) fn is_output_acked(&self) -> bool {
-        self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.held_acks.is_empty())
+        self.has_broker_acks() || self.auto_ack.as_ref().is_some_and(|auto_ack| auto_ack.held_acks.is_empty())
     }
 }
