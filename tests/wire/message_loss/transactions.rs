@@ -79,6 +79,20 @@ fn commit_applies_no_ack_if_the_only_queue_of_a_message_was_deleted() {
 }
 
 #[test]
+fn commit_succeeds_if_a_subscribers_exclusive_queue_was_deleted() {
+    let (_gateway, mut client) = start();
+    client.send_declare(1, "live", EXCLUSIVE, &[]);
+    client.expect_method(QUEUE_DECLARE_OK);
+    bind(&mut client, "live", "amq.fanout", "", &[]);
+    client.publish(1, "amq.fanout", "", MANDATORY, NO_PROPERTIES, b"late");
+    delete(&mut client, "live");
+    client.send_method(1, TX_COMMIT, args());
+    client.expect_method(BASIC_RETURN);
+    assert_eq!(client.content().body, b"late");
+    client.expect_method(TX_COMMIT_OK);
+}
+
+#[test]
 fn delayed_message_arrives_if_its_exchange_changes_type_before_the_commit() {
     let (_gateway, mut client) = start();
     let declare_bound = |client: &mut Amqp, kind: &str, arguments: &[(&str, Field)]| {

@@ -12,6 +12,7 @@ use super::{
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
+use crate::state::VOLATILE_BIT;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
@@ -81,8 +82,18 @@ fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), B
             && let Some(current) = current_route(next)
         {
             has_routes = true;
+            let Targets { queues, topics, .. } = &routed.targets;
+            let was_durable = !topics.is_empty() || queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0);
             if remove_deleted_targets(shard, &mut routed.targets) {
-                follow_current_route(shard, routed, current)?;
+                follow_current_route(shard, routed, current);
+            }
+            // The request may acknowledge the message's only other copy. A subscriber that has left fails no commit.
+            if was_durable && routed.targets.is_empty() {
+                return Err(BrokerError::Invalid {
+                    what: "routing key",
+                    value: routed.publish.keys.first().map_or("", Name::as_str).to_owned(),
+                    reason: "led to a queue or topic that was deleted before the commit",
+                });
             }
         }
     }
@@ -106,13 +117,8 @@ fn remove_deleted_targets(shard: &Shard, targets: &mut Targets) -> bool {
     targets.queues.len() + targets.topics.len() < count
 }
 
-/// Adds the current route, which reaches a queue that was declared and bound again. Fails if the message still
-/// has no destination, because the request may also acknowledge its only other copy.
-fn follow_current_route(
-    shard: &Shard,
-    routed: &mut RoutedPublish,
-    current: &KeptRoute,
-) -> Result<(), BrokerError> {
+/// Adds the current route, which reaches a queue that was declared and bound again.
+fn follow_current_route(shard: &Shard, routed: &mut RoutedPublish, current: &KeptRoute) {
     let RoutedPublish { publish, targets, .. } = routed;
     let mut added = Targets::clone(&current.targets);
     remove_deleted_targets(shard, &mut added);
@@ -126,14 +132,6 @@ fn follow_current_route(
         targets.delayed_exchanges = added.delayed_exchanges;
         publish.delay_ms = current.delay_ms;
     }
-    if targets.is_empty() {
-        return Err(BrokerError::Invalid {
-            what: "routing key",
-            value: publish.keys.first().map_or("", Name::as_str).to_owned(),
-            reason: "led to a queue or topic that was deleted before the commit",
-        });
-    }
-    Ok(())
 }
 
 fn validate(
