@@ -6,7 +6,8 @@ use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::{Client, Outbound};
 use framegate_broker::{
-    BrokerError, Effect, JobId, JobReply, JobRequest, JobStats, Reply, Request, RequestId,
+    BrokerError, Connection, ConnectionEvent, Effect, JobId, JobReply, JobRequest, JobStats, Reply, Request,
+    RequestId,
 };
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -29,6 +30,22 @@ pub(crate) struct CommandRunner {
     permit: Option<OwnedSemaphorePermit>,
     /// The registry entry of a long poll.
     tracked: Option<Arc<Tracked>>,
+    /// The pull whose jobs are waiting for [`finish`](Self::finish).
+    pulled: Option<PullConnection>,
+}
+
+/// The temporary connection of a pull. Dropping it requeues the jobs, unless the response has them.
+struct PullConnection {
+    connection: Connection,
+    is_answered: bool,
+}
+
+impl Drop for PullConnection {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.connection.report(ConnectionEvent::PullsAbandoned);
+        }
+    }
 }
 
 /// Builds the body of an error reply.
@@ -39,7 +56,7 @@ pub(crate) fn failure(error: &str) -> Value {
 impl CommandRunner {
     pub(crate) fn new(client: Client, mut handler: Handler, budget: Arc<ResponseBudget>) -> Self {
         handler.set_principal(&client.principal);
-        Self { client, handler, budget, is_query: false, permit: None, tracked: None }
+        Self { client, handler, budget, is_query: false, permit: None, tracked: None, pulled: None }
     }
 
     /// Records the broker connection of a pull in `tracked`, so that operators see the two as one client.
@@ -67,8 +84,16 @@ impl CommandRunner {
         take_payloads(&mut out).pop().unwrap_or_default()
     }
 
+    /// Returns whether a pull has taken jobs. They are requeued if the runner is dropped before `finish`.
+    pub(crate) fn has_pulled_jobs(&self) -> bool {
+        self.pulled.is_some()
+    }
+
     /// Converts the final reply to a status and a JSON body. A failure gets the status `error_status`.
-    pub(crate) fn finish(self, reply: &[u8], error_status: u16) -> (u16, Bytes) {
+    pub(crate) fn finish(mut self, reply: &[u8], error_status: u16) -> (u16, Bytes) {
+        if let Some(pull) = &mut self.pulled {
+            pull.is_answered = true;
+        }
         match reply_json(reply) {
             Ok(body) if !parse_fields(reply).is_truthy("ok") => (error_status, body.into()),
             // The command has already taken effect, so send its reply even if the response budget is
@@ -120,16 +145,22 @@ impl CommandRunner {
     }
 
     /// Pulls on a temporary connection, so that dropping the future cancels the wait. Pulled jobs stay
-    /// active.
+    /// active after `finish`.
     async fn pull(&mut self, request: Request) -> Result<Reply, BrokerError> {
         let (connection, mut outbox) = self.client.connect("bunqueue over HTTP")?;
         if let Some(tracked) = &self.tracked {
             tracked.set_broker_connection(connection.id());
         }
-        connection.submit(vec![(RequestId(1), request)]).await?;
+        let mut pull = PullConnection { connection, is_answered: false };
+        pull.connection.submit(vec![(RequestId(1), request)]).await?;
         loop {
             for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {
                 if let Effect::Reply(_, reply) = effect {
+                    if matches!(&reply, Ok(Reply::Job(JobReply::Pulled(jobs))) if !jobs.is_empty()) {
+                        self.pulled = Some(pull);
+                    } else {
+                        pull.is_answered = true;
+                    }
                     return reply;
                 }
             }

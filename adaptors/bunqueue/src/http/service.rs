@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
-use framegate_adaptor_api::http::{Query, origin};
+use framegate_adaptor_api::http::{Query, begin_removal, origin};
 use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
@@ -111,6 +111,10 @@ impl HttpService {
             Action::Command(op) => {
                 let mut runner = self.runner(client);
                 let reply = runner.run(op, fields).await;
+                if runner.has_pulled_jobs() {
+                    // Otherwise a revocation could withhold the finished response.
+                    begin_removal().await;
+                }
                 respond(runner.finish(&reply, error_status))
             }
             Action::Flat(op) => {

@@ -158,6 +158,10 @@ pub enum ConnectionEvent {
     /// [`PublishCheck::route`](crate::PublishCheck::route).
     #[doc(hidden)]
     Routed(KeptRoute),
+    /// No reply to this connection's pulls has reached the client, or will. The waiting pulls end, and everything that
+    /// the connection has leased is requeued without counting an attempt, including jobs that would outlive it.
+    #[doc(hidden)]
+    PullsAbandoned,
 }
 
 impl ConnectionEvent {

@@ -137,12 +137,27 @@ pub(super) fn is_waiting(shard: &mut Shard, id: PullId) -> bool {
 pub(super) fn on_call_cancelled(shard: &mut Shard, unread: Vec<Token>) {
     shard.outboxes.note_cancelled_call();
     for token in unread {
-        if let Ok((key, seqs)) = shard.consumers.resolve_lease(DETACHED, Lease::Token(token))
-            && let Some((queue, seqs)) = settle::release(shard, key, seqs)
-        {
-            settle::undo_delivery(shard, queue, &seqs);
-            shard.consumers.remove_if_idle(key);
+        if let Ok((key, seqs)) = shard.consumers.resolve_lease(DETACHED, Lease::Token(token)) {
+            requeue_unread(shard, key, seqs);
         }
+    }
+}
+
+/// Ends a connection's pulls, and requeues what they have leased without counting an attempt.
+pub(super) fn on_pulls_abandoned(shard: &mut Shard, connection: ConnectionId) {
+    for id in shard.consumers.find_pulls(|pull| pull.key.0 == connection) {
+        reply_empty(shard, id);
+    }
+    for key in shard.consumers.keys(connection) {
+        let seqs = shard.consumers.leased_seqs(key);
+        requeue_unread(shard, key, seqs);
+    }
+}
+
+fn requeue_unread(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
+    if let Some((queue, seqs)) = settle::release(shard, key, seqs) {
+        settle::undo_delivery(shard, queue, &seqs);
+        shard.consumers.remove_if_idle(key);
     }
 }
 

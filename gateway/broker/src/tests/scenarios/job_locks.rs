@@ -4,9 +4,12 @@ use super::jobs::{
     ack, assert_replay_matches, call, counts, get, ids, new_job, options, pull, pull_with, push, setup, state,
 };
 use super::rig::{Peer, Rig, message, name};
+use crate::shard::command::Command;
 use crate::shard::ids::DETACHED;
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{JobOptions, JobReason, JobState};
+use crate::types::job_group::JobSelector;
 use crate::types::request::{
     Define, Effect, JobChange, JobExtend, JobPull, JobReply, JobRequest, NewJob, Publish, Reply, Request,
 };
@@ -27,6 +30,29 @@ fn extend(rig: &mut Rig, peer: &mut Peer, id: &str, token: Option<Token>, lock_m
     match call(rig, peer, JobRequest::Extend(vec![extend])) {
         Ok(JobReply::Count(count)) => count,
         other => panic!("unexpected result: {other:?}"),
+    }
+}
+
+#[test]
+fn abandoned_pull_returns_its_job_without_using_an_attempt() {
+    for lock_ms in [None, Some(30_000)] {
+        let (mut rig, mut peer) = setup();
+        let job = NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
+        push(&mut rig, &mut peer, vec![job]);
+        let mut worker = rig.connect();
+        let (consumer, queue, choice) = (ConsumerId(1), name("q"), JobSelector::default());
+        let request = JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, choice };
+        call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
+        assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
+
+        rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::PullsAbandoned), rig.now);
+        rig.disconnect(worker);
+        assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Waiting));
+        assert_replay_matches(&mut rig);
+
+        let (mut rig, mut peer) = kill_and_restart(rig, 60_000);
+        let jobs = pull(&mut rig, &mut peer);
+        assert_eq!((ids(&jobs), jobs[0].job.attempts, jobs[0].job.stalls), (vec!["a"], 0, 0));
     }
 }
 
