@@ -129,18 +129,22 @@ impl Gateway {
         self.ready.send_replace(true);
     }
 
-    /// Follows whether the user who supplied a URL still has all of `permissions` on the agent.
+    /// Follows whether the user who supplied a URL still has all of `permissions` on the agent. A new user of
+    /// that name inherits an agent, but not a task.
     pub(super) fn owner_access(
         &self,
         owner: &str,
         account: Option<u64>,
+        is_task: bool,
         permissions: &'static [Access],
         agent: &str,
     ) -> OwnerAccess {
         let (queue, vhost, name) = (request_queue(agent), self.http.vhost.clone(), owner.to_owned());
+        let broker = self.http.broker.clone();
         OwnerAccess::new(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
             let Ok(queue) = &queue else { return false };
             principal.is_owner(&name, account)
+                && !account.is_some_and(|id| is_task && broker.is_deleted_namesake(principal, id))
                 && permissions
                     .iter()
                     .all(|access| principal.check(*access, Kind::Queue, queue, &vhost).is_ok())
@@ -159,6 +163,7 @@ impl Gateway {
                 access: self.owner_access(
                     &agent.owner,
                     agent.account,
+                    false,
                     &[Access::Configure, Access::Read],
                     name,
                 ),

@@ -27,6 +27,7 @@ pub(super) fn spawn(gateway: &Arc<Gateway>, key: String, name: String) {
         let access = gateway.owner_access(
             &task.record.owner,
             task.record.account,
+            true,
             &[Access::Write],
             &task.record.agent,
         );

@@ -7,6 +7,7 @@ use framegate_broker::{Broker, KvEntry, KvStore, Name, Startup};
 use framegate_storage_journal::Journal;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{Connect, v5};
+use harness::receiver::Receiver;
 
 use super::*;
 use crate::compat::recordings::V0_1_1;
@@ -231,6 +232,31 @@ fn a_configured_user_inherits_no_tasks_from_the_override_of_a_deleted_user() {
     assert_eq!(reach(&gateway, &user("ann")), NEW);
     admin(&gateway, "DELETE /users/ann", Value::Null);
     assert!(!reach(&gateway, &user("ann")).1);
+}
+
+#[test]
+fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_namesake() {
+    let receiver = Receiver::start();
+    let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
+    let (gateway, login) = (Gateway::start_with(options(settings)), basic("ann", "pw"));
+    put_user(&gateway, "ann");
+    ok(&gateway, "http", ROOT, "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"}));
+    let task = json!({"targetAgent": "private", "message": "text"});
+    let task = send(&gateway, "http", &login, "POST /a2a/tasks", &task).json();
+    let id = task["taskId"].as_str().expect("a task ID");
+    let route = format!("POST /a2a/agents/private/tasks/{id}/pushNotificationConfigs");
+    ok(&gateway, "http", &login, &route, json!({"url": receiver.url()}));
+    let wait_for_suspensions = |gateway: &Gateway, count| {
+        let has_count = || (gateway.log().matches("suspending A2A delivery").count() == count).then_some(());
+        wait_until("the notifier to be suspended", has_count);
+    };
+    admin(&gateway, "DELETE /users/ann", Value::Null);
+    wait_for_suspensions(&gateway, 1);
+    put_user(&gateway, "ann");
+
+    let gateway = gateway.kill_and_restart();
+    wait_for_suspensions(&gateway, 2);
+    assert!(!gateway.log().contains("resuming A2A delivery"), "{}", gateway.log());
 }
 
 #[test]
