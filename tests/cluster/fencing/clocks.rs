@@ -15,7 +15,7 @@ use framegate_storage_memory::MemoryStore;
 use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::{MESSAGE_EXPIRY, message, v5};
 use harness::websocket::Ws;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
 use crate::gateways::{hand_over, options, wait_for_owner};
@@ -81,6 +81,20 @@ fn a_gateway_whose_clock_is_ahead_continues_the_time_of_the_log() {
     publisher.publish(&message("t", "timed").with_number(MESSAGE_EXPIRY, 600));
     let received = subscriber.take();
     assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=600]), "{received:?}");
+}
+
+#[test]
+fn a_second_gateway_whose_clock_is_ahead_keeps_the_offset() {
+    let nats = Nats::single();
+    let (proxy, ahead) = with_nats_in(&nats, *b"2000");
+    let first = take_over(&nats, ahead);
+    let servers = format!("{:?}", proxy.route(nats.options()).servers);
+    let second =
+        Gateway::start_with(options(&nats, "g1", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers));
+    hand_over(&first, "0", "g1").expect("a handover");
+    wait_for_owner(&second, 0, "g1");
+    let offset = || second.metric("framegate_clock_offset_seconds");
+    wait_until("the offset", || ((offset() + HOUR.as_secs_f64()).abs() < 30.0).then_some(()));
 }
 
 #[test]

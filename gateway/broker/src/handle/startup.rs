@@ -83,12 +83,14 @@ pub(super) fn start(
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));
     // The previous owner's clock may differ from this one, so the downtime is the age of the last write. That
-    // owner's clock offset is added, because recovery shifts the stored times forward by it.
+    // owner's clock offset is added, because recovery shifts the stored times forward by it. The part by which this
+    // clock is ahead of the store is not, because the offset then stays.
+    let lead_ms = recovered.clock_skew_ms.max(0).cast_unsigned();
+    let lag_ms = recovered.state.clock_lag_ms.saturating_sub(lead_ms);
     let latest_ms = recovered.stored_at.map_or(u64::MAX, |stored_at| {
-        (recovered.time_ms + recovered.state.clock_lag_ms).saturating_add(millis(stored_at.elapsed()))
+        (recovered.time_ms + lag_ms).saturating_add(millis(stored_at.elapsed()))
     });
     // The last write may have stalled, and so be older than it seems. A clock that the store confirms is right.
-    let lead_ms = recovered.clock_skew_ms.max(0).cast_unsigned();
     let latest_ms = latest_ms.max(system_time_ms().saturating_sub(lead_ms));
     let (clock, now) = Clock::start(recovered.time_ms, latest_ms);
     shared.clock_offset_ms.store(clock.offset().0, Ordering::Relaxed);
