@@ -74,8 +74,26 @@ fn commit_applies_no_ack_if_the_only_queue_of_a_message_was_deleted() {
         delete(&mut worker, "old");
         worker.send_method(1, TX_COMMIT, args());
         worker.expect_method(CHANNEL_CLOSE);
+        worker.send_method(1, CHANNEL_CLOSE_OK, args());
         assert_eq!(next_body(&mut client, "new"), b"input", "{exchange}");
     }
+}
+
+#[test]
+fn failed_channel_requeues_what_a_pipelined_commit_would_have_settled() {
+    let (gateway, mut worker) = start();
+    let mut client = connect(&gateway);
+    publish(&mut client, "new", NO_PROPERTIES, b"input");
+    worker.get("new").expect("a message");
+    worker.publish(1, "", "old", 0, NO_PROPERTIES, b"output");
+    delete(&mut worker, "old");
+    worker.pipeline(|worker| {
+        worker.send_method(1, TX_COMMIT, args());
+        worker.ack(1, false);
+        worker.send_method(1, TX_COMMIT, args());
+    });
+    worker.expect_method(CHANNEL_CLOSE);
+    assert_eq!(next_body(&mut client, "new"), b"input");
 }
 
 #[test]

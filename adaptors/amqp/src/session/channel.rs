@@ -349,7 +349,14 @@ impl Channel {
             }
             !is_stream
         });
-        for (consumer, _) in self.unacked.take_all() {
+        let mut leasing: Vec<_> = self.unacked.take_all().into_iter().map(|(consumer, _)| consumer).collect();
+        // The broker skips the commits behind a failure.
+        for pending in &self.pending {
+            if let Pending::Broker { continuation: Continuation::Committed(settling), .. } = pending {
+                leasing.extend_from_slice(settling);
+            }
+        }
+        for consumer in leasing {
             if consumer != NO_CONSUMER && !holders.contains(&consumer) {
                 holders.push(consumer);
             }
@@ -550,9 +557,9 @@ impl Channel {
             }
             Continuation::QosBarrier => self.put(&Method::BasicQosOk {}, out),
             Continuation::PublishBarrier => {}
-            Continuation::Committed => {
-                result.map_err(|error| connection.failure(error, method))?;
-                self.put(&Method::TxCommitOk {}, out);
+            Continuation::Committed(holders) => {
+                let result = result.map(drop).map_err(|error| connection.failure(error, method));
+                self.on_committed(connection, holders, result, out)?;
             }
             Continuation::Flushed => self.remove_released_consumers(connection),
             Continuation::Closed => {

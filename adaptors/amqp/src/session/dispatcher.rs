@@ -425,7 +425,7 @@ fn must_defer(channel: &Channel, method: &Method<'_>) -> bool {
         // The broker skips what follows a failed commit, and the others do not fail.
         Pending::Broker { continuation, .. } => !matches!(
             continuation,
-            Continuation::Committed | Continuation::Cancelling { .. } | Continuation::QosBarrier
+            Continuation::Committed(_) | Continuation::Cancelling { .. } | Continuation::QosBarrier
         ),
         Pending::LocalReply(_) => false,
     };

@@ -64,8 +64,8 @@ pub(super) enum Continuation {
     QosBarrier,
     /// A no-op that orders a channel's or connection's `close-ok` after the errors of earlier publishes.
     PublishBarrier,
-    /// A `tx.commit`.
-    Committed,
+    /// A `tx.commit`, and the consumers whose deliveries it settles. If it fails, they still hold them.
+    Committed(Vec<ConsumerId>),
     /// The last requeue of a failing channel that has no-ack consumers.
     Flushed,
     /// The last requeue of a closing channel.

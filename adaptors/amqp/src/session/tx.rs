@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use framegate_adaptor_api::{Held, Outbound};
 use framegate_broker::{
-    BrokerError, ConnectionEvent, Define, Lease, Name, Outcome, Publish, Request, Settle,
+    BrokerError, ConnectionEvent, ConsumerId, Define, Lease, Name, Outcome, Publish, Request, Settle,
 };
 
 use super::channel::{Channel, Mode};
@@ -187,23 +187,23 @@ impl Channel {
             self.reply(LocalReply::Send(Method::TxRollbackOk {}), out);
             return Ok(());
         }
-        let requests = self.commit(connection, parts, out);
+        let (requests, holders) = self.commit(connection, parts, out);
         if requests.is_empty() {
             self.reply(LocalReply::Send(Method::TxCommitOk {}), out);
         } else {
-            self.request(connection, id, Continuation::Committed, Request::Atomic(requests), out);
+            self.request(connection, id, Continuation::Committed(holders), Request::Atomic(requests), out);
         }
         Ok(())
     }
 
-    /// Builds the atomic batch of requests. Stream deliveries are settled locally.
+    /// Builds the atomic batch of requests, and lists the consumers that it settles for. Stream deliveries are settled locally.
     fn commit(
         &mut self,
         connection: &mut ConnectionState,
         parts: Vec<Part>,
         out: &mut Outbound,
-    ) -> Vec<Request> {
-        let mut requests = Vec::with_capacity(parts.len());
+    ) -> (Vec<Request>, Vec<ConsumerId>) {
+        let (mut requests, mut holders) = (Vec::with_capacity(parts.len()), Vec::new());
         for part in parts {
             let (tag, multiple, outcome) = match part {
                 Part::Publish(routed) => {
@@ -225,10 +225,34 @@ impl Channel {
                     connection.settle(self.number, consumer, (outcome, None), seqs, out);
                     continue;
                 }
+                if !holders.contains(&consumer) {
+                    holders.push(consumer);
+                }
                 let lease = Lease::Positions(consumer, seqs);
                 requests.push(Request::Settle(Settle { lease, outcome, answer: false }));
             }
         }
-        requests
+        (requests, holders)
+    }
+
+    /// Answers a commit. After a failure, it requeues the deliveries of `basic.get` and of cancelled consumers, which
+    /// the closing channel no longer lists.
+    pub(super) fn on_committed(
+        &mut self,
+        connection: &mut ConnectionState,
+        holders: Vec<ConsumerId>,
+        result: Result<(), Failure>,
+        out: &mut Outbound,
+    ) -> Result<(), Failure> {
+        if result.is_ok() {
+            self.put(&Method::TxCommitOk {}, out);
+            return result;
+        }
+        for consumer in holders {
+            if !self.consumers.contains(&consumer) {
+                connection.request(self.number, Request::Recover(Some(consumer)), out);
+            }
+        }
+        result
     }
 }
