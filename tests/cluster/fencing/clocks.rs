@@ -89,8 +89,9 @@ fn a_second_gateway_whose_clock_is_ahead_keeps_the_offset() {
     let (proxy, ahead) = with_nats_in(&nats, *b"2000");
     let first = take_over(&nats, ahead);
     let servers = format!("{:?}", proxy.route(nats.options()).servers);
-    let second =
-        Gateway::start_with(options(&nats, "g1", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers));
+    let second = Gateway::start_with(with_optional_listeners(
+        options(&nats, "g1", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers),
+    ));
     hand_over(&first, "0", "g1").expect("a handover");
     wait_for_owner(&second, 0, "g1");
     let offset = || second.metric("framegate_clock_offset_seconds");

@@ -258,7 +258,7 @@ fn counter(server: &Server, name: &str) -> u64 {
 async fn lagging_consumer(server: &Server) -> (Client, Client) {
     let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
     let spec = QueueSpec { name: Name::from_static("q"), ..QueueSpec::default() };
-    server.call(Request::Define(Define::Queue(spec))).await.unwrap();
+    server.call(Request::Define(Define::Queue(spec))).await.expect("a queue");
     assert_eq!(consumer.call("TAKE q").await, "OK");
     publish_backlog(&mut publisher, "SEND q").await;
     (consumer, publisher)
@@ -337,7 +337,7 @@ async fn will_during_an_alarm() -> (Server, Client) {
     let limits = Limits { index_bytes_max: 100_000, look_every_ms: 10, ..Limits::default() };
     let server = Server::with_limits(limits, administrator);
     let spec = QueueSpec { name: Name::from_static("wills"), ..QueueSpec::default() };
-    server.call(Request::Define(Define::Queue(spec))).await.unwrap();
+    server.call(Request::Define(Define::Queue(spec))).await.expect("a queue");
     let mut client = server.log_in("ann").await;
     assert_eq!(client.call("WILL wills\nSEND q x").await, "OK");
     while !server.deps.broker.alarms().memory {
