@@ -50,6 +50,18 @@ fn disconnect_behind_a_publish_that_closes_the_connection_keeps_the_will() {
 }
 
 #[test]
+fn disconnect_behind_a_forbidden_publish_suppresses_no_earlier_reply() {
+    let gateway = start(RESTRICTED_USER);
+    for (is_v5, qos) in [(false, 0), (false, 1), (true, 0)] {
+        let mut client = if is_v5 { v5("c") } else { v3("c") }.with_login("user", "user").open(&gateway);
+        let forbidden = message("forbidden", "x").with_id(2).with_qos(qos);
+        client.write(&[message("input", "x").encode(is_v5), forbidden.encode(is_v5), vec![0xe0, 0]].concat());
+        client.expect_reply(PUBACK, 1);
+        assert_eq!(client.closed().code, if is_v5 { 0x87 } else { 0 });
+    }
+}
+
+#[test]
 fn will_keeps_its_qos_properties_and_retain_flag() {
     let gateway = start("");
     let mut watcher = subscriber(&gateway, &v5(""), "wills", 2 | RETAIN_AS_PUBLISHED);

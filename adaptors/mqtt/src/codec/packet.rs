@@ -113,6 +113,10 @@ impl Header {
         self.first >> 4 == 3
     }
 
+    pub(crate) fn is_disconnect(self) -> bool {
+        self.first == 0xe0
+    }
+
     /// Returns whether the packet is a `SUBSCRIBE` or an `UNSUBSCRIBE`.
     pub(crate) fn changes_subscriptions(self) -> bool {
         matches!(self.first, 0x82 | 0xa2)

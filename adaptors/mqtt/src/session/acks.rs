@@ -26,6 +26,8 @@ pub(super) struct Acks {
     finished: u64,
     /// Whether a waiting refusal will close the connection, so that no later packet may take effect.
     pub(super) is_closing: bool,
+    /// Whether `DISCONNECT` waits for the entries, because a publish before it is expected to be refused.
+    pub(super) delays_disconnect: bool,
     has_new_request: bool,
     withheld_from: Option<RequestId>,
 }

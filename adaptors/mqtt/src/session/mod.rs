@@ -177,6 +177,9 @@ impl MqttSession {
             if header.changes_subscriptions() && !self.acks.is_empty() {
                 break;
             }
+            if header.is_disconnect() && self.awaits_refusal(&input[..consumed], out) {
+                break;
+            }
             if header.is_publish() {
                 self.blocked = self.blocked.take().or_else(|| Blocked::start(out));
                 let is_fatal = self.blocked.is_some() && self.closes_connection(header, rest, out);
@@ -200,6 +203,26 @@ impl MqttSession {
             consumed: if matches!(self.state, State::Closed) { input.len() } else { consumed },
             need: 0,
         })
+    }
+
+    /// Returns whether a `DISCONNECT` must wait for the refusal of a publish in `earlier`, the packets that were read
+    /// with it. Closing first would discard that refusal and the acknowledgements before it.
+    fn awaits_refusal(&mut self, mut earlier: &[u8], out: &mut Outbound) -> bool {
+        if self.blocked.is_some() || self.writer.is_muted {
+            return false;
+        }
+        while let Ok(Some(header)) = Header::parse(earlier, self.packet_bytes_max)
+            && let Some((packet, rest)) = earlier.split_at_checked(header.packet_len)
+        {
+            if header.is_publish() && self.closes_connection(header, packet, out) {
+                // This request changes nothing. Its reply ends the wait if the broker accepts the publish after all.
+                out.session(self.acks.push(None), SessionRequest::Unsubscribe(Vec::new()));
+                self.acks.delays_disconnect = true;
+                break;
+            }
+            earlier = rest;
+        }
+        self.acks.delays_disconnect && !self.acks.is_empty()
     }
 
     fn execute(&mut self, packet: Packet<'_>, out: &mut Outbound) -> Result<(), Fault> {
