@@ -15,7 +15,10 @@ const HELP: &[(&str, &str)] = &[
         "lost_deliveries",
         "Deliveries to a connection with automatic acks that were lost because its session panicked",
     ),
-    ("dropped_wills", "Connections whose last requests, such as a will, never reached the broker"),
+    (
+        "dropped_wills",
+        "Connections whose last requests, such as a will, were forbidden or never reached the broker",
+    ),
 ];
 
 inventory::submit! {

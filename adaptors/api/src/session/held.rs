@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{BrokerError, ConnectionEvent, Name, Publish, PublishCheck};
+use framegate_broker::{BrokerError, ConnectionEvent, Name, Publish, PublishCheck, Request};
 
 use super::budget::{Hold, UnfinishedBudget};
 
@@ -36,6 +36,14 @@ pub(crate) struct Account {
 impl Account {
     pub(crate) fn new(check: PublishCheck, budget: &UnfinishedBudget) -> Self {
         Self { check, hold: Mutex::new(budget.hold()) }
+    }
+
+    pub(super) fn check_request(&self, request: &Request) -> Result<(), BrokerError> {
+        match request {
+            Request::Publish(publish) => self.check.check(publish),
+            Request::Atomic(parts) => parts.iter().try_for_each(|part| self.check_request(part)),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn charge_publish(

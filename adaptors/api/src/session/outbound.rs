@@ -347,6 +347,23 @@ impl Outbound {
         self.requests.len() + self.extras.as_ref().map_or(0, |extras| extras.store_requests.len())
     }
 
+    /// Checks the permissions, destinations and sizes of the publishes among the requests and commits.
+    pub(crate) fn check_publishes(&self) -> Result<(), BrokerError> {
+        let Some(account) = &self.account else { return Ok(()) };
+        for (_, request) in &self.requests {
+            account.check_request(request)?;
+        }
+        let Some(extras) = &self.extras else { return Ok(()) };
+        for (_, _, request) in &extras.store_requests {
+            if let StoreRequest::Commit(batch) = request {
+                for part in &batch.requests {
+                    account.check_request(part)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn take_store_requests(&mut self) -> StoreRequests {
         self.extras.as_mut().map(|extras| std::mem::take(&mut extras.store_requests)).unwrap_or_default()
     }

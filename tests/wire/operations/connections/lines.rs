@@ -80,6 +80,7 @@ impl Lines {
         let (id, consumer) = (RequestId(self.last_id.into()), ConsumerId(self.last_id));
         match command {
             "LOGIN" => out.login = Some(Login::new(Credentials::token(argument))),
+            "VHOST" => out.login = Some(Login::new(Credentials::token("ann")).with_vhost(argument)),
             "ANONYMOUS" => out.login = Some(Login::new(Credentials::Anonymous)),
             "RENEW" => out.renew_login(Credentials::token(argument)),
             "NAME" => self.name = Some(argument.to_owned()),

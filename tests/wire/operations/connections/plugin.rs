@@ -332,6 +332,17 @@ async fn panic_at_a_delivery_writes_the_earlier_ones_and_no_partial_packet() {
     assert_eq!(counter(&server, "lost_deliveries") + server.queue("q").await.unwrap().ready, 2);
 }
 
+#[tokio::test]
+async fn panic_counts_no_leased_delivery_as_lost() {
+    let server = Server::start(administrator);
+    let publish = message("fatal").into_queue_publish(Name::from_static("q"));
+    server.call(Request::Publish(publish)).await.unwrap();
+    let mut consumer = server.log_in("ann").await;
+    consumer.send("ACK_AFTER_WRITE x\nCONSUME q").await;
+    assert_eq!(count_messages(&mut consumer).await, 0);
+    assert_eq!((server.queue("q").await.unwrap().ready, counter(&server, "lost_deliveries")), (1, 0));
+}
+
 /// Starts a server with a memory alarm, and a client that has a will for the queue `wills`.
 async fn will_during_an_alarm() -> (Server, Client) {
     let limits = Limits { index_bytes_max: 100_000, look_every_ms: 10, ..Limits::default() };
@@ -374,5 +385,24 @@ async fn dropped_will_is_counted() {
     assert_eq!(client.call("WILL wills\nSEND q x").await, "OK");
     client.driver.abort();
     assert!(client.driver.await.is_err());
+    assert_eq!(counter(&server, "dropped_wills"), 1);
+}
+
+#[tokio::test]
+async fn forbidden_will_is_counted() {
+    let server = Server::start(|_| Principal::reader(Name::from_static("ann"), Name::from_static("/"), ""));
+    let mut client = server.log_in("ann").await;
+    client.send("WILL wills\nQUIT x").await;
+    assert_eq!(client.line().await, "");
+    client.hang_up().await;
+    assert_eq!(counter(&server, "dropped_wills"), 1);
+}
+
+#[tokio::test]
+async fn will_after_a_login_to_a_missing_vhost_is_counted() {
+    let server = Server::start(administrator);
+    let mut client = server.log_in("ann").await;
+    assert!(client.call("WILL wills\nVHOST missing").await.starts_with("ERR"));
+    client.hang_up().await;
     assert_eq!(counter(&server, "dropped_wills"), 1);
 }

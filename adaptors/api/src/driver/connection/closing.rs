@@ -269,12 +269,16 @@ where
         self.discard_requests();
         self.session.closed(&end, &mut self.out);
         self.out.take_chunks();
-        if self.out.request_count() > 0 && self.uplink.principal().is_some() {
+        let is_logged_in = self.uplink.principal().is_some();
+        // The account outlives a login that a failed second login has ended.
+        if self.out.request_count() > 0 && (is_logged_in || self.out.account.is_some()) {
             self.will = Will::Waiting;
         }
         if is_access_lost {
             self.discard_requests();
             self.drop_will("the user has lost access");
+        } else if !is_logged_in {
+            self.drop_will("the connection is no longer logged in");
         }
         let has_requests = has_requests || self.will == Will::Waiting;
         if has_requests {

@@ -79,7 +79,10 @@ where
             return self.timer.poll(cx, until);
         }
         if matches!(ending.cause, Cause::Panic) {
-            report_lost(0, &mut self.uplink.take_backlog().into_iter().flatten(), &self.uplink.registration);
+            let backlog = self.uplink.take_backlog();
+            if let Some(registration) = self.uplink.auto_ack_registration() {
+                report_lost(0, &mut backlog.into_iter().flatten(), registration);
+            }
         }
         let result = self.pass_backlog();
         // The next broker connection may have deliveries of its own.

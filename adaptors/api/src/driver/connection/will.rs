@@ -31,6 +31,10 @@ where
             return false;
         }
         self.will = Will::Queued;
+        // Nothing reads the broker's refusal, so it is predicted. The will's other requests may still succeed.
+        if let Err(error) = self.out.check_publishes() {
+            self.drop_will(&error.to_string());
+        }
         self.queue_requests();
         self.uplink.store.cancel_reads();
         self.uplink.admit_will();

@@ -41,9 +41,9 @@ impl<P: Port> Uplink<P> {
         }
     }
 
-    /// Returns the registration if the connection has automatic acks.
+    /// Returns the registration if the broker acknowledges deliveries itself. Only those are lost in a panic.
     pub(in crate::driver) fn auto_ack_registration(&self) -> Option<&Registration> {
-        self.auto_ack.is_some().then_some(&self.registration)
+        self.has_broker_acks().then_some(&self.registration)
     }
 
     /// Lets the queued requests, which must be only a will, pass an alarm.
