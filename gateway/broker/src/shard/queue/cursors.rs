@@ -11,7 +11,8 @@ struct Cursor {
     recipient: Recipient,
     /// The member has passed over every ready message before this position, except those in `returned`.
     position: u64,
-    /// The messages before `position` that became ready again. Some may have been taken since.
+    /// The messages before `position` that became ready again. Some may have been taken since. A search empties this
+    /// set before it moves `position`, so the queue's length limit bounds it.
     returned: BitSet,
 }
 
