@@ -54,23 +54,33 @@ impl ClockOffset {
 /// The clock for absolute times that come from other machines, such as an event's expiry time.
 ///
 /// It is the system clock without the lead that a takeover found, over both the log and the store. Unlike broker
-/// time, it follows a forward step, which usually corrects the system clock.
+/// time, it follows a forward step, which usually corrects the system clock. A mirror uses its owner's clock instead.
 #[derive(Debug, Clone, Default)]
 pub struct CalendarClock {
     lead_ms: Arc<AtomicU64>,
+    /// On a mirror, the owner's time minus this machine's uptime, so that local steps have no effect. Otherwise zero.
+    owner_boot_ms: Arc<AtomicU64>,
 }
 
 impl CalendarClock {
     /// Returns the time in ms since the Unix epoch.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        system_time_ms().saturating_sub(self.lead_ms())
+        match self.owner_boot_ms.load(Ordering::Relaxed) {
+            0 => system_time_ms().saturating_sub(self.lead_ms()),
+            boot_ms => boot_ms.wrapping_add(uptime_ms()),
+        }
     }
 
     /// Returns by how much the system clock is ahead of this clock.
     #[must_use]
     pub fn lead_ms(&self) -> u64 {
         self.lead_ms.load(Ordering::Relaxed)
+    }
+
+    /// Continues from a reading of the owner's clock. A late reading can only postpone a deadline.
+    pub(crate) fn follow(&self, owner_ms: u64) {
+        self.owner_boot_ms.store(owner_ms.wrapping_sub(uptime_ms()), Ordering::Relaxed);
     }
 
     /// Takes the lead from the offset with which a broker starts.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use framegate_broker::Follower;
+use framegate_broker::mirror::{Channel, Mirror, serve_requests};
+use framegate_broker::{Follower, Startup};
 use framegate_storage::conformance::Reports;
 use framegate_storage::{
     Block, BlockFlags, Caps, Claim, Generation, Lsn, Owner, Ownership, ReportFn, ShardId, ShardStore,
@@ -17,6 +18,7 @@ use harness::peers::mqtt::{MESSAGE_EXPIRY, message, v5};
 use harness::websocket::Ws;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
+use tokio::time::{sleep, timeout};
 
 use crate::gateways::{hand_over, options, wait_for_owner};
 use crate::jetstream::proxy::{Mode, Proxy};
@@ -116,6 +118,51 @@ fn a_gateway_whose_clock_is_ahead_does_not_expire_an_event_early() {
     for _ in 0..2 {
         let received = subscriber.take();
         assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=630]), "{received:?}");
+    }
+}
+
+#[test]
+fn a_standby_whose_clock_is_ahead_does_not_expire_an_event_early() {
+    let nats = Nats::single();
+    let (proxy, ahead) = with_nats_in(&nats, *b"2000");
+    let owner = take_over(&nats, ahead);
+    let servers = format!("{:?}", proxy.route(nats.options()).servers);
+    let standby = Gateway::start_with(with_optional_listeners(
+        options(&nats, "g1", "").env("FRAMEGATE_STORAGE__JETSTREAM__SERVERS", &servers),
+    ));
+    let mut subscriber = v5("").open(&owner);
+    subscriber.subscribe("t", 1);
+
+    // By the owner's time, the event has ten minutes left.
+    let expiry = (jiff::Timestamp::now() - Duration::from_secs(3000)).to_string();
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "expirytime": expiry});
+    Ws::connect(&standby.address("http")).call(json!({"op": "publish", "topic": "t", "event": event}));
+    let received = subscriber.take();
+    assert!(matches!(received.numbers(MESSAGE_EXPIRY)[..], [500..=630]), "{received:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mirror_follows_the_steps_of_its_owners_clock() {
+    // The owner is a mirror too, because a test can set a mirror's time.
+    let [owner, mirror] = [(); 2].map(|()| {
+        let (limits, headers) = Default::default();
+        let startup = Startup { store: Arc::new(MemoryStore::new()), limits, headers, vhosts: Vec::new() };
+        Mirror::start(startup, Box::new(|| true)).expect("a mirror")
+    });
+    let (near, far) = Channel::pair();
+    let steps = async {
+        for owner_ms in [7_200_000, 3_600_000] {
+            owner.set_owner_time(owner_ms);
+            while mirror.broker().calendar().now_ms().abs_diff(owner_ms) > 600_000 {
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+    };
+    let served = serve_requests(owner.broker(), Arc::new(()), Box::new(|_: &str| Ok(None)), far);
+    tokio::select! {
+        () = served => panic!("the owner's end has stopped"),
+        () = mirror.run_requests(near) => panic!("the mirror's end has stopped"),
+        result = timeout(Duration::from_secs(60), steps) => result.expect("the mirror has the owner's time"),
     }
 }
 

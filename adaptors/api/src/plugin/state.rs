@@ -110,7 +110,8 @@ impl ServerState {
 
     /// Returns the time in ms since the Unix epoch, for comparison with a deadline that a client supplies.
     ///
-    /// This is the system time, unless the server took its shard over with a clock that is ahead.
+    /// This is the system time, unless the server took its shard over with a clock that is ahead. On a gateway
+    /// that does not own the shard, it is the owner's time.
     #[must_use]
     pub fn calendar_now_ms(&self) -> u64 {
         self.0.calendar.get().map_or_else(crate::now_ms, CalendarClock::now_ms)

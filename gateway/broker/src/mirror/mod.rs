@@ -116,7 +116,13 @@ impl Mirror {
     /// Unanswered requests then fail, and connections that consume a queue or group end. Dropping the future does
     /// the same. Only one call may run at a time.
     pub async fn run_requests(&self, channel: Channel) {
-        self.requests.run(channel).await;
+        self.requests.run(channel, self.broker.calendar()).await;
+    }
+
+    /// Sets the mirror's [calendar](Broker::calendar) to a reading of the owner's, in ms since the Unix epoch.
+    /// [`run_requests`](Self::run_requests) keeps it up to date.
+    pub fn set_owner_time(&self, now_ms: u64) {
+        self.broker.calendar().follow(now_ms);
     }
 
     /// Records that the node is stopping, so that its clients are not told that it has lost the owner.

@@ -79,7 +79,8 @@ pub(super) async fn serve(kind: Kind, node: &Node, shard: &LocalShard, gateway: 
     }
 }
 
-/// Serves a channel that another gateway has opened. The request of its call is the gateway's name.
+/// Serves a channel that another gateway has opened. The request of its call is the gateway's name. The reply is the
+/// owner's time, which a mirror needs before it serves its first client.
 pub(crate) async fn serve_link(
     kind: Kind,
     node: &Node,
@@ -88,7 +89,7 @@ pub(crate) async fn serve_link(
 ) -> Result<(), LinkError> {
     let gateway = timeout(HANDSHAKE_TIMEOUT, call::read_message(&mut stream)).await??;
     let gateway = String::from_utf8_lossy(&gateway).into_owned();
-    call::reply(&mut stream, Ok(Vec::new())).await?;
+    call::reply(&mut stream, Ok(shard.broker().calendar().now_ms().to_be_bytes().to_vec())).await?;
     let (near, far) = Channel::pair();
     let served = pin!(join(serve(kind, node, shard, &gateway, near), channel::carry(stream, far)));
     // A hung gateway leaves its links open, and does not read what is left to send.

@@ -53,6 +53,7 @@ impl MirrorShard {
         let is_current = Box::new(move || polls.is_younger_than(age_max));
         let mirror = blocking(move || Mirror::start(startup, is_current)).await?;
         let (broker, state, identity) = (mirror.broker(), adaptors.state().clone(), node.users.identity());
+        state.align_broker_clock(broker);
         broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         state.get_or_init(|| {
             Connections::for_shard(index, config.shards)

@@ -123,7 +123,12 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Result<Vec<Box
                 let (epoch, mut io) = (node.shards.get(mirror.index()).epoch().0, link.io);
                 let request = Box::pin(timeout(HANDSHAKE_TIMEOUT, call::send(&mut io, node.name.as_bytes())));
                 match until_signalled(&mut replaced, request).await {
-                    Some(Ok(Ok(Ok(_)))) => carry_until(io, far, replaced).boxed(),
+                    Some(Ok(Ok(Ok(reply)))) => {
+                        if let Some(time) = reply.first_chunk::<8>() {
+                            mirror.mirror().set_owner_time(u64::from_be_bytes(*time));
+                        }
+                        carry_until(io, far, replaced).boxed()
+                    }
                     Some(Ok(Ok(Err(error)))) if error.status() != 503 && !*replaced.borrow() => {
                         return Err(Failure::Unsupported(epoch));
                     }

@@ -172,7 +172,7 @@ enums! {
         3 Report(event), 4 Received(bytes), 5 Written(bytes), 6 Close,
         7 LoginFailed { vhost, label, user, reason }
     }
-    ToGateway { 0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred }
+    ToGateway { 0 Opened(id), 1 Admitted, 2 Effects(effects, pages), 3 Ended(error), 4 Deferred, 5 Time(now_ms) }
     Call {
         0 Publish(publish), 1 Atomic(publishes), 2 Consume(consume),
         3 ConsumeGroup { consume, group, name, filter }, 4 Mailbox(consumer, prefix),

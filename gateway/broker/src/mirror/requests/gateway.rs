@@ -14,6 +14,7 @@ use super::encoding::{decode, encode};
 use super::link::Link;
 use super::message::{ToGateway, ToOwner};
 use super::{MESSAGE_BYTES, effect_bytes};
+use crate::clock::CalendarClock;
 use crate::lock::LockExt as _;
 use crate::mirror::Channel;
 use crate::presence::UserPage;
@@ -246,7 +247,7 @@ impl Drop for Connected<'_> {
 
 impl Requests {
     /// Serves the connections through `channel` until it ends. Only one call may run at a time.
-    pub(in crate::mirror) async fn run(&self, channel: Channel) {
+    pub(in crate::mirror) async fn run(&self, channel: Channel, calendar: &CalendarClock) {
         let Channel { mut incoming, outgoing } = channel;
         let mut queue = {
             let mut state = self.state.locked();
@@ -267,7 +268,10 @@ impl Requests {
                 let Some((id, message)) = decode(&bytes) else {
                     return tracing::warn!("the shard's owner sent a malformed reply; reconnecting");
                 };
-                self.on_message(id, message);
+                match message {
+                    ToGateway::Time(now_ms) => calendar.follow(now_ms),
+                    message => self.on_message(id, message),
+                }
             }
         };
         tokio::select! {
@@ -297,7 +301,8 @@ impl Requests {
                 link.send(id, &ToOwner::Close);
                 client.interrupt(&error);
             }
-            (ToGateway::Admitted | ToGateway::Deferred | ToGateway::Effects(..), None) => {}
+            (ToGateway::Admitted | ToGateway::Deferred | ToGateway::Effects(..), None)
+            | (ToGateway::Time(_), _) => {}
         });
     }
 

@@ -47,4 +47,6 @@ pub(super) enum ToGateway {
     Effects(Vec<Effect>, Vec<UserPage>),
     /// The connection's last message. Unanswered requests fail with this error.
     Ended(BrokerError),
+    /// The owner's calendar time in ms. Belongs to no connection.
+    Time(u64),
 }

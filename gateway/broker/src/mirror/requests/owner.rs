@@ -7,12 +7,14 @@ use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
 use framegate_frame::Frame;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::encoding::{decode, encode};
@@ -30,6 +32,9 @@ use crate::types::message::Keys;
 use crate::types::name::Name;
 use crate::types::principal::{AccessRules, Principal, Revocation, VhostGrant};
 use crate::types::request::{Effect, Reply};
+
+/// How often the owner sends its time, so that a mirror follows a correction of the owner's clock.
+const TIME_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds a login in the owner's directory by its [reference](crate::LoginValidator::reference). `Ok(None)` means
 /// that only the client's gateway can judge it.
@@ -60,10 +65,17 @@ pub fn serve_requests(
 async fn dispatch(broker: &Broker, context: Context, Channel { mut incoming, outgoing }: Channel) {
     let mut inboxes = HashMap::<ConnectionId, mailbox::Sender<ToOwner>>::default();
     let mut tasks = JoinSet::new();
+    let mut ticks = interval(TIME_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let bytes = tokio::select! {
             bytes = incoming.recv() => bytes,
             Some(_) = tasks.join_next() => continue,
+            _ = ticks.tick() => {
+                // If the channel is congested, the mirror continues from the previous reading.
+                let _ = outgoing.try_send(encode(ConnectionId(0), &ToGateway::Time(broker.calendar().now_ms())));
+                continue;
+            }
         };
         let Some(bytes) = bytes else { return };
         let Some((id, message)) = decode(&bytes) else {
