@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
-use framegate_adaptor_api::http::sse::is_event_stream;
+use framegate_adaptor_api::http::sse::{AcksOnWrite, is_event_stream};
 use framegate_broker::Fence;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
@@ -33,6 +33,11 @@ impl ShardFence {
 
     /// Waits until a response may leave, or replaces it.
     pub(super) async fn release(&self, response: Response) -> Response {
+        // The messages of a poll passed the fence when they were fetched. Their acks may be stored, so withholding
+        // the response would lose them. An event stream has acknowledged nothing yet.
+        if response.extensions().get::<AcksOnWrite>().is_some() && !is_event_stream(response.headers()) {
+            return response;
+        }
         if !self.opens().await {
             return self.unavailable("; the request may have taken effect");
         }
@@ -53,5 +58,42 @@ impl ShardFence {
         super::shard_unavailable(&format!(
             "shard {index} is unavailable: its owner cannot confirm its lease or its users{consequence}"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::Arc;
+
+    use axum::http::{HeaderValue, header};
+    use framegate_broker::Startup;
+    use framegate_broker::mirror::Mirror;
+    use framegate_storage_memory::MemoryStore;
+    use futures_util::{FutureExt as _, stream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_closed_fence_passes_only_a_response_whose_messages_are_acknowledged() {
+        let (limits, headers) = Default::default();
+        let startup = Startup { store: Arc::new(MemoryStore::new()), limits, headers, vhosts: Vec::new() };
+        let mirror = Mirror::start(startup, Box::new(|| false)).unwrap();
+        let fence = ShardFence { index: 0, fence: mirror.broker().fence().clone(), wait_max: Duration::ZERO };
+        let acknowledged = || {
+            let mut response = Response::new(Body::from_stream(stream::iter([Ok::<_, io::Error>("events")])));
+            response.extensions_mut().insert(AcksOnWrite);
+            response
+        };
+
+        let poll = fence.release(acknowledged()).await;
+        assert_eq!(poll.status(), 200);
+        let chunk = poll.into_body().into_data_stream().next().now_or_never();
+        assert_eq!(chunk.flatten().unwrap().unwrap(), "events");
+
+        let mut events = acknowledged();
+        events.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        assert_eq!(fence.release(events).await.status(), 503);
+        assert_eq!(fence.release(Response::new(Body::empty())).await.status(), 503);
     }
 }
