@@ -3,6 +3,7 @@
 use harness::Gateway;
 use harness::amqp_spec::*;
 use harness::peers::amqp::{Amqp, Field, args};
+use harness::websocket::Ws;
 
 use super::{bind, connect, declare, next_body, publish};
 
@@ -77,6 +78,54 @@ fn commit_applies_no_ack_if_the_only_queue_of_a_message_was_deleted() {
         worker.send_method(1, CHANNEL_CLOSE_OK, args());
         assert_eq!(next_body(&mut client, "new"), b"input", "{exchange}");
     }
+}
+
+#[test]
+fn commit_to_the_default_exchange_fails_only_if_every_named_target_was_deleted() {
+    let copy = args().short(property::HEADERS).table(&[("CC", Field::List(&["copy"]))]).0;
+    let cases: [(&str, &[u8], &[&str], _); 5] = [
+        ("log", NO_PROPERTIES, &[], TX_COMMIT_OK),
+        ("log", NO_PROPERTIES, &["log"], CHANNEL_CLOSE),
+        ("old", &copy, &["old"], TX_COMMIT_OK),
+        ("old", &copy, &["old", "copy"], CHANNEL_CLOSE),
+        ("missing", &copy, &["copy"], CHANNEL_CLOSE),
+    ];
+    for (key, properties, deleted, expected) in cases {
+        let (_gateway, mut client) = start();
+        declare(&mut client, "copy", &[]);
+        declare(&mut client, "log", &[("x-queue-type", Field::Text("stream"))]);
+        client.publish(1, "", key, 0, properties, b"output");
+        for queue in deleted {
+            delete(&mut client, queue);
+        }
+        client.send_method(1, TX_COMMIT, args());
+        client.expect_method(expected);
+    }
+}
+
+#[test]
+fn live_subscription_does_not_replace_a_deleted_queue() {
+    let (gateway, mut client) = start();
+    bind(&mut client, "old", "amq.topic", "t.a", &[]);
+    let mut subscriber = Ws::connect(&gateway.address("http"));
+    subscriber.subscribe("s", "t.*");
+    client.publish(1, "amq.topic", "t.a", 0, NO_PROPERTIES, b"output");
+    delete(&mut client, "old");
+    client.send_method(1, TX_COMMIT, args());
+    client.expect_method(CHANNEL_CLOSE);
+}
+
+#[test]
+fn commit_reaches_a_stream_that_was_recreated() {
+    let (_gateway, mut client) = start();
+    let stream = [("x-queue-type", Field::Text("stream"))];
+    declare(&mut client, "log", &stream);
+    client.publish(1, "", "log", 0, NO_PROPERTIES, b"output");
+    delete(&mut client, "log");
+    declare(&mut client, "log", &stream);
+    client.send_method(1, TX_COMMIT, args());
+    client.expect_method(TX_COMMIT_OK);
+    assert_eq!(declare(&mut client, "log", &stream), 1);
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl PublishCheck {
     }
 
     /// Like [`check`](Self::check), and also returns the destinations that the bindings select now. The default
-    /// exchange yields a route only to a durable queue.
+    /// exchange yields a route only to a topic or a durable queue.
     ///
     /// # Errors
     /// As for `check`.
@@ -94,13 +94,11 @@ impl PublishCheck {
     }
 }
 
-/// The default exchange has no bindings, so its route serves only to detect a deleted queue. Volatile queues are
-/// exempt, because a reply to a caller that has left must not fail a commit.
+/// The default exchange has no bindings, so its route serves only to detect a deleted queue or topic. Volatile queues
+/// are exempt, because a reply to a caller that has left must not fail a commit.
 fn keeps_route(routed: &RoutedPublish) -> bool {
     let RoutedPublish { publish, targets, .. } = routed;
-    !publish.exchange.is_empty()
-        || (publish.keys.len() == 1
-            && !publish.create_queue
-            && targets.external.is_empty()
-            && targets.only_queue().is_some_and(|queue| queue.0 & VOLATILE_BIT == 0))
+    let is_durable =
+        !targets.topics.is_empty() || targets.queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0);
+    !publish.exchange.is_empty() || (is_durable && !publish.create_queue)
 }

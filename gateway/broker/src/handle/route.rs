@@ -42,27 +42,26 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, mut re
                     continue;
                 }
                 let mut task = route(shared, principal, vhost, request);
-                let mut current = None;
-                if let (Task::Publish(routed), Some(mut other)) = (&mut task, kept.take()) {
+                let (Task::Publish(routed), Some(mut other)) = (&mut task, kept.take()) else {
+                    tasks.push(task);
+                    continue;
+                };
+                // The default exchange has no bindings, so its messages always take the current route.
+                if !routed.publish.exchange.is_empty() {
                     mem::swap(&mut routed.targets, &mut *other.targets);
                     mem::swap(&mut routed.publish.delay_ms, &mut other.delay_ms);
                     // An engine takes its message before the shard does, and must not get a second copy.
-                    current = routed.targets.external.is_empty().then_some(other);
+                    for target in &routed.targets.external[..] {
+                        other.targets.queues.retain(|queue| Some(*queue) != target.outbound_queue);
+                    }
                     if let Err(error) = destination::check_kept_route(shared, principal, vhost, routed) {
                         tasks.push(Task::RefusedPublish(error, Answer::Reply));
                         continue;
                     }
                 }
                 tasks.push(task);
-                // Only the shard knows whether the kept targets still exist, so it also gets the current route.
-                if let Some(current) = current {
-                    tasks.push(route(
-                        shared,
-                        principal,
-                        vhost,
-                        Request::Report(ConnectionEvent::Routed(current)),
-                    ));
-                }
+                // Only the shard knows whether the targets still exist, so it gets both routes.
+                tasks.push(route(shared, principal, vhost, Request::Report(ConnectionEvent::Routed(other))));
             }
             check_atomic_size(shared, Task::Atomic(tasks))
         }

@@ -154,7 +154,8 @@ pub enum ConnectionEvent {
         last_id: u64,
     },
     /// Within an atomic request, the publish that follows was routed earlier. It is authorized again, but keeps these
-    /// destinations, and also follows its current route if one was deleted. Created by
+    /// destinations, and also follows its current route if one was deleted. On the default exchange it follows only
+    /// the current route, and fails if that is empty. Created by
     /// [`PublishCheck::route`](crate::PublishCheck::route).
     #[doc(hidden)]
     Routed(KeptRoute),

@@ -74,21 +74,25 @@ pub(super) fn handle(
     );
 }
 
-/// Checks each publish that was routed earlier, and removes the task behind it, which holds its current route.
+/// Checks each publish that was routed earlier, and removes the task behind it, which holds its other route.
+///
+/// That is the current route, except on the default exchange, where it only shows that a target was durable.
 fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), BrokerError> {
     let mut has_routes = false;
     for index in 1..tasks.len() {
         if let [.., Task::Publish(routed), next] = &mut tasks[..=index]
-            && let Some(current) = current_route(next)
+            && let Some(other) = other_route(next)
         {
             has_routes = true;
             let Targets { queues, topics, .. } = &routed.targets;
-            let was_durable = !topics.is_empty() || queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0);
-            if remove_deleted_targets(shard, &mut routed.targets) {
-                follow_current_route(shard, routed, current);
+            let is_by_name = routed.publish.exchange.is_empty();
+            let was_durable =
+                is_by_name || !topics.is_empty() || queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0);
+            if remove_deleted_targets(shard, &mut routed.targets) && !is_by_name {
+                follow_current_route(shard, routed, other);
             }
             // The request may acknowledge the message's only other copy. A subscriber that has left fails no commit.
-            if was_durable && routed.targets.is_empty() {
+            if was_durable && !is_stored_anywhere(routed) {
                 return Err(BrokerError::Invalid {
                     what: "routing key",
                     value: routed.publish.keys.first().map_or("", Name::as_str).to_owned(),
@@ -98,15 +102,24 @@ fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), B
         }
     }
     if has_routes {
-        tasks.retain(|task| current_route(task).is_none());
+        tasks.retain(|task| other_route(task).is_none());
     }
     Ok(())
 }
 
-fn current_route(task: &Task) -> Option<&KeptRoute> {
+/// Returns whether a target or an engine keeps the message. A watch does not, and its subscribers may have left.
+fn is_stored_anywhere(RoutedPublish { targets, receipt, .. }: &RoutedPublish) -> bool {
+    receipt.is_some()
+        || !targets.queues.is_empty()
+        || !targets.topics.is_empty()
+        || !targets.sessions.is_empty()
+        || !targets.delayed_exchanges.is_empty()
+}
+
+fn other_route(task: &Task) -> Option<&KeptRoute> {
     let Task::Request(request) = task else { return None };
-    let Request::Report(ConnectionEvent::Routed(current)) = &**request else { return None };
-    Some(current)
+    let Request::Report(ConnectionEvent::Routed(other)) = &**request else { return None };
+    Some(other)
 }
 
 /// Returns whether a queue or topic was removed.
