@@ -55,6 +55,7 @@ struct Extras {
     formats: PacketFormats,
     errors: Vec<String>,
     presence_requests: Vec<ConsumerId>,
+    unanswered_pulls: Vec<ConsumerId>,
     store_requests: StoreRequests,
     acks_after_write: Vec<(RequestId, Request)>,
 }
@@ -332,6 +333,17 @@ impl Outbound {
 
     pub(crate) fn take_feed_positions_request(&mut self) -> bool {
         std::mem::take(&mut self.wants_feed_positions)
+    }
+
+    /// Names a pull whose reply the session has not received. Call it from [`Session::closed`](crate::Session::closed).
+    /// The broker requeues what the pull has taken, without counting an attempt.
+    #[doc(hidden)]
+    pub fn abandon_pull(&mut self, consumer: ConsumerId) {
+        self.extras.get_or_insert_default().unanswered_pulls.push(consumer);
+    }
+
+    pub(crate) fn take_unanswered_pulls(&mut self) -> Vec<ConsumerId> {
+        self.extras.as_mut().map(|extras| std::mem::take(&mut extras.unanswered_pulls)).unwrap_or_default()
     }
 
     pub(crate) fn take_presence_requests(&mut self) -> Vec<ConsumerId> {

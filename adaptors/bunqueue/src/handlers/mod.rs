@@ -26,7 +26,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 pub(crate) use dashboard::collections;
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{BrokerError, Effect, JobReply, JobRequest, Principal, Reply};
+use framegate_broker::{BrokerError, ConsumerId, Effect, JobReply, JobRequest, Principal, Reply};
 use futures_util::future::{BoxFuture, FutureExt as _};
 pub(crate) use hello::VERSION;
 pub(crate) use pending::is_large_query;
@@ -87,6 +87,11 @@ impl Handler {
     /// Returns whether every command has been answered.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_progress.is_empty() && !self.has_pending_work()
+    }
+
+    /// Returns the consumers of the pulls whose replies have not arrived. No worker has seen their jobs.
+    pub(crate) fn unanswered_pulls(&self) -> Vec<ConsumerId> {
+        self.in_progress.unanswered_pulls()
     }
 
     /// Starts a command. Its reply is written now, by `effect` or by `poll_work`.

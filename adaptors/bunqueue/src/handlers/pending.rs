@@ -64,6 +64,8 @@ pub(super) struct Entry {
     pub(super) pending: Pending,
     pub(super) started: Instant,
     is_long_poll: bool,
+    /// The consumer of a pull.
+    consumer: Option<ConsumerId>,
 }
 
 /// One connection's commands. Long polls have a separate limit, so that they cannot block other commands.
@@ -96,6 +98,10 @@ impl InProgress {
         self.entries.is_empty()
     }
 
+    pub(super) fn unanswered_pulls(&self) -> Vec<ConsumerId> {
+        self.entries.values().filter_map(|entry| entry.consumer).collect()
+    }
+
     /// Allocates the consumer id for a pull.
     pub(super) fn next_consumer(&mut self) -> ConsumerId {
         self.last_consumer = self.last_consumer.wrapping_add(1);
@@ -114,9 +120,11 @@ impl InProgress {
         let is_long_poll = is_wait_job || matches!(&request, JobRequest::Pull(pull) if pull.wait_ms > 0);
         self.long_polls += usize::from(is_long_poll);
         self.reserved_bytes += pending.reserved_bytes();
+        let consumer = if let JobRequest::Pull(pull) = &request { Some(pull.consumer) } else { None };
         let id = self.send(request, out);
-        self.entries
-            .insert(id, Entry { req_id: req_id.clone(), pending, started: Instant::now(), is_long_poll });
+        let entry =
+            Entry { req_id: req_id.clone(), pending, started: Instant::now(), is_long_poll, consumer };
+        self.entries.insert(id, entry);
         if is_wait_job {
             self.pace_waits(out);
         }
@@ -192,6 +200,8 @@ fn reply_reservation(op: Op) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use framegate_broker::{JobPull, JobSelector, Name};
+
     use super::*;
 
     /// Submits `op` until a limit is reached, and returns how many commands were accepted.
@@ -229,6 +239,27 @@ mod tests {
         assert_eq!(fill(&mut commands, Op::Push), COMMANDS_IN_PROGRESS_MAX);
         assert!(commands.remove(RequestId(1)).is_some());
         assert!(!commands.has_capacity());
+    }
+
+    #[test]
+    fn pull_is_unanswered_until_its_reply() {
+        let mut commands = InProgress::default();
+        for _ in 0..2 {
+            let pull = JobPull {
+                consumer: commands.next_consumer(),
+                queue: Name::from_static("q"),
+                max: 1,
+                wait_ms: 0,
+                lock_ms: None,
+                detach: false,
+                choice: JobSelector::default(),
+            };
+            let pending = Pending { op: Op::Pull, context: ReplyContext::None, event: None };
+            commands.submit(&ReqId::default(), pending, JobRequest::Pull(pull), &mut Outbound::joined());
+        }
+        fill(&mut commands, Op::Push);
+        assert!(commands.remove(RequestId(1)).is_some());
+        assert_eq!(commands.unanswered_pulls(), [ConsumerId(2)]);
     }
 
     #[test]

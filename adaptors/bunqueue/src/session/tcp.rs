@@ -6,7 +6,7 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use framegate_adaptor_api::connections::Disconnect;
+use framegate_adaptor_api::connections::{ConnectionEnd, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
     Welcome,
@@ -271,6 +271,12 @@ impl Session for BunqueueSession {
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         put_error(&ReqId::default(), &format!("Connection closed: {disconnect}"), out);
+    }
+
+    fn closed(&mut self, _end: &ConnectionEnd, out: &mut Outbound) {
+        for consumer in self.handler.unanswered_pulls() {
+            out.abandon_pull(consumer);
+        }
     }
 
     fn has_pending_work(&self) -> bool {

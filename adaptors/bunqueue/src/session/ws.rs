@@ -49,6 +49,15 @@ pub(crate) struct WsSession {
     stopping: watch::Receiver<bool>,
 }
 
+impl Drop for WsSession {
+    fn drop(&mut self) {
+        let consumers = self.handler.unanswered_pulls();
+        if !consumers.is_empty() {
+            self.connection.report(ConnectionEvent::PullsUnanswered(consumers));
+        }
+    }
+}
+
 impl WsSession {
     /// Connects to the broker and subscribes to the vhost's events.
     pub(crate) async fn open(

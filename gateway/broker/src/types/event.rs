@@ -1,6 +1,6 @@
 //! Broker event types, and the connection details that protocols report for them.
 
-use crate::types::ids::RequestId;
+use crate::types::ids::{ConsumerId, RequestId};
 use crate::types::name::Name;
 use crate::types::targets::KeptRoute;
 
@@ -163,6 +163,9 @@ pub enum ConnectionEvent {
     /// the connection has leased is requeued without counting an attempt, including jobs that would outlive it.
     #[doc(hidden)]
     PullsAbandoned,
+    /// Like [`PullsAbandoned`](Self::PullsAbandoned), for the pulls of these consumers only.
+    #[doc(hidden)]
+    PullsUnanswered(Vec<ConsumerId>),
 }
 
 impl ConnectionEvent {

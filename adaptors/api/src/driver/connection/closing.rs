@@ -2,7 +2,7 @@
 
 use std::task::{Context, Poll};
 
-use framegate_broker::BrokerError;
+use framegate_broker::{BrokerError, ConnectionEvent};
 use tokio::time::Instant;
 
 use super::Connection;
@@ -268,6 +268,7 @@ where
         let has_requests = !is_access_lost && self.out.request_count() > 0 && self.queue_requests();
         self.discard_requests();
         self.session.closed(&end, &mut self.out);
+        self.report_unanswered_pulls();
         self.out.take_chunks();
         let is_logged_in = self.uplink.principal().is_some();
         // The account outlives a login that a failed second login has ended.
@@ -289,6 +290,16 @@ where
     }
 }
 
+impl<P: Port, W> Connection<P, W> {
+    /// Uses a report, because the requests of a user who has lost access are discarded.
+    fn report_unanswered_pulls(&mut self) {
+        let consumers = self.out.take_unanswered_pulls();
+        if !consumers.is_empty() {
+            self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
+        }
+    }
+}
+
 impl<P: Port, W> Drop for Connection<P, W> {
     fn drop(&mut self) {
         if !self.has_ended && !std::thread::panicking() {
@@ -297,6 +308,7 @@ impl<P: Port, W> Drop for Connection<P, W> {
             if self.opened {
                 // While unwinding, a second panic in the session's destructor would abort the process.
                 framegate_broker::contain("session", || self.session.closed(&end, &mut self.out));
+                self.report_unanswered_pulls();
                 if self.out.request_count() > 0 {
                     self.uplink.registration.report_dropped_will(&end.reason);
                 }

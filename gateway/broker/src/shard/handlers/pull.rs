@@ -10,7 +10,7 @@ use crate::shard::log::QueueKind;
 use crate::shard::timers::Timer;
 use crate::shared::BodySource;
 use crate::types::group::Member;
-use crate::types::ids::{ConnectionId, QueueId, Seq, Token};
+use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq, Token};
 use crate::types::request::{Fetch, JobReply, Lease, Reply};
 
 /// How often a pull that has timed out checks whether its message has been read from disk.
@@ -143,12 +143,14 @@ pub(super) fn on_call_cancelled(shard: &mut Shard, unread: Vec<Token>) {
     }
 }
 
-/// Ends a connection's pulls, and requeues what they have leased without counting an attempt.
-pub(super) fn on_pulls_abandoned(shard: &mut Shard, connection: ConnectionId) {
-    for id in shard.consumers.find_pulls(|pull| pull.key.0 == connection) {
+/// Ends a connection's pulls, and requeues what they have leased without counting an attempt. `only` restricts
+/// this to some of its consumers.
+pub(super) fn on_pulls_abandoned(shard: &mut Shard, connection: ConnectionId, only: Option<&[ConsumerId]>) {
+    let is_abandoned = |key: &ConsumerKey| key.0 == connection && only.is_none_or(|ids| ids.contains(&key.1));
+    for id in shard.consumers.find_pulls(|pull| is_abandoned(&pull.key)) {
         reply_empty(shard, id);
     }
-    for key in shard.consumers.keys(connection) {
+    for key in shard.consumers.keys(connection).into_iter().filter(is_abandoned) {
         let seqs = shard.consumers.leased_seqs(key);
         requeue_unread(shard, key, seqs);
     }

@@ -57,6 +57,25 @@ fn abandoned_pull_returns_its_job_without_using_an_attempt() {
 }
 
 #[test]
+fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
+    let mut worker = rig.connect();
+    for consumer in [ConsumerId(1), ConsumerId(2)] {
+        let (queue, choice, lock_ms) = (name("q"), JobSelector::default(), Some(30_000));
+        let request = JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms, detach: true, choice };
+        call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
+    }
+    let event = ConnectionEvent::PullsUnanswered(vec![ConsumerId(2)]);
+    rig.shard.handle(Command::ConnectionEvent(worker.id, event), rig.now);
+    rig.disconnect(worker);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
+    let jobs = pull(&mut rig, &mut peer);
+    assert_eq!((ids(&jobs), jobs[0].job.attempts, jobs[0].job.stalls), (vec!["b"], 0, 0));
+    assert_replay_matches(&mut rig);
+}
+
+#[test]
 fn lock_survives_a_kill() {
     let (mut rig, mut peer) = setup();
     push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
