@@ -11,7 +11,7 @@ use harness::peers::stomp::Stomp;
 use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
-use tungstenite::Message;
+use tungstenite::{Message, WebSocket};
 
 use super::{bind, connect, declare};
 
@@ -82,6 +82,21 @@ impl Fixture {
         client.send("CONNECT", &headers, b"");
         client.expect("CONNECTED");
         client.call("SUBSCRIBE", &[("id", "s"), ("destination", "/amq/queue/stomp")], b"");
+        client
+    }
+
+    fn stomp_websocket(&self) -> WebSocket<TcpStream> {
+        let address = self.gateway.address("stomp-ws");
+        let socket = TcpStream::connect(&address).expect("a connection");
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+        let (mut client, _) = tungstenite::client(format!("ws://{address}/ws"), socket).expect("an upgrade");
+        for packet in [
+            "CONNECT\naccept-version:1.2\nlogin:ann\npasscode:secret\n\n\0",
+            "SUBSCRIBE\nid:s\ndestination:/amq/queue/stomp\nreceipt:r\n\n\0",
+        ] {
+            client.send(Message::text(packet)).expect("write");
+            client.read().expect("an answer");
+        }
         client
     }
 
@@ -199,17 +214,7 @@ fn check_websocket_end(frames: &[u8]) {
     let config =
         format!("[listeners.stomp-ws]\naddr = '127.0.0.1:0'\n[limits]\nwindow_bytes = 150000\n{GUEST}");
     let mut fixture = Fixture::start_with(&["stomp"], &config);
-    let address = fixture.gateway.address("stomp-ws");
-    let socket = TcpStream::connect(&address).expect("a connection");
-    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
-    let (mut client, _) = tungstenite::client(format!("ws://{address}/ws"), socket).expect("an upgrade");
-    for packet in [
-        "CONNECT\naccept-version:1.2\nlogin:ann\npasscode:secret\n\n\0",
-        "SUBSCRIBE\nid:s\ndestination:/amq/queue/stomp\nreceipt:r\n\n\0",
-    ] {
-        client.send(Message::text(packet)).expect("write");
-        client.read().expect("an answer");
-    }
+    let mut client = fixture.stomp_websocket();
     for _ in 0..MESSAGES {
         fixture.publish(1);
         // The list waits for the consumer's task, which would otherwise encode its whole window at once.
@@ -241,6 +246,24 @@ fn websocket_close_frame_loses_no_message() {
 #[test]
 fn websocket_close_frame_behind_an_unanswered_ping_loses_no_message() {
     check_websocket_end(&[PING_FRAME, CLOSE_FRAME].concat());
+}
+
+#[test]
+fn websocket_pong_behind_a_close_frame_loses_no_message() {
+    const PONG_FRAME: [u8; 6] = [0x8a, 0x80, 0, 0, 0, 0];
+    let config = format!("[listeners.stomp-ws]\naddr = '127.0.0.1:0'\n{GUEST}");
+    let mut fixture = Fixture::start_with(&["stomp"], &config);
+    let mut client = fixture.stomp_websocket();
+    // These exceed the client's receive buffer, so the rest waits in the server's send buffer.
+    fixture.publish(5);
+    client.get_mut().write_all(&CLOSE_FRAME).expect("write");
+    fixture.wait_until_unused("stomp");
+    fixture.admin("GET", "connections", "");
+    client.get_mut().write_all(&PONG_FRAME).expect("write");
+    let messages = std::iter::repeat_with(|| client.read().expect("a message or a close frame"));
+    let messages = messages.take_while(|message| !message.is_close());
+    let received = messages.filter(|message| message.len() > MESSAGE_BYTES).count() as u32;
+    fixture.assert_rest("stomp", received, 5);
 }
 
 #[test]

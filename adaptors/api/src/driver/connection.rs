@@ -562,7 +562,7 @@ where
         let mut before_login = self.out.request_count() > 0 && !self.queue_requests();
         if let Some(auto_ack) = &self.uplink.auto_ack {
             self.out.has_acked_deliveries = auto_ack.stage != Stage::Flushed;
-            self.transport.delay_close_reply(!auto_ack.acks_after_write || self.uplink.has_broker_acks());
+            self.transport.set_auto_ack(!auto_ack.acks_after_write || self.uplink.has_broker_acks());
             if self.ending.is_none() && std::mem::take(&mut self.out.wants_delivery_flush) && self.is_live() {
                 self.begin_ending(Cause::Session, now);
             }

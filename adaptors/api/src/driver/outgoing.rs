@@ -3,6 +3,8 @@
 //! A socket copies each frame into its write buffer. Large messages are therefore fragmented, so that slow
 //! clients do not each hold a copy.
 
+use std::task::{Context, Poll};
+
 use axum::extract::ws::{Message, Utf8Bytes, WebSocket};
 use bytes::Bytes;
 use tungstenite::protocol::CloseFrame;
@@ -26,6 +28,12 @@ pub(super) trait DirectWrite {
     /// precede it (RFC 6455 5.5.1). The socket must not be read meanwhile. Returns `false` if it cannot do so.
     fn hold_close_reply(&mut self) -> bool {
         false
+    }
+
+    /// Ends the output, and discards input until the peer closes the connection. Closing earlier would answer
+    /// later input, such as a pong, with a reset, which destroys the output that the peer has not read.
+    fn poll_linger(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
     }
 }
 

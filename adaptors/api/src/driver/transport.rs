@@ -88,8 +88,9 @@ pub(super) trait Transport: Send {
         false
     }
 
-    /// Sets whether output may still be sent after a WebSocket's close frame, which then counts as [`Input::Eof`].
-    fn delay_close_reply(&mut self, _is_delayed: bool) {}
+    /// Records that the output has automatically acknowledged deliveries, and whether it may still be sent after a
+    /// WebSocket's close frame, which then counts as [`Input::Eof`].
+    fn set_auto_ack(&mut self, _delays_close_reply: bool) {}
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written;
 

@@ -27,7 +27,8 @@ use tungstenite::protocol::{Role, WebSocketConfig};
 use super::deflate::{Compressors, decompress};
 use super::fragments::Fragmenter;
 use super::limits::{
-    UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES,
+    LINGER_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES,
+    WEBSOCKET_WRITE_BYTES,
 };
 use super::outgoing::DirectWrite;
 use super::upgrade::incoming;
@@ -47,6 +48,8 @@ pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
     /// Whether tungstenite may have sent a close frame. No data frame may follow it.
     is_closing: bool,
+    /// The input since the output was shut down.
+    discarded: Option<u32>,
     /// Set if compression was negotiated.
     compressors: Option<Arc<Compressors>>,
 }
@@ -83,7 +86,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             added_bytes: 0,
         };
         let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
-        Self { socket, is_closing: false, compressors: None }
+        Self { socket, is_closing: false, discarded: None, compressors: None }
     }
 
     pub(super) fn enable_compression(&mut self, compressors: Arc<Compressors>) {
@@ -175,6 +178,22 @@ impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
     fn hold_close_reply(&mut self) -> bool {
         (self.is_closing, self.socket.get_mut().holds_close_reply) = (false, true);
         true
+    }
+
+    fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let io = self.socket.get_mut();
+        if self.discarded.is_none() && ready!(Pin::new(&mut *io).poll_shutdown(cx)).is_err() {
+            return Poll::Ready(());
+        }
+        let discarded = self.discarded.get_or_insert(0);
+        while (*discarded as usize) < LINGER_BYTES_MAX {
+            match ready!(pin!(io.io.read(&mut [0; WEBSOCKET_PARSE_BYTES])).poll(cx)) {
+                Ok(0) | Err(_) => return Poll::Ready(()),
+                Ok(bytes) => *discarded += bytes as u32,
+            }
+        }
+        // The driver's deadline ends the wait.
+        Poll::Pending
     }
 }
 

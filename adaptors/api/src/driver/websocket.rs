@@ -36,6 +36,8 @@ enum CloseState {
     None,
     Queued,
     Sent,
+    /// The closing handshake has ended.
+    Finished,
 }
 
 pub(super) struct WebSocketTransport<S, M> {
@@ -64,6 +66,7 @@ pub(super) struct WebSocketTransport<S, M> {
     /// Whether the peer's close frame has been read. The socket refuses messages after it, unless it holds its reply.
     has_peer_closed: bool,
     delays_close_reply: bool,
+    has_auto_ack: bool,
     close_state: CloseState,
     login_flag: Option<Arc<AtomicBool>>,
 }
@@ -87,6 +90,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             read_failed: false,
             has_peer_closed: false,
             delays_close_reply: false,
+            has_auto_ack: false,
             close_state: CloseState::None,
             login_flag: None,
         }
@@ -195,6 +199,41 @@ fn classify_read_error(error: Error) -> Input {
         | Some(SocketError::ConnectionClosed | SocketError::AlreadyClosed) => Input::Closed,
         Some(SocketError::Protocol(error)) => close(1002, &error.to_string()),
         _ => Input::Failed(io::Error::other(error)),
+    }
+}
+
+impl<S, M: Outgoing> WebSocketTransport<S, M>
+where
+    S: Stream<Item = Result<Message, Error>> + Sink<M, Error = Error> + Unpin,
+{
+    /// Sends the close frame, and waits for the peer's.
+    fn poll_handshake(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()> {
+        if self.close_state == CloseState::None {
+            let reason = truncate(&close.reason, CLOSE_REASON_BYTES).into();
+            if ready!(Pin::new(&mut self.socket).poll_ready(cx)).is_err() {
+                return Poll::Ready(());
+            }
+            let frame = CloseFrame { code: close.code, reason };
+            if Pin::new(&mut self.socket).start_send(M::from_message(Message::Close(Some(frame)))).is_err() {
+                return Poll::Ready(());
+            }
+            self.close_state = CloseState::Queued;
+        }
+        if self.close_state == CloseState::Queued {
+            if ready!(Pin::new(&mut self.socket).poll_flush(cx)).is_err() {
+                return Poll::Ready(());
+            }
+            self.close_state = CloseState::Sent;
+        }
+        // After a read error, wait for the driver's deadline. A peer that is still sending a large message
+        // must see the close frame before the reset.
+        while !self.read_failed {
+            match ready!(Pin::new(&mut self.socket).poll_next(cx)) {
+                None | Some(Err(_)) => return Poll::Ready(()),
+                Some(Ok(_)) => {}
+            }
+        }
+        Poll::Pending
     }
 }
 
@@ -348,8 +387,8 @@ where
         self.has_peer_closed
     }
 
-    fn delay_close_reply(&mut self, is_delayed: bool) {
-        self.delays_close_reply = is_delayed;
+    fn set_auto_ack(&mut self, delays_close_reply: bool) {
+        (self.has_auto_ack, self.delays_close_reply) = (true, delays_close_reply);
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written {
@@ -384,32 +423,12 @@ where
     }
 
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()> {
-        if self.close_state == CloseState::None {
-            let reason = truncate(&close.reason, CLOSE_REASON_BYTES).into();
-            if ready!(Pin::new(&mut self.socket).poll_ready(cx)).is_err() {
-                return Poll::Ready(());
-            }
-            let frame = CloseFrame { code: close.code, reason };
-            if Pin::new(&mut self.socket).start_send(M::from_message(Message::Close(Some(frame)))).is_err() {
-                return Poll::Ready(());
-            }
-            self.close_state = CloseState::Queued;
+        if self.close_state != CloseState::Finished {
+            ready!(self.poll_handshake(cx, close));
+            self.close_state = CloseState::Finished;
         }
-        if self.close_state == CloseState::Queued {
-            if ready!(Pin::new(&mut self.socket).poll_flush(cx)).is_err() {
-                return Poll::Ready(());
-            }
-            self.close_state = CloseState::Sent;
-        }
-        // After a read error, wait for the driver's deadline. A peer that is still sending a large message
-        // must see the close frame before the reset.
-        while !self.read_failed {
-            match ready!(Pin::new(&mut self.socket).poll_next(cx)) {
-                None | Some(Err(_)) => return Poll::Ready(()),
-                Some(Ok(_)) => {}
-            }
-        }
-        Poll::Pending
+        // The peer's close frame does not show that it has read the acknowledged deliveries.
+        if self.has_auto_ack { self.socket.poll_linger(cx) } else { Poll::Ready(()) }
     }
 
     fn deadline(&self) -> Option<Instant> {
