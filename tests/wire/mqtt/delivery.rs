@@ -301,16 +301,35 @@ fn repeated_message_keeps_the_qos_that_it_was_sent_with() {
     }
 }
 
-#[test]
-fn bridge_gets_the_retain_flag_but_not_its_own_messages() {
-    let gateway = start("");
+fn connect_bridge(gateway: &harness::Gateway) -> Mqtt {
     let mut connect = v3("bridge").encode();
     connect[8] = 0x84;
     let mut bridge = Mqtt::new(tcp(&gateway.address("mqtt")), false);
     bridge.write(&connect);
     assert_eq!(bridge.expect(CONNACK).code, 0);
+    bridge
+}
+
+#[test]
+fn bridge_gets_the_retain_flag_but_not_its_own_messages() {
+    let gateway = start("");
+    let mut bridge = connect_bridge(&gateway);
     bridge.subscribe("t", 1);
     bridge.publish(&message("t", "own"));
     v5("").open(&gateway).publish(&message("t", "other").retained());
     assert_eq!(bridge.take().with_id(1), message("t", "other").retained());
+}
+
+#[test]
+fn bridge_gets_no_more_unfinished_messages_than_mosquitto_keeps() {
+    let gateway = start("");
+    let mut bridge = connect_bridge(&gateway);
+    bridge.subscribe("t", 2);
+    let mut publisher = v5("").open(&gateway);
+    numbers(0..21).iter().for_each(|body| publisher.publish(&message("t", body).with_qos(2)));
+    let ids: Vec<_> = (0..20).map(|_| bridge.expect(PUBLISH).id).collect();
+    bridge.ack(PUBREC, ids[0]);
+    bridge.expect(PUBREL);
+    bridge.ack(PUBCOMP, ids[0]);
+    assert_eq!(bridge.expect(PUBLISH).body(), "20");
 }

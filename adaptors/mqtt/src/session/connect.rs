@@ -17,6 +17,8 @@ use crate::{adaptor, topic};
 
 /// The id and the longest stored key that follows it must fit the store's limit of 1 KiB.
 const CLIENT_ID_BYTES_MAX: usize = 1000;
+/// Mosquitto's default limit, beyond which it acknowledges and discards QoS 2 messages. 3.1.1 cannot announce it.
+const BRIDGE_RECEIVE_MAX: u32 = 20;
 
 /// The stored keys of a session, each followed by a packet id or a position in its queue.
 #[derive(Clone, Copy)]
@@ -68,7 +70,8 @@ impl MqttSession {
         if connect.properties.get(property::AUTHENTICATION_DATA).is_some() {
             return Err(Fault::protocol("authentication data needs an authentication method"));
         }
-        let window = number(property::RECEIVE_MAX).unwrap_or(u32::MAX).min(self.settings.inflight_max.into());
+        let implied = if self.is_bridge { BRIDGE_RECEIVE_MAX } else { u32::MAX };
+        let window = number(property::RECEIVE_MAX).unwrap_or(implied).min(self.settings.inflight_max.into());
         self.inflight = Inflight::new(window as u16);
         self.aliases = OutboundAliases::new(number(property::TOPIC_ALIAS_MAX).unwrap_or(0));
 
@@ -77,6 +80,8 @@ impl MqttSession {
         let mut spec = SessionSpec::new(&*self.client_id, messages_max.into(), sessions_max.into());
         (spec.is_fresh, spec.expiry_ms) = (connect.clean_start, expiry_ms(self.expiry_seconds));
         (spec.window, spec.arrival) = (window as u16, Some(self.arrival));
+        // `deliver` counts forbidden messages, and must release the packet id of one that was sent with QoS 2.
+        spec.checks_read_permission = true;
         spec.will = connect.will.as_ref().map(|will| self.convert_will(will)).transpose()?;
         out.login = Some(self.login(&connect)?);
         self.state = State::Connecting(Box::new(Handshake {
