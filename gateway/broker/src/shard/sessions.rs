@@ -62,6 +62,8 @@ pub(crate) struct Session {
     pub(crate) dropped: u64,
     /// Whether the queue may have messages of a subscription that has ended.
     pub(crate) may_have_leftovers: bool,
+    /// Whether the last connection checks the read permission of its deliveries itself.
+    pub(crate) checks_read_permission: bool,
     /// The record of the newest logged message in the queue. Deliveries wait until it is durable.
     pub(crate) last_queued: Lsn,
     /// Sorted by group and pattern.
@@ -141,6 +143,7 @@ impl Session {
             will,
             dropped: 0,
             may_have_leftovers: false,
+            checks_read_permission: false,
             last_queued: Lsn(0),
             subscriptions,
             due_ms,

@@ -24,8 +24,8 @@ pub enum SessionRequest {
     /// Adds subscriptions, or replaces their options, all or none. The reply is `Reply::Done`, once they are
     /// durable and route messages.
     ///
-    /// A wildcard also matches keys that the user may not read, so check each delivery with
-    /// [`Principal::may_receive`](crate::Principal::may_receive).
+    /// A wildcard may match keys that the user may not read. The broker does not deliver those messages, unless
+    /// [`SessionSpec::checks_read_permission`] is set.
     Subscribe(Vec<SessionSubscription>),
     /// Removes subscriptions, ignoring unknown ones. The reply is `Reply::Done`.
     Unsubscribe(Vec<SessionSubscription>),
@@ -63,6 +63,10 @@ pub struct SessionSpec {
     /// change a retained message that a later connection of that id and user has changed; see
     /// [`Reply::Superseded`](crate::Reply::Superseded).
     pub abandoned_id: Option<String>,
+    /// Whether the protocol checks each delivery with [`Principal::may_receive`](crate::Principal::may_receive), for
+    /// example to finish an exchange that began before the user lost a permission. By default, the broker discards
+    /// the session's copy of a message if the user may read none of its keys. It always filters shared subscriptions.
+    pub checks_read_permission: bool,
 }
 
 impl SessionSpec {
@@ -82,6 +86,7 @@ impl SessionSpec {
             will: None,
             arrival: None,
             abandoned_id: None,
+            checks_read_permission: false,
         }
     }
 
@@ -123,7 +128,8 @@ impl Arrival {
 pub struct ResumedSession {
     /// Its subscriptions.
     pub subscriptions: Vec<SessionSubscription>,
-    /// The messages of its own queue that an earlier connection may have sent, and that will be delivered again.
+    /// The messages of its own queue that an earlier connection may have sent. They will be delivered again, if
+    /// the user may still read them.
     pub sent: Vec<(Seq, Envelope)>,
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use framegate_adaptor_api::broker::feed::From as Start;
 use framegate_adaptor_api::broker::{
     Broker, BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Position, Principal,
-    Query, QueueInfo, QueueSpec, Reply, Request, RequestId, SessionRequest, SessionSpec, SessionSubscription,
-    Settle, Startup, Subscribe,
+    Query, QueueInfo, QueueSpec, Reply, Request, RequestId, Retain, SessionRequest, SessionSpec,
+    SessionSubscription, Settle, Startup, StoreBatch, Subscribe,
 };
 use framegate_adaptor_api::connections::{
     ConnectionDetails, ConnectionEnd, ConnectionHandle, Connections, Disconnect,
@@ -107,6 +107,20 @@ impl Lines {
                 out.session(id, SessionRequest::Open(Box::new(spec)));
                 out.session(id, SessionRequest::Subscribe(vec![subscription]));
                 out.session(id, SessionRequest::Consume(consume, None));
+            }
+            // Like `RESUME`, with retained messages, manual acks and a window of one.
+            "WATCH" => {
+                let mut subscription = SessionSubscription::new(name?, Name::default(), 0);
+                subscription.wants_retained = true;
+                let consume = Consume { prefetch: Some(1), ..Consume::new(consumer, Name::default()) };
+                out.session(id, SessionRequest::Open(Box::new(SessionSpec::new(argument, 100, 100))));
+                out.session(id, SessionRequest::Subscribe(vec![subscription]));
+                out.session(id, SessionRequest::Consume(consume, None));
+            }
+            "RETAIN" => {
+                let mut batch = StoreBatch::default();
+                batch.push_retained(message(words.next()?).into_topic_publish(name?), Retain::Replace);
+                out.commit(id, batch);
             }
             "ACK_AFTER_WRITE" => out.ack_after_write(id, Lease::Positions(consumer, Vec::new())),
             "PANIC" => panic!("this panic is intended"),

@@ -189,6 +189,27 @@ async fn resume(server: &Server) -> Client {
 }
 
 #[tokio::test]
+async fn stored_session_receives_only_the_topics_that_its_user_may_read() {
+    let server = Server::start(|user| match user {
+        // A retained message has the pattern as its second key, which must grant nothing.
+        "bob" => Principal::reader(Name::from_static("bob"), Name::from_static("/"), r"^(?:bob\..*|#)$"),
+        _ => administrator(user),
+    });
+    let (mut publisher, mut reader) = (server.log_in("ann").await, server.log_in("bob").await);
+    for command in ["RETAIN ann.old secret", "RETAIN bob.old retained"] {
+        assert_eq!(publisher.call(command).await, "OK");
+    }
+    assert_eq!([reader.call("WATCH #").await, reader.line().await, reader.line().await], ["OK"; 3]);
+    assert_eq!(reader.line().await, "MSG 1 retained");
+    assert_eq!(reader.call("ACK 1").await, "OK");
+
+    for command in ["PUB ann.new secret", "PUB ann.new secret", "PUB bob.new live"] {
+        assert_eq!(publisher.call(command).await, "OK");
+    }
+    assert_eq!(reader.line().await, "MSG 2 live");
+}
+
+#[tokio::test]
 async fn stored_session_with_automatic_acks_loses_no_message_when_the_server_closes_it() {
     let mut counts = Vec::new();
     for end in ["stop", "operator", "takeover"] {

@@ -3,12 +3,13 @@
 //! They do not count as its route, so it goes to the alternate exchange or is reported to its publisher as
 //! unroutable. In a shared subscription, it goes to another member.
 
-use super::super::Shard;
+use super::super::{Shard, settle};
 use super::backlog;
 use crate::record::SeqSet;
 use crate::routing::Targets;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::shard::log::QueueKind;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::name::Name;
@@ -45,6 +46,8 @@ pub(crate) fn skip_if_unreceivable(
 
 /// Hides the next message of a shared subscription from a member that may not read it, or must leave it to others.
 /// Returns whether it did. If the member had to refuse the message, later ones would overtake it.
+///
+/// A session's own queue has no other reader, so a forbidden message is discarded there.
 #[inline]
 pub(crate) fn hide_if_forbidden(shard: &mut Shard, queue: QueueId, seq: Seq, waiter: Waiter) -> bool {
     match waiter {
@@ -65,8 +68,35 @@ pub(crate) fn next_for(shard: &mut Shard, id: QueueId, waiter: Waiter, head: u64
     }
 }
 
-fn is_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
-    let member = shard.sessions.of_connection(key.0).filter(|own| *own != id);
+/// Removes a message from a session's own queue if its user may not read it. Returns whether it did.
+fn discard_if_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
+    // The connection's login decides instead of the session's filter, because a renewal may have added rights.
+    if shard.sessions.filter(id).is_some()
+        && shard.sessions.get(id).is_some_and(|session| !session.checks_read_permission)
+        && let Some(login) = shard.outboxes.connection_reader(key.0)
+        && let Some(state) = shard.log.queue(id)
+        && let Some(envelope) = state.envelope(seq)
+        && let Some(queue) = shard.queues.get_mut(id)
+    {
+        // The second key of a retained message is the pattern that found it.
+        let key_count = if envelope.retained_for().is_some() { 1 } else { usize::MAX };
+        if !envelope.keys.iter().take(key_count).any(|topic| login.may_receive(topic, &state.vhost)) {
+            queue.take(seq.0, state.delivery_attrs(seq));
+            settle::acknowledge(shard, id, QueueKind::Plain, SeqSet::one(seq));
+            return true;
+        }
+    }
+    false
+}
+
+fn is_forbidden(
+    shard: &mut Shard,
+    id: QueueId,
+    seq: Seq,
+    key: ConsumerKey,
+    session: Option<QueueId>,
+) -> bool {
+    let member = session.filter(|own| *own != id);
     if let Some(filter) = member.and_then(|own| shard.sessions.filter(own)).cloned()
         && let Some(state) = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE)
         && let Some(envelope) = state.envelope(seq)
@@ -83,7 +113,11 @@ fn is_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> b
 }
 
 fn hide_from_member(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
-    if (is_forbidden(shard, id, seq, key) || backlog::withholds(shard, id, seq, key))
+    let session = shard.sessions.of_connection(key.0);
+    if session == Some(id) && discard_if_forbidden(shard, id, seq, key) {
+        return true;
+    }
+    if (is_forbidden(shard, id, seq, key, session) || backlog::withholds(shard, id, seq, key))
         && let Some(state) = shard.log.queue(id)
         && let Some(queue) = shard.queues.get_mut(id)
     {

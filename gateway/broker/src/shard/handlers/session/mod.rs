@@ -146,6 +146,7 @@ fn open(
         (session.account, session.expiry_ms, session.window) =
             (principal.session_account(), spec.expiry_ms, spec.window);
         (session.messages_max, session.writer) = (Some(spec.messages_max), writer);
+        session.checks_read_permission = spec.checks_read_permission;
     }
     if resumed.is_some() {
         save(shard, queue);
