@@ -7,7 +7,7 @@ use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess};
 use framegate_adaptor_api::{Client, HttpContext, task};
-use framegate_broker::{Access, BrokerError, Kind, Reply, Request};
+use framegate_broker::{Access, BrokerError, Kind, Principal, Reply, Request};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -19,10 +19,11 @@ use crate::forwarder::{Forwarder, Forwarders};
 use crate::jsonrpc::{Fault, FaultKind};
 use crate::limits::{LOAD_TIMEOUT, PUSH_TIMEOUT, RATES_MAX};
 use crate::metrics::Counters;
+use crate::model::View;
 use crate::queues;
 use crate::settings::Settings;
 use crate::store::{Store, Tables, Writer};
-use crate::tasks::{Owner, PendingQueries, TaskTable};
+use crate::tasks::{Owner, PendingQueries, TaskRecord, TaskTable};
 
 /// An authenticated client.
 pub(crate) struct Caller {
@@ -129,25 +130,47 @@ impl Gateway {
         self.ready.send_replace(true);
     }
 
-    /// Follows whether the user who supplied a URL still has all of `permissions` on the agent. A new user of
-    /// that name inherits an agent, but not a task.
-    pub(super) fn owner_access(
+    /// Follows whether the user who supplied a URL still passes `is_owner` and has all of `permissions` on the
+    /// agent.
+    fn owner_access(
         &self,
         owner: &str,
-        account: Option<u64>,
-        is_task: bool,
-        permissions: &'static [Access],
         agent: &str,
+        permissions: &'static [Access],
+        is_owner: impl Fn(&Principal) -> bool + Send + Sync + 'static,
     ) -> OwnerAccess {
-        let (queue, vhost, name) = (request_queue(agent), self.http.vhost.clone(), owner.to_owned());
-        let broker = self.http.broker.clone();
+        let (queue, vhost) = (request_queue(agent), self.http.vhost.clone());
         OwnerAccess::new(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
             let Ok(queue) = &queue else { return false };
-            principal.is_owner(&name, account)
-                && !account.is_some_and(|id| is_task && broker.is_deleted_namesake(principal, id))
+            is_owner(principal)
                 && permissions
                     .iter()
                     .all(|access| principal.check(*access, Kind::Queue, queue, &vhost).is_ok())
+        })
+    }
+
+    /// Follows whether an agent's owner may still act as it. A new user of the same name inherits the agent.
+    fn agent_access(&self, agent: &Agent) -> OwnerAccess {
+        let (owner, account) = (agent.owner.clone(), agent.account);
+        self.owner_access(&agent.owner, &agent.name, &[Access::Configure, Access::Read], move |principal| {
+            principal.is_owner(&owner, account)
+        })
+    }
+
+    /// Follows whether a login that can see the task may still call its agent.
+    pub(super) fn task_access(&self, record: &TaskRecord) -> OwnerAccess {
+        let (broker, tasks) = (self.http.broker.clone(), Arc::clone(&self.tasks));
+        let (key, owner) = (record.key.clone(), record.owner.clone());
+        let (account, created_ms) = (record.account, record.created_ms);
+        self.owner_access(&record.owner, &record.agent, &[Access::Write], move |principal| {
+            // A successor may have inherited the task in the meantime.
+            let account = tasks.snapshot(&key, View::SUMMARY).map_or(account, |task| task.record.account);
+            // These are the tests of `TaskTable::inherit` and `TaskTable::resolve_legacy_tasks`. Those reassign
+            // tasks, which only a request of the successor may do.
+            let is_own_account =
+                |id| id == principal.session_account() || broker.continues_account(principal, id);
+            let is_own_legacy_task = || created_ms > broker.predecessor_deleted_ms(principal);
+            principal.is_owner(&owner, None) && account.map_or_else(is_own_legacy_task, is_own_account)
         })
     }
 
@@ -160,13 +183,7 @@ impl Gateway {
             });
             Some(Forwarder {
                 sink: sink.ok()?,
-                access: self.owner_access(
-                    &agent.owner,
-                    agent.account,
-                    false,
-                    &[Access::Configure, Access::Read],
-                    name,
-                ),
+                access: self.agent_access(&agent),
                 agent,
                 agents: Arc::clone(&self.agents),
                 http: self.http.clone(),

@@ -8,7 +8,6 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use framegate_adaptor_api::task;
 use framegate_adaptor_api::webhook::{Attempt, Endpoint, Payload, RetryPolicy, Signature, Verdict};
-use framegate_broker::Access;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -24,13 +23,7 @@ pub(super) fn spawn(gateway: &Arc<Gateway>, key: String, name: String) {
     let mut stopping = gateway.http.stopping.clone();
     task::spawn(async move {
         let Some(task) = gateway.tasks.snapshot(&key, View::SUMMARY) else { return };
-        let access = gateway.owner_access(
-            &task.record.owner,
-            task.record.account,
-            true,
-            &[Access::Write],
-            &task.record.agent,
-        );
+        let access = gateway.task_access(&task.record);
         drop(task);
         let removed = async {
             while gateway.tasks.push_config(&key, &name).is_some() || access.is_granted() {

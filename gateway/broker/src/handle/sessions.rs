@@ -88,15 +88,6 @@ impl Broker {
                 && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted))
     }
 
-    /// Returns whether `account` is a deleted one that had the name of `principal`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_deleted_namesake(&self, principal: &Principal, account: u64) -> bool {
-        let is_deleted = |test: &DeletedAccounts| test(principal.name(), account);
-        principal.account() != account
-            && self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted)
-    }
-
     /// Returns the system time up to which data that records only the name of `principal`, and no account id, belongs
     /// to a deleted user or token. It is zero if there is none.
     #[doc(hidden)]

@@ -265,7 +265,8 @@ impl Authenticator for Identity {
 
     fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {
         let (directory, now_ms) = (self.directory(), now_ms());
-        let user = directory.account(name).map(|account| account.principal().clone());
+        // Only a login, which has a validator, knows which earlier accounts of its name it continues.
+        let user = directory.account(name).map(|account| self.user_login(account));
         let tokens = directory.tokens_named(name).iter().filter(|account| !account.is_expired(now_ms));
         let built_in = [ANONYMOUS, GUEST]
             .into_iter()
@@ -273,7 +274,7 @@ impl Authenticator for Identity {
             .map(|name| Principal::unrestricted(Name::from_static(name)));
         Some(
             user.into_iter()
-                .chain(tokens.map(|account| account.principal().clone()))
+                .chain(tokens.map(|account| self.login_of_token(&directory, account)))
                 .chain(built_in)
                 .collect(),
         )

@@ -260,6 +260,29 @@ fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_namesake() {
 }
 
 #[test]
+fn a_stored_user_does_not_resume_the_push_notifications_of_a_removed_configured_one() {
+    let receiver = Receiver::start();
+    let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
+    let configured = format!("[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}{settings}");
+    let (gateway, login) = (Gateway::start_with(options(&configured)), basic("ann", "pw"));
+    ok(&gateway, "http", ROOT, "PUT /a2a/agents/private/card?via=queue", json!({"name": "private"}));
+    let task = json!({"targetAgent": "private", "message": "text"});
+    let task = send(&gateway, "http", &login, "POST /a2a/tasks", &task).json();
+    let id = task["taskId"].as_str().expect("a task ID");
+    let route = format!("POST /a2a/agents/private/tasks/{id}/pushNotificationConfigs");
+    ok(&gateway, "http", &login, &route, json!({"url": receiver.url()}));
+    let suspensions = |gateway: &Gateway| gateway.log().matches("suspending A2A delivery").count();
+
+    let gateway = gateway.kill_and_restart_with(options(settings));
+    wait_until("the notifier to be suspended", || (suspensions(&gateway) == 1).then_some(()));
+    put_user(&gateway, "ann");
+
+    let gateway = gateway.kill_and_restart();
+    wait_until("the notifier to be suspended again", || (suspensions(&gateway) == 2).then_some(()));
+    assert!(!gateway.log().contains("resuming A2A delivery"), "{}", gateway.log());
+}
+
+#[test]
 fn a_stored_user_or_token_inherits_nothing_from_a_removed_configured_one() {
     let configured = format!(
         "[[auth.users]]\nname = 'ann'\npassword = 'pw'\n{ALL}[[auth.tokens]]\nname = 'app'\ntoken = 'secret'\n{ALL}"
