@@ -56,6 +56,8 @@ pub(crate) const BATCH_FANOUT_BYTES_MAX: usize = 512 * 1024;
 pub(crate) const CONSUMER_BYTES: u64 = 1024;
 /// A connection adds this many consumers between two checks of the shard's total.
 pub(crate) const CONSUMERS_PER_CHECK: usize = 64;
+/// The unsettled deliveries of deleted queues that a connection can still settle in an atomic request.
+pub(crate) const ORPHANS_PER_CONNECTION_MAX: usize = 65_536;
 /// Number of entries in a page of durable state.
 pub const PAGE_ENTRIES: usize = 1024;
 /// Bytes read ahead when a queue's next message is not cached.

@@ -8,6 +8,7 @@ mod connection;
 mod delivery;
 mod draining;
 mod lease;
+mod orphans;
 mod single_active;
 mod status;
 mod wait_list;
@@ -69,6 +70,7 @@ pub(crate) struct Consumers {
     connections: IdMap<ConnectionId, ConnectionConsumers>,
     wait_lists: QueueTable<WaitList>,
     tokens: IdMap<Token, (ConsumerKey, Seq)>,
+    orphans: IdMap<ConnectionId, BTreeSet<(ConsumerId, Seq)>>,
     pulls: IdMap<PullId, Pull>,
     last_pull: PullId,
     last_detached: u32,
@@ -92,6 +94,7 @@ impl Consumers {
             self.remove(key);
         }
         self.connections.remove(&id);
+        self.forget_orphans(id, None);
     }
 
     pub(crate) fn add_queue(&mut self, queue: QueueId, log: &ShardLog) {
@@ -157,6 +160,7 @@ impl Consumers {
         }
         self.wait_lists.get_or_add(queue).register((id, request.consumer), request)?;
         connection.add(queue, request);
+        self.forget_orphans(id, Some(request.consumer));
         Ok(())
     }
 
@@ -383,6 +387,7 @@ impl Consumers {
             }
             self.remove(key);
         }
+        self.forget_orphans(connection, Some(key.1));
         if let Some(holder) = self.holder(key, queue) {
             holder.pending_pulls += 1;
         }

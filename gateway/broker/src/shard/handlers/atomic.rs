@@ -157,6 +157,8 @@ fn validate(
     let mut content_by_key = HashMap::new();
     let mut reservations = IdMap::default();
     let (mut growth, mut retained_growth) = (0, 0);
+    // A writer may rely on its lease to prove that it still owns the keys, for example after a session takeover.
+    let has_writes = tasks.iter().any(|task| matches!(task, Task::KvWrite(..)));
     for task in tasks {
         match task {
             Task::Refused(error) | Task::RefusedPublish(error, _) => return Err(error.clone()),
@@ -188,7 +190,15 @@ fn validate(
                 let (Request::Settle(settle) | Request::SettleAs(settle, _)) = &**request else {
                     return Err(UNSUPPORTED);
                 };
-                let (key, seqs) = shard.consumers.resolve_lease(connection, settle.lease.clone())?;
+                let (key, seqs) = match shard.consumers.resolve_orphans(connection, &settle.lease) {
+                    // The queue was deleted during the lease, so the settlement has no effect.
+                    Some((consumer, seqs))
+                        if !has_writes && !matches!(settle.outcome, Outcome::Extend { .. }) =>
+                    {
+                        ((connection, consumer), seqs.to_vec())
+                    }
+                    _ => shard.consumers.resolve_lease(connection, settle.lease.clone())?,
+                };
                 // A delivery that one part settles cannot be settled or extended by a later part.
                 let is_unsettled = |seq| match settle.outcome {
                     Outcome::Extend { .. } => !settled.contains(&(key, seq)),

@@ -10,6 +10,7 @@ use framegate_storage::Lsn;
 use super::{Shard, define, group, job, pull, query, reply, undeliverable};
 use crate::shard::consumer::{Cancelled, Revoked};
 use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::state::is_group;
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
 use crate::types::event::EventKind;
@@ -139,6 +140,10 @@ pub(super) fn cancel_all(shard: &mut Shard, queue: QueueId) {
             job::end_attempt(shard, queue, Seq(*seq));
         }
         shard.consumers.remove(entry.key);
+        // The events of a deleted group stay in their topic, where a new group can receive them.
+        if !is_group(queue) {
+            shard.consumers.add_orphans(entry);
+        }
         if entry.was_active {
             shard.emit().consumer(EventKind::ConsumerCancelled, entry.key, queue);
             let (connection, consumer) = entry.key;

@@ -2,6 +2,7 @@
 
 use super::{Shard, dead_letter, define, job};
 use crate::record::SeqSet;
+use crate::types::definition::QueueProperties;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::DeathReason;
 use crate::types::removal::RemovalReason;
@@ -63,6 +64,12 @@ pub(super) fn on_unused_timer(shard: &mut Shard, id: QueueId) {
     if shard.queues.get_mut(id).is_some_and(|queue| queue.poll_unused(&mut shard.ctx))
         && shard.consumers.active_count(id) == 0
     {
-        define::remove_queue(shard, id, RemovalReason::QueueAutoDeleted);
+        // As in RabbitMQ, an unsettled delivery keeps a quorum queue in use, but not a classic one.
+        if shard.consumers.has_holders(id) && shard.log.properties(id).is_some_and(QueueProperties::is_quorum)
+        {
+            shard.queues.touch(id, &mut shard.ctx);
+        } else {
+            define::remove_queue(shard, id, RemovalReason::QueueAutoDeleted);
+        }
     }
 }

@@ -27,6 +27,7 @@ pub(super) fn handle(
     request: Settle,
     details: Option<SettleDetails>,
 ) {
+    shard.consumers.settle_orphans(connection, &request.lease);
     let (key, seqs) = match shard.consumers.resolve_lease(connection, request.lease) {
         Ok(lease) => lease,
         Err(error) => return reply::ungated(shard, to, Err(error)),
@@ -195,6 +196,7 @@ pub(super) fn recover(
     connection: ConnectionId,
     consumer: Option<ConsumerId>,
 ) {
+    shard.consumers.forget_orphans(connection, consumer);
     let keys = consumer.map_or_else(|| shard.consumers.keys(connection), |id| vec![(connection, id)]);
     let count = keys.iter().map(|key| shard.consumers.lease_count(*key) as u64).sum();
     reply::ungated(shard, to, Ok(Reply::Settled { count }));

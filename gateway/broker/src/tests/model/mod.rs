@@ -495,7 +495,11 @@ impl Model {
     /// the queue itself. That order determines the dead letters.
     pub(crate) fn has_competing_leases(&self) -> bool {
         let can_expire = |m: &&Message| m.lease().is_some_and(|lease| lease.deadline_ms.is_some());
-        let mut limited = self.state.queues.values().filter(|q| q.spec.properties.delivery_limit.is_some());
+        // A lease also postpones the expiry of a quorum queue.
+        let mut limited = self.state.queues.values().filter(|queue| {
+            let properties = &queue.spec.properties;
+            properties.delivery_limit.is_some() || (properties.is_quorum() && properties.expires_ms.is_some())
+        });
         limited.any(|queue| {
             let leases = queue.messages.iter().filter(can_expire).count();
             leases + usize::from(queue.spec.properties.expires_ms.is_some()) > 1
@@ -586,6 +590,9 @@ impl Model {
         if has_waiters {
             self.touch(name);
         } else if self.consumer_count(queue) == 0 && queue.used_ms + expires_ms <= self.now.mono_ms {
+            if queue.spec.properties.is_quorum() && queue.messages.iter().any(|m| m.lease().is_some()) {
+                return self.touch(name);
+            }
             self.record_policy_effect(name, "queue expired by a policy", |p| p.expires_ms);
             self.drop_queue(name, RemovalReason::QueueAutoDeleted);
             self.record_coverage("unused queue expired");

@@ -1,10 +1,12 @@
 //! The lifetime of expiring, auto-delete and exclusive queues.
 
-use super::rig::{Peer, Rig, consumer, dead_letter_to, drain_dead_letters, message, name, pull, queue};
+use super::rig::{
+    Peer, Rig, consumer, dead_letter_to, drain_dead_letters, message, name, pull, queue, settlement,
+};
 use crate::types::definition::{BindTarget, BindingSpec, QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
-use crate::types::ids::ConsumerId;
-use crate::types::request::{Define, Query, Reply, Request};
+use crate::types::ids::{ConsumerId, Seq};
+use crate::types::request::{Define, Outcome, Query, Reply, Request};
 
 fn setup() -> (Rig, Peer) {
     let mut rig = Rig::new();
@@ -83,6 +85,60 @@ fn consumers_and_waiting_pulls_prevent_expiry() {
     assert!(exists(&mut rig, &mut peer), "the wait ended just now");
     rig.wait(1000);
     assert!(!exists(&mut rig, &mut peer));
+}
+
+#[test]
+fn unsettled_delivery_prevents_the_expiry_of_a_quorum_queue() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    let properties = QueueProperties {
+        expires_ms: Some(1000),
+        deliver_durable: false,
+        ..QueueProperties::always_durable()
+    };
+    rig.call(&mut peer, queue("q", properties)).expect("declare failed");
+    lease_first_message(&mut rig, &mut peer);
+    rig.wait(5000);
+    assert!(exists(&mut rig, &mut peer));
+    rig.call(&mut peer, Request::Settle(settlement(7, &[Seq(1)], Outcome::Ack))).expect("ack failed");
+    rig.wait(1000);
+    assert!(!exists(&mut rig, &mut peer));
+}
+
+/// Publishes to the new queue `q`, and leases that message to holder 7.
+fn lease_first_message(rig: &mut Rig, peer: &mut Peer) {
+    rig.put(peer, message("q", "input"));
+    rig.run_until_idle();
+    let reply = rig.call(peer, pull(7, "q", 1, 0, false));
+    assert!(matches!(&reply, Ok(Reply::Fetched { messages, .. }) if messages.len() == 1), "{reply:?}");
+}
+
+/// Publishes to the queue `out` and acknowledges the first message of holder 7, atomically.
+fn commit(rig: &mut Rig, peer: &mut Peer) -> Result<Reply, BrokerError> {
+    rig.call(peer, queue("out", QueueProperties::default())).expect("declare failed");
+    let ack = Request::Settle(settlement(7, &[Seq(1)], Outcome::Ack));
+    rig.call(peer, Request::Atomic(vec![Request::Publish(message("out", "output")), ack]))
+}
+
+#[test]
+fn commit_acknowledges_a_delivery_of_a_deleted_queue_once() {
+    let (mut rig, mut peer) = setup();
+    lease_first_message(&mut rig, &mut peer);
+    rig.wait(1000);
+    assert!(!exists(&mut rig, &mut peer));
+    let reply = commit(&mut rig, &mut peer);
+    assert!(matches!(&reply, Ok(Reply::Atomic(published)) if published[0].queues == 1), "{reply:?}");
+    assert!(matches!(commit(&mut rig, &mut peer), Err(BrokerError::UnknownDelivery)));
+}
+
+#[test]
+fn commit_fails_for_a_delivery_that_was_requeued_before_its_queue_was_deleted() {
+    let (mut rig, mut peer) = setup();
+    lease_first_message(&mut rig, &mut peer);
+    rig.call(&mut peer, Request::Recover(None)).expect("recover failed");
+    rig.wait(1000);
+    assert!(!exists(&mut rig, &mut peer));
+    assert!(matches!(commit(&mut rig, &mut peer), Err(BrokerError::UnknownDelivery)));
 }
 
 #[test]
