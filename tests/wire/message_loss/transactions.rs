@@ -116,6 +116,20 @@ fn live_subscription_does_not_replace_a_deleted_queue() {
 }
 
 #[test]
+fn transient_queue_does_not_replace_a_deleted_durable_one() {
+    let (gateway, mut client) = start();
+    let mut subscriber = connect(&gateway);
+    subscriber.send_declare(1, "tap", EXCLUSIVE, &[]);
+    subscriber.expect_method(QUEUE_DECLARE_OK);
+    bind(&mut subscriber, "tap", "amq.direct", "key", &[]);
+    client.publish(1, "amq.direct", "key", 0, NO_PROPERTIES, b"output");
+    delete(&mut client, "old");
+    client.send_method(1, TX_COMMIT, args());
+    client.expect_method(CHANNEL_CLOSE);
+    assert_eq!(subscriber.get("tap"), None);
+}
+
+#[test]
 fn commit_reaches_a_stream_that_was_recreated() {
     let (_gateway, mut client) = start();
     let stream = [("x-queue-type", Field::Text("stream"))];

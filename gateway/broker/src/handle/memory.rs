@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use super::{Broker, route};
 use crate::runtime::Executor;
 use crate::shard::command::{RoutedPublish, Task};
-use crate::state::VOLATILE_BIT;
+use crate::state::has_durable_target;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
@@ -98,7 +98,5 @@ impl PublishCheck {
 /// are exempt, because a reply to a caller that has left must not fail a commit.
 fn keeps_route(routed: &RoutedPublish) -> bool {
     let RoutedPublish { publish, targets, .. } = routed;
-    let is_durable =
-        !targets.topics.is_empty() || targets.queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0);
-    !publish.exchange.is_empty() || (is_durable && !publish.create_queue)
+    !publish.exchange.is_empty() || (has_durable_target(targets) && !publish.create_queue)
 }

@@ -51,9 +51,15 @@ use crate::types::definition::ExchangeSpec;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
 use crate::types::policy::TopicLimits;
+use crate::types::targets::Targets;
 
 /// Bit of a queue id that marks volatile queues.
 pub(crate) const VOLATILE_BIT: u32 = 1 << 23;
+
+/// Returns whether `targets` include a topic or a durable queue.
+pub(crate) fn has_durable_target(targets: &Targets) -> bool {
+    !targets.topics.is_empty() || targets.queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0)
+}
 
 /// Bit of a queue id that marks consumer groups of topics.
 pub(crate) const GROUP_BIT: u32 = 1 << 22;

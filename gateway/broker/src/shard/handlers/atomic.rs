@@ -12,7 +12,7 @@ use super::{
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
-use crate::state::VOLATILE_BIT;
+use crate::state::has_durable_target;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::ConnectionId;
@@ -84,15 +84,13 @@ fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), B
             && let Some(other) = other_route(next)
         {
             has_routes = true;
-            let Targets { queues, topics, .. } = &routed.targets;
             let is_by_name = routed.publish.exchange.is_empty();
-            let was_durable =
-                is_by_name || !topics.is_empty() || queues.iter().any(|queue| queue.0 & VOLATILE_BIT == 0);
+            let was_durable = is_by_name || has_durable_target(&routed.targets);
             if remove_deleted_targets(shard, &mut routed.targets) && !is_by_name {
                 follow_current_route(shard, routed, other);
             }
             // The request may acknowledge the message's only other copy. A subscriber that has left fails no commit.
-            if was_durable && !is_stored_anywhere(routed) {
+            if was_durable && !is_stored_durably(routed) {
                 return Err(BrokerError::Invalid {
                     what: "routing key",
                     value: routed.publish.keys.first().map_or("", Name::as_str).to_owned(),
@@ -107,13 +105,9 @@ fn replace_deleted_targets(shard: &Shard, tasks: &mut Vec<Task>) -> Result<(), B
     Ok(())
 }
 
-/// Returns whether a target or an engine keeps the message. A watch does not, and its subscribers may have left.
-fn is_stored_anywhere(RoutedPublish { targets, receipt, .. }: &RoutedPublish) -> bool {
-    receipt.is_some()
-        || !targets.queues.is_empty()
-        || !targets.topics.is_empty()
-        || !targets.sessions.is_empty()
-        || !targets.delayed_exchanges.is_empty()
+/// Returns whether a durable target or an engine keeps the message. A subscriber's copy may vanish at any time.
+fn is_stored_durably(RoutedPublish { targets, receipt, .. }: &RoutedPublish) -> bool {
+    receipt.is_some() || has_durable_target(targets) || !targets.delayed_exchanges.is_empty()
 }
 
 fn other_route(task: &Task) -> Option<&KeptRoute> {
