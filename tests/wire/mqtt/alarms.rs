@@ -128,3 +128,22 @@ fn disconnect_does_not_overtake_a_blocked_publish_through_a_forbidden_alias() {
     login.open(&gateway).disconnect();
     assert_eq!(watcher.bodies(), ["gone"]);
 }
+
+#[test]
+fn forbidden_alias_defined_during_an_alarm_pauses_reading_only_at_qos_0() {
+    let (gateway, set_alarm) = start_with_alarm(&format!("[auth]\nallow_anonymous = true{RESTRICTED_USER}"));
+    let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);
+    let login = v5("device").with_login("user", "user");
+    let mut device = login.clone().with_will(message("wills", "gone")).open(&gateway);
+    let aliased = |topic, qos| message(topic, "").with_qos(qos).with_number(TOPIC_ALIAS, 1).encode(true);
+
+    set_alarm(&gateway, true);
+    device.write(&[aliased("forbidden", 1), vec![0xc0, 0], aliased("", 0), vec![0xe0, 0]].concat());
+    device.expect(PINGRESP);
+    set_alarm(&gateway, false);
+    while device.receive().is_some() {}
+
+    // This waits for the end of the previous connection.
+    login.open(&gateway).disconnect();
+    assert_eq!(watcher.bodies(), ["gone"]);
+}

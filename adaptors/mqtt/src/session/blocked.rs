@@ -2,11 +2,14 @@
 //!
 //! Its acknowledgements may be what ends the alarm, and its Keep Alive and will must keep working.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use framegate_adaptor_api::broker::Name;
 use framegate_adaptor_api::{Held, Outbound};
 
+use super::publishing::TOPIC_ALIASES_MAX;
 use super::{MqttSession, State};
 use crate::codec::{Fault, Header, Packet, property};
 use crate::topic;
@@ -18,6 +21,8 @@ const REQUEST_BYTES: usize = 256;
 pub(super) struct Blocked {
     /// Whole `PUBLISH` packets, in order.
     packets: Vec<u8>,
+    /// The topic aliases that these packets define.
+    aliases: BTreeMap<u16, Name>,
     bytes: usize,
     held: Held,
     /// Whether reading waits for the end of the alarm.
@@ -31,6 +36,7 @@ impl Blocked {
         let end_of_alarm = out.blocked()?;
         Some(Box::new(Self {
             packets: Vec::new(),
+            aliases: BTreeMap::new(),
             bytes: 0,
             held: Held::default(),
             is_paused: false,
@@ -52,22 +58,32 @@ impl Blocked {
 
 impl MqttSession {
     /// Returns whether a `PUBLISH` packet is invalid or forbidden, and its refusal can close the connection.
+    /// During an alarm, this also records the alias that the packet defines.
     pub(super) fn closes_connection(&mut self, header: Header, input: &[u8], out: &Outbound) -> bool {
         let parsed = header.body(input).map(|body| Packet::parse(header, body, self.writer.version));
         let Some(Ok(Packet::Publish(packet))) = parsed else { return true };
         let alias = packet.properties.number(property::TOPIC_ALIAS).map(|alias| alias as u16);
+        if alias.is_some_and(|alias| alias > TOPIC_ALIASES_MAX) {
+            return true;
+        }
         // 5.0 refuses QoS 1 and 2 in the acknowledgement, but a later QoS 0 may use the alias that they define.
         if self.writer.is_v5() && packet.qos > 0 && (alias.is_none() || packet.topic.is_empty()) {
             return false;
         }
         let key = match alias.filter(|_| packet.topic.is_empty()) {
             Some(alias) => {
-                // A kept packet that defines the alias has passed this check.
-                let Some(key) = self.publishing.key_of_alias(alias) else { return false };
+                let kept = self.blocked.as_ref().and_then(|blocked| blocked.aliases.get(&alias).cloned());
+                let Some(key) = kept.or_else(|| self.publishing.key_of_alias(alias)) else { return true };
                 Ok(key)
             }
             None => topic::check_name(packet.topic).and_then(|()| topic::to_key(packet.topic)),
         };
+        if let (Some(alias), Ok(key), Some(blocked)) = (alias, &key, &mut self.blocked) {
+            blocked.aliases.insert(alias, key.clone());
+            if packet.qos > 0 {
+                return false;
+            }
+        }
         let publish = key.and_then(|key| self.convert(key, &packet));
         !publish.is_ok_and(|publish| out.hold_publish(&mut Held::default(), &publish).is_ok())
     }
