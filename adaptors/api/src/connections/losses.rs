@@ -43,6 +43,12 @@ impl Registration {
         }
     }
 
+    /// Reports that a peer has closed, and that its last requests have waited too long for earlier ones.
+    pub(crate) fn report_dropped_input(&self) {
+        let reason = "the peer closed the connection, and its earlier requests did not finish in time";
+        self.registry.log.write(Severity::Warning, &self.entry, "input dropped", None, Some(reason));
+    }
+
     /// Reports that the requests of [`Session::closed`](crate::Session::closed) are discarded.
     pub(crate) fn report_dropped_will(&self, reason: &str) {
         self.registry.losses.wills.increment();

@@ -333,9 +333,7 @@ where
             self.let_will_overtake(now);
         }
         match self.phase {
-            Phase::HalfClosed { until } if until <= now => {
-                self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now);
-            }
+            Phase::HalfClosed { until } if until <= now => self.expire_half_close(now),
             Phase::Closing { until, .. } if due(until) => self.uplink.disconnect(),
             Phase::Lingering { until, .. } | Phase::Aborting { until } if until <= now => {
                 self.phase = Phase::Closed;

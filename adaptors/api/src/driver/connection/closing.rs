@@ -60,6 +60,14 @@ where
         true
     }
 
+    /// Closes a half-closed connection whose time is up, even if the session has yet to handle some of its input.
+    pub(super) fn expire_half_close(&mut self, now: Instant) {
+        if self.transport.has_deferred_input() {
+            self.uplink.registration.report_dropped_input();
+        }
+        self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now);
+    }
+
     /// Submits the remaining requests, disconnects from the broker and waits for the output to drain.
     pub(super) fn poll_closing(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         if !self.flush_requests(cx) {
