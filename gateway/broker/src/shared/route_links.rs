@@ -53,6 +53,19 @@ impl RouteLinks {
         self.0.locked().get(vhost).cloned()
     }
 
+    /// Returns the queues of `vhost` to which routes forward.
+    pub(crate) fn target_queues(&self, topology: &Topology, vhost: &Name) -> Vec<QueueId> {
+        let mut queues = Vec::new();
+        for by_owner in self.0.locked().values() {
+            for link in by_owner.values().flatten().filter(|link| link.to_vhost == *vhost) {
+                if let Endpoint::Queue(name) | Endpoint::Jobs(name) = &link.to {
+                    queues.extend(topology.queue(vhost, name));
+                }
+            }
+        }
+        queues
+    }
+
     /// Returns where routes move the messages of `sources` with their keys, whatever the filters.
     pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, sources: &[QueueId]) -> Downstream {
         let mut found = Downstream::default();

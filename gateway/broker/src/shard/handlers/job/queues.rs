@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::response::Response;
 use crate::record::{Record, SeqSet};
 use crate::shard::handlers::{Shard, define, removal};
+use crate::shard::ids::IdSet;
 use crate::shard::queue::{DELAYED_QUEUE, JOB_ARCHIVE_QUEUE};
 use crate::state::{QueueState, VOLATILE_BIT};
 use crate::types::definition::QueueSpec;
@@ -114,10 +115,32 @@ pub(crate) fn on_queue_deleted(shard: &mut Shard, queue: QueueId) {
 ///
 /// `Obliterate` does not delete the queue itself, because clients of other protocols may still publish to it.
 pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, vhost: &Name) -> bool {
-    let unused = shard.log.logged().jobs.obliterated().find(|queue| is_unused(shard, vhost, *queue));
+    // Collect the targets at most once, and only if there is a candidate.
+    let mut targets = None;
+    let unused = shard.log.logged().jobs.obliterated().find(|queue| {
+        is_unused(shard, vhost, *queue)
+            && !targets.get_or_insert_with(|| targeted_queues(shard, vhost)).contains(queue)
+    });
     let Some(queue) = unused else { return false };
     define::remove_queue(shard, queue, RemovalReason::QueueDeleted);
     true
+}
+
+/// Returns the queues of `vhost` that a schedule or route adds to. At the limit, neither could create its queue
+/// again.
+fn targeted_queues(shard: &Shard, vhost: &Name) -> IdSet<QueueId> {
+    let mut queues = IdSet::default();
+    for queue in shard.ctx.shared.route_links.target_queues(shard.topology.current(), vhost) {
+        queues.insert(queue);
+    }
+    for ((owner, _), schedule) in shard.log.logged().schedules.iter() {
+        if owner == vhost
+            && let Some(queue) = find_queue(shard, vhost, &schedule.what.queue)
+        {
+            queues.insert(queue);
+        }
+    }
+    queues
 }
 
 /// Returns whether a queue of `vhost` has no messages, jobs, consumers, bindings or non-default settings.
