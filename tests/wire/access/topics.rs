@@ -7,7 +7,9 @@ use super::table::{NO_RESPONSE, Row, Waiting, check_rows, is_refused, rows};
 /// Returns the scopes that a row's column names, and those for the queues that it may bind.
 pub(super) fn topic_scopes(row: &Row, topic: &str) -> String {
     let scopes = row.topic_scopes.iter().map(|access| format!("{access}:topic:{topic} "));
-    scopes.chain([all_access("queue", "bob.*")]).collect()
+    // An EventMesh subscription creates a group that has a dead-letter topic.
+    let dead_letters = row.name.contains("/events/subscribe").then(|| format!("write:topic:{topic}_DLQ "));
+    scopes.chain(dead_letters).chain([all_access("queue", "bob.*")]).collect()
 }
 
 #[test]

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Client, HttpContext, Inbound};
-use framegate_broker::{BrokerError, Define, Name, Outcome, Request};
+use framegate_broker::{BrokerError, Define, Name, Outcome, Query, Request};
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -122,10 +122,17 @@ impl HttpState {
                 format!("the group '{}' belongs to another user; choose another clientId", group.name);
             return Err(HttpError::new(StatusCode::CONFLICT, detail));
         }
+        let lookup = Query::Group { topic: group.topic.clone(), group: group.name.clone() };
         match client.call(Request::Define(Define::Group(group))).await {
-            // `Forbidden` is not an error: the user may be allowed to join a group that only another user can
-            // define.
-            Ok(_) | Err(BrokerError::Forbidden { .. }) => {}
+            Ok(_) => {}
+            // The user may join a group that another user has defined. Without a group, nothing would retain
+            // the subscription's events.
+            Err(refusal @ BrokerError::Forbidden { .. }) => match client.call(Request::Query(lookup)).await {
+                // An anonymous reader may not look up groups.
+                Ok(_) | Err(BrokerError::Forbidden { .. }) => {}
+                Err(BrokerError::NotFound { .. }) => return Err(refusal.into()),
+                Err(error) => return Err(error.into()),
+            },
             Err(BrokerError::Inequivalent { .. }) => {
                 self.warn_ignored("mode and from", "the group already exists with other settings");
             }

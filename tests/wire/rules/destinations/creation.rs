@@ -58,3 +58,36 @@ fn a_reader_cannot_use_up_the_queues() {
         }
     }
 }
+
+#[test]
+fn an_eventmesh_reader_subscribes_only_to_an_existing_group() {
+    let server = Server::start("", &[READER]);
+    let subscribe = |user, mode: &str| {
+        let body = json!({"clientId": "c", "topic": "t", "mode": mode});
+        server.request(user, "eventmesh-http", "POST /events/subscribe", body).status
+    };
+    assert_eq!(subscribe("reader", "LOAD_BALANCE"), 403);
+    assert_eq!(subscribe("root", "LOAD_BALANCE"), 200);
+    assert_eq!(subscribe("reader", "LOAD_BALANCE"), 200);
+    assert_eq!(subscribe("reader", "BROADCAST"), 403);
+}
+
+#[test]
+fn the_queue_limit_spares_obliterated_queues_that_a_schedule_or_route_targets() {
+    let server = Server::start("[limits]\nqueues_max = 8\n", &[]);
+    let succeeds =
+        |route: &str, body: Value| server.request("root", "bunqueue-http", route, body).json()["ok"] == true;
+    let push = |queue: &str| succeeds(&format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
+    let queues = ["scheduled", "routed", "unused"];
+    for queue in queues {
+        assert!(push(queue));
+        assert!(succeeds(&format!("POST /queues/{queue}/obliterate"), json!({})));
+    }
+    let schedule = json!({"name": "s", "queue": "scheduled", "data": 1, "repeatEvery": 3_600_000});
+    assert!(succeeds("POST /crons", schedule));
+    server.admin("POST /routes", json!({"from": "topic:t", "to": "jobs:routed"}));
+
+    assert!((0..=8).any(|n| !push(&format!("new{n}"))), "the limit is reached");
+    let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
+    assert_eq!(queues.map(status), [200, 200, 404]);
+}
