@@ -269,6 +269,22 @@ fn replies_and_jobs_name_their_real_author() {
 }
 
 #[test]
+fn a_user_and_a_token_of_one_name_do_not_share_idempotency_keys() {
+    let rights = "permissions = [{ configure = '.*', write = '.*', read = '.*' }]";
+    let config = format!(
+        "[[auth.users]]\nname = 'ann'\npassword = 'ann'\n{rights}\n[[auth.tokens]]\nname = 'ann'\ntoken = 'secret'\n{rights}\n"
+    );
+    let gateway = Gateway::start_with(harness::Options::default().config(&config));
+    let (as_user, as_token) = ("Basic YW5uOmFubg==", "Bearer secret");
+    for (login, is_duplicate) in [(as_user, false), (as_token, false), (as_user, true), (as_token, true)] {
+        let headers = [("Authorization", login), ("Idempotency-Key", "order-1")];
+        let response =
+            http::request(&gateway.address("http"), "POST", "/v1/topics/orders/events", &headers, b"cup");
+        assert_eq!(response.json()["duplicate"], is_duplicate, "{login}: {}", response.text());
+    }
+}
+
+#[test]
 fn users_do_not_share_idempotency_keys() {
     let gateway = Gateway::start_with(options(""));
     for (user, is_duplicate) in [("ann", false), ("bob", false), ("ann", true), ("bob", true)] {

@@ -56,6 +56,8 @@ impl Publisher {
             fallback: None,
             vhost,
             user,
+            // A WebSocket has no idempotency keys.
+            account: 0,
             now_ms: self.codec.state.calendar_now_ms(),
             settings,
         };

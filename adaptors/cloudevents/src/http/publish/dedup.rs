@@ -19,12 +19,18 @@ pub(crate) fn for_event(vhost: &str, target: &Target, event: &Event) -> Dedup {
     Dedup { key: key(&[vhost], target, &[source, id]), content: content(event, true) }
 }
 
-/// Identifies a plain body by its source, which names the user, and its `Idempotency-Key`. The generated id is
-/// not part of the content.
-pub(crate) fn for_plain_body(vhost: &str, target: &Target, idempotency_key: &str, event: &Event) -> Dedup {
+/// Identifies a plain body by its source, which names the user, the user's account id and the `Idempotency-Key`.
+/// The generated id is not part of the content.
+pub(crate) fn for_plain_body(
+    vhost: &str,
+    account: u64,
+    target: &Target,
+    idempotency_key: &str,
+    event: &Event,
+) -> Dedup {
     let source = event.get(SOURCE).unwrap_or_default();
     Dedup {
-        key: key(&["idempotency-key", vhost], target, &[source, idempotency_key]),
+        key: key(&["idempotency-key", vhost], target, &[source, &account.to_string(), idempotency_key]),
         content: content(event, false),
     }
 }

@@ -91,6 +91,8 @@ pub(crate) struct PublishContext<'a> {
     pub(crate) fallback: Option<&'a str>,
     pub(crate) vhost: &'a str,
     pub(crate) user: &'a str,
+    /// Separates the idempotency keys of users and tokens that have the same name.
+    pub(crate) account: u64,
     pub(crate) now_ms: u64,
     pub(crate) settings: &'a Settings,
 }
@@ -190,7 +192,7 @@ fn prepare_plain(context: &PublishContext<'_>, body: Bytes) -> Result<PreparedEv
     let mut event = Event::validate(list, data, &header_of, violations)?;
     apply_metadata_and_validate(context, &mut event)?;
     let target = select_target(context, &event, &header_of)?;
-    let dedup = key.map(|key| dedup::for_plain_body(context.vhost, &target, &key, &event));
+    let dedup = key.map(|key| dedup::for_plain_body(context.vhost, context.account, &target, &key, &event));
     if let Some(dedup) = dedup {
         // Derive the id from the key, so that the response to a duplicate request has the id of the stored
         // event.

@@ -68,6 +68,7 @@ pub(crate) async fn read_request(
         fallback: query.get("topic"),
         vhost: &client.vhost,
         user: client.principal.name(),
+        account: client.principal.account(),
         now_ms: context.codec.state.calendar_now_ms(),
         settings: &context.settings,
     };

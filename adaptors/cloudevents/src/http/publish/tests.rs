@@ -34,6 +34,7 @@ fn parse(
         fallback,
         vhost: "/",
         user: "ann b",
+        account: 0,
         now_ms: 1000,
         settings: &settings,
     };
@@ -268,6 +269,7 @@ fn random_headers_never_panic() {
             fallback: Some("t"),
             vhost: "/",
             user: "u",
+            account: 0,
             now_ms: 0,
             settings: &settings,
         };
