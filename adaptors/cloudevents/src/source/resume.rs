@@ -21,12 +21,7 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
         .and_then(|headers| headers.get("last-event-id"))
         .map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned())
         .filter(|value| !value.is_empty());
-    let parameter = || {
-        CURSOR_PARAMETERS
-            .iter()
-            .find_map(|name| query.get_ignore_case(name))
-            .filter(|value| !value.is_empty())
-    };
+    let parameter = || CURSOR_PARAMETERS.iter().find_map(|name| last_value(query, name));
     if let Some(cursor) = header.as_deref().or_else(parameter) {
         return parse_position(cursor);
     }
@@ -41,6 +36,13 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
         Some(events) => From::Last(events),
         None => From::Latest,
     })
+}
+
+/// Returns the last value of a cursor parameter that is not empty. `EventSource` polyfills append their current
+/// cursor to a URL that may already have one.
+fn last_value<'a>(query: &'a Query, name: &str) -> Option<&'a str> {
+    let matching = query.iter().filter(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_empty());
+    matching.last().map(|(_, value)| value)
 }
 
 /// Reads the parameter `from`. A malformed value is an error here, unlike in `Last-Event-ID`, because it is
@@ -132,6 +134,14 @@ mod tests {
         assert_eq!(from(None, ""), Ok(From::Latest));
         assert_eq!(from(Some("earliest"), ""), Ok(From::Earliest));
         assert_eq!(from(None, "lastEventId=latest"), Ok(From::Latest));
+    }
+
+    #[test]
+    fn the_last_of_repeated_cursors_wins() {
+        let after = |text: &str| Ok(From::After(text.to_owned()));
+        assert_eq!(from(None, "lastEventId=earliest&topic=t&lastEventId=new"), after("new"));
+        assert_eq!(from(None, "lastEventId=&lasteventid=new"), after("new"));
+        assert_eq!(from(None, "lastEventId=old&lastEventId="), after("old"));
     }
 
     #[test]
