@@ -21,7 +21,7 @@ use super::queries::PendingQueries;
 use super::record::{Call, Owner, PushConfig, SentMessage, TaskRecord};
 use super::reply::AgentReply;
 use super::task::{ReplyOutcome, Task, TaskDelta, TaskSnapshot};
-use super::usage::{Budget, BudgetExceeded, Charge, Usage};
+use super::usage::{Account, Budget, BudgetExceeded, Charge, Usage};
 use crate::clock::{Now, millis};
 use crate::document;
 use crate::jsonrpc::{Fault, FaultKind};
@@ -179,19 +179,19 @@ impl TaskTable {
         let key = if let Some(id) = member("taskId") {
             let task = inner.find(owner, Some(agent), id)?;
             task.check_continuation(member("contextId"), bytes)?;
-            let key = task.record().key.clone();
-            inner.reserve(owner.name, bytes, now)?;
+            let (key, account) = (task.record().key.clone(), task.record().account);
+            inner.reserve((owner.name, account), bytes, now)?;
             key
         } else {
             if let Some(id) = member("contextId").filter(|id| inner.contexts.is_foreign(owner, agent, id)) {
                 return Err(Fault::field("message.contextId", format!("'{id}' belongs to another user")));
             }
-            inner.usage.check_open_tasks(&self.settings, owner.name, agent)?;
+            inner.usage.check_open_tasks(&self.settings, owner, agent)?;
             let max = self.settings.tasks_max;
             if inner.entries.len() >= max {
                 return Err(Fault::new(FaultKind::Limit, format!("The limit of {max} tasks is reached")));
             }
-            inner.reserve(owner.name, bytes, now)?;
+            inner.reserve((owner.name, Some(owner.account)), bytes, now)?;
             let (key, id) = (Uuid::now_v7().to_string(), Uuid::new_v4().to_string());
             let context = member("contextId").map_or_else(|| Uuid::new_v4().to_string(), str::to_owned);
             let record = TaskRecord::new(key.clone(), agent, owner.name, &id, &context, now);
@@ -377,12 +377,12 @@ impl TaskTable {
             by_id.insert(task.record().id().to_owned(), key.clone());
         }
         entry.reindex(usage, lists, contexts);
-        let owner = &entry.task.record().owner;
+        let (owner, account) = (&entry.task.record().owner, entry.task.record().account);
         if outcome == ReplyOutcome::Rejected {
             inner.keep_only_context(&key, now);
-        } else if usage.shortage(Budget::Output, owner, 0).is_some() {
+        } else if usage.shortage(Budget::Output, (owner.as_str(), account), 0).is_some() {
             let owner = owner.clone();
-            if inner.enforce_output_budget(&key, &owner, now) {
+            if inner.enforce_output_budget(&key, (owner.as_str(), account), now) {
                 outcome = ReplyOutcome::Checkpoint;
             }
         }
@@ -538,7 +538,7 @@ impl Inner {
         Some(TaskSnapshot { events, ..task.snapshot(View::SUMMARY) })
     }
 
-    fn reserve(&mut self, owner: &str, bytes: usize, now: Now) -> Result<(), Fault> {
+    fn reserve(&mut self, owner: Account<'_>, bytes: usize, now: Now) -> Result<(), Fault> {
         self.evict(Budget::Input, owner, bytes, now).map_err(
             |BudgetExceeded { setting, used, max, .. }| {
                 let text = format!("No space for {bytes} bytes: tasks use {used} of {max} bytes ({setting})");
@@ -548,7 +548,7 @@ impl Inner {
     }
 
     /// Fails the task if eviction cannot free enough memory for its output. Returns whether it did.
-    fn enforce_output_budget(&mut self, key: &str, owner: &str, now: Now) -> bool {
+    fn enforce_output_budget(&mut self, key: &str, owner: Account<'_>, now: Now) -> bool {
         let Err(BudgetExceeded { setting, .. }) = self.evict(Budget::Output, owner, 0, now) else {
             return false;
         };
@@ -564,7 +564,13 @@ impl Inner {
     }
 
     /// Evicts the oldest ended tasks until `extra` more bytes fit the budget.
-    fn evict(&mut self, budget: Budget, owner: &str, extra: usize, now: Now) -> Result<(), BudgetExceeded> {
+    fn evict(
+        &mut self,
+        budget: Budget,
+        owner: Account<'_>,
+        extra: usize,
+        now: Now,
+    ) -> Result<(), BudgetExceeded> {
         while let Some(mut shortage) = self.usage.shortage(budget, owner, extra) {
             let victim = shortage
                 .victim

@@ -198,6 +198,23 @@ fn open_tasks_are_limited_per_user_and_agent() {
 }
 
 #[test]
+fn namesakes_have_separate_limits() {
+    let by_count = Settings { tasks_per_user_max: 1, ..Settings::default() };
+    let by_size = Settings { tasks_bytes_per_user_max: Some(150_000), ..Settings::default() };
+    for settings in [by_count, by_size] {
+        let table = new_table(settings);
+        let send_as = |account, id| {
+            let (owner, message) = (Owner { account, ..user("u") }, &message(id, 100_000));
+            table.submit(&NewMessage { agent: "a", owner, message, stream: false, exposed: false, now: NOW })
+        };
+        for account in [1, 2] {
+            accepted(send_as(account, 1));
+            assert!(send_as(account, 2).is_err());
+        }
+    }
+}
+
+#[test]
 fn timeouts_and_retention_ignore_system_clock_steps() {
     let second = Duration::from_secs(1);
     let settings = Settings { silence: second, pending: 3 * second, keep: 5 * second, ..Settings::default() };

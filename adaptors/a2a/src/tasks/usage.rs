@@ -3,9 +3,17 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::record::TaskRecord;
+use super::record::{Owner, TaskRecord};
+use super::table::hash;
 use crate::jsonrpc::{Fault, FaultKind};
 use crate::settings::Settings;
+
+/// The name and account id that tasks count against. Users and tokens of the same name have separate limits.
+pub(super) type Account<'a> = (&'a str, Option<u64>);
+
+fn user_key(record: &TaskRecord) -> u64 {
+    hash((record.owner.as_str(), record.account))
+}
 
 /// What one task contributes to [`Usage`].
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +78,8 @@ impl UserUsage {
 pub(super) struct Usage {
     /// Indexed by [`Budget`].
     meters: [Meter; 2],
-    users: HashMap<String, UserUsage>,
+    /// Keyed by the hash of an [`Account`].
+    users: HashMap<u64, UserUsage>,
     open_by_agent: HashMap<String, usize>,
     ended: BTreeSet<EndedTask>,
 }
@@ -95,7 +104,7 @@ impl Usage {
     /// Replaces a task's `current` charge with `new`.
     pub(super) fn update(&mut self, record: &TaskRecord, current: &mut Option<Charge>, new: Charge) {
         if let Some(old) = current.filter(|old| old.ended_ms == new.ended_ms)
-            && let Some(user) = self.users.get_mut(&record.owner)
+            && let Some(user) = self.users.get_mut(&user_key(record))
         {
             user.set_bytes(user.bytes - old.bytes + new.bytes, &mut self.meters);
         } else {
@@ -106,7 +115,7 @@ impl Usage {
     }
 
     fn add(&mut self, record: &TaskRecord, charge: Charge) {
-        let user = self.users.entry(record.owner.clone()).or_default();
+        let user = self.users.entry(user_key(record)).or_default();
         user.set_bytes(user.bytes + charge.bytes, &mut self.meters);
         if let Some(ended_ms) = charge.ended_ms {
             let task = EndedTask { ended_ms, key: record.key.as_str().into() };
@@ -120,7 +129,9 @@ impl Usage {
 
     /// Removes a task's `current` charge from the totals.
     pub(super) fn release(&mut self, record: &TaskRecord, current: &mut Option<Charge>) {
-        let (Some(charge), Some(user)) = (current.take(), self.users.get_mut(&record.owner)) else { return };
+        let (Some(charge), Some(user)) = (current.take(), self.users.get_mut(&user_key(record))) else {
+            return;
+        };
         user.set_bytes(user.bytes - charge.bytes, &mut self.meters);
         if let Some(ended_ms) = charge.ended_ms {
             let task = EndedTask { ended_ms, key: record.key.as_str().into() };
@@ -134,7 +145,7 @@ impl Usage {
             }
         }
         if user.open == 0 && user.ended.is_empty() {
-            self.users.remove(&record.owner);
+            self.users.remove(&user_key(record));
         }
     }
 
@@ -151,11 +162,13 @@ impl Usage {
     pub(super) fn check_open_tasks(
         &self,
         settings: &Settings,
-        owner: &str,
+        owner: Owner<'_>,
         agent: &str,
     ) -> Result<(), Fault> {
+        let users = owner.accounts().filter_map(|account| self.users.get(&hash((owner.name, account))));
+        let open: usize = users.map(|user| user.open).sum();
         for (count, max, subject) in [
-            (self.users.get(owner).map_or(0, |user| user.open), settings.tasks_per_user_max, "user"),
+            (open, settings.tasks_per_user_max, "user"),
             (self.open_tasks(agent), settings.tasks_per_agent_max, "agent"),
         ] {
             if count >= max {
@@ -168,14 +181,19 @@ impl Usage {
 
     /// Returns the limit that `extra` more bytes would exceed. The user's own limit is checked first, so that
     /// a user evicts their own tasks before those of others.
-    pub(super) fn shortage(&self, budget: Budget, owner: &str, extra: usize) -> Option<BudgetExceeded> {
+    pub(super) fn shortage(
+        &self,
+        budget: Budget,
+        owner: Account<'_>,
+        extra: usize,
+    ) -> Option<BudgetExceeded> {
         let Meter { max, user_max, used } = self.meters[budget as usize];
         // Fast path, because this runs for every reply: if the total is below both limits, no user can exceed
         // theirs.
         if used + extra < user_max.min(max) {
             return None;
         }
-        let user = self.users.get(owner);
+        let user = self.users.get(&hash(owner));
         let check = |setting, used, max, oldest: Option<&EndedTask>| {
             // Evicting is pointless if the input can never fit.
             (used + extra > max).then(|| BudgetExceeded {
