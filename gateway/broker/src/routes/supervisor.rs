@@ -27,6 +27,7 @@ use crate::types::error::BrokerError;
 use crate::types::internal::{LOCAL_RELAY_QUEUE_PREFIX, REMOTE_RELAY_QUEUE_PREFIX};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::route::Endpoint;
 
 pub(super) type Responder<T> = oneshot::Sender<Result<T, RouteError>>;
 
@@ -168,7 +169,11 @@ impl Supervisor {
         let (sender, mut commands) = mpsc::channel(1);
         tokio::spawn(async move {
             while let Some(command) = commands.recv().await {
+                let count = self.routes.len();
                 self.routes.retain(|_, route| !(route.stored.draining && route.forwarder.is_finished()));
+                if self.routes.len() < count {
+                    self.publish_targets();
+                }
                 match command {
                     Command::Add(spec, reply) => drop(reply.send(self.add_at_run_time(*spec).await)),
                     Command::Delete { principal, name, force, reply } => {
@@ -442,6 +447,13 @@ impl Supervisor {
         let links = active.clone().filter_map(|route| link_of(&route.stored)).collect();
         self.broker.shared().route_links.set(&self.vhost, links);
         self.active.send_replace(active.map(|route| route.stored.spec.clone()).collect());
+        self.publish_targets();
+    }
+
+    /// Tells the shard which queues it must not reclaim at the queue limit.
+    fn publish_targets(&self) {
+        let targets = self.routes.values().filter_map(|route| target_queue_of(&route.stored)).collect();
+        self.broker.shared().route_targets.set(&self.vhost, targets);
     }
 
     async fn list(&self) -> Result<Vec<RouteInfo>, RouteError> {
@@ -497,6 +509,17 @@ fn pair_with_predecessors(
 
 fn log_removal(StoredRoute { spec, .. }: &StoredRoute) {
     tracing::info!(vhost = %spec.vhost(), route = spec.name(), "route removed or replaced by config");
+}
+
+/// Returns the vhost and name of a route's target, if that is a queue of this server and the route has not finished.
+fn target_queue_of(route: &StoredRoute) -> Option<(Name, Name)> {
+    let target = route.spec.target();
+    match target.endpoint {
+        Endpoint::Queue(name) | Endpoint::Jobs(name) if target.url.is_none() && route.finished.is_none() => {
+            Some((Name::new(target.vhost).ok()?, name.clone()))
+        }
+        _ => None,
+    }
 }
 
 /// Returns what a route connects, unless it has finished or one of its ends is in another broker.

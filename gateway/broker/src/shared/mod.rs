@@ -26,7 +26,7 @@ use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
 pub(crate) use self::route_links::RouteLink;
-use self::route_links::RouteLinks;
+use self::route_links::{RouteLinks, RouteTargets};
 use self::space::Space;
 use self::vhosts::ServedVhosts;
 use crate::clock::CalendarClock;
@@ -120,6 +120,7 @@ pub(crate) struct Shared {
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
     pub(crate) route_links: RouteLinks,
+    pub(crate) route_targets: RouteTargets,
     pub(crate) default_queue_type: AssertUnwindSafe<OnceLock<DefaultQueueType>>,
     pub(crate) ack_holds: AckHolds,
     pub(crate) arguments: ArgumentRecords,
@@ -189,6 +190,7 @@ impl Shared {
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
             route_links: RouteLinks::default(),
+            route_targets: RouteTargets::default(),
             default_queue_type: AssertUnwindSafe(OnceLock::new()),
             ack_holds: AckHolds::default(),
             arguments: ArgumentRecords::default(),

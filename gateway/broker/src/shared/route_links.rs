@@ -53,19 +53,6 @@ impl RouteLinks {
         self.0.locked().get(vhost).cloned()
     }
 
-    /// Returns the queues of `vhost` to which routes forward.
-    pub(crate) fn target_queues(&self, topology: &Topology, vhost: &Name) -> Vec<QueueId> {
-        let mut queues = Vec::new();
-        for by_owner in self.0.locked().values() {
-            for link in by_owner.values().flatten().filter(|link| link.to_vhost == *vhost) {
-                if let Endpoint::Queue(name) | Endpoint::Jobs(name) = &link.to {
-                    queues.extend(topology.queue(vhost, name));
-                }
-            }
-        }
-        queues
-    }
-
     /// Returns where routes move the messages of `sources` with their keys, whatever the filters.
     pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, sources: &[QueueId]) -> Downstream {
         let mut found = Downstream::default();
@@ -133,5 +120,33 @@ impl RouteLinks {
             }
         }
         false
+    }
+}
+
+/// The vhost and name of each queue that a route adds to, by the vhost that defines the route. Unlike
+/// [`RouteLinks`], this includes draining routes and those whose source is in another broker.
+#[derive(Default)]
+pub(crate) struct RouteTargets(Mutex<BTreeMap<Name, Vec<(Name, Name)>>>);
+
+impl RouteTargets {
+    /// Replaces the targets of the routes that the vhost `owner` defines.
+    pub(crate) fn set(&self, owner: &Name, targets: Vec<(Name, Name)>) {
+        let mut by_owner = self.0.locked();
+        if targets.is_empty() {
+            by_owner.remove(owner);
+        } else {
+            by_owner.insert(owner.clone(), targets);
+        }
+    }
+
+    /// Returns the targets that exist in `vhost`.
+    pub(crate) fn queues(&self, topology: &Topology, vhost: &Name) -> Vec<QueueId> {
+        let mut queues = Vec::new();
+        for (to_vhost, name) in self.0.locked().values().flatten() {
+            if to_vhost == vhost {
+                queues.extend(topology.queue(vhost, name));
+            }
+        }
+        queues
     }
 }

@@ -1,5 +1,6 @@
 //! The queue that a relay binds outside its vhost misses no message, and keeps each until it is forwarded.
 
+use harness::bunqueue::{self, Bunqueue};
 use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
@@ -98,6 +99,31 @@ fn a_deleted_relay_forwards_its_backlog_once_its_source_is_back() {
     wait_for_ready(&gateway, "to", 5);
     wait_for_routes(&gateway, 0);
     assert_eq!(get(&remote, "/queues")["queues"], json!([]));
+}
+
+#[test]
+fn the_queue_limit_spares_the_obliterated_target_of_a_remote_or_draining_relay() {
+    let gateway = Gateway::start_with(Options::default().config("[limits]\nqueues_max = 8\n"));
+    let (mut remote, _port) = start_on_reserved_port();
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    let queue = |name: &str| [("queue", bunqueue::Value::from(name))];
+    client.ok("PUSH", queue("to"));
+    client.ok("Obliterate", queue("to"));
+    let from_url = format!("amqp://{}", remote.address("fixed"));
+    add(&gateway, json!({"from": "exchange:amq.topic", "from_url": from_url, "to": "queue:to"}));
+    wait_for(&gateway, "state", "running");
+    let mut assert_spared = || {
+        let is_refused =
+            |n| client.call("PUSH", queue(&format!("new{n}"))).get("ok") == &bunqueue::Value::Bool(false);
+        assert!((0..=8).any(is_refused), "the limit is reached");
+        assert_eq!(get(&gateway, "/queues/to")["name"], "to");
+    };
+    assert_spared();
+
+    remote.kill();
+    admin(&gateway, "DELETE /routes/r", Value::Null);
+    wait_for(&gateway, "state", "draining");
+    assert_spared();
 }
 
 #[test]

@@ -130,7 +130,7 @@ pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, vhost: &Name) -> bool
 /// again.
 fn targeted_queues(shard: &Shard, vhost: &Name) -> IdSet<QueueId> {
     let mut queues = IdSet::default();
-    for queue in shard.ctx.shared.route_links.target_queues(shard.topology.current(), vhost) {
+    for queue in shard.ctx.shared.route_targets.queues(shard.topology.current(), vhost) {
         queues.insert(queue);
     }
     for ((owner, _), schedule) in shard.log.logged().schedules.iter() {
