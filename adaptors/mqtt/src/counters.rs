@@ -9,6 +9,7 @@ pub(crate) const HELP: &[(&str, &str)] = &[
     ("skipped_too_large", "Messages above the Maximum Packet Size of a subscriber."),
     ("skipped_unnamed", "Messages of other protocols whose key is not a valid MQTT topic."),
     ("skipped_forbidden", "Messages that matched a wildcard of a subscriber who may not read their topic."),
+    ("skipped_refused", "Messages that a subscriber refused with an error code in PUBACK or PUBREC."),
 ];
 
 /// The reason for skipping a message, in the order of [`HELP`].
@@ -17,6 +18,7 @@ pub(crate) enum Skipped {
     TooLarge,
     Unnamed,
     Forbidden,
+    Refused,
 }
 
 #[derive(Default)]

@@ -191,6 +191,19 @@ fn unacknowledged_messages_stay_within_the_lower_window() {
 }
 
 #[test]
+fn message_that_the_client_refuses_is_counted() {
+    let gateway = start("");
+    let (mut client, mut publisher) = (subscriber(&gateway, &v5(""), "t", 2), v5("").open(&gateway));
+    for (qos, kind, code) in [(1, PUBACK, 0x10), (1, PUBACK, 0x97), (2, PUBREC, 0x97)] {
+        publisher.publish(&message("t", "x").with_qos(qos));
+        let id = client.expect(PUBLISH).id;
+        client.write(&framed(kind << 4, &[&id.to_be_bytes(), &[code]]));
+    }
+    assert_eq!(client.bodies(), NONE);
+    assert_eq!(gateway.metric("framegate_mqtt_skipped_refused_total"), 2.0);
+}
+
+#[test]
 fn message_above_the_clients_packet_size_is_skipped_once() {
     let gateway = start("");
     let connect = v5("small").stored().with_number(PACKET_SIZE_MAX, 100).with_number(RECEIVE_MAX, 1);

@@ -53,7 +53,7 @@ fn reconnect_repeats_unfinished_messages_in_order_with_their_ids() {
 }
 
 #[test]
-fn unknown_pubrec_gets_pubrel_unless_its_message_will_be_repeated() {
+fn early_or_unknown_pubrec_gets_pubrel() {
     let (gateway, connect) = (start(""), v5("c").stored());
     let mut client = subscriber(&gateway, &connect, "t", 2);
     let mut publisher = v5("").open(&gateway);
@@ -66,7 +66,12 @@ fn unknown_pubrec_gets_pubrel_unless_its_message_will_be_repeated() {
     client.ack(PUBREC, sent[1].id);
     client.ack(PUBREC, 999);
     assert_eq!(client.expect_reply(PUBREL, 999).code, 0x92);
-    assert_eq!(client.bodies(), ["a", "b"]);
+    assert_eq!(client.take().body(), "a");
+    assert_eq!(client.expect_reply(PUBREL, sent[1].id).code, 0);
+    client.ack(PUBCOMP, sent[1].id);
+    assert_eq!(client.bodies(), NONE);
+    client.disconnect();
+    assert_eq!(v5("c").stored().resume(&gateway).bodies(), NONE);
 
     let mut client = v3("old").stored().open(&gateway);
     client.ack(PUBREC, 999);

@@ -58,6 +58,13 @@ enum Omission {
 impl MqttSession {
     pub(super) fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
         let (consumer, seq) = (delivery.consumer, Seq(delivery.origin.seq));
+        if self.is_received(consumer, seq)
+            && self.plan(delivery).is_ok_and(|plan| plan.qos == 2)
+            && let Some(id) = self.inflight.start(2, delivery)
+        {
+            self.forget_unrepeated(seq);
+            return self.release_delivery(id, consumer, seq, out);
+        }
         let result = self.plan(delivery).and_then(|plan| self.put_message(delivery, &plan, out));
         if consumer == MANUAL_ACK && !matches!(result, Err(Omission::IdInUse)) {
             self.forget_unrepeated(seq);

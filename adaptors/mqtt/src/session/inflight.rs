@@ -16,6 +16,7 @@ use super::connect::Stored;
 use super::subscriptions::MANUAL_ACK;
 use super::{MqttSession, request};
 use crate::codec::{Ack, Fault, reason};
+use crate::counters::Skipped;
 
 /// The prefetch limit that the consumers of a connection share.
 pub(super) const POOL: PoolId = PoolId(0);
@@ -171,6 +172,9 @@ impl MqttSession {
             }
             // A message that the client refuses is not sent again either.
             (_, Some(Step::Sent(expected, consumer, seq))) if expected == kind => {
+                if code >= reason::UNSPECIFIED {
+                    self.services.counters.count(Skipped::Refused);
+                }
                 self.inflight.steps.remove(&id);
                 match self.stored_qos(consumer, seq.0) {
                     Some(_) => self.finish_delivery(consumer, seq, out),
@@ -192,10 +196,18 @@ impl MqttSession {
                 self.acks.push_finished((Ack::Released, id), Ok(()));
                 return self.acknowledge(request::IGNORED, None, out);
             }
-            // After `PUBREL`, the client would take the repeat of its message for a new one.
-            (Ack::Received, None) if code < reason::UNSPECIFIED && !self.will_repeat(id) => {
-                self.writer.ack(out, Ack::Released, id, Some(&Fault::new(reason::PACKET_ID_NOT_FOUND, "")));
-            }
+            (Ack::Received, None) if code < reason::UNSPECIFIED => match self.find_unrepeated(id) {
+                // `PUBREL` must follow the message's removal, which needs its lease.
+                Some(seq) => self.note_received(seq),
+                None => {
+                    self.writer.ack(
+                        out,
+                        Ack::Released,
+                        id,
+                        Some(&Fault::new(reason::PACKET_ID_NOT_FOUND, "")),
+                    );
+                }
+            },
             // A client may acknowledge a message of its previous connection, which is then sent again.
             (_, None) => {}
             (_, Some(_)) => {

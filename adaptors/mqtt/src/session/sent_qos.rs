@@ -2,7 +2,7 @@
 //!
 //! That QoS usually follows from the subscriptions, so it is stored only for what is in flight during a change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::broker::{ConsumerId, Envelope, Lease, Outcome, Request, Seq, Settle, StoreBatch};
@@ -20,6 +20,8 @@ pub(super) struct SentQos {
     pub(super) stored: BTreeMap<u64, u8>,
     /// What an earlier connection has sent, and this one has yet to repeat. Zero if no subscription gives a QoS.
     unrepeated: BTreeMap<u64, u8>,
+    /// The unrepeated messages for which the client has already sent `PUBREC`.
+    received: BTreeSet<u64>,
 }
 
 impl SentQos {
@@ -40,14 +42,26 @@ impl MqttSession {
         }
     }
 
-    /// Returns whether a message that an earlier connection has sent with this packet id is yet to be repeated.
-    pub(super) fn will_repeat(&self, id: u16) -> bool {
-        self.sent_qos.as_ref().is_some_and(|sent| sent.unrepeated.keys().any(|seq| position_id(*seq) == id))
+    /// Returns the message that an earlier connection has sent with this packet id, if it is yet to be repeated.
+    pub(super) fn find_unrepeated(&self, id: u16) -> Option<Seq> {
+        self.sent_qos.as_ref()?.unrepeated.keys().copied().find(|seq| position_id(*seq) == id).map(Seq)
+    }
+
+    /// Notes the `PUBREC` of an unrepeated message, which is then released instead of repeated.
+    pub(super) fn note_received(&mut self, seq: Seq) {
+        if let Some(sent) = &mut self.sent_qos {
+            sent.received.insert(seq.0);
+        }
+    }
+
+    pub(super) fn is_received(&self, consumer: ConsumerId, seq: Seq) -> bool {
+        self.sent_qos.as_ref().is_some_and(|sent| consumer == MANUAL_ACK && sent.received.contains(&seq.0))
     }
 
     pub(super) fn forget_unrepeated(&mut self, seq: Seq) {
         if let Some(sent) = &mut self.sent_qos {
             sent.unrepeated.remove(&seq.0);
+            sent.received.remove(&seq.0);
         }
         self.sent_qos.take_if(|sent| sent.is_empty());
     }
