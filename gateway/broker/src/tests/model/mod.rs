@@ -20,6 +20,7 @@ mod expect;
 mod group;
 mod jobs;
 mod overflow;
+mod passes;
 mod policy;
 mod publish;
 mod queue;
@@ -27,6 +28,7 @@ mod route;
 mod routing;
 mod settle;
 mod skipped;
+mod timers;
 mod topic;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -46,6 +48,7 @@ pub(crate) use topic::{Event, Subscriber, Topic};
 use framegate_frame::Frame;
 
 use self::broker_events::field;
+use self::passes::Checkpoint;
 use crate::clock::Now;
 use crate::limits::Limits;
 use crate::types::definition::{BindTarget, QueueSpec, TopicSpec};
@@ -99,17 +102,6 @@ struct DedupEntry {
     topic: Option<u64>,
     /// The instance id of the queue with which the key ends, if no topic stored the message.
     queue: Option<u64>,
-}
-
-/// The state that a restart recovers if the log ends at `last_lsn`.
-struct Checkpoint {
-    last_lsn: u64,
-    wall_ms: u64,
-    state: ModelState,
-    /// The length of `Model::events` at this point.
-    events: usize,
-    /// The length of `Model::dedups` at this point.
-    dedups: usize,
 }
 
 /// The last LSN before and after a pass.
@@ -312,97 +304,6 @@ impl Model {
         }
     }
 
-    /// Begins a pass.
-    pub(crate) fn begin(&mut self, last_lsn: u64, durable: u64, synced: u64, now: Now) {
-        self.passes.push(PassLsns { before: last_lsn, after: u64::MAX });
-        (self.durable, self.synced, self.now) = (durable, synced, now);
-    }
-
-    /// Ends a pass and saves a checkpoint, dropping those that no crash can return to.
-    pub(crate) fn end(&mut self, last_lsn: u64) {
-        let pass = self.pass();
-        self.passes[pass].after = last_lsn;
-        self.end_group_pass();
-        self.advance_visible();
-        let keep = self.checkpoints.iter().rposition(|c| c.last_lsn <= self.synced).unwrap_or(0);
-        self.checkpoints.drain(..keep);
-        self.save_checkpoint(last_lsn);
-    }
-
-    /// Restarts from a log that ends at `last_lsn`.
-    pub(crate) fn restart(
-        &mut self,
-        last_lsn: u64,
-        clean: bool,
-        is_takeover: bool,
-        now: Now,
-    ) -> Result<(), String> {
-        let index = self
-            .checkpoints
-            .iter()
-            .rposition(|c| c.last_lsn <= last_lsn)
-            .ok_or("no checkpoint is old enough")?;
-        if self.checkpoints[index].last_lsn != last_lsn {
-            return Err(format!("the log ends at {last_lsn}, inside a pass"));
-        }
-        let Checkpoint { wall_ms, state, events, dedups, .. } = self.checkpoints.swap_remove(index);
-        self.checkpoints.clear();
-        self.state = state;
-        self.state.removed.clear();
-        self.events.truncate(events);
-        self.dedups.truncate(dedups);
-        self.connections.clear();
-        self.waiters.clear();
-        self.subscribers.clear();
-        self.gaps.iter_mut().for_each(|gap| gap.before = None);
-        self.now = now;
-        (self.durable, self.synced) = (last_lsn, last_lsn);
-        self.next_retention_ms = 1000;
-        self.state.queues.retain(|_, q| q.is_stored());
-        for queue in self.state.queues.values_mut() {
-            Rc::make_mut(queue).restart(clean, wall_ms, now.wall_ms, now.mono_ms);
-        }
-        for name in self.queue_names() {
-            self.record_policy_effect(&name, "policy recovered", |p| (p.length_max, p.message_ttl_ms));
-        }
-        for topic in self.state.topics.values_mut() {
-            Rc::make_mut(topic).idle_ms = None;
-        }
-        for group in self.state.groups.values_mut() {
-            Rc::make_mut(group).restart(clean);
-        }
-        if let Some(delayed) = &mut self.state.delayed {
-            Rc::make_mut(delayed).restart();
-        }
-        (self.last_detached_consumer, self.shard_reply) = (0, None);
-        self.job_waits.clear();
-        self.completed.clear();
-        self.expected_events.clear();
-        self.emitted_events.clear();
-        self.routed_events.clear();
-        self.job_events.clear();
-        self.recent = jobs::RecentJobs::default();
-        self.workers.clear();
-        self.restart_jobs(clean, is_takeover);
-        self.run_due_schedules(true);
-        let queues = &self.state.queues;
-        Rc::make_mut(&mut self.state.routing).restart(|name| queues.contains_key(name));
-        self.passes.push(PassLsns { before: last_lsn, after: last_lsn });
-        self.visible = self.events.len();
-        self.save_checkpoint(last_lsn);
-        Ok(())
-    }
-
-    fn save_checkpoint(&mut self, last_lsn: u64) {
-        self.checkpoints.push(Checkpoint {
-            last_lsn,
-            wall_ms: self.now.wall_ms,
-            state: self.state.clone(),
-            events: self.events.len(),
-            dedups: self.dedups.len(),
-        });
-    }
-
     /// Holds back deliveries until the startup record at `lsn` is durable.
     pub(crate) fn hold_deliveries_until(&mut self, lsn: u64) {
         self.startup_lsn = lsn;
@@ -468,90 +369,6 @@ impl Model {
         self.expect_event(EventKind::QueueDeleted, name, &fields);
     }
 
-    /// Returns the monotonic time of the next lease, delay, expiry or pull deadline.
-    pub(crate) fn next_due(&self) -> Option<u64> {
-        let now = self.now;
-        let deadline = |m: &Message| match &m.status {
-            MessageStatus::Ready => None,
-            MessageStatus::Leased(lease) => lease.deadline_ms,
-            MessageStatus::Delayed(due) => Some(*due),
-        };
-        let expiry = |m: &Message| {
-            let due_ms = m.envelope.expires_at_ms;
-            (due_ms > now.wall_ms).then(|| now.mono_ms + due_ms - now.wall_ms)
-        };
-        let messages = self.state.queues.values().flat_map(|q| &q.messages);
-        let due = messages.flat_map(|m| [deadline(m), expiry(m)]).flatten();
-        let delayed = self.delayed_deadlines().filter(|due_ms| *due_ms > now.wall_ms);
-        due.chain(delayed.map(|due_ms| now.mono_ms + due_ms - now.wall_ms))
-            .chain(self.group_deadlines())
-            .chain(self.waiters.iter().map(|w| w.due_ms()))
-            .chain(self.next_job_due())
-            .filter(|due| *due > now.mono_ms)
-            .min()
-    }
-
-    /// Returns whether a lease of a queue with a delivery limit can expire before or after another lease, or
-    /// the queue itself. That order determines the dead letters.
-    pub(crate) fn has_competing_leases(&self) -> bool {
-        let can_expire = |m: &&Message| m.lease().is_some_and(|lease| lease.deadline_ms.is_some());
-        // A lease also postpones the expiry of a quorum queue.
-        let mut limited = self.state.queues.values().filter(|queue| {
-            let properties = &queue.spec.properties;
-            properties.delivery_limit.is_some() || (properties.is_quorum() && properties.expires_ms.is_some())
-        });
-        limited.any(|queue| {
-            let leases = queue.messages.iter().filter(can_expire).count();
-            leases + usize::from(queue.spec.properties.expires_ms.is_some()) > 1
-        })
-    }
-
-    /// Processes everything that has become due.
-    pub(crate) fn tick(&mut self) {
-        self.close_past_minutes();
-        self.fire_job_timers();
-        self.run_due_schedules(false);
-        let mono_ms = self.now.mono_ms;
-        let names: Vec<Name> = self.state.queues.keys().cloned().collect();
-        for name in &names {
-            let is_due = |m: &Message| match &m.status {
-                MessageStatus::Ready => false,
-                MessageStatus::Leased(lease) => lease.deadline_ms.is_some_and(|d| d <= mono_ms),
-                MessageStatus::Delayed(due) => *due <= mono_ms,
-            };
-            if !self.state.queues.get(name).is_some_and(|q| q.messages.iter().any(is_due)) {
-                continue;
-            }
-            let Some(queue) = self.state.queues.get_mut(name).map(Rc::make_mut) else { continue };
-            let mut failed = Vec::new();
-            for message in queue.messages.iter_mut().filter(|m| is_due(m)) {
-                let is_leased = message.lease().is_some();
-                *self
-                    .coverage
-                    .entry(if is_leased { "lease expired" } else { "delay elapsed" })
-                    .or_default() += 1;
-                if is_leased {
-                    failed.push(message.uid);
-                } else {
-                    message.status = MessageStatus::Ready;
-                }
-            }
-            self.fail_deliveries(name, &failed, 0);
-        }
-        // Group timers that were due before the retention sweep fire first.
-        self.expire_group_leases(self.next_retention_ms);
-        self.remove_idle_consumers();
-        for name in &names {
-            self.delete_if_unused(name);
-        }
-        self.apply_topic_retention(&self.limits.clone());
-        self.expire_group_leases(u64::MAX);
-        self.remove_idle_consumers();
-        for name in &names {
-            self.expire(name);
-        }
-    }
-
     /// Returns whether enough of the log is durable that a message must be visible.
     pub(crate) fn must_be_visible(&self, message: &Message) -> bool {
         self.latest_lsn(message.gate) <= self.durable
@@ -580,23 +397,6 @@ impl Model {
         let is_eligible =
             |m: &Message| m.status == MessageStatus::Ready && m.uid < end && !excluded.contains(&m.uid);
         queue.first(is_eligible).filter(|_| self.may_deliver(queue))
-    }
-
-    /// Deletes a queue if its idle time has elapsed.
-    fn delete_if_unused(&mut self, name: &Name) {
-        let Some(queue) = self.state.queues.get(name) else { return };
-        let Some(expires_ms) = queue.spec.properties.expires_ms else { return };
-        let has_waiters = self.waiters.iter().any(|w| w.is_for(queue));
-        if has_waiters {
-            self.touch(name);
-        } else if self.consumer_count(queue) == 0 && queue.used_ms + expires_ms <= self.now.mono_ms {
-            if queue.spec.properties.is_quorum() && queue.messages.iter().any(|m| m.lease().is_some()) {
-                return self.touch(name);
-            }
-            self.record_policy_effect(name, "queue expired by a policy", |p| p.expires_ms);
-            self.drop_queue(name, RemovalReason::QueueAutoDeleted);
-            self.record_coverage("unused queue expired");
-        }
     }
 
     /// Marks a queue as used.
