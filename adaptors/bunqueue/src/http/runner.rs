@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::{Client, Outbound};
 use framegate_broker::{
-    BrokerError, Connection, ConnectionEvent, Effect, JobId, JobReply, JobRequest, JobStats, Reply, Request,
-    RequestId,
+    BrokerError, Connection, ConnectionEvent, ConsumerId, Effect, JobId, JobPull, JobReply, JobRequest,
+    JobStats, Reply, Request, RequestId,
 };
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -37,13 +37,14 @@ pub(crate) struct CommandRunner {
 /// The temporary connection of a pull. Dropping it requeues the jobs, unless the response has them.
 struct PullConnection {
     connection: Connection,
+    consumer: ConsumerId,
     is_answered: bool,
 }
 
 impl Drop for PullConnection {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.connection.report(ConnectionEvent::PullsAbandoned);
+            self.connection.report(ConnectionEvent::PullsUnanswered(vec![self.consumer]));
         }
     }
 }
@@ -123,9 +124,10 @@ impl CommandRunner {
     }
 
     async fn call(&mut self, request: Request) -> Result<Reply, BrokerError> {
-        match &request {
-            Request::Job(job) if matches!(**job, JobRequest::Pull(_)) => self.pull(request).await,
-            Request::Job(job) if matches!(**job, JobRequest::Wait(..)) => self.wait(request).await,
+        let Request::Job(job) = &request else { return self.client.call(request).await };
+        match **job {
+            JobRequest::Pull(JobPull { consumer, .. }) => self.pull(consumer, request).await,
+            JobRequest::Wait(..) => self.wait(request).await,
             _ => self.client.call(request).await,
         }
     }
@@ -146,12 +148,12 @@ impl CommandRunner {
 
     /// Pulls on a temporary connection, so that dropping the future cancels the wait. Pulled jobs stay
     /// active after `finish`.
-    async fn pull(&mut self, request: Request) -> Result<Reply, BrokerError> {
+    async fn pull(&mut self, consumer: ConsumerId, request: Request) -> Result<Reply, BrokerError> {
         let (connection, mut outbox) = self.client.connect("bunqueue over HTTP")?;
         if let Some(tracked) = &self.tracked {
             tracked.set_broker_connection(connection.id());
         }
-        let mut pull = PullConnection { connection, is_answered: false };
+        let mut pull = PullConnection { connection, consumer, is_answered: false };
         pull.connection.submit(vec![(RequestId(1), request)]).await?;
         loop {
             for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {

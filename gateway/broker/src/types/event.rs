@@ -159,11 +159,8 @@ pub enum ConnectionEvent {
     /// [`PublishCheck::route`](crate::PublishCheck::route).
     #[doc(hidden)]
     Routed(KeptRoute),
-    /// No reply to this connection's pulls has reached the client, or will. The waiting pulls end, and everything that
-    /// the connection has leased is requeued without counting an attempt, including jobs that would outlive it.
-    #[doc(hidden)]
-    PullsAbandoned,
-    /// Like [`PullsAbandoned`](Self::PullsAbandoned), for the pulls of these consumers only.
+    /// No reply to the pulls of these consumers has reached the client, or will. Those that wait end, and what they
+    /// have leased is requeued without counting an attempt, including jobs that would outlive the connection.
     #[doc(hidden)]
     PullsUnanswered(Vec<ConsumerId>),
 }

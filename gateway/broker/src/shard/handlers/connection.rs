@@ -93,8 +93,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
                 shard.failed_channels.add_connection(id, FailureScope::Connection { last_id });
             }
         }
-        ConnectionEvent::PullsAbandoned => pull::on_pulls_abandoned(shard, id, None),
-        ConnectionEvent::PullsUnanswered(consumers) => pull::on_pulls_abandoned(shard, id, Some(&consumers)),
+        ConnectionEvent::PullsUnanswered(consumers) => pull::on_pulls_unanswered(shard, id, &consumers),
         // Routing consumes this event.
         ConnectionEvent::Routed(_) => {}
         ConnectionEvent::Draining => {

@@ -143,10 +143,9 @@ pub(super) fn on_call_cancelled(shard: &mut Shard, unread: Vec<Token>) {
     }
 }
 
-/// Ends a connection's pulls, and requeues what they have leased without counting an attempt. `only` restricts
-/// this to some of its consumers.
-pub(super) fn on_pulls_abandoned(shard: &mut Shard, connection: ConnectionId, only: Option<&[ConsumerId]>) {
-    let is_abandoned = |key: &ConsumerKey| key.0 == connection && only.is_none_or(|ids| ids.contains(&key.1));
+/// Ends the pulls of `consumers`, and requeues what they have leased without counting an attempt.
+pub(super) fn on_pulls_unanswered(shard: &mut Shard, connection: ConnectionId, consumers: &[ConsumerId]) {
+    let is_abandoned = |key: &ConsumerKey| key.0 == connection && consumers.contains(&key.1);
     for id in shard.consumers.find_pulls(|pull| is_abandoned(&pull.key)) {
         reply_empty(shard, id);
     }

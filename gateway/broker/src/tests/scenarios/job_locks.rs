@@ -45,7 +45,8 @@ fn abandoned_pull_returns_its_job_without_using_an_attempt() {
         call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
         assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
 
-        rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::PullsAbandoned), rig.now);
+        let event = ConnectionEvent::PullsUnanswered(vec![consumer]);
+        rig.shard.handle(Command::ConnectionEvent(worker.id, event), rig.now);
         rig.disconnect(worker);
         assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Waiting));
         assert_replay_matches(&mut rig);
