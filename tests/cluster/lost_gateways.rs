@@ -1,7 +1,7 @@
 //! The failure of a consumer's gateway is not that consumer's disconnect.
 
 use std::convert::identity;
-use std::io;
+use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
@@ -11,8 +11,9 @@ use harness::peers::amqp::{Amqp, Field};
 use harness::peers::stomp::Stomp;
 use harness::sharding::get;
 use harness::sse::Sse;
+use harness::wait::WAIT_MAX;
 use harness::websocket::Ws;
-use harness::{Gateway, Options, wait_until};
+use harness::{Gateway, Options, http, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
@@ -117,6 +118,81 @@ fn consumers_that_leave_a_healthy_edge_delete_queues_and_fail_deliveries() {
     assert_eq!(lost_messages(&owner), PROTOCOLS.map(queues).concat());
 }
 
+/// Declares the queue `polled`, and returns the connection.
+fn declare_polled(owner: &Gateway) -> Amqp {
+    let mut publisher = Amqp::connect(&owner.address("amqp"));
+    publisher.send_declare(1, "polled", DURABLE, &[]);
+    publisher.expect_method(QUEUE_DECLARE_OK);
+    publisher
+}
+
+/// Sends a poll of `polled` with a short lease. `connection` is the value of that header.
+fn send_poll(edge: &Gateway, connection: &str) -> TcpStream {
+    let address = edge.address("http");
+    let mut socket = TcpStream::connect(&address).expect("a connection");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    let path = "/v1/queues/polled/events?wait=20&lease=4";
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: {connection}\r\n\r\n");
+    socket.write_all(request.as_bytes()).expect("write");
+    socket
+}
+
+/// Returns a poll through `edge` that has been answered with the only message, and whose link stays open.
+fn answer_poll(owner: &Gateway, edge: &Gateway) -> TcpStream {
+    let (mut publisher, mut poll) = (declare_polled(owner), send_poll(edge, "keep-alive"));
+    publisher.publish(1, "", "polled", 0, PERSISTENT, b"held");
+    poll.read_exact(&mut [0]).expect("a response");
+    poll
+}
+
+fn wait_for_long_poll(owner: &Gateway) {
+    wait_until("the long poll", || {
+        let listed = get(owner, "/admin/v1/connections").json();
+        listed["connections"].as_array()?.iter().any(|row| row["transport"] == "long-poll").then_some(())
+    });
+}
+
+/// Waits until the message of `polled` is ready again, and returns the number of its next attempt.
+fn next_attempt(owner: &Gateway) -> Option<u64> {
+    get(owner, "/v1/queues/polled/events?wait=20").json()[0]["framegateattempt"].as_u64()
+}
+
+#[test]
+fn a_poll_that_is_answered_through_a_frozen_edge_uses_no_attempt() {
+    for connection in ["keep-alive", "close"] {
+        let nats = Nats::single();
+        let [owner, edge] = start(&nats, identity);
+        let (mut publisher, _poll) = (declare_polled(&owner), send_poll(&edge, connection));
+        wait_for_long_poll(&owner);
+        edge.signal(Signal::SIGSTOP);
+        publisher.publish(1, "", "polled", 0, PERSISTENT, b"held");
+        assert_eq!(next_attempt(&owner), Some(1), "{connection}");
+    }
+}
+
+#[test]
+fn a_poll_that_is_answered_through_a_healthy_edge_uses_an_attempt() {
+    let nats = Nats::single();
+    let [owner, edge] = start(&nats, identity);
+    let _poll = answer_poll(&owner, &edge);
+    assert_eq!(next_attempt(&owner), Some(2));
+}
+
+#[test]
+fn an_http_pull_that_is_answered_through_a_frozen_edge_uses_no_attempt() {
+    let nats = Nats::single();
+    let [owner, edge] = start(&nats, identity);
+    let call = |method, path, body: &str| {
+        http::request(&owner.address("bunqueue-http"), method, path, &[], body.as_bytes()).json()
+    };
+    let path = "/queues/q/jobs?timeout=20000";
+    let _pull = http::open(&edge.address("bunqueue-http"), "GET", path, &[], b"").expect("a response head");
+    wait_for_long_poll(&owner);
+    edge.signal(Signal::SIGSTOP);
+    call("POST", "/queues/q/jobs", r#"{"jobId": "j", "data": 1, "maxAttempts": 1, "timeout": 4000}"#);
+    assert_eq!(call("GET", path, "")["job"]["id"], "j");
+}
+
 fn with_stomp(options: Options) -> Options {
     options.env("FRAMEGATE_LISTENERS__STOMP__ADDR", "127.0.0.1:0")
 }
@@ -188,8 +264,10 @@ fn links_that_break_beside_the_heartbeat_link_delete_no_queue_and_fail_no_delive
     let edge = Gateway::start_with(options(&nats, "e0", "").env("FRAMEGATE_CLUSTER__EDGE", "true"));
     let _own_links = std::mem::take(&mut *sockets.lock().expect("lock"));
     let _consumers = hold_messages(&owner, &edge);
+    let _poll = answer_poll(&owner, &edge);
     for socket in sockets.lock().expect("lock").drain(..) {
         let _ = socket.shutdown(Shutdown::Both);
     }
     assert_eq!(lost_messages(&owner), [""; 0]);
+    assert_eq!(next_attempt(&owner), Some(1));
 }

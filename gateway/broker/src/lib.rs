@@ -102,6 +102,8 @@ pub use types::job_message::{
     JobOutcome, JobResultCodec,
 };
 pub use types::kv::{KvEntry, WriteBatch};
+#[doc(hidden)]
+pub use types::message::SentLease;
 pub use types::message::{
     Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent,
 };

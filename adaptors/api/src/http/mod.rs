@@ -15,6 +15,7 @@ mod direct;
 mod engine;
 mod json_body;
 mod leases;
+mod link_leases;
 mod long_poll;
 pub mod openapi;
 pub mod origin;
@@ -33,6 +34,8 @@ pub use decompress::{decompress_request, with_decompression};
 pub use direct::DirectRoute;
 pub use engine::{EngineTopics, engine_problem};
 pub use json_body::JsonBody;
+#[doc(hidden)]
+pub use link_leases::LinkLeases;
 #[doc(hidden)]
 pub use long_poll::EndOfInput;
 pub(crate) use long_poll::admit_long_poll;

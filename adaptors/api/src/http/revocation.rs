@@ -12,13 +12,14 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
-use framegate_broker::{Broker, Delivery, Name, Principal, Revocation};
+use framegate_broker::{Broker, Delivery, Name, Principal, Revocation, SentLease};
 use futures_util::future::BoxFuture;
 use http_body::Frame;
 use tokio::sync::watch;
 use tokio::task::{unconstrained, yield_now};
 
 use super::leases::ResponseLeases;
+use super::link_leases::LinkLeases;
 use super::problem::problem_with_reason;
 use super::sse::AcksOnWrite;
 use super::timeout::extend_timeout;
@@ -156,12 +157,16 @@ pub fn unwatch_login() {
 }
 
 /// Ties fetched messages to the response of the current request. If the request fails or is cancelled, or the server
-/// aborts its response, those that are still leased are requeued without counting a delivery attempt.
+/// aborts its response, those that are still leased are requeued without counting a delivery attempt. If a gateway
+/// fails while it forwards the response, their expiry counts no attempt either.
 ///
 /// A route calls this before its next `.await`. Only deliveries with a token are covered.
 pub fn hold_for_response(broker: &Broker, deliveries: &[Delivery]) {
     if deliveries.is_empty() {
         return;
+    }
+    if let Some(link) = LinkLeases::current() {
+        link.add(deliveries.iter().filter_map(|delivery| delivery.token.map(SentLease::Message)));
     }
     let _ = REQUEST.try_with(|request| {
         let mut request = request.borrow_mut();

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
+use framegate_adaptor_api::http::LinkLeases;
 use framegate_adaptor_api::{Client, Outbound};
 use framegate_broker::{
-    BrokerError, Connection, ConnectionEvent, ConsumerId, Effect, JobId, JobPull, JobReply, JobRequest,
-    JobStats, Reply, Request, RequestId,
+    BrokerError, Connection, ConnectionEvent, ConsumerId, Effect, JobId, JobInfo, JobPull, JobReply,
+    JobRequest, JobStats, Reply, Request, RequestId, SentLease,
 };
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -32,6 +33,8 @@ pub(crate) struct CommandRunner {
     tracked: Option<Arc<Tracked>>,
     /// The pull whose jobs are waiting for [`finish`](Self::finish).
     pulled: Option<PullConnection>,
+    /// Set if another gateway forwards the request. A long poll runs in the response body, where it cannot look it up.
+    link: Option<LinkLeases>,
 }
 
 /// The temporary connection of a pull. Dropping it requeues the jobs, unless the response has them.
@@ -57,7 +60,8 @@ pub(crate) fn failure(error: &str) -> Value {
 impl CommandRunner {
     pub(crate) fn new(client: Client, mut handler: Handler, budget: Arc<ResponseBudget>) -> Self {
         handler.set_principal(&client.principal);
-        Self { client, handler, budget, is_query: false, permit: None, tracked: None, pulled: None }
+        let link = LinkLeases::current();
+        Self { client, handler, budget, is_query: false, permit: None, tracked: None, pulled: None, link }
     }
 
     /// Records the broker connection of a pull in `tracked`, so that operators see the two as one client.
@@ -146,6 +150,15 @@ impl CommandRunner {
         wait.await
     }
 
+    /// Lets the server excuse the attempts of `jobs` if the gateway that forwards the response fails.
+    fn record_on_link(&self, jobs: &[JobInfo]) {
+        let Some(link) = &self.link else { return };
+        link.add(jobs.iter().filter_map(|info| {
+            let (vhost, id) = (self.client.vhost.clone(), JobId::clone(&info.job.id));
+            Some(SentLease::Job { vhost, id, started_ms: info.active_ms? })
+        }));
+    }
+
     /// Pulls on a temporary connection, so that dropping the future cancels the wait. Pulled jobs stay
     /// active after `finish`.
     async fn pull(&mut self, consumer: ConsumerId, request: Request) -> Result<Reply, BrokerError> {
@@ -158,7 +171,10 @@ impl CommandRunner {
         loop {
             for effect in outbox.recv().await.ok_or(BrokerError::Stopping)? {
                 if let Effect::Reply(_, reply) = effect {
-                    if matches!(&reply, Ok(Reply::Job(JobReply::Pulled(jobs))) if !jobs.is_empty()) {
+                    if let Ok(Reply::Job(JobReply::Pulled(jobs))) = &reply
+                        && !jobs.is_empty()
+                    {
+                        self.record_on_link(jobs);
                         self.pulled = Some(pull);
                     } else {
                         pull.is_answered = true;

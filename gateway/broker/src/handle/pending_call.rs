@@ -7,6 +7,7 @@ use crate::runtime::Executor;
 use crate::shard::command::Command;
 use crate::types::error::BrokerError;
 use crate::types::ids::Token;
+use crate::types::message::SentLease;
 use crate::types::request::Reply;
 
 type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
@@ -58,6 +59,16 @@ impl Broker {
     pub fn return_unsent(&self, tokens: Vec<Token>) {
         if !tokens.is_empty() {
             self.executor.send(Command::CallCancelled { unread: tokens });
+        }
+    }
+
+    /// Reports leases that may not have reached their client, because its gateway or link has failed. They stay
+    /// valid, but their expiry counts no attempt unless the client renews them first. A lease that has ended is
+    /// ignored. This does not block, and checks no permission.
+    #[doc(hidden)]
+    pub fn excuse_leases(&self, leases: Vec<SentLease>) {
+        if !leases.is_empty() {
+            self.executor.send(Command::ExcuseLeases(leases));
         }
     }
 }

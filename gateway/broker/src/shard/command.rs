@@ -25,6 +25,7 @@ use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
 use crate::types::kv::{KeyRange, KvEntry, KvWrite, ScopedKey};
+use crate::types::message::SentLease;
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
@@ -54,6 +55,8 @@ pub(crate) enum Command {
     CallCancelled {
         unread: Vec<Token>,
     },
+    /// The gateway or link that was to forward these leases has failed.
+    ExcuseLeases(Vec<SentLease>),
     /// A protocol session reports an event on its connection.
     ConnectionEvent(ConnectionId, ConnectionEvent),
     /// All listeners are bound. Holds their names and addresses.

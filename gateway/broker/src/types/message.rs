@@ -7,11 +7,29 @@ use smallvec::SmallVec;
 
 use crate::types::ids::{ConsumerId, Offset, Seq, Token, TopicId};
 use crate::types::internal::is_internal;
+use crate::types::job::JobId;
 use crate::types::job_group::JobGroup;
 use crate::types::name::Name;
 
 /// Routing keys of a message: the key it was published with first, then CC keys.
 pub type Keys = SmallVec<[Name; 1]>;
+
+/// Identifies a lease that an HTTP response carries, and that outlives its request.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum SentLease {
+    /// A fetched message.
+    Message(Token),
+    /// A pulled job, which has no token unless it is locked.
+    Job {
+        /// The job's vhost.
+        vhost: Name,
+        /// The job's id.
+        id: JobId,
+        /// The start of the attempt, as in [`JobInfo::active_ms`](crate::JobInfo::active_ms).
+        started_ms: u64,
+    },
+}
 
 /// Clones routing keys. For a single key, this is much cheaper than `SmallVec::clone`.
 #[inline]

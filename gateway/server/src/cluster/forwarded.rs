@@ -5,13 +5,18 @@
 //! Only the client's own failure may delete an auto-delete queue or count against a delivery limit. The end of a link
 //! and a session's timeout therefore wait for a *probe*: an extra heartbeat, whose echo names the clients that have left.
 //! After a stall, so does a request that takes messages or a session.
+//!
+//! The leases in an HTTP response outlive the link. They are *excused*, so that their expiry counts no attempt, if the
+//! link is lost or the standby fails a probe that follows the response.
 
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::http::LinkLeases;
 use framegate_adaptor_api::task;
 use framegate_broker::ConnectionId;
 use framegate_broker::lock::LockExt as _;
@@ -38,6 +43,9 @@ pub(super) const ECHO_TIME_MAX: Duration = Duration::from_millis(500);
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// How long a request waits for the answer to a probe. By then, the end of its link has had time to arrive.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
+/// The time in which a standby forwards a response before it is probed. With [`ECHO_TIME_MAX`], this stays below the
+/// shortest lease of a poll, which is one second.
+const FORWARD_TIME: Duration = Duration::from_millis(200);
 
 /// Is answered when the standby has echoed a later heartbeat, and dropped if it fails to. The answer is the time
 /// since which the standby has been linked without a stall.
@@ -154,6 +162,31 @@ async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: Co
     }
 }
 
+fn excuse_leases(shard: &Weak<LocalShard>, leases: &LinkLeases) {
+    if let Some(shard) = shard.upgrade() {
+        shard.broker().excuse_leases(leases.take());
+    }
+}
+
+/// Excuses the leases that were sent on `link`, unless its standby is still running after it has got them.
+async fn check_leases(shard: &Weak<LocalShard>, link: NonZeroU64, leases: &LinkLeases) {
+    if leases.is_empty() {
+        return;
+    }
+    sleep(FORWARD_TIME).await;
+    if !leases.is_empty() && timeout(ECHO_TIME_MAX, probe_standby(shard, link)).await != Ok(Some(true)) {
+        excuse_leases(shard, leases);
+    }
+}
+
+/// Checks new leases, which may expire before the link of a frozen standby is given up. Never completes.
+async fn watch_leases(shard: &Weak<LocalShard>, link: NonZeroU64, leases: &LinkLeases) {
+    loop {
+        leases.added().await;
+        check_leases(shard, link, leases).await;
+    }
+}
+
 /// Tells the broker that the connections on `link` end through no fault of their client.
 async fn report_lost(shard: &Weak<LocalShard>, link: NonZeroU64) {
     if let Some(shard) = shard.upgrade() {
@@ -181,6 +214,8 @@ pub(super) struct ClientSignals {
     pub(super) stopping: watch::Receiver<bool>,
     /// Set when the standby has had no heartbeat link for one lease, and a stopped client has had time to read.
     pub(super) abandoned: watch::Receiver<bool>,
+    /// Where HTTP routes record the leases of their responses.
+    pub(super) leases: LinkLeases,
 }
 
 /// Watches `standby` until `stream`, the link of one of its clients, and every receiver of `abandoned` are dropped.
@@ -192,7 +227,12 @@ pub(super) fn watch_standby(
     stream: &mut AcceptedStream,
 ) -> ClientSignals {
     let [stopping, abandoned] = [false; 2].map(watch::Sender::new);
-    let signals = ClientSignals { stopping: stopping.subscribe(), abandoned: abandoned.subscribe() };
+    let leases = LinkLeases::default();
+    let signals = ClientSignals {
+        stopping: stopping.subscribe(),
+        abandoned: abandoned.subscribe(),
+        leases: leases.clone(),
+    };
     let (mut draining, absence_max) = (shard.draining(), node.lease().max(ABSENCE_MIN));
     let (departed, absent) =
         (shard.standbys().departed(&standby), shard.standbys().absent(standby.clone(), absence_max));
@@ -210,6 +250,7 @@ pub(super) fn watch_standby(
         let _ = released.await;
     });
     task::spawn(async move {
+        let is_lost = AtomicBool::new(false);
         let stop = async {
             tokio::select! {
                 () = departed => {}
@@ -223,11 +264,13 @@ pub(super) fn watch_standby(
             if *stopping.borrow() {
                 sleep(FLUSH_TIMEOUT).await;
             }
+            is_lost.store(true, Ordering::Relaxed);
             report_lost(&shard, link).await;
             abandoned.send_replace(true);
         };
         let probe = async {
             if ended.await.is_ok() && !has_client_left(&shard, link).await {
+                is_lost.store(true, Ordering::Relaxed);
                 report_lost(&shard, link).await;
             }
             let _ = release.send(());
@@ -235,6 +278,13 @@ pub(super) fn watch_standby(
         tokio::select! {
             _ = join3(stop, abandon, probe) => {}
             () = abandoned.closed() => {}
+            () = watch_leases(&shard, link, &leases) => {}
+        }
+        if is_lost.load(Ordering::Relaxed) {
+            excuse_leases(&shard, &leases);
+        } else {
+            // After `Connection: close`, this node closes the link before the standby has read the response.
+            check_leases(&shard, link, &leases).await;
         }
         if let Some(shard) = shard.upgrade() {
             let links = &shard.standbys().client_links;

@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
+use axum::http::Version;
 use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::http::LinkLeases;
 use framegate_adaptor_api::sharding::{Handshake, with_client_stopping};
 use futures_util::TryFutureExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -125,12 +127,15 @@ async fn serve_client(
     client: Client,
     signals: Option<ClientSignals>,
 ) -> Result<(), LinkError> {
-    let Some(ClientSignals { stopping, mut abandoned }) = signals else {
-        return serve_until(node, shard, stream, client, shard.draining()).await;
+    let Some(ClientSignals { stopping, mut abandoned, leases }) = signals else {
+        return serve_until(node, shard, stream, client, shard.draining(), None).await;
     };
     // A WebSocket outlives this call and is cut off by its socket, which a blocked publisher does not touch.
-    let served =
-        until_signalled(&mut abandoned, pin!(serve_until(node, shard, stream, client, stopping))).await;
+    let served = until_signalled(
+        &mut abandoned,
+        pin!(serve_until(node, shard, stream, client, stopping, Some(leases))),
+    )
+    .await;
     served.unwrap_or_else(|| Err(LinkError::Failed("its standby sends no heartbeats".to_owned())))
 }
 
@@ -141,6 +146,7 @@ async fn serve_until(
     mut stream: AcceptedStream,
     client: Client,
     stopping: watch::Receiver<bool>,
+    leases: Option<LinkLeases>,
 ) -> Result<(), LinkError> {
     // Direct reads find an end of input that has arrived, even if the reactor has yet to report it.
     stream.unwatch();
@@ -159,7 +165,12 @@ async fn serve_until(
         Some(Service::Http(routes)) => {
             let (router, to_link) = (routes.router().clone(), to_link_response(&client));
             let service = tower::service_fn(move |request: Request| {
-                with_client_stopping(stopping.clone(), router.clone().oneshot(request)).map_ok(to_link)
+                // A standby sends the next HTTP/1 request only after it has forwarded the previous response.
+                if let Some(leases) = leases.as_ref().filter(|_| request.version() != Version::HTTP_2) {
+                    leases.clear();
+                }
+                let response = LinkLeases::scope(leases.clone(), router.clone().oneshot(request));
+                with_client_stopping(stopping.clone(), response).map_ok(to_link)
             });
             // The connection stays open for the requests that a stopping standby still forwards.
             let routes = routes.with_router(Router::new().fallback_service(service));

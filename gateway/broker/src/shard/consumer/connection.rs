@@ -240,7 +240,8 @@ impl ConnectionConsumers {
             QueueKind::Plain | QueueKind::Group => Token(ctx.ids.uuid_v4().as_u128()),
         });
         let deadline_ms = mode.lease_ms.map_or(0, |lease_ms| lease_deadline(lease_ms, ctx));
-        let lease = LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token, is_provisional };
+        let lease =
+            LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token, is_provisional, is_excused: false };
         consumer.leases.insert(key, message.origin.seq, lease, ctx);
         if let Some(pool) = consumer.pool.and_then(|id| self.pools.get_mut(&id)) {
             pool.used += 1;

@@ -20,6 +20,8 @@ pub(crate) struct LeaseEntry {
     pub(crate) token: Option<Token>,
     /// Whether the lease lasts only until the message is sent, because the client does not acknowledge.
     pub(crate) is_provisional: bool,
+    /// Whether the delivery may have been lost between gateways, so that its expiry counts no attempt.
+    pub(crate) is_excused: bool,
 }
 
 /// Leases by sequence number.
@@ -52,6 +54,10 @@ impl LeaseSet {
         self.leases.remove(&seq.0)
     }
 
+    pub(super) fn get_mut(&mut self, seq: Seq) -> Option<&mut LeaseEntry> {
+        self.leases.get_mut(&seq.0)
+    }
+
     pub(super) fn take_all(&mut self) -> Leases {
         mem::take(&mut self.leases)
     }
@@ -60,7 +66,8 @@ impl LeaseSet {
         let deadline_ms = lease_deadline(lease_ms, ctx);
         for seq in seqs {
             if let Some(lease) = self.leases.get_mut(&seq.0) {
-                lease.deadline_ms = deadline_ms;
+                // A client that extends a lease has received it.
+                (lease.deadline_ms, lease.is_excused) = (deadline_ms, false);
             }
         }
         self.arm(key, deadline_ms, ctx);

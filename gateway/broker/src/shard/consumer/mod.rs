@@ -7,6 +7,7 @@
 mod connection;
 mod delivery;
 mod draining;
+mod excused;
 mod lease;
 mod orphans;
 mod single_active;

@@ -10,14 +10,14 @@ use crate::metrics::Metrics;
 use crate::record::{SeqSet, Settled};
 use crate::shard::consumer::{Leases, Released};
 use crate::shard::group::RetryDelay;
-use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED};
 use crate::shard::log::QueueKind;
 use crate::state::is_group;
 use crate::types::event::SettleDetails;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
-use crate::types::message::DeathReason;
+use crate::types::message::{DeathReason, SentLease};
 use crate::types::removal::RemovalReason;
-use crate::types::request::{Outcome, Reply, Settle};
+use crate::types::request::{Lease, Outcome, Reply, Settle};
 
 /// Settles all the deliveries that a request names, or none if any of them is unknown.
 pub(super) fn handle(
@@ -108,11 +108,46 @@ fn wake_or_remove(shard: &mut Shard, key: ConsumerKey) {
 
 pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
     let expired = shard.consumers.expired_leases(key, &mut shard.ctx);
+    let (excused, expired): (Vec<Seq>, Vec<Seq>) =
+        expired.into_iter().partition(|seq| shard.consumers.is_excused(key, *seq));
+    if !excused.is_empty() {
+        requeue_excused(shard, key, excused);
+    }
     if !expired.is_empty()
         && let Some((queue, seqs)) = release(shard, key, expired)
     {
         let plain_messages = job::on_leases_expired(shard, queue, seqs);
         requeue(shard, queue, &plain_messages);
+        wake_or_remove(shard, key);
+    }
+}
+
+/// Marks leases that may not have reached their client. They stay valid, because it may still settle them through
+/// another gateway.
+pub(super) fn excuse_leases(shard: &mut Shard, leases: Vec<SentLease>) {
+    for lease in leases {
+        let held = match lease {
+            SentLease::Message(token) => {
+                let lease = shard.consumers.resolve_lease(DETACHED, Lease::Token(token)).ok();
+                lease.and_then(|(key, seqs)| Some((key, *seqs.first()?)))
+            }
+            SentLease::Job { vhost, id, started_ms } => {
+                shard.log.logged().jobs.find(&vhost, &id).and_then(|(location, _)| {
+                    Some((shard.jobs.attempts.started_at(location, started_ms)?.holder, location.1))
+                })
+            }
+        };
+        if let Some((key, seq)) = held {
+            shard.consumers.set_excused(key, seq, true);
+        }
+    }
+}
+
+/// Ends excused leases whose time is up, and requeues their messages without counting an attempt.
+pub(super) fn requeue_excused(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
+    if let Some((queue, seqs)) = release(shard, key, seqs) {
+        job::retire_tokens(shard, queue, seqs.clone());
+        undo_delivery(shard, queue, &seqs);
         wake_or_remove(shard, key);
     }
 }

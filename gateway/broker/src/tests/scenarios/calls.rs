@@ -13,7 +13,7 @@ use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::group::Member;
 use crate::types::ids::{ConsumerId, Token};
-use crate::types::message::Delivery;
+use crate::types::message::{Delivery, SentLease};
 use crate::types::request::{Fetch, Lease, Outcome, Reply, Request, Settle};
 
 type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
@@ -105,6 +105,35 @@ fn pull_that_is_cancelled_while_its_reply_waits_for_durability_returns_the_messa
     rig.run_until_idle();
     let redelivered = expect_fetched(&mut next);
     assert_eq!(redelivered.iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
+}
+
+/// Fetches a message from `orders` with the default lease of 30 s.
+fn fetch_one(rig: &mut Rig) -> Delivery {
+    let mut answer = call(rig, Request::Fetch(fetch()));
+    rig.run_until_idle();
+    expect_fetched(&mut answer).remove(0)
+}
+
+#[test]
+fn excused_lease_expires_without_an_attempt_unless_its_client_extends_it() {
+    for (is_extended, attempt) in [(false, 1), (true, 2)] {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        rig.call(&mut peer, queue("orders", QueueProperties::default())).expect("declaration failed");
+        rig.put(&mut peer, message("orders", "a"));
+        let token = fetch_one(&mut rig).token.expect("missing token");
+        rig.shard.handle(Command::ExcuseLeases(vec![SentLease::Message(token)]), rig.now);
+        if is_extended {
+            let outcome = Outcome::Extend { lease_ms: 1000 };
+            let settle = Settle { lease: Lease::Token(token), outcome, answer: true };
+            let mut answer = call(&mut rig, Request::Settle(settle));
+            rig.run_until_idle();
+            assert!(matches!(answer.try_recv(), Ok(Ok(Reply::Settled { count: 1 }))));
+        }
+        rig.wait(30_001);
+        rig.run_until_idle();
+        assert_eq!(fetch_one(&mut rig).attempt, attempt);
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{JobOptions, JobReason, JobState};
 use crate::types::job_group::JobSelector;
+use crate::types::message::SentLease;
 use crate::types::request::{
     Define, Effect, JobChange, JobExtend, JobPull, JobReply, JobRequest, NewJob, Publish, Reply, Request,
 };
@@ -74,6 +75,51 @@ fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
     let jobs = pull(&mut rig, &mut peer);
     assert_eq!((ids(&jobs), jobs[0].job.attempts, jobs[0].job.stalls), (vec!["b"], 0, 0));
     assert_replay_matches(&mut rig);
+}
+
+/// Pulls the job `a`, which has one attempt, and reports that its gateway has failed. Returns its token.
+fn pull_excused(
+    rig: &mut Rig,
+    peer: &mut Peer,
+    lock_ms: Option<u64>,
+    timeout_ms: Option<u64>,
+) -> Option<Token> {
+    let terms = JobOptions { max_attempts: 1, timeout_ms, ..options() };
+    push(rig, peer, vec![NewJob { terms, ..new_job("a") }]);
+    let info = pull_with(rig, peer, 1, lock_ms).remove(0);
+    let started_ms = info.active_ms.expect("the job is active");
+    let lease = SentLease::Job { vhost: name("/"), id: info.job.id, started_ms };
+    rig.shard.handle(Command::ExcuseLeases(vec![lease]), rig.now);
+    assert_eq!(state(rig, peer, "a"), Some(JobState::Active));
+    info.token
+}
+
+#[test]
+fn excused_job_uses_no_attempt_when_it_stalls_or_times_out() {
+    for (lock_ms, timeout_ms) in [(None, None), (Some(30_000), None), (Some(90_000), Some(1000))] {
+        let (mut rig, mut peer) = setup();
+        let token = pull_excused(&mut rig, &mut peer, lock_ms, timeout_ms);
+        rig.wait(60_000);
+        rig.run_until_idle();
+        let jobs = pull(&mut rig, &mut peer);
+        assert_eq!((ids(&jobs), jobs[0].job.attempts, jobs[0].job.stalls), (vec!["a"], 0, 0));
+        if token.is_some() {
+            let late = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)]));
+            assert!(matches!(&late, Ok(JobReply::Ignored(indices)) if *indices == [0]), "{late:?}");
+        }
+        assert_replay_matches(&mut rig);
+    }
+}
+
+#[test]
+fn excused_job_uses_its_attempt_after_a_heartbeat() {
+    let (mut rig, mut peer) = setup();
+    pull_excused(&mut rig, &mut peer, None, None);
+    let heartbeat = JobExtend { id: "a".into(), token: None, lock_ms: None, needs_lock: false };
+    call(&mut rig, &mut peer, JobRequest::Extend(vec![heartbeat])).expect("heartbeat failed");
+    rig.wait(60_000);
+    rig.run_until_idle();
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
 }
 
 #[test]

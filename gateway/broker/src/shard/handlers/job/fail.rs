@@ -11,7 +11,7 @@ use super::results::send_reply;
 use super::storage::{remove_job, requeue_job};
 use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
-use crate::shard::handlers::Shard;
+use crate::shard::handlers::{Shard, settle};
 use crate::shard::job::flows::job_key;
 use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{Attempt, Location, dlq, lifecycle};
@@ -78,6 +78,9 @@ pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms
     if remaining_ms > 0 {
         let due_ms = now.mono_ms.saturating_add(remaining_ms);
         return arm_timeout(shard, entry.location, started_ms, due_ms);
+    }
+    if shard.consumers.is_excused(attempt.holder, Seq(seq)) {
+        return settle::requeue_excused(shard, attempt.holder, vec![Seq(seq)]);
     }
     shard.jobs.attempts.retire_token(Some(attempt));
     fail_attempt(shard, &entry, Some(attempt), Failure::new(JobReason::Timeout, "Job timeout exceeded"));

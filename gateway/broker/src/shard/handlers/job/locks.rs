@@ -51,6 +51,8 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
         let Some((location, _)) = shard.log.logged().jobs.find(vhost, &request.id) else { continue };
         let Some(renewal) = shard.jobs.attempts.renew(location, request, &shard.ctx) else { continue };
         count += 1;
+        // A worker that sends a heartbeat has received the job.
+        shard.consumers.set_excused(renewal.attempt.holder, location.1, false);
         if let Some(lease_ms) = renewal.lease_ms {
             shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
             let attempt = for_next_start(shard, renewal.attempt);
@@ -133,6 +135,11 @@ pub(super) fn settle_released(
     }
     shard.jobs.attempts.finish_settling();
     plain
+}
+
+/// Retires the tokens of jobs that were just released, so that a late report is ignored instead of refused.
+pub(crate) fn retire_tokens(shard: &mut Shard, queue: QueueId, seqs: SeqSet) {
+    settle_released(shard, queue, seqs, |shard, _, attempt| shard.jobs.attempts.retire_token(attempt));
 }
 
 /// Ends the attempts that a closed connection abandoned, and adds them to the timelines of their jobs.
@@ -221,7 +228,8 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
             let token = Attempt::stored_token(lock);
             let renewed_ms = takeover_ms.unwrap_or(lock.renewed_ms);
             let deadline_ms = token.map_or(0, |_| monotonic_deadline(renewed_ms, lock.lock_ms, now));
-            (*seq, LeaseEntry { since_ms: now.mono_ms, deadline_ms, token, is_provisional: false })
+            let since_ms = now.mono_ms;
+            (*seq, LeaseEntry { since_ms, deadline_ms, token, is_provisional: false, is_excused: false })
         });
         let consumer = shard.consumers.adopt_leases(queue, insert_all(leases), &mut shard.ctx);
         for ((_, seq), lock) in run {

@@ -36,7 +36,7 @@ pub(crate) use events::{on_expired, send_events};
 pub(crate) use fail::{on_rejected, on_timeout};
 pub(crate) use locks::{
     clear_locks, detach_leases, end_attempt, on_leases_released, on_returned, postpone_stored_locks,
-    recover_locks, save_attempts,
+    recover_locks, retire_tokens, save_attempts,
 };
 pub(crate) use messages::{apply_headers, frame_for_worker};
 pub(crate) use pull::{on_delivered, reply_to_pull};

@@ -8,7 +8,7 @@ use super::locks::{release_job, settle_released};
 use super::storage::requeue_job;
 use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
-use crate::shard::handlers::Shard;
+use crate::shard::handlers::{Shard, settle};
 use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::timers::Timer;
@@ -32,6 +32,9 @@ pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, starte
     let Some(deadline_ms) = attempt.stall_deadline(shard.log.logged(), location) else { return };
     if deadline_ms > shard.ctx.served().wall_ms {
         return arm_stall_timer(shard, location, &attempt);
+    }
+    if shard.consumers.is_excused(attempt.holder, Seq(seq)) {
+        return settle::requeue_excused(shard, attempt.holder, vec![Seq(seq)]);
     }
     let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {
         return;

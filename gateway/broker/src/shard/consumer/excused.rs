@@ -1,0 +1,18 @@
+//! Marks the leases of HTTP responses that a failed gateway or link may not have forwarded.
+
+use super::Consumers;
+use crate::shard::ids::ConsumerKey;
+use crate::types::ids::Seq;
+
+impl Consumers {
+    pub(crate) fn set_excused(&mut self, key: ConsumerKey, seq: Seq, is_excused: bool) {
+        if let Some(lease) = self.get_mut(key).and_then(|consumer| consumer.leases.get_mut(seq)) {
+            lease.is_excused = is_excused;
+        }
+    }
+
+    pub(crate) fn is_excused(&self, key: ConsumerKey, seq: Seq) -> bool {
+        let lease = self.get(key).and_then(|consumer| consumer.leases.entries().get(&seq.0));
+        lease.is_some_and(|lease| lease.is_excused)
+    }
+}
