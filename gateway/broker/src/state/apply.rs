@@ -48,7 +48,7 @@ impl State {
         at: RecordLocation,
     ) {
         self.recover_queue(queue);
-        self.jobs.note_enqueue(queue);
+        self.jobs.note_use(queue);
         if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
             let owner = Owner::Queue(queue);
             let copy = OriginalPublish { content: dedup.content, lsn: at.lsn, offset: None, owner };
@@ -169,6 +169,7 @@ impl State {
                 }
             }
             Record::UpdateQueue { id, spec } => {
+                self.jobs.note_use(id);
                 if let Some(queue) = self.queue_mut(id).filter(|queue| queue.spec.name == spec.name) {
                     queue.set_spec(*spec);
                 }

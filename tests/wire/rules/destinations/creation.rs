@@ -91,3 +91,24 @@ fn the_queue_limit_spares_obliterated_queues_that_a_schedule_or_route_targets() 
     let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
     assert_eq!(queues.map(status), [200, 200, 404]);
 }
+
+#[test]
+fn the_queue_limit_reclaims_only_undeclared_queues_that_the_user_may_delete() {
+    let tenant = ("tenant", "permissions = [{ configure = '^t-.*', write = '^t-.*', read = '^t-.*' }]");
+    let server = Server::start("[limits]\nqueues_max = 8\n", &[tenant]);
+    let post = |user: &str, queue: &str, action: &str| {
+        let route = format!("POST /queues/{queue}/{action}");
+        let body = if action == "jobs" { json!({"data": 1}) } else { json!({}) };
+        server.request(user, "bunqueue-http", &route, body).json()["ok"] == true
+    };
+    let queues = ["foreign", "t-declared", "t-unused"];
+    for queue in queues {
+        assert!(post("root", queue, "jobs") && post("root", queue, "obliterate"));
+    }
+    let durable = args().short(0).text("t-declared").octet(2).table(&[]);
+    server.amqp("root", |client| client.send_method(1, QUEUE_DECLARE, durable));
+
+    assert!((0..=8).any(|n| !post("tenant", &format!("t-{n}"), "jobs")), "the limit is reached");
+    let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
+    assert_eq!(queues.map(status), [200, 200, 404]);
+}

@@ -71,7 +71,7 @@ pub(crate) struct Consumers {
     connections: IdMap<ConnectionId, ConnectionConsumers>,
     wait_lists: QueueTable<WaitList>,
     tokens: IdMap<Token, (ConsumerKey, Seq)>,
-    orphans: IdMap<ConnectionId, BTreeSet<(ConsumerId, Seq)>>,
+    orphans: IdMap<ConnectionId, orphans::Orphans>,
     pulls: IdMap<PullId, Pull>,
     last_pull: PullId,
     last_detached: u32,
@@ -388,7 +388,6 @@ impl Consumers {
             }
             self.remove(key);
         }
-        self.forget_orphans(connection, Some(key.1));
         if let Some(holder) = self.holder(key, queue) {
             holder.pending_pulls += 1;
         }

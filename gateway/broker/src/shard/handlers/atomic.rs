@@ -185,7 +185,7 @@ fn validate(
                     return Err(UNSUPPORTED);
                 };
                 let (key, seqs) = match shard.consumers.resolve_orphans(connection, &settle.lease) {
-                    // The queue was deleted during the lease, so the settlement has no effect.
+                    // The queue was deleted during the lease, so settling an orphan has no effect.
                     Some((consumer, seqs))
                         if !has_writes && !matches!(settle.outcome, Outcome::Extend { .. }) =>
                     {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, define, job, pull, session, settle, undeliverable};
+use super::{Shard, consume, define, expiry, job, pull, session, settle, undeliverable};
 use crate::limits::WORK_BATCH_MAX;
 use crate::shard::command::{NewConnection, Peer};
 use crate::shard::consumer::{Leases, SafeSize};
@@ -162,5 +162,8 @@ pub(super) fn requeue_leases(shard: &mut Shard, id: QueueId, mut leases: Leases)
     shard.consumers.revoke_tokens(&leases);
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_leases(leases.len() as u64);
+    if !leases.is_empty() {
+        expiry::on_leases_ended(shard, id);
+    }
     settle::requeue_abandoned(shard, id, &leases);
 }

@@ -141,8 +141,8 @@ pub(super) fn cancel_all(shard: &mut Shard, queue: QueueId) {
         }
         shard.consumers.remove(entry.key);
         // The events of a deleted group stay in their topic, where a new group can receive them.
-        if !is_group(queue) {
-            shard.consumers.add_orphans(entry);
+        if let Some(state) = shard.log.queue(queue).filter(|_| !is_group(queue)) {
+            shard.consumers.add_orphans(&state.spec.name, entry);
         }
         if entry.was_active {
             shard.emit().consumer(EventKind::ConsumerCancelled, entry.key, queue);

@@ -15,7 +15,7 @@ use crate::types::arguments::RETAINS_EXHAUSTED;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
-use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::{RESERVED_PREFIX, is_relay_queue};
 use crate::types::name::Name;
 use crate::types::properties::compare_specs;
@@ -35,7 +35,12 @@ pub(super) fn handle(
 ) {
     let before = shard.log.last_lsn();
     let result = apply(shard, connection, vhost, request);
-    if shard.log.last_lsn() == before {
+    let has_changed = shard.log.last_lsn() != before;
+    // The reply need not wait for this record: it precedes every later one that could depend on the queue.
+    if let Ok(Reply::Queue(queue)) = &result {
+        job::keep_declared_queue(shard, vhost, &queue.name);
+    }
+    if !has_changed {
         return reply::ungated(shard, to, result);
     }
     shard.log.request_sync();
@@ -206,7 +211,8 @@ pub(super) fn create_queue(
     }
     policy::check_max_queues(shard, vhost, &spec.name)?;
     let max = shard.ctx.shared.limits.queues_max;
-    if shard.topology.counts(vhost).queues >= max && !job::reclaim_obliterated_queue(shard, vhost) {
+    if shard.topology.counts(vhost).queues >= max && !job::reclaim_obliterated_queue(shard, connection, vhost)
+    {
         return Err(BrokerError::Limit { what: "queues per vhost", max: max as u64 });
     }
     install_queue(shard, connection, vhost, spec).inspect(|id| {
@@ -227,6 +233,7 @@ pub(super) fn install_queue(
     let is_durable = spec.durable && !spec.exclusive;
     let marks = if is_durable { restrictions::take(&mut spec.properties) } else { Vec::new() };
     let (id, definition_lsn) = log_definition(shard, vhost, spec)?;
+    skip_orphans(shard, vhost, &name, id);
     arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
     restrictions::store(shard, vhost, &name, &marks);
     shard.topology.add_queue(vhost, name, id);
@@ -240,6 +247,22 @@ pub(super) fn install_queue(
     policy::apply_to_queue(shard, id);
     shard.queues.touch(id, &mut shard.ctx);
     Ok(id)
+}
+
+/// Makes a new queue begin after the unsettled deliveries of earlier queues of its name. Sessions reuse a consumer
+/// id for the pulls from one name, so a late settlement could otherwise remove a message of the new queue.
+fn skip_orphans(shard: &mut Shard, vhost: &Name, name: &Name, id: QueueId) {
+    let is_in_vhost =
+        |connection: ConnectionId| shard.outboxes.peer(connection).is_some_and(|peer| peer.vhost == *vhost);
+    let last = shard.consumers.last_orphan(name, is_in_vhost);
+    if last == 0 {
+        return;
+    }
+    if is_volatile(id) {
+        shard.log.skip_to(id, last + 1);
+    } else {
+        shard.log.append(Record::Delivered { queue: id, upto: Seq(last) });
+    }
 }
 
 /// Allocates a queue's id and adds it to the state. Also returns the LSN of its record, or zero.

@@ -54,6 +54,13 @@ pub(super) fn schedule_head_expiry(shard: &mut Shard, id: QueueId) {
     }
 }
 
+/// Restarts the expiry period of a quorum queue, which was in use until these leases ended.
+pub(super) fn on_leases_ended(shard: &mut Shard, id: QueueId) {
+    if shard.log.properties(id).is_some_and(QueueProperties::is_quorum) {
+        shard.queues.touch(id, &mut shard.ctx);
+    }
+}
+
 /// Deletes a queue that has had no consumer, pull or declaration for its expiry period. A restart resets
 /// that period.
 pub(super) fn on_unused_timer(shard: &mut Shard, id: QueueId) {

@@ -32,6 +32,8 @@ pub(super) fn start(
         Ok(id) => id,
         Err(error) => return reply::ungated(shard, to, Err(error)),
     };
+    let first = shard.log.queue(queue).map_or(0, |state| state.slots.first());
+    shard.consumers.forget_orphans_from((connection, fetch.consumer), Seq(first));
     if let Some(member) = member
         && let Some(pull) = shard.consumers.pull(id)
     {

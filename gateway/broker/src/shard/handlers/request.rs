@@ -169,7 +169,11 @@ pub(super) fn handle_task(
         Task::RefusedPublish(error, answer) => failure::refuse(shard, to, answer, error),
         Task::Job(request, principal, blobs) => {
             shard.outboxes.set_reader(to, &principal, vhost);
+            if connection == DETACHED && !shard.log.logged().jobs.obliterated().is_empty() {
+                shard.jobs.caller = Some(principal.clone());
+            }
             job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
+            shard.jobs.caller = None;
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
         Task::SettleToken(token, request, principal) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, dead_letter, group, job, removal, reply, undeliverable};
+use super::{Shard, consume, dead_letter, expiry, group, job, removal, reply, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::{SeqSet, Settled};
 use crate::shard::consumer::{Leases, Released};
@@ -24,10 +24,10 @@ pub(super) fn handle(
     shard: &mut Shard,
     to: AnswerTo,
     connection: ConnectionId,
-    request: Settle,
+    mut request: Settle,
     details: Option<SettleDetails>,
 ) {
-    shard.consumers.settle_orphans(connection, &request.lease);
+    shard.consumers.settle_orphans(connection, &mut request.lease);
     let (key, seqs) = match shard.consumers.resolve_lease(connection, request.lease) {
         Ok(lease) => lease,
         Err(error) => return reply::ungated(shard, to, Err(error)),
@@ -89,6 +89,9 @@ pub(super) fn release(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) -> Op
     let Released { queue: id, count, pool } = shard.consumers.release(key, &seqs)?;
     if let Some(queue) = shard.queues.get_mut(id) {
         queue.end_leases(count as u64);
+        if count > 0 && queue.unused_ms_max.is_some() {
+            expiry::on_leases_ended(shard, id);
+        }
     }
     if is_group(id) {
         shard.groups.mark_unblocked(id, key);

@@ -58,7 +58,7 @@ pub(crate) struct Queue {
     /// The first message with a TTL of zero that has not been offered to consumers yet, or `u64::MAX`.
     first_zero_ttl_seq: u64,
     /// The queue is deleted after being unused for this long.
-    unused_ms_max: Option<u64>,
+    pub(crate) unused_ms_max: Option<u64>,
     last_used_ms: u64,
     unused_deadline: Deadline,
     /// How often each message was settled as undeliverable.

@@ -97,7 +97,7 @@ pub(crate) struct Jobs {
     /// Completed jobs by archive queue, oldest first.
     completed: BTreeMap<QueueId, Completed>,
     pub(crate) logs: Logs,
-    /// The queues that have received no message since `JobRequest::Obliterate` cleared them.
+    /// The queues that have had no message or declaration since `JobRequest::Obliterate` cleared them.
     obliterated: BTreeSet<QueueId>,
     paused: BTreeSet<QueueId>,
     /// Only non-default limits are stored.
@@ -285,13 +285,13 @@ impl Jobs {
         }
     }
 
-    /// Returns the queues that have received no message since a `JobRequest::Obliterate` cleared them.
-    pub(crate) fn obliterated(&self) -> impl Iterator<Item = QueueId> + '_ {
-        self.obliterated.iter().copied()
+    /// Returns the queues that have had no message or declaration since a `JobRequest::Obliterate`.
+    pub(crate) fn obliterated(&self) -> &BTreeSet<QueueId> {
+        &self.obliterated
     }
 
     /// Marks a queue as in use again.
-    pub(super) fn note_enqueue(&mut self, queue: QueueId) {
+    pub(super) fn note_use(&mut self, queue: QueueId) {
         self.obliterated.remove(&queue);
     }
 

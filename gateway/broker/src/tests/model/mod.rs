@@ -187,6 +187,8 @@ pub(crate) struct Model {
     workers: BTreeMap<Arc<str>, (ConnectionId, JobWorker)>,
     /// The number of jobs created with a placeholder id.
     placeholder_count: u64,
+    /// The names of queues that were deleted during a lease. Their successors may skip sequence numbers.
+    orphaned_names: Vec<Name>,
 }
 
 impl Model {
@@ -242,6 +244,7 @@ impl Model {
             last_detached_consumer: 0,
             workers: BTreeMap::new(),
             placeholder_count: 0,
+            orphaned_names: Vec::new(),
         };
         model.save_checkpoint(0);
         model
@@ -343,7 +346,10 @@ impl Model {
 
     fn create_queue(&mut self, spec: QueueSpec, owner: ConnectionId) {
         let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(owner));
-        let queue = Queue::new(spec, self.allocate_uid(), owner, self.pass(), self.now.mono_ms);
+        let mut queue = Queue::new(spec, self.allocate_uid(), owner, self.pass(), self.now.mono_ms);
+        if self.orphaned_names.contains(&name) {
+            queue.forget_first_seq();
+        }
         self.state.queues.insert(name.clone(), Rc::new(queue));
         if self.apply_policies(&name) {
             self.record_coverage("queue created under a policy");
@@ -358,6 +364,10 @@ impl Model {
 
     /// Deletes a queue with its messages, bindings and consumers.
     fn drop_queue(&mut self, name: &Name, reason: RemovalReason) {
+        if self.state.queues.get(name).is_some_and(|queue| queue.messages.iter().any(|m| m.lease().is_some()))
+        {
+            self.orphaned_names.push(name.clone());
+        }
         self.cancel_consumers(name);
         let messages = self.state.queues.remove(name).map_or(0, |queue| queue.messages.len());
         self.count_removed(reason, messages);

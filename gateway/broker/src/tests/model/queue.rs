@@ -319,6 +319,16 @@ impl Queue {
         self.first_seq_by_run[message.run].map(|base| base + message.ordinal)
     }
 
+    /// Returns whether an unsettled delivery keeps the queue from expiring.
+    pub(super) fn is_kept_by_leases(&self) -> bool {
+        self.spec.properties.is_quorum() && self.messages.iter().any(|m| m.lease().is_some())
+    }
+
+    /// Lets a new queue begin at any sequence number.
+    pub(super) fn forget_first_seq(&mut self) {
+        self.first_seq_by_run = vec![None];
+    }
+
     /// Records an observed sequence number, which determines all others from the same run.
     pub(super) fn record_seq(&mut self, index: usize, seq: Seq) -> Result<(), String> {
         let message = &self.messages[index];

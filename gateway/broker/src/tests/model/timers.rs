@@ -47,6 +47,12 @@ impl Model {
 
     /// Processes everything that has become due.
     pub(crate) fn tick(&mut self) {
+        // A lease that exists now ends no earlier, so this also covers the use at its end.
+        for name in self.queue_names() {
+            if self.state.queues[&name].is_kept_by_leases() {
+                self.touch(&name);
+            }
+        }
         self.close_past_minutes();
         self.fire_job_timers();
         self.run_due_schedules(false);
@@ -99,7 +105,7 @@ impl Model {
         if has_waiters {
             self.touch(name);
         } else if self.consumer_count(queue) == 0 && queue.used_ms + expires_ms <= self.now.mono_ms {
-            if queue.spec.properties.is_quorum() && queue.messages.iter().any(|m| m.lease().is_some()) {
+            if queue.is_kept_by_leases() {
                 return self.touch(name);
             }
             self.record_policy_effect(name, "queue expired by a policy", |p| p.expires_ms);

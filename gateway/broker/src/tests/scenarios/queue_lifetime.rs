@@ -105,6 +105,74 @@ fn unsettled_delivery_prevents_the_expiry_of_a_quorum_queue() {
     assert!(!exists(&mut rig, &mut peer));
 }
 
+#[test]
+fn expiry_period_of_a_quorum_queue_starts_when_its_last_lease_ends() {
+    let settle = |outcome| Request::Settle(settlement(7, &[Seq(1)], outcome));
+    for end in [settle(Outcome::Ack), settle(Outcome::Requeue { delay_ms: 0 }), Request::Recover(None)] {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        let properties = QueueProperties {
+            expires_ms: Some(1000),
+            deliver_durable: false,
+            ..QueueProperties::always_durable()
+        };
+        rig.call(&mut peer, queue("q", properties)).expect("declare failed");
+        lease_first_message(&mut rig, &mut peer);
+        rig.wait(1000);
+        rig.wait(900);
+        rig.call(&mut peer, end).expect("the lease did not end");
+        rig.wait(999);
+        assert!(exists(&mut rig, &mut peer));
+        rig.wait(1);
+        assert!(!exists(&mut rig, &mut peer));
+    }
+}
+
+/// Leases position 1 of `q` to holder 7, replaces the queue, and leases its first message to the same holder.
+/// Returns the position of that message.
+fn lease_from_both_queues(rig: &mut Rig, peer: &mut Peer, durable: bool) -> Seq {
+    lease_first_message(rig, peer);
+    let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false };
+    rig.call(peer, Request::Define(delete)).expect("delete failed");
+    let spec = QueueSpec { name: name("q"), durable, ..QueueSpec::default() };
+    rig.call(peer, Request::Define(Define::Queue(spec))).expect("declare failed");
+    rig.put(peer, message("q", "new"));
+    rig.run_until_idle();
+    match rig.call(peer, pull(7, "q", 1, 0, false)) {
+        Ok(Reply::Fetched { messages, .. }) => Seq(messages[0].origin.seq),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn delivery_of_a_deleted_queue_settles_nothing_in_its_successor() {
+    for (durable, is_atomic) in [(true, false), (true, true), (false, false), (false, true)] {
+        let (mut rig, mut peer) = setup();
+        let new = lease_from_both_queues(&mut rig, &mut peer, durable);
+        let ack = |seq| Request::Settle(settlement(7, &[seq], Outcome::Ack));
+        if is_atomic {
+            commit(&mut rig, &mut peer).expect("commit failed");
+        } else {
+            assert!(matches!(rig.call(&mut peer, ack(Seq(1))), Err(BrokerError::UnknownDelivery)));
+        }
+        rig.call(&mut peer, ack(new)).expect("the new message is still leased");
+    }
+}
+
+#[test]
+fn one_settlement_covers_deliveries_of_a_deleted_queue_and_its_successor() {
+    for is_atomic in [false, true] {
+        let (mut rig, mut peer) = setup();
+        let new = lease_from_both_queues(&mut rig, &mut peer, true);
+        let ack = Request::Settle(settlement(7, &[Seq(1), new], Outcome::Ack));
+        rig.call(&mut peer, if is_atomic { Request::Atomic(vec![ack]) } else { ack }).expect("ack failed");
+        let reply = rig.call(&mut peer, Request::Recover(None));
+        assert!(matches!(reply, Ok(Reply::Settled { count: 0 })), "{reply:?}");
+        rig.run_until_idle();
+        rig.assert_log_matches_state();
+    }
+}
+
 /// Publishes to the new queue `q`, and leases that message to holder 7.
 fn lease_first_message(rig: &mut Rig, peer: &mut Peer) {
     rig.put(peer, message("q", "input"));

@@ -41,7 +41,9 @@ pub(crate) use locks::{
 pub(crate) use messages::{apply_headers, frame_for_worker};
 pub(crate) use pull::{on_delivered, reply_to_pull};
 pub(crate) use query::on_bodies_read;
-pub(crate) use queues::{ensure_queue, on_queue_deleted, reclaim_obliterated_queue, remove_archived};
+pub(crate) use queues::{
+    ensure_queue, keep_declared_queue, on_queue_deleted, reclaim_obliterated_queue, remove_archived,
+};
 pub(crate) use request::handle_request;
 pub(crate) use results::{accept_reply, frame_for_consumer};
 pub(crate) use schedules::{on_schedule_timer, realign_schedules, start_schedules};

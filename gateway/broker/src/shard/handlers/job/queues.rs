@@ -11,7 +11,7 @@ use crate::shard::ids::IdSet;
 use crate::shard::queue::{DELAYED_QUEUE, JOB_ARCHIVE_QUEUE};
 use crate::state::{QueueState, VOLATILE_BIT};
 use crate::types::definition::QueueSpec;
-use crate::types::error::{BrokerError, Kind};
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::job::{JobPhase, JobQueuePolicy};
 use crate::types::name::Name;
@@ -110,19 +110,39 @@ pub(crate) fn on_queue_deleted(shard: &mut Shard, queue: QueueId) {
     shard.jobs.remove_queue(queue);
 }
 
+/// Ends the obliterated state of a queue that a client has declared, so that it is not reclaimed.
+pub(crate) fn keep_declared_queue(shard: &mut Shard, vhost: &Name, name: &Name) {
+    if let Some(id) = find_queue(shard, vhost, name)
+        && shard.log.logged().jobs.obliterated().contains(&id)
+        && let Some(state) = shard.log.queue(id)
+    {
+        let spec = Box::new(state.spec.clone());
+        shard.log.append_synced(Record::UpdateQueue { id, spec });
+    }
+}
+
 /// Deletes one unused queue that was cleared by `Obliterate`, so that a new one fits within the limit.
 /// Returns whether there was one.
 ///
-/// `Obliterate` does not delete the queue itself, because clients of other protocols may still publish to it.
-pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, vhost: &Name) -> bool {
+/// `Obliterate` does not delete the queue itself, because clients of other protocols may still publish to it. The
+/// shard cannot know all of them, so it deletes only what the requesting user could delete. The server's own
+/// identities act for any user, and therefore reclaim nothing.
+pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, connection: ConnectionId, vhost: &Name) -> bool {
+    let login = shard.outboxes.connection_reader(connection);
+    let user = login.as_deref().or(shard.jobs.caller.as_deref());
+    let Some(user) = user.filter(|user| !user.is_internal()) else { return false };
     // Collect the targets at most once, and only if there is a candidate.
     let mut targets = None;
-    let unused = shard.log.logged().jobs.obliterated().find(|queue| {
-        is_unused(shard, vhost, *queue)
-            && !targets.get_or_insert_with(|| targeted_queues(shard, vhost)).contains(queue)
+    let obliterated = shard.log.logged().jobs.obliterated();
+    let unused = obliterated.iter().filter_map(|id| shard.log.queue(*id)).find(|queue| {
+        user.allows(Access::Configure, Kind::Queue, &queue.spec.name, vhost)
+            && is_unused(shard, vhost, queue.id)
+            && !targets.get_or_insert_with(|| targeted_queues(shard, vhost)).contains(&queue.id)
     });
     let Some(queue) = unused else { return false };
-    define::remove_queue(shard, queue, RemovalReason::QueueDeleted);
+    let (id, name) = (queue.id, &queue.spec.name);
+    tracing::info!(%vhost, queue = %name, user = %user.name(), "obliterated queue reclaimed");
+    define::remove_queue(shard, id, RemovalReason::QueueDeleted);
     true
 }
 
