@@ -118,7 +118,8 @@ impl KvStore {
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
         let permit = self.executor.shared().admit(bytes).await?;
         let (reply, result) = oneshot::channel();
-        self.executor.submit(Command::Call { vhost: self.vhost.clone(), task, permit, reply }, 1, bytes)?;
+        let call = Command::Call { vhost: self.vhost.clone(), task, caller: None, permit, reply };
+        self.executor.submit(call, 1, bytes)?;
         self.receive(result).await.map_err(|mut error| {
             destination::filter_error(principal, &self.vhost, &mut error);
             error

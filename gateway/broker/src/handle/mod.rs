@@ -261,8 +261,9 @@ impl Broker {
         metered.count_tasks(std::iter::once(&*task));
         let _poll = metered.track_poll(&task);
         let (reply, response) = oneshot::channel();
-        let _ticket =
-            self.executor.submit_call(Command::Call { vhost: vhost.clone(), task, permit, reply }, bytes)?;
+        let caller = route::may_create_queue(&task).then(|| Box::new(principal.clone()));
+        let call = Command::Call { vhost: vhost.clone(), task, caller, permit, reply };
+        let _ticket = self.executor.submit_call(call, bytes)?;
         let mut reply = PendingCall::new(&self.executor, response).wait().await.map_err(|mut error| {
             destination::filter_error(principal, vhost, &mut error);
             error

@@ -173,6 +173,15 @@ pub(super) fn fanout_bytes(task: &Task) -> usize {
     }
 }
 
+/// Returns false for the frequent tasks that never create a queue.
+pub(super) fn may_create_queue(task: &Task) -> bool {
+    match task {
+        Task::Publish(routed) => routed.publish.create_queue,
+        Task::KvWrite(..) | Task::SettleToken(..) => false,
+        _ => true,
+    }
+}
+
 /// Returns how much of the admission budget a task's messages need.
 pub(super) fn admission_bytes(task: &Task) -> usize {
     match task {

@@ -48,6 +48,8 @@ pub(crate) enum Command {
     Call {
         vhost: Name,
         task: Box<Task>,
+        /// The user, if the task may create a queue.
+        caller: Option<Box<Principal>>,
         permit: Option<Permit>,
         reply: ReplyTo,
     },

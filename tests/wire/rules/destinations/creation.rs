@@ -111,4 +111,7 @@ fn the_queue_limit_reclaims_only_undeclared_queues_that_the_user_may_delete() {
     assert!((0..=8).any(|n| !post("tenant", &format!("t-{n}"), "jobs")), "the limit is reached");
     let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
     assert_eq!(queues.map(status), [200, 200, 404]);
+
+    assert_eq!(server.status("root", "POST /admin/v1/queues", json!({"name": "new"})), 201);
+    assert_eq!(queues.map(status), [404, 200, 404]);
 }

@@ -36,19 +36,21 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
         {
             let _ = reply.send(Err(BrokerError::StorageFailed));
         }
-        Command::Call { vhost, mut task, permit, reply } => {
+        Command::Call { vhost, mut task, caller, permit, reply } => {
             if let Err(error) = shard.ctx.shared.served_vhosts.check_not_removed(&vhost) {
                 let _ = reply.send(Err(error));
                 return;
             }
             let before = shard.log.last_lsn();
             let to = shard.outboxes.register_call(reply);
+            shard.jobs.caller = caller;
             if let Task::Publish(routed) = &mut *task {
                 publish::handle(shard, to, DETACHED, &vhost, routed);
                 overflow::enforce_limits(shard);
             } else {
                 handle_task(shard, to, DETACHED, &vhost, *task);
             }
+            shard.jobs.caller = None;
             shard.log.hold_permit(permit, before);
         }
         Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),
@@ -169,11 +171,7 @@ pub(super) fn handle_task(
         Task::RefusedPublish(error, answer) => failure::refuse(shard, to, answer, error),
         Task::Job(request, principal, blobs) => {
             shard.outboxes.set_reader(to, &principal, vhost);
-            if connection == DETACHED && !shard.log.logged().jobs.obliterated().is_empty() {
-                shard.jobs.caller = Some(principal.clone());
-            }
             job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
-            shard.jobs.caller = None;
         }
         Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
         Task::SettleToken(token, request, principal) => {

@@ -115,7 +115,7 @@ impl Fixture {
         let (vhost, principal) = (name("/"), Principal::unrestricted(name("test")));
         let task = Box::new(route_request(self.executor.shared(), &principal, &vhost, request));
         let (reply, response) = oneshot::channel();
-        let call = Command::Call { vhost, task, permit: None, reply };
+        let call = Command::Call { vhost, task, caller: None, permit: None, reply };
         let ticket = self.executor.submit_call(call, 0).expect("the shard has stopped");
         Call { response, ticket: Some(Box::new(ticket)) }
     }

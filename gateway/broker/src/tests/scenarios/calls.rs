@@ -21,7 +21,7 @@ type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
 fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
     let (reply, answer) = oneshot::channel();
     let task = Box::new(Task::Request(Authorized::unchecked(request)));
-    rig.shard.handle(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
+    rig.shard.handle(Command::Call { vhost: name("/"), task, caller: None, permit: None, reply }, rig.now);
     rig.pass();
     answer
 }

@@ -82,7 +82,7 @@ fn panic_on_the_shard_thread_fails_the_broker() {
     let waker = Waker::from(Arc::new(PanickingWaker));
     assert!(Pin::new(&mut response).poll(&mut Context::from_waker(&waker)).is_pending());
     let task = Box::new(Task::Request(Authorized::unchecked(Request::Query(Query::Stats))));
-    assert!(executor.send(Command::Call { vhost: name("/"), task, permit: None, reply }));
+    assert!(executor.send(Command::Call { vhost: name("/"), task, caller: None, permit: None, reply }));
 
     assert!(executor.run_pass().is_none());
     assert!(executor.shared().failure().borrow().is_some());

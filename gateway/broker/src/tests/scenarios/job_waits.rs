@@ -29,7 +29,8 @@ fn disconnect_and_cancellation_release_a_wait_slot() {
         let user = Principal::unrestricted(name("test"));
         let task = Box::new(route_request(rig.shared(), &user, &name("/"), wait()));
         let (reply, mut response) = oneshot::channel();
-        rig.shard.handle(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
+        rig.shard
+            .handle(Command::Call { vhost: name("/"), task, caller: None, permit: None, reply }, rig.now);
         assert!(response.try_recv().is_err(), "the {previous} still holds the slot");
         drop(response);
         rig.shard.handle(Command::CallCancelled { unread: Vec::new() }, rig.now);

@@ -44,7 +44,7 @@ fn put(rig: &mut Rig, policy: &str, pattern: &str, priority: i64) -> Answer {
 fn call_in_other_vhost(rig: &mut Rig, request: Request) -> Answer {
     let vhost = name("other");
     let task = Box::new(route_request(rig.shared(), &Principal::unrestricted(name("test")), &vhost, request));
-    submit(rig, |reply| Command::Call { vhost, task, permit: None, reply })
+    submit(rig, |reply| Command::Call { vhost, task, caller: None, permit: None, reply })
 }
 
 /// Returns a shard with the queues `q0.dlq`, `q1.retry` and so on, and the queue `q` in another vhost.
