@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use framegate_broker::{BrokerError, Eviction, Reply, Request, RequestId, StoreBatch, StoreRequest};
+use framegate_broker::{
+    BrokerError, Eviction, Reply, Request, RequestId, SessionRequest, StoreBatch, StoreRequest,
+};
 use futures_util::future::BoxFuture;
 
 use super::port::BrokerConnection;
@@ -40,6 +42,7 @@ struct Steps {
     /// The read whose reply the session has not received. The next read waits for it, so that a peer that
     /// does not read makes the server hold at most one page.
     unanswered_read: Option<RequestId>,
+    has_session: bool,
 }
 
 /// The store requests that wait for submission, and the requests before them. It allocates on first use.
@@ -56,6 +59,7 @@ impl StoreQueue {
     ) {
         let steps = self.0.get_or_insert_default();
         steps.len += earlier.len() + 1;
+        steps.has_session |= matches!(request, StoreRequest::Session(SessionRequest::Open(_)));
         if !earlier.is_empty() {
             steps.queued.push_back(Step::Requests(mem::take(earlier)));
         }
@@ -76,6 +80,11 @@ impl StoreQueue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns whether the current broker connection has been asked to open a stored session.
+    pub(super) fn has_session(&self) -> bool {
+        self.0.as_ref().is_some_and(|steps| steps.has_session)
     }
 
     /// Returns the next submission.

@@ -552,7 +552,8 @@ impl<P: Port> Uplink<P> {
     fn renew(&mut self, principal: Principal) -> Result<(), LoginError> {
         let principal = principal.with_protocol(self.registration.protocol());
         let current = self.principal().filter(|(earlier, vhost)| match self.kind {
-            LoginKind::RenewalWithAnyRights => {
+            // Only `SessionRequest::Open` checks that fewer rights strand none of a stored session's messages.
+            LoginKind::RenewalWithAnyRights if !self.store.has_session() => {
                 earlier.name() == principal.name() && principal.may_enter(vhost)
             }
             _ => self.keeps_access(&principal, vhost),

@@ -235,8 +235,9 @@ pub trait Session: Send {
         out: &mut Outbound,
     ) -> Result<(), SessionError>;
 
-    /// Whether a renewal may lose rights while the connection has no topic subscription. The broker does not
-    /// authorize running consumers again, so the session must then cancel those that have lost their right.
+    /// Whether a renewal may lose rights while the connection has no topic subscription or stored session. The
+    /// broker does not authorize running consumers again, so the session must then cancel those that have lost
+    /// their right.
     fn accepts_fewer_rights(&self) -> bool {
         false
     }

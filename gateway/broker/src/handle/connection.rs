@@ -14,7 +14,7 @@ use super::{ShutdownGuard, blob, external, route};
 use crate::destination;
 use crate::limits::{BATCH_FANOUT_BYTES_MAX, FENCED_REQUESTS_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
-use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
+use crate::shard::command::{Batch, Command, NewConnection, Peer, StoreStep, Task};
 use crate::shared::{Meter, Remote, RemotePeer, Shared, Window, mailbox};
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
@@ -156,11 +156,16 @@ impl Connection {
     }
 
     /// Replaces the principal, for example after the client has renewed its credentials.
+    ///
+    /// A stored session adopts the new read permissions, and discards the messages that they forbid. To keep
+    /// those, check first that `principal` [covers](Principal::covers) the current one.
     pub fn set_principal(&mut self, principal: Principal) {
         self.outbox_principal.store(Arc::new(principal.clone()));
         self.submitter.principal = principal;
         if let Some(remote) = self.shared().remote.get() {
             remote.renew(self.id());
+        } else {
+            self.submitter.send_step(StoreStep::Renew(self.principal().clone()));
         }
     }
 

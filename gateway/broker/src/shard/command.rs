@@ -295,6 +295,8 @@ pub(crate) enum StoreStep {
     RequireTakeover(BrokerError),
     /// A request about a stored session in this namespace.
     Session(RequestId, Name, Principal, Authorized<SessionRequest>),
+    /// The connection has a new login, whose read permissions apply to its stored session, if it has one.
+    Renew(Principal),
     /// Sends the result of an earlier step to the session, after the replies before it.
     Answer(RequestId, Result<Reply, BrokerError>),
 }

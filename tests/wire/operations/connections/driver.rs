@@ -145,6 +145,24 @@ async fn connection_closes_when_its_latest_credentials_expire() {
 }
 
 #[tokio::test]
+async fn stored_session_keeps_the_rights_of_its_widest_renewal() {
+    let server = Server::start(|token| match token {
+        "narrow" => Principal::reader(Name::from_static("ann"), Name::from_static("/"), r"^(?:a\..*|#)$"),
+        _ => administrator(token),
+    });
+    let mut client = server.log_in("ann").await;
+    assert_eq!(client.call("NARROW narrow").await, "OK");
+    assert_eq!([client.call("RESUME #").await, client.line().await, client.line().await], ["OK"; 3]);
+    assert_eq!(client.call("RENEW ann").await, "OK");
+    assert_eq!(client.call("NARROW narrow").await, "ERR login refused");
+    client.hang_up().await;
+
+    assert_eq!(server.log_in("bob").await.call("PUB b.new kept").await, "OK");
+    let refusal = server.log_in("narrow").await.call("RESUME #").await;
+    assert!(refusal.starts_with("ERR access to"), "{refusal}");
+}
+
+#[tokio::test]
 async fn connection_limit_counts_each_connection_of_a_user_once() {
     let server = Server::start(|name| administrator(name).with_connections_max(2));
     let (mut first, _second) = (server.log_in("ann").await, server.log_in("ann").await);

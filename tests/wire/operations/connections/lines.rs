@@ -56,6 +56,7 @@ pub(super) struct Lines {
     consumers: ConsumeOrDeclare,
     unacked: Unacked,
     last_id: u32,
+    accepts_fewer_rights: bool,
 }
 
 pub(super) fn open(context: &SessionContext, bug: Bug) -> Box<dyn Session> {
@@ -83,6 +84,10 @@ impl Lines {
             "VHOST" => out.login = Some(Login::new(Credentials::token("ann")).with_vhost(argument)),
             "ANONYMOUS" => out.login = Some(Login::new(Credentials::Anonymous)),
             "RENEW" => out.renew_login(Credentials::token(argument)),
+            "NARROW" => {
+                self.accepts_fewer_rights = true;
+                out.renew_login(Credentials::token(argument));
+            }
             "NAME" => self.name = Some(argument.to_owned()),
             "WILL" => self.will = name,
             "PUB" => out.request(id, Request::Publish(message(words.next()?).into_topic_publish(name?))),
@@ -182,6 +187,10 @@ impl Session for Lines {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         reply_with(out, result)
+    }
+
+    fn accepts_fewer_rights(&self) -> bool {
+        self.accepts_fewer_rights
     }
 
     fn login_renewed(

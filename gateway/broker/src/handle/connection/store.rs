@@ -100,7 +100,7 @@ impl Connection {
 }
 
 impl Submitter {
-    fn send_step(&self, step: StoreStep) {
+    pub(super) fn send_step(&self, step: StoreStep) {
         self.executor.send(Command::Store(Box::new(StoreCommand { connection: self.id, step })));
     }
 }

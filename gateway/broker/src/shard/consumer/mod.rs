@@ -109,6 +109,10 @@ impl Consumers {
         self.wait_lists.remove(queue);
     }
 
+    pub(crate) fn queue_of(&self, key: ConsumerKey) -> Option<QueueId> {
+        self.get(key).map(|consumer| consumer.queue)
+    }
+
     /// Returns a connection's consumers in ascending order.
     pub(crate) fn keys(&self, id: ConnectionId) -> Vec<ConsumerKey> {
         let consumers = self.connections.get(&id).into_iter().flat_map(|c| c.consumers.keys());

@@ -70,7 +70,7 @@ fn run(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
         }
         StoreStep::RequireTakeover(error) => shard.claims.require_takeover(connection, error),
         // After a storage failure, sessions end because their outboxes are closed.
-        StoreStep::Session(..) if !shard.log.is_writable() => {}
+        StoreStep::Session(..) | StoreStep::Renew(_) if !shard.log.is_writable() => {}
         StoreStep::Session(id, _, _, request)
             if shard.failed_channels.contains(connection, id)
                 && !matches!(*request, SessionRequest::Open(_) | SessionRequest::Consume(..)) =>
@@ -81,6 +81,7 @@ fn run(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
             let vhost = peer.vhost.clone();
             session::handle(shard, (connection, id), (vhost, namespace), &principal, request.into_inner());
         }
+        StoreStep::Renew(principal) => session::renew(shard, connection, &principal),
         StoreStep::Answer(id, result) => {
             // A session must not act on a value that a crash could still undo.
             let gate = shard.claims.gate();

@@ -245,6 +245,37 @@ fn only_one_of_two_simultaneous_narrower_logins_is_admitted() {
     assert!(!is_admitted(&mut rig, &mut second, "second", login("a"), BACKLOG));
 }
 
+fn renew(rig: &mut Rig, peer: &Peer, words: &str) {
+    submit(rig, peer, StoreStep::Renew(login(words)));
+    rig.run_until_idle();
+}
+
+#[test]
+fn renewed_member_gets_the_messages_that_it_had_passed_over() {
+    let mut rig = Rig::new();
+    add_absent_member(&mut rig, "b", "b");
+    let mut member = start_member(&mut rig, "a", "a");
+    publish(&mut rig, "b", 2);
+    publish(&mut rig, "a", 1);
+    assert_eq!(member.texts(), ["a.0"]);
+    renew(&mut rig, &member, "a|b");
+    assert_eq!(member.texts(), ["b.0", "b.1"]);
+    rig.shard.check_invariants();
+}
+
+#[test]
+fn login_from_before_a_renewal_is_refused_if_it_would_strand_messages() {
+    let mut rig = Rig::new();
+    let member = join(&mut rig, "member", "a", BACKLOG);
+    renew(&mut rig, &member, "a|b");
+    publish(&mut rig, "b", 2);
+    // The restart precedes the disconnect, which would also store the session.
+    let mut rig = Rig::on(&rig.store, rig.now);
+    let mut peer = rig.connect();
+    assert!(!is_admitted(&mut rig, &mut peer, "member", login("a"), BACKLOG));
+    assert_eq!(start_member(&mut rig, "member", "a|b").texts(), ["b.0", "b.1"]);
+}
+
 #[test]
 fn public_topics_do_not_displace_the_backlog_of_a_group() {
     const LIMIT: u64 = 10;

@@ -17,7 +17,7 @@ use crate::types::principal::Principal;
 use crate::types::request::{Answer, Publish};
 use crate::types::session::SessionSubscription;
 
-/// Tells routing what a session receives, after it has gained or lost a connection.
+/// Tells routing what a session receives, after its connection or its filter has changed.
 pub(super) fn update(shard: &mut Shard, queue: QueueId) {
     let Some(session) = shard.sessions.get(queue) else { return };
     let mut own = session.subscriptions().iter().filter(|subscription| subscription.group.is_empty());
@@ -70,7 +70,7 @@ pub(crate) fn next_for(shard: &mut Shard, id: QueueId, waiter: Waiter, head: u64
 
 /// Removes a message from a session's own queue if its user may not read it. Returns whether it did.
 fn discard_if_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerKey) -> bool {
-    // The connection's login decides instead of the session's filter, because a renewal may have added rights.
+    // The connection's login decides instead of the session's filter, which follows a renewal with a delay.
     if shard.sessions.filter(id).is_some()
         && shard.sessions.get(id).is_some_and(|session| !session.checks_read_permission)
         && let Some(login) = shard.outboxes.connection_reader(key.0)

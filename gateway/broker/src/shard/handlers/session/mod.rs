@@ -69,7 +69,9 @@ pub(super) fn handle(
     let result = match (request, shard.sessions.of_connection(connection)) {
         (SessionRequest::Open(spec), None) => {
             let key = ScopedKey { vhost, namespace, key: spec.id.as_str().into() };
-            open(shard, connection, key, principal, *spec)
+            // The login may have been renewed while the request waited for its claim.
+            let current = shard.outboxes.connection_reader(connection);
+            open(shard, connection, key, current.as_deref().unwrap_or(principal), *spec)
         }
         (SessionRequest::Open(_), Some(_)) => Err(invalid("already has a session")),
         (_, None) => Err(invalid("has no session")),
@@ -158,6 +160,32 @@ fn open(
     }
     shard.sessions.schedule(queue, &mut shard.ctx);
     Ok(Reply::Session(resumed.and_then(|queue| describe_resumed(shard, queue))))
+}
+
+/// Applies and stores the read permissions of a connection's new login, as `open` does for its first one.
+pub(super) fn renew(shard: &mut Shard, connection: ConnectionId, principal: &Principal) {
+    let Some(queue) = shard.sessions.of_connection(connection) else { return };
+    let Some(session) = shard.sessions.get(queue) else { return };
+    let filter = principal.read_filter(&session.key.vhost);
+    if shard.sessions.filter(queue) == filter.as_ref() {
+        return;
+    }
+    unwanted::set_filter(shard, queue, filter);
+    audience::update(shard, queue);
+    // The consumers of shared subscriptions may now read messages that they have passed over.
+    for key in shard.consumers.keys(connection) {
+        if let Some(source) = shard.consumers.queue_of(key)
+            && source != queue
+            && shard.log.queue(source).is_some_and(|state| state.spec.name == SESSION_QUEUE)
+        {
+            shard.queues.forget_recipient(source, shard.consumers.recipient(key));
+        }
+    }
+    let before = shard.log.last_lsn();
+    save(shard, queue);
+    if shard.log.last_lsn() != before {
+        shard.log.request_sync();
+    }
 }
 
 fn describe_resumed(shard: &Shard, queue: QueueId) -> Option<Box<ResumedSession>> {
