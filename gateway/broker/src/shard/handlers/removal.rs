@@ -1,10 +1,11 @@
 //! Removes messages from queues. Every removal has a reason and is counted.
 
-use super::Shard;
+use super::{Shard, restrictions};
 use crate::invariant::Invariant as _;
 use crate::record::{Record, SeqSet};
 use crate::shard::ids::is_volatile;
 use crate::shard::work::Purge;
+use crate::types::arguments::RETAINS_EXHAUSTED;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::removal::RemovalReason;
 
@@ -30,19 +31,22 @@ fn clear_message_state(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
     }
 }
 
-/// Removes all ready messages and deferred dead letters, and returns their number.
+/// Removes all ready messages, and the parked ones of a queue that retains exhausted messages. Returns their
+/// number. Other queues keep the dead letters that await an at-least-once target, as in RabbitMQ.
 ///
 /// The purge is logged and visible to clients immediately, but the messages are deleted from the queue state
 /// in batches.
 pub(super) fn purge(shard: &mut Shard, id: QueueId) -> u64 {
     let ready = shard.queues.ready_count(id, &shard.log);
+    let purges_parked = restrictions::applies(shard, id, RETAINS_EXHAUSTED);
     let Some((state, queue)) =
         shard.log.queue(id).zip(shard.queues.get_mut(id)).invariant("a purged queue exists")
     else {
         return 0;
     };
-    let dead_letters = SeqSet::from_unsorted(queue.parked(Seq(0)).collect());
-    let mut count = dead_letters.len();
+    let parked =
+        if purges_parked { SeqSet::from_unsorted(queue.parked(Seq(0)).collect()) } else { SeqSet::default() };
+    let mut count = parked.len();
     if let Some(seqs) = queue.begin_purge(state) {
         count += ready;
         if !is_volatile(id) {
@@ -50,7 +54,7 @@ pub(super) fn purge(shard: &mut Shard, id: QueueId) -> u64 {
         }
         continue_purge(shard, Purge::new(id, seqs));
     }
-    remove(shard, id, &dead_letters, RemovalReason::Purged);
+    remove(shard, id, &parked, RemovalReason::Purged);
     count
 }
 

@@ -212,10 +212,26 @@ fn redeclaring_enables_at_least_once_durably_and_a_backlog_drains_at_once() {
 }
 
 #[test]
-fn purge_removes_dead_letters_that_await_a_retry() {
-    let mut scenario = Scenario::new(at_least_once(dead_letter_to("missing")));
+fn purge_keeps_dead_letters_that_await_an_at_least_once_target() {
+    let mut scenario = Scenario::new(at_least_once(dead_letter_to("target")));
     scenario.put("q", &["a", "b"]);
     scenario.settle_head(Outcome::Reject);
+    let purged = scenario.call(Request::Define(Define::Purge(name("q"))));
+    assert!(matches!(purged, Reply::Removed { messages: 1 }), "{purged:?}");
+    scenario.call(queue("target", QueueProperties::default()));
+    scenario.wait(1000);
+    assert_eq!(scenario.drain("target"), ["a"]);
+    assert!(scenario.drain("q").is_empty());
+}
+
+#[test]
+fn purge_removes_retained_exhausted_messages() {
+    let mut properties = QueueProperties { delivery_limit: Some(0), ..Default::default() };
+    properties.retain_exhausted();
+    let mut scenario = Scenario::new(properties);
+    scenario.put("q", &["a", "b"]);
+    scenario.settle_head(Outcome::Requeue { delay_ms: 0 });
+    assert_eq!(info(&mut scenario.rig, &mut scenario.peer, "q").parked, 1);
     scenario.call(Request::Define(Define::Purge(name("q"))));
     scenario.wait(1000);
     scenario.put("q", &["c"]);
