@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use crate::support::{Client, anyone, consumer, frame, name, seq, start, start_on, text};
+use crate::support::{Client, anyone, consumer, frame, name, seq, start, start_on, text, wait_until};
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Credit, Define, Effect, Fetch, Lease, Limits, Outcome, PoolId,
     Publish, Query, QueueProperties, QueueSpec, Reply, Request, Settle,
@@ -56,6 +57,19 @@ async fn call_gets_a_reply_in_every_confirm_mode() {
     broker.refuse_publishes();
     let reply = broker.call(&anyone(), &name("/"), transient("q", "m", Answer::Watermark)).await;
     assert!(matches!(reply, Err(BrokerError::Stopping)), "{reply:?}");
+}
+
+#[tokio::test]
+async fn queue_does_not_expire_while_the_broker_stops() {
+    let (broker, _store) = start();
+    let (mut worker, mut observer) = (Client::new(&broker), Client::new(&broker));
+    worker.declare_with("q", QueueProperties { expires_ms: Some(1000), ..Default::default() }).await;
+    worker.consume(1, "q", None).await;
+    broker.refuse_publishes();
+    drop(worker);
+    let past_expiry = broker.outage_time() + Duration::from_millis(1500);
+    wait_until("the stop to outlast the expiry", || broker.outage_time() > past_expiry).await;
+    observer.call(Request::Consume(consumer(1, "q", None))).await.expect("the queue has expired");
 }
 
 #[tokio::test]

@@ -398,7 +398,7 @@ impl Broker {
     }
 
     /// Returns the total time in which this broker could not serve its clients, because its fence was closed,
-    /// its store made no progress or its process was frozen.
+    /// its store made no progress, its process was frozen or it was stopping.
     ///
     /// A timeout for a client's inactivity should be extended by the growth of this value.
     #[must_use]
@@ -492,6 +492,8 @@ impl Broker {
     }
 
     /// Rejects all further publishes, including blocked ones. Other requests continue to work.
+    ///
+    /// This begins the stop, so the timeouts for a client's inactivity, such as queue expiry, no longer advance.
     pub fn refuse_publishes(&self) {
         self.shared().stopping.store(true, Ordering::Release);
         self.shared().gate.open_permanently();

@@ -71,7 +71,7 @@ impl ShardDriver {
         if self.meter.is_due(now.mono_ms) {
             let log = self.shard.log();
             let waits_at = (log.blocks_in_flight() > 0).then(|| log.durable_lsn());
-            let total_ms = self.meter.observe(now.mono_ms, self.shard.is_fenced(), waits_at);
+            let total_ms = self.meter.observe(now.mono_ms, self.shard.is_out_of_service(), waits_at);
             self.shard.set_outage_time(now, total_ms);
             if let Some(outages) = &self.outages {
                 outages.publish(now.mono_ms, total_ms);

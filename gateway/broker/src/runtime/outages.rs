@@ -1,7 +1,8 @@
 //! Measures outages: the time in which the shard could not serve its clients.
 //!
-//! There is an outage while the fence is closed, while the store makes no progress (which includes a full
-//! disk), and while the shard does not run, as in a frozen process. *Service time* is time without the outages.
+//! There is an outage while the fence is closed or the broker is stopping, while the store makes no progress
+//! (which includes a full disk), and while the shard does not run, as in a frozen process.
+//! *Service time* is time without the outages.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -20,7 +21,8 @@ const WRITE_MS_MAX: u64 = 500;
 pub(super) struct OutageMeter {
     total_ms: u64,
     observed_ms: u64,
-    was_fenced: bool,
+    /// Whether the shard was fenced or stopping at the last observation.
+    was_closed: bool,
     /// The durable LSN, and since when writes have been waiting for it to advance.
     waiting: Option<(Lsn, u64)>,
 }
@@ -32,13 +34,13 @@ impl OutageMeter {
     }
 
     /// Accounts for the time since the last observation, and returns the total. `waits_at` is the durable LSN,
-    /// if writes are in flight. An interval in which the fence changes counts in the clients' favour.
-    pub(super) fn observe(&mut self, now_ms: u64, is_fenced: bool, waits_at: Option<Lsn>) -> u64 {
+    /// if writes are in flight. An interval in which `is_closed` changes counts in the clients' favour.
+    pub(super) fn observe(&mut self, now_ms: u64, is_closed: bool, waits_at: Option<Lsn>) -> u64 {
         let last_ms = std::mem::replace(&mut self.observed_ms, now_ms);
-        let was_fenced = std::mem::replace(&mut self.was_fenced, is_fenced);
+        let was_closed = std::mem::replace(&mut self.was_closed, is_closed);
         self.waiting =
             waits_at.map(|lsn| self.waiting.filter(|(earlier, _)| *earlier == lsn).unwrap_or((lsn, last_ms)));
-        let from_ms = if was_fenced || is_fenced || now_ms - last_ms > GAP_MS_MAX {
+        let from_ms = if was_closed || is_closed || now_ms - last_ms > GAP_MS_MAX {
             last_ms
         } else {
             self.waiting.map_or(now_ms, |(_, since_ms)| (since_ms + WRITE_MS_MAX).clamp(last_ms, now_ms))
@@ -83,7 +85,7 @@ mod tests {
     fn a_closed_fence_and_a_gap_count_in_full() {
         let mut meter = OutageMeter::default();
         let steps = [(250, false), (500, true), (750, true), (1000, false), (1750, false), (9750, false)];
-        let totals = steps.map(|(now_ms, is_fenced)| meter.observe(now_ms, is_fenced, None));
+        let totals = steps.map(|(now_ms, is_closed)| meter.observe(now_ms, is_closed, None));
         assert_eq!(totals, [0, 250, 500, 750, 750, 8750]);
     }
 

@@ -29,8 +29,9 @@ pub(super) struct OutageProgress {
 }
 
 impl Shard {
-    pub(crate) fn is_fenced(&self) -> bool {
-        !self.ctx.shared.fence.is_open()
+    /// Returns whether the fence is closed or the broker is stopping. A client cannot reconnect in either case.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        !self.ctx.shared.fence.is_open() || self.ctx.shared.stopping.load(Ordering::Acquire)
     }
 
     /// Sets the total length of the outages until `now`, which postpones the timers that wait for clients.
