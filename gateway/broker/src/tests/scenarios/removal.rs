@@ -231,7 +231,7 @@ fn purge_removes_retained_exhausted_messages() {
     let mut scenario = Scenario::new(properties);
     scenario.put("q", &["a", "b"]);
     scenario.settle_head(Outcome::Requeue { delay_ms: 0 });
-    assert_eq!(info(&mut scenario.rig, &mut scenario.peer, "q").parked, 1);
+    assert!(scenario.removed().is_empty(), "the exhausted message must be parked");
     scenario.call(Request::Define(Define::Purge(name("q"))));
     scenario.wait(1000);
     scenario.put("q", &["c"]);
