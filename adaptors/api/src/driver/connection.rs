@@ -40,8 +40,7 @@ use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{
-    HALF_CLOSED_TIMEOUT, OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE,
-    WRITE_TIMEOUT,
+    OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE, WRITE_TIMEOUT,
 };
 use super::metrics::DriverMetrics;
 use super::port::Port;
@@ -78,6 +77,8 @@ pub(super) struct Connection<P: Port, W> {
     ending: Option<Box<Ending>>,
     /// Why the socket is unusable, while the session handles the input that had already arrived.
     socket_lost: Option<Box<CloseReason>>,
+    /// Whether a write has failed before the end of the input, which is still read.
+    has_unread_input: bool,
     /// Whether the reason for closing has been reported.
     has_ended: bool,
     will: Will,
@@ -148,6 +149,7 @@ where
             phase: Phase::Open,
             ending: None,
             socket_lost: None,
+            has_unread_input: false,
             has_ended: false,
             will: Will::None,
             is_woken: false,
@@ -291,7 +293,7 @@ where
             }
             match written.status {
                 Poll::Ready(Ok(())) => busy = true,
-                Poll::Ready(Err(error)) => self.on_socket_lost(CloseReason::Failed(error), now),
+                Poll::Ready(Err(error)) => return self.on_write_failed(error, now),
                 Poll::Pending if written.bytes > 0 => self.blocked_since = Some(now),
                 Poll::Pending => self.blocked_since = self.blocked_since.or(Some(now)),
             }
@@ -454,7 +456,7 @@ where
     }
 
     fn read(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        if !matches!(self.phase, Phase::Open) {
+        if !self.is_reading() {
             return false;
         }
         let is_batching = self.uplink.read_paused_until().is_some();
@@ -500,13 +502,7 @@ where
                 self.track_unfinished(now);
                 return Some(bytes);
             }
-            Input::Eof => {
-                self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT };
-                // A browser discards what it receives after its close frame, so no further message is taken.
-                if self.transport.has_peer_closed() {
-                    self.uplink.stop_deliveries();
-                }
-            }
+            Input::Eof => self.on_eof(now),
             Input::Closed => self.on_socket_lost(CloseReason::Peer, now),
             Input::Failed(error) => self.on_socket_lost(CloseReason::Failed(error), now),
             Input::Session(error) => self.apply_output(Err(error), now),

@@ -19,6 +19,14 @@ const BUFFER_BYTES_MIN: usize = 2 * 1024;
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// How long a write to the client may block. Meanwhile, the tunnel cannot notice that the link has closed.
 const CLIENT_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the input of a client that has left may take to reach the link.
+const LAST_INPUT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a copy has ended, other than by a failed read or a timeout.
+enum CopyEnd {
+    Eof,
+    WriteFailed,
+}
 
 /// The direction of a copy.
 enum Towards<'a> {
@@ -43,12 +51,23 @@ pub(crate) async fn tunnel(
         )
         .await;
         let _ = to_owner.shutdown().await;
-        std::future::pending::<()>().await;
     };
     let mut linger = Linger::new(Instant::now());
-    tokio::select! {
-        _ = copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, Towards::Client(&mut linger)) => {}
-        () = input => {}
+    {
+        let mut input = pin!(input);
+        let towards = Towards::Client(&mut linger);
+        let mut output = pin!(copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, towards));
+        tokio::select! {
+            ended = &mut output => {
+                // The client has left, but its socket may still hold its last requests.
+                if matches!(ended, Ok(CopyEnd::WriteFailed)) {
+                    let _ = timeout(LAST_INPUT_TIMEOUT, &mut input).await;
+                }
+            }
+            () = &mut input => {
+                let _ = output.await;
+            }
+        }
     }
     let discard_input = async {
         to_client.shutdown().await?;
@@ -63,7 +82,7 @@ async fn copy(
     to: &mut (impl AsyncWrite + Unpin),
     write_timeout: Duration,
     mut towards: Towards<'_>,
-) -> io::Result<()> {
+) -> io::Result<CopyEnd> {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES_MIN);
     loop {
         let (bytes, is_closed) = poll_fn(|context| {
@@ -72,7 +91,7 @@ async fn copy(
         })
         .await?;
         if bytes == 0 {
-            return Ok(());
+            return Ok(CopyEnd::Eof);
         }
         if is_closed && let Towards::Owner(end) = &towards {
             end.record();
@@ -81,7 +100,9 @@ async fn copy(
             to.write_all(&buffer).await?;
             to.flush().await
         };
-        timeout(write_timeout, write).await??;
+        if timeout(write_timeout, write).await?.is_err() {
+            return Ok(CopyEnd::WriteFailed);
+        }
         if let Towards::Client(linger) = &mut towards {
             linger.add(buffer.len(), Instant::now());
         }
@@ -106,6 +127,19 @@ mod tests {
         let start = Instant::now();
         tunnel(client_side, link, LinkEnd::default(), stopping).await;
         assert_eq!(start.elapsed().as_secs(), CLIENT_WRITE_TIMEOUT.as_secs() + 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn input_is_forwarded_after_a_write_to_the_client_fails() {
+        let ((mut client, client_side), (mut owner, link)) = (duplex(1024), duplex(8));
+        let (_stop, stopping) = watch::channel(false);
+        client.write_all(&[1; 1024]).await.unwrap();
+        drop(client);
+        owner.write_all(b"event").await.unwrap();
+        let mut received = Vec::new();
+        let forward = tunnel(client_side, link, LinkEnd::default(), stopping);
+        let ((), read) = tokio::join!(forward, owner.read_to_end(&mut received));
+        assert_eq!(read.unwrap(), 1024);
     }
 
     #[tokio::test]

@@ -43,7 +43,8 @@ where
                 self.uplink.check = PeerCheck::Passed(now);
             }
             // The reply to a close frame may have been sent already, and no delivery can follow it.
-            self.uplink.finish_check(has_left || self.transport.has_peer_closed());
+            let is_unwritable = self.transport.has_peer_closed() || self.socket_lost.is_some();
+            self.uplink.finish_check(has_left || is_unwritable);
         }
     }
 

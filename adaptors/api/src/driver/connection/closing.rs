@@ -1,5 +1,6 @@
 //! The ways in which a connection closes.
 
+use std::io;
 use std::task::{Context, Poll};
 
 use framegate_broker::{BrokerError, ConnectionEvent};
@@ -26,11 +27,46 @@ impl<P: Port, W: Transport> Connection<P, W>
 where
     P::Feed: 'static,
 {
-    /// Aborts the connection, unless the session has yet to handle packets that the peer sent before it left.
+    /// Returns whether the socket may have more input for the session.
+    pub(super) fn is_reading(&self) -> bool {
+        matches!(self.phase, Phase::Open) || (self.has_unread_input && self.is_live())
+    }
+
+    pub(super) fn on_eof(&mut self, now: Instant) {
+        self.has_unread_input = false;
+        self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT };
+        // A browser discards what it receives after its close frame, so no further message is taken.
+        if self.transport.has_peer_closed() {
+            self.uplink.stop_deliveries();
+        }
+    }
+
+    /// Gives up on the output, but keeps reading what the peer sent before it left. Returns `true`, because
+    /// another round must follow.
+    pub(super) fn on_write_failed(&mut self, error: io::Error, now: Instant) -> bool {
+        // A WebSocket refuses messages after the peer's close frame, which is an ordinary close.
+        let reason =
+            if self.transport.has_peer_closed() { CloseReason::Peer } else { CloseReason::Failed(error) };
+        self.has_unread_input = matches!(self.phase, Phase::Open);
+        self.close_without_socket(reason, now);
+        true
+    }
+
+    /// Handles the end of the input of a socket that is unusable.
     pub(super) fn on_socket_lost(&mut self, reason: CloseReason, now: Instant) {
+        self.has_unread_input = false;
+        let reason = self.socket_lost.take().map_or(reason, |first| *first);
+        self.close_without_socket(reason, now);
+    }
+
+    /// Aborts the connection, unless packets that the peer sent before it left have yet to reach the broker.
+    fn close_without_socket(&mut self, reason: CloseReason, now: Instant) {
+        self.uplink.take_held_acks();
         // A postponed close has yet to flush the requests that preceded it.
-        let has_work =
-            self.transport.has_deferred_input() || self.uplink.has_unchecked || self.ending.is_some();
+        let has_work = self.has_unread_input
+            || self.transport.has_deferred_input()
+            || !self.uplink.idle()
+            || self.ending.is_some();
         if !self.is_live() || !has_work {
             return self.abort(reason);
         }
@@ -38,13 +74,14 @@ where
         self.socket_lost = Some(Box::new(reason));
         self.blocked_since = None;
         self.transport.discard_output();
-        self.uplink.take_held_acks();
+        // Further deliveries would be discarded, which loses those with automatic acks.
+        self.uplink.stop_deliveries();
     }
 
     /// Closes a half-closed connection once its replies are written, or without a socket, once its input is
     /// handled. Returns whether it did.
     pub(super) fn finish_half_close(&mut self, now: Instant) -> bool {
-        if !matches!(self.phase, Phase::HalfClosed { .. }) || !self.uplink.idle() {
+        if !matches!(self.phase, Phase::HalfClosed { .. }) || self.has_unread_input || !self.uplink.idle() {
             return false;
         }
         let is_waiting = self.uplink.awaits_prompt_reply()
@@ -62,7 +99,7 @@ where
 
     /// Closes a half-closed connection whose time is up, even if the session has yet to handle some of its input.
     pub(super) fn expire_half_close(&mut self, now: Instant) {
-        if self.transport.has_deferred_input() {
+        if self.has_unread_input || self.transport.has_deferred_input() {
             self.uplink.registration.report_dropped_input();
         }
         self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now);
@@ -135,7 +172,7 @@ where
         self.set_flushed();
         // A stop waits for the output, so requeueing its messages would only repeat them. After the peer's close
         // frame, that output can no longer be sent.
-        if !self.transport.has_peer_closed() {
+        if !self.transport.has_peer_closed() && self.socket_lost.is_none() {
             self.uplink.release_acks();
         }
         self.feeds.report_positions(&mut *self.session, &mut self.out);

@@ -56,6 +56,20 @@ async fn half_closed_peer_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unread_requests_are_submitted_when_a_write_fails() {
+    let mut fixture = Fixture::new(1 << 20, 1 << 20, FakeSession::default());
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    // The first replies fail to be written while the request is beyond the read buffer.
+    fixture.send(&format!("{}ask\n", "echo refused\n".repeat(10_000))).await;
+    drop(fixture.client);
+    fixture.task.await.unwrap();
+    assert!(fixture.broker.has_batch());
+    assert_eq!(fixture.broker.batch().await, [1]);
+    assert_eq!(fixture.broker.open_connections(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn final_requests_are_submitted_before_closing() {
     let mut fixture = Fixture::start();
     fixture.send("echo up\n").await;

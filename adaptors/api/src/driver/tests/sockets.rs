@@ -156,6 +156,21 @@ async fn last_message_is_submitted_before_closing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn requests_before_a_close_frame_are_submitted_when_a_write_fails() {
+    let mut pair = pair(MessageFormat::Text);
+    pair.text("echo up\n");
+    pair.expect_text("up\n").await;
+    pair.receive.close();
+    pair.text("echo refused\nask\n");
+    pair.send.send(Message::Close(None)).unwrap();
+    drop(pair.send);
+    pair.task.await.unwrap();
+    assert!(pair.broker.has_batch());
+    assert_eq!(pair.broker.batch().await, [1]);
+    assert_eq!(pair.broker.open_connections(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn message_of_the_wrong_kind_closes_with_1003() {
     let text = pair(MessageFormat::Text);
     text.send.send(Message::Binary(Bytes::from_static(b"echo a\n"))).unwrap();
