@@ -44,7 +44,7 @@ pub(super) fn validate(gateway: &Gateway, caller: &Caller, config: &Value) -> Re
     gateway.settings.sink(url).map_err(|reason| Fault::field("url", format!("{url}: {reason}")))?;
     match parse_secret(config) {
         Some(Err(reason)) => Err(Fault::field("authentication.credentials", format!("the secret {reason}"))),
-        _ => gateway.tasks.reserve(caller.name(), document::heap_bytes(config), gateway.clock.now()),
+        _ => gateway.tasks.reserve(caller.owner(), document::heap_bytes(config), gateway.clock.now()),
     }
 }
 

@@ -307,8 +307,8 @@ impl TaskTable {
     }
 
     /// Evicts ended tasks until `bytes` of client input fit the memory budget. Fails if they do not fit.
-    pub(crate) fn reserve(&self, owner: &str, bytes: usize, now: Now) -> Result<(), Fault> {
-        self.lock().reserve(owner, bytes, now)
+    pub(crate) fn reserve(&self, owner: Owner<'_>, bytes: usize, now: Now) -> Result<(), Fault> {
+        self.lock().reserve((owner.name, Some(owner.account)), bytes, now)
     }
 
     /// Returns a push configuration and a reader of its undelivered events.
