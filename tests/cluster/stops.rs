@@ -156,3 +156,52 @@ fn a_worker_keeps_its_job_when_its_edge_stops() {
     assert_eq!(worker.ok("GetState", [("id", id.clone())]).get("state").text(), "active");
     worker.ok("ACK", [("id", id), ("token", pulled.get("token").clone())]);
 }
+
+/// Stalls NATS, and returns a worker on `gateway` that awaits the reply to its pull of the job `a`.
+fn pull_during_a_stall(nats: &Nats, owner: &Gateway, gateway: &Gateway) -> Bunqueue {
+    let mut worker = Bunqueue::connect(&gateway.address("bunqueue"));
+    worker.ok(
+        "PUSH",
+        [("queue", "q".into()), ("data", map([])), ("jobId", "a".into()), ("maxAttempts", 1.into())],
+    );
+    kill(Pid::from_raw(nats.pid(0).try_into().expect("a pid")), Signal::SIGSTOP).expect("a signal");
+    harness::wait::wait_until_stopped(nats.pid(0));
+    worker.send("PULL", map([("queue", "q".into()), ("owner", "w".into()), ("lockTtl", 600_000.into())]));
+    wait_until("the pull", || (owner.metric("framegate_delivered_total") >= 1.0).then_some(()));
+    worker
+}
+
+fn resume(nats: &Nats) {
+    kill(Pid::from_raw(nats.pid(0).try_into().expect("a pid")), Signal::SIGCONT).expect("a signal");
+}
+
+fn assert_job_is_unused(owner: &Gateway) {
+    let mut worker = Bunqueue::connect(&owner.address("bunqueue"));
+    let pulled = worker.ok("PULL", [("queue", "q".into()), ("timeout", 10_000.into())]);
+    assert_eq!(pulled.get("job").get("id").text(), "a");
+}
+
+#[test]
+fn an_unanswered_pull_uses_no_attempt_when_its_edge_stops() {
+    let nats = Nats::single();
+    let [owner, _standby, mut edge] = cluster(&nats);
+    let mut worker = pull_during_a_stall(&nats, &owner, &edge);
+    edge.terminate();
+    assert!(worker.try_next_reply().is_err(), "the connection ends without a reply");
+    resume(&nats);
+    assert!(edge.wait().success(), "{}", edge.log());
+    assert_job_is_unused(&owner);
+}
+
+#[test]
+fn an_unanswered_pull_uses_no_attempt_when_its_owner_stops() {
+    let nats = Nats::single();
+    let [mut owner, standby, _edge] = cluster(&nats);
+    let mut worker = pull_during_a_stall(&nats, &owner, &owner);
+    owner.terminate();
+    assert!(worker.try_next_reply().is_err(), "the connection ends without a reply");
+    resume(&nats);
+    assert!(owner.wait().success(), "{}", owner.log());
+    wait_for_owner(&standby, 0, "g1");
+    assert_job_is_unused(&standby);
+}

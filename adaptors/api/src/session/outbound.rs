@@ -335,8 +335,9 @@ impl Outbound {
         std::mem::take(&mut self.wants_feed_positions)
     }
 
-    /// Names a pull whose reply the session has not received. Call it from [`Session::closed`](crate::Session::closed).
-    /// The broker requeues what the pull has taken, without counting an attempt.
+    /// Names a pull whose reply the session has not received. Call it from [`Session::closed`](crate::Session::closed)
+    /// or [`Session::drain`](crate::Session::drain). The broker requeues what the pull has taken, without counting an
+    /// attempt, so the session must not pass it to the client.
     #[doc(hidden)]
     pub fn abandon_pull(&mut self, consumer: ConsumerId) {
         self.extras.get_or_insert_default().unanswered_pulls.push(consumer);

@@ -60,6 +60,8 @@ pub(crate) struct Handler {
     webhook_call: Option<(ReqId, BoxFuture<'static, WebhookResult>)>,
     /// WaitJob results that are not encoded yet. One completion can answer many waits with the same result.
     deferred_results: VecDeque<(ReqId, Bytes)>,
+    /// Whether the broker takes back the jobs of all unanswered pulls, so that no worker may get them.
+    has_abandoned_pulls: bool,
 }
 
 impl Handler {
@@ -72,6 +74,7 @@ impl Handler {
             event_filter: EventFilter::default(),
             webhook_call: None,
             deferred_results: VecDeque::new(),
+            has_abandoned_pulls: false,
         }
     }
 
@@ -92,6 +95,14 @@ impl Handler {
     /// Returns the consumers of the pulls whose replies have not arrived. No worker has seen their jobs.
     pub(crate) fn unanswered_pulls(&self) -> Vec<ConsumerId> {
         self.in_progress.unanswered_pulls()
+    }
+
+    /// Returns the jobs of the unanswered pulls to the broker. From now on, every pull is answered without jobs.
+    pub(crate) fn abandon_pulls(&mut self, out: &mut Outbound) {
+        self.has_abandoned_pulls = true;
+        for consumer in self.unanswered_pulls() {
+            out.abandon_pull(consumer);
+        }
     }
 
     /// Starts a command. Its reply is written now, by `effect` or by `poll_work`.
@@ -158,6 +169,7 @@ impl Handler {
         let Self { codec, in_progress, services, .. } = self;
         services.metrics.record(pending.op, started.elapsed());
         let reply = match result {
+            Ok(Reply::Job(JobReply::Pulled(_))) if self.has_abandoned_pulls => JobReply::Pulled(Vec::new()),
             Ok(Reply::Job(reply)) => reply,
             Ok(_) => return put_error(&req_id, "Internal server error", out),
             Err(error) => return errors::reply_error(&req_id, &pending, &error, out),

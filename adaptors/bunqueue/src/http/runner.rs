@@ -11,7 +11,7 @@ use framegate_broker::{
     JobRequest, JobStats, Reply, Request, RequestId, SentLease,
 };
 use serde_json::{Value, json};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::budget::ResponseBudget;
 use crate::adaptor::parse_fields;
@@ -20,6 +20,7 @@ use crate::commands::{Fields, Op};
 use crate::handlers::{Handler, is_large_query};
 use crate::limits::HTTP_RESPONSE_BYTES_MAX;
 use crate::reply::{ReqId, reply_json, take_payloads};
+use crate::shutdown::stopped;
 
 pub(crate) struct CommandRunner {
     client: Client,
@@ -35,6 +36,8 @@ pub(crate) struct CommandRunner {
     pulled: Option<PullConnection>,
     /// Set if another gateway forwards the request. A long poll runs in the response body, where it cannot look it up.
     link: Option<LinkLeases>,
+    /// The signal that ends a pull without jobs.
+    stopping: Option<watch::Receiver<bool>>,
 }
 
 /// The temporary connection of a pull. Dropping it requeues the jobs, unless the response has them.
@@ -61,12 +64,27 @@ impl CommandRunner {
     pub(crate) fn new(client: Client, mut handler: Handler, budget: Arc<ResponseBudget>) -> Self {
         handler.set_principal(&client.principal);
         let link = LinkLeases::current();
-        Self { client, handler, budget, is_query: false, permit: None, tracked: None, pulled: None, link }
+        Self {
+            client,
+            handler,
+            budget,
+            is_query: false,
+            permit: None,
+            tracked: None,
+            pulled: None,
+            link,
+            stopping: None,
+        }
     }
 
     /// Records the broker connection of a pull in `tracked`, so that operators see the two as one client.
     pub(crate) fn track(&mut self, tracked: Arc<Tracked>) {
         self.tracked = Some(tracked);
+    }
+
+    /// Ends an unanswered pull without jobs once `stopping` is set, while the broker can still requeue them.
+    pub(crate) fn end_pull_at(&mut self, stopping: watch::Receiver<bool>) {
+        self.stopping = Some(stopping);
     }
 
     /// Runs a command. `fields` and the reply are MessagePack maps, as over TCP.
@@ -130,7 +148,20 @@ impl CommandRunner {
     async fn call(&mut self, request: Request) -> Result<Reply, BrokerError> {
         let Request::Job(job) = &request else { return self.client.call(request).await };
         match **job {
-            JobRequest::Pull(JobPull { consumer, .. }) => self.pull(consumer, request).await,
+            JobRequest::Pull(JobPull { consumer, .. }) => {
+                let stopping = self.stopping.clone();
+                let stop = async move {
+                    match stopping {
+                        Some(stopping) => stopped(stopping).await,
+                        None => std::future::pending().await,
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    reply = self.pull(consumer, request) => reply,
+                    () = stop => Ok(Reply::Job(JobReply::Pulled(Vec::new()))),
+                }
+            }
             JobRequest::Wait(..) => self.wait(request).await,
             _ => self.client.call(request).await,
         }

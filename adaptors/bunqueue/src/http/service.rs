@@ -110,6 +110,7 @@ impl HttpService {
             }
             Action::Command(op) => {
                 let mut runner = self.runner(client);
+                runner.end_pull_at(self.context.stopping.clone());
                 let reply = runner.run(op, fields).await;
                 if runner.has_pulled_jobs() {
                     // Otherwise a revocation could withhold the finished response.

@@ -274,9 +274,7 @@ impl Session for BunqueueSession {
     }
 
     fn closed(&mut self, _end: &ConnectionEnd, out: &mut Outbound) {
-        for consumer in self.handler.unanswered_pulls() {
-            out.abandon_pull(consumer);
-        }
+        self.handler.abandon_pulls(out);
     }
 
     fn has_pending_work(&self) -> bool {
@@ -311,6 +309,8 @@ impl Session for BunqueueSession {
             return;
         }
         self.state = State::Draining { since: None };
+        // A reply that storage delays may outlast the broker, or the gateway that forwards this client.
+        self.handler.abandon_pulls(out);
         self.close_when_done(out);
     }
 }

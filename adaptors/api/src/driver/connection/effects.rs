@@ -26,6 +26,11 @@ where
                 self.stop = Some(sleep(CLOSING_TIMEOUT).boxed());
             } else {
                 self.drain(Instant::now());
+                // The broker may stop before this connection ends, and would store these jobs as active.
+                let consumers = self.out.take_unanswered_pulls();
+                if !consumers.is_empty() {
+                    self.uplink.report(ConnectionEvent::PullsUnanswered(consumers));
+                }
             }
         }
     }

@@ -30,6 +30,10 @@ impl Consumers {
         }
     }
 
+    pub(crate) fn is_gateway_lost(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|connection| connection.is_gateway_lost)
+    }
+
     pub(crate) fn is_draining(&self, id: ConnectionId) -> bool {
         self.connections.get(&id).is_some_and(|connection| connection.is_draining)
     }

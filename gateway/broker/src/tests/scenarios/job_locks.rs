@@ -112,6 +112,25 @@ fn excused_job_uses_no_attempt_when_it_stalls_or_times_out() {
 }
 
 #[test]
+fn detached_job_of_a_lost_gateway_uses_no_attempt() {
+    let (mut rig, mut peer) = setup();
+    let job = NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") };
+    push(&mut rig, &mut peer, vec![job]);
+    let mut worker = rig.connect();
+    let (consumer, queue, choice) = (ConsumerId(1), name("q"), JobSelector::default());
+    let request =
+        JobPull { consumer, queue, max: 1, wait_ms: 0, lock_ms: Some(30_000), detach: true, choice };
+    call(&mut rig, &mut worker, JobRequest::Pull(request)).expect("pull failed");
+    rig.shard.handle(Command::ConnectionEvent(worker.id, ConnectionEvent::GatewayLost), rig.now);
+    rig.disconnect(worker);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
+    rig.wait(60_000);
+    rig.run_until_idle();
+    let jobs = pull(&mut rig, &mut peer);
+    assert_eq!((ids(&jobs), jobs[0].job.attempts, jobs[0].job.stalls), (vec!["a"], 0, 0));
+}
+
+#[test]
 fn excused_job_uses_its_attempt_after_a_heartbeat() {
     let (mut rig, mut peer) = setup();
     pull_excused(&mut rig, &mut peer, None, None);

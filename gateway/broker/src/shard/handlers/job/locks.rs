@@ -17,7 +17,7 @@ use crate::clock::Now;
 use crate::record::{Record, SeqSet};
 use crate::shard::consumer::{LeaseEntry, Leases};
 use crate::shard::handlers::{Shard, consume, settle};
-use crate::shard::ids::ConsumerKey;
+use crate::shard::ids::{ConsumerKey, DETACHED};
 use crate::shard::job::{Attempt, Location, lifecycle};
 use crate::shard::log::ShardLog;
 use crate::sort::insert_all;
@@ -175,8 +175,13 @@ pub(crate) fn detach_leases(
     if !seqs.is_empty() {
         let detached = insert_all(seqs.iter().filter_map(|seq| leases.remove_entry(seq)));
         let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);
+        // A failed gateway may not have forwarded the reply to the pull.
+        let is_excused = shard.consumers.is_gateway_lost(connection);
         for seq in seqs {
             attempts.detach((queue, Seq(seq)), consumer);
+            if is_excused {
+                shard.consumers.set_excused((DETACHED, consumer), Seq(seq), true);
+            }
         }
     }
     leases
