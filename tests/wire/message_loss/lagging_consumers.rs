@@ -11,6 +11,7 @@ use harness::peers::stomp::Stomp;
 use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
+use tungstenite::client::IntoClientRequest as _;
 use tungstenite::{Message, WebSocket};
 
 use super::{bind, connect, declare};
@@ -236,6 +237,7 @@ fn websocket_framing_error_loses_no_message() {
 }
 
 const PING_FRAME: [u8; 6] = [0x89, 0x80, 0, 0, 0, 0];
+const PONG_FRAME: [u8; 6] = [0x8a, 0x80, 0, 0, 0, 0];
 const CLOSE_FRAME: [u8; 6] = [0x88, 0x80, 0, 0, 0, 0];
 
 #[test]
@@ -250,7 +252,6 @@ fn websocket_close_frame_behind_an_unanswered_ping_loses_no_message() {
 
 #[test]
 fn websocket_pong_behind_a_close_frame_loses_no_message() {
-    const PONG_FRAME: [u8; 6] = [0x8a, 0x80, 0, 0, 0, 0];
     let config = format!("[listeners.stomp-ws]\naddr = '127.0.0.1:0'\n{GUEST}");
     let mut fixture = Fixture::start_with(&["stomp"], &config);
     let mut client = fixture.stomp_websocket();
@@ -264,6 +265,32 @@ fn websocket_pong_behind_a_close_frame_loses_no_message() {
     let messages = messages.take_while(|message| !message.is_close());
     let received = messages.filter(|message| message.len() > MESSAGE_BYTES).count() as u32;
     fixture.assert_rest("stomp", received, 5);
+}
+
+#[test]
+fn websocket_pong_behind_a_close_frame_loses_no_message_acknowledged_after_its_write() {
+    let mut fixture = Fixture::start(&["events"]);
+    let address = fixture.gateway.address("http");
+    let socket = TcpStream::connect(&address).expect("a connection");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
+    let mut request = format!("ws://{address}/v1/ws").into_client_request().expect("a request");
+    request.headers_mut().insert("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=".parse().expect("a header"));
+    let (mut client, _) = tungstenite::client(request, socket).expect("an upgrade");
+    let subscribe = json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "events"});
+    client.send(Message::text(subscribe.to_string())).expect("write");
+    // These exceed the client's receive buffer, so the rest waits in the server's send buffer.
+    fixture.publish(5);
+    wait_until("the deliveries", || (declare(&mut fixture.publisher, "events", &[]) == 0).then_some(()));
+    fixture.admin("GET", "connections", "");
+    client.get_mut().write_all(&CLOSE_FRAME).expect("write");
+    fixture.wait_until_unused("events");
+    fixture.admin("GET", "connections", "");
+    client.get_mut().write_all(&PONG_FRAME).expect("write");
+    let messages = std::iter::repeat_with(|| client.read().expect("a message or a close frame"));
+    let messages = messages.take_while(|message| !message.is_close());
+    let received = messages.filter(|message| message.len() > MESSAGE_BYTES).count() as u32;
+    // A message whose write ends after the close frame is also requeued.
+    assert!(received + declare(&mut fixture.publisher, "events", &[]) >= 5, "read {received}");
 }
 
 #[test]

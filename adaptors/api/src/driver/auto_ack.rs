@@ -3,38 +3,59 @@
 use std::time::Duration;
 
 use framegate_broker::{Request, RequestId, SessionRequest, StoreRequest};
-use tokio::time::Instant;
+use tokio::io::{AsyncRead, AsyncReadExt as _, copy, sink};
+use tokio::time::{Instant, timeout_at};
 
 use super::limits::{LINGER_TIMEOUT, LINGER_TIMEOUT_MAX};
 
-/// The rate that [`Linger`] assumes for a slow peer.
-const SLOW_BYTES_PER_SECOND: u32 = 32 * 1024;
+/// The rate that [`Linger`] assumes for a silent peer. A lower one would let idle clients delay a stop.
+const SILENT_BYTES_PER_SECOND: u32 = 32 * 1024;
+/// The rate that [`Linger`] assumes for a peer that still sends input, and would therefore provoke a reset.
+const ACTIVE_BYTES_PER_SECOND: u32 = 1024;
 
 /// Estimates how long a socket must stay open after its last output. Once it is closed, the kernel answers any
 /// input, such as a heartbeat, with a reset, and discards the output that the peer has not received.
 #[derive(Debug, Clone, Copy)]
 pub struct Linger {
-    /// When a slow peer has read everything.
+    /// When a silent peer has read everything.
     read_at: Instant,
+    /// When a peer that still sends input has read everything.
+    active_read_at: Instant,
 }
 
 impl Linger {
     /// Starts without output.
     #[must_use]
     pub fn new(now: Instant) -> Self {
-        Self { read_at: now }
+        Self { read_at: now, active_read_at: now }
     }
 
     /// Accounts for output that the socket has accepted.
     pub fn add(&mut self, bytes: usize, now: Instant) {
-        let duration = Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_SECOND;
-        self.read_at = (self.read_at.max(now) + duration).min(now + LINGER_TIMEOUT_MAX);
+        let advance = |read_at: Instant, rate: u32| {
+            (read_at.max(now) + Duration::from_secs(bytes as u64) / rate).min(now + LINGER_TIMEOUT_MAX)
+        };
+        self.read_at = advance(self.read_at, SILENT_BYTES_PER_SECOND);
+        self.active_read_at = advance(self.active_read_at, ACTIVE_BYTES_PER_SECOND);
     }
 
-    /// Returns when to stop waiting for the peer to close its side: after 1 to 128 s.
+    /// Returns when to stop waiting for a silent peer to close its side: after 1 to 128 s.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Instant {
         self.read_at.max(now + LINGER_TIMEOUT)
+    }
+
+    /// Returns what replaces `deadline` once the peer has sent input during the wait.
+    pub(super) fn extend(&self, deadline: Instant) -> Instant {
+        deadline.max(self.active_read_at)
+    }
+
+    /// Discards `input` until the peer closes its side or has had the time to read, for at most 128 s.
+    pub async fn discard_input(self, input: &mut (impl AsyncRead + Unpin)) {
+        let deadline = self.deadline(Instant::now());
+        if matches!(timeout_at(deadline, input.read_u8()).await, Ok(Ok(_))) {
+            let _ = timeout_at(self.extend(deadline), copy(input, &mut sink())).await;
+        }
     }
 }
 
@@ -93,6 +114,8 @@ impl AutoAck {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     #[test]
@@ -105,5 +128,17 @@ mod tests {
         linger.add(1 << 30, start);
         assert_eq!(linger.deadline(start), start + LINGER_TIMEOUT_MAX);
         assert_eq!(linger.deadline(start + LINGER_TIMEOUT_MAX), start + LINGER_TIMEOUT_MAX + LINGER_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn input_extends_the_linger_up_to_a_limit() {
+        for (kib, input, seconds) in [(64, "", 2), (64, "\n", 64), (640, "\n", 128), (0, "\n", 1)] {
+            let (_peer, socket) = tokio::io::duplex(1);
+            let start = Instant::now();
+            let mut linger = Linger::new(start);
+            linger.add(kib * 1024, start);
+            linger.discard_input(&mut AsyncReadExt::chain(input.as_bytes(), socket)).await;
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
     }
 }

@@ -246,11 +246,7 @@ where
                 busy = busy || self.ending.is_some() || self.finish_half_close(now);
             }
             Phase::Closing { .. } => busy |= self.poll_closing(cx, now),
-            Phase::Lingering { ref close, .. } => {
-                if self.transport.poll_close(cx, close).is_ready() {
-                    self.phase = Phase::Closed;
-                }
-            }
+            Phase::Lingering { .. } => self.poll_lingering(cx),
             Phase::Aborting { .. } => {
                 if self.flush_requests(cx) {
                     self.phase = Phase::Closed;
@@ -259,7 +255,7 @@ where
             Phase::Ending | Phase::Closed => {}
         }
         if matches!(self.phase, Phase::Closed) {
-            return Step::Done;
+            return if self.linger_after_abort(now) { Step::Busy } else { Step::Done };
         }
         if !busy && let Some(deadline) = self.deadline() {
             busy = self.timer.poll(cx, deadline);

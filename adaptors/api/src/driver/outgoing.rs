@@ -19,6 +19,9 @@ pub(super) const UNFRAGMENTED_BYTES_MAX: usize = 2 << 20;
 
 /// A socket that can take the payload of a message without an item being built for it.
 pub(super) trait DirectWrite {
+    /// Whether the socket implements `poll_linger`.
+    const CAN_LINGER: bool = false;
+
     /// Buffers one message. Returns `false` if it must be sent as an item instead.
     fn try_append(&mut self, _payload: &[Bytes], _format: MessageFormat) -> bool {
         false
@@ -34,6 +37,11 @@ pub(super) trait DirectWrite {
     /// later input, such as a pong, with a reset, which destroys the output that the peer has not read.
     fn poll_linger(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
         Poll::Ready(())
+    }
+
+    /// Returns whether `poll_linger` has discarded input.
+    fn has_discarded_input(&self) -> bool {
+        false
     }
 }
 

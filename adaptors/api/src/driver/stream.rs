@@ -251,6 +251,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
         Poll::Ready(())
     }
 
+    fn has_discarded_input(&self) -> bool {
+        self.discarded > 0
+    }
+
     fn deadline(&self) -> Option<Instant> {
         None
     }

@@ -97,6 +97,15 @@ pub(super) trait Transport: Send {
     /// Performs the closing handshake after all output is written. The driver applies a timeout.
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()>;
 
+    /// Returns whether `poll_close` has discarded input, such as a heartbeat.
+    fn has_discarded_input(&self) -> bool;
+
+    /// Returns whether `poll_close` has yet to protect acknowledged deliveries from the input that can follow a
+    /// WebSocket's close frame. Returns `true` at most once.
+    fn take_pending_linger(&mut self) -> bool {
+        false
+    }
+
     /// Returns when `expired` must be called.
     fn deadline(&self) -> Option<Instant>;
 

@@ -150,6 +150,8 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
+    const CAN_LINGER: bool = true;
+
     fn try_append(&mut self, payload: &[Bytes], format: MessageFormat) -> bool {
         let io = self.socket.get_mut();
         if self.is_closing || self.compressors.is_some() || io.must_flush() {
@@ -194,6 +196,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
         }
         // The driver's deadline ends the wait.
         Poll::Pending
+    }
+
+    fn has_discarded_input(&self) -> bool {
+        self.discarded.is_some_and(|bytes| bytes > 0)
     }
 }
 

@@ -34,6 +34,8 @@ use crate::session::{MessageFormat, Session, SessionError};
 #[derive(Debug, PartialEq, Eq)]
 enum CloseState {
     None,
+    /// The closing handshake is due, and the frame has yet to be queued.
+    Due,
     Queued,
     Sent,
     /// The closing handshake has ended.
@@ -68,6 +70,8 @@ pub(super) struct WebSocketTransport<S, M> {
     delays_close_reply: bool,
     has_auto_ack: bool,
     close_state: CloseState,
+    /// Whether the closing handshake has skipped a message.
+    has_discarded_input: bool,
     login_flag: Option<Arc<AtomicBool>>,
 }
 
@@ -92,6 +96,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             delays_close_reply: false,
             has_auto_ack: false,
             close_state: CloseState::None,
+            has_discarded_input: false,
             login_flag: None,
         }
     }
@@ -204,11 +209,12 @@ fn classify_read_error(error: Error) -> Input {
 
 impl<S, M: Outgoing> WebSocketTransport<S, M>
 where
-    S: Stream<Item = Result<Message, Error>> + Sink<M, Error = Error> + Unpin,
+    S: Stream<Item = Result<Message, Error>> + Sink<M, Error = Error> + DirectWrite + Unpin,
 {
     /// Sends the close frame, and waits for the peer's.
     fn poll_handshake(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()> {
-        if self.close_state == CloseState::None {
+        if matches!(self.close_state, CloseState::None | CloseState::Due) {
+            self.close_state = CloseState::Due;
             let reason = truncate(&close.reason, CLOSE_REASON_BYTES).into();
             if ready!(Pin::new(&mut self.socket).poll_ready(cx)).is_err() {
                 return Poll::Ready(());
@@ -230,10 +236,12 @@ where
         while !self.read_failed {
             match ready!(Pin::new(&mut self.socket).poll_next(cx)) {
                 None | Some(Err(_)) => return Poll::Ready(()),
-                Some(Ok(_)) => {}
+                Some(Ok(Message::Close(_))) => {}
+                Some(Ok(_)) => self.has_discarded_input = true,
             }
         }
-        Poll::Pending
+        // Lingering also waits, and notices further input.
+        if self.has_auto_ack && S::CAN_LINGER { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
@@ -429,6 +437,18 @@ where
         }
         // The peer's close frame does not show that it has read the acknowledged deliveries.
         if self.has_auto_ack { self.socket.poll_linger(cx) } else { Poll::Ready(()) }
+    }
+
+    fn has_discarded_input(&self) -> bool {
+        self.has_discarded_input || self.socket.has_discarded_input()
+    }
+
+    fn take_pending_linger(&mut self) -> bool {
+        let is_pending = S::CAN_LINGER && self.has_peer_closed && self.close_state == CloseState::None;
+        if is_pending {
+            self.close_state = CloseState::Due;
+        }
+        is_pending
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -10,7 +10,7 @@ use axum::Error;
 use axum::body::{Body, Bytes, HttpBody};
 use framegate_adaptor_api::sharding::Linger;
 use hyper::body::{Frame, SizeHint};
-use tokio::io::{AsyncWriteExt as _, copy, sink};
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::detect::Output;
@@ -35,11 +35,8 @@ pub(super) async fn peer_stalled(output: &Output, is_waiting_for_peer: impl Fn()
 /// would answer a pipelined request or an HTTP/2 window update with a reset, and discard the output that the peer has
 /// not received.
 pub(super) async fn linger(mut socket: AcceptedStream, estimate: Linger) {
-    let close = async {
-        let _ = socket.shutdown().await;
-        copy(&mut socket, &mut sink()).await
-    };
-    let _ = timeout_at(estimate.deadline(Instant::now()), close).await;
+    let _ = timeout_at(estimate.deadline(Instant::now()), socket.shutdown()).await;
+    estimate.discard_input(&mut socket).await;
 }
 
 /// Counts the responses and body frames that the server is still producing. HTTP/2 flow control can hold

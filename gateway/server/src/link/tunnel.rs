@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use framegate_adaptor_api::sharding::{Linger, detect_peer_close};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, sink, split};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -69,12 +69,12 @@ pub(crate) async fn tunnel(
             }
         }
     }
-    let discard_input = async {
+    let shutdown = async {
         to_client.shutdown().await?;
-        to_owner.shutdown().await.ok();
-        tokio::io::copy(&mut from_client, &mut sink()).await
+        to_owner.shutdown().await
     };
-    let _ = timeout_at(linger.deadline(Instant::now()), discard_input).await;
+    let _ = timeout_at(linger.deadline(Instant::now()), shutdown).await;
+    linger.discard_input(&mut from_client).await;
 }
 
 async fn copy(

@@ -127,6 +127,34 @@ where
         true
     }
 
+    /// Waits for the peer to close its side. With automatic acks, a peer that still sends input gets more time.
+    pub(super) fn poll_lingering(&mut self, cx: &mut Context<'_>) {
+        let Phase::Lingering { close, until } = &mut self.phase else { return };
+        if self.transport.poll_close(cx, close).is_ready() {
+            self.phase = Phase::Closed;
+        } else if let Some(auto_ack) = &self.uplink.auto_ack
+            && self.transport.has_discarded_input()
+        {
+            *until = auto_ack.linger.extend(*until);
+        }
+    }
+
+    /// Keeps the socket of a closed connection open if the peer's close frame has aborted it, because its buffer may
+    /// still hold acknowledged deliveries. Returns whether it did.
+    pub(super) fn linger_after_abort(&mut self, now: Instant) -> bool {
+        let Some(auto_ack) = &self.uplink.auto_ack else { return false };
+        if !self.transport.take_pending_linger() {
+            return false;
+        }
+        self.phase = Phase::Lingering { close: Close::normal(), until: auto_ack.linger.deadline(now) };
+        (self.abort_at, self.blocked_since, self.budget_wait) = (None, None, None);
+        self.uplink.disconnect();
+        self.transport.discard();
+        self.transport.discard_output();
+        self.reservation.set(0);
+        true
+    }
+
     /// Gives up on the unwritten output. With automatic acks the socket stays open, because the deliveries in
     /// its buffer are acknowledged, and a reset would discard them.
     pub(super) fn abandon_output(&mut self, now: Instant) {

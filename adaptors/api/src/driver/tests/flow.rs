@@ -249,6 +249,19 @@ async fn ack_after_write_waits_for_the_output_without_an_auto_ack_consumer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn heartbeat_extends_the_linger_of_a_consumer_with_automatic_acks() {
+    for (heartbeat, seconds) in [("", 0..=2), ("\n", 50..=65)] {
+        let mut fixture = Fixture::new(1 << 20, 1 << 20, FakeSession::default());
+        fixture.send("ack 77\nflood 64\nquit\n").await;
+        fixture.client.read_to_end(&mut Vec::new()).await.unwrap();
+        let started = Instant::now();
+        fixture.send(heartbeat).await;
+        fixture.task.await.unwrap();
+        assert!(seconds.contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_reader_that_makes_progress_is_not_closed() {
     let mut fixture = Fixture::new(1000, 1 << 20, FakeSession::default());
     fixture.send("flood 100\nquit\n").await;
