@@ -39,6 +39,11 @@ impl Linger {
         self.active_read_at = advance(self.active_read_at, ACTIVE_BYTES_PER_SECOND);
     }
 
+    /// Accounts for a write that the socket has refused. The peer is then behind, however slowly the output came.
+    pub(super) fn note_blocked(&mut self) {
+        self.read_at = self.active_read_at;
+    }
+
     /// Returns when to stop waiting for a silent peer to close its side: after 1 to 128 s.
     #[must_use]
     pub fn deadline(&self, now: Instant) -> Instant {
@@ -128,6 +133,15 @@ mod tests {
         linger.add(1 << 30, start);
         assert_eq!(linger.deadline(start), start + LINGER_TIMEOUT_MAX);
         assert_eq!(linger.deadline(start + LINGER_TIMEOUT_MAX), start + LINGER_TIMEOUT_MAX + LINGER_TIMEOUT);
+    }
+
+    #[test]
+    fn a_peer_that_blocks_writes_is_assumed_to_be_slow() {
+        let start = Instant::now();
+        let mut linger = Linger::new(start);
+        linger.add(64 * 1024, start);
+        linger.note_blocked();
+        assert_eq!(linger.deadline(start), start + Duration::from_secs(64));
     }
 
     #[tokio::test(start_paused = true)]

@@ -286,6 +286,9 @@ where
             self.uplink.registration.add_bytes_out(written.bytes);
             if let Some(auto_ack) = &mut self.uplink.auto_ack {
                 auto_ack.linger.add(written.bytes, now);
+                if written.status.is_pending() {
+                    auto_ack.linger.note_blocked();
+                }
             }
             match written.status {
                 Poll::Ready(Ok(())) => busy = true,
