@@ -1,5 +1,7 @@
 //! A handover, or the stop of any gateway, costs consumers no message.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -128,6 +130,37 @@ fn a_stopping_owner_delivers_a_large_get_through_an_edge() {
     owner.terminate();
     let response = get.join().expect("a response");
     assert!(response.body.len() > BYTES, "{}", response.text());
+}
+
+#[test]
+fn a_stopping_edge_waits_for_deliveries_whose_acks_are_not_yet_stored() {
+    let nats = Nats::single();
+    let [owner, edge] = ["g0", "e0"].map(|node| with_optional_listeners(options(&nats, node, CONFIG)));
+    let owner = Gateway::start_with(owner);
+    let mut edge = Gateway::start_with(edge.env("FRAMEGATE_CLUSTER__EDGE", "true"));
+    MessageX::connect(&owner.address("messagex")).declare("a");
+    let subscribe = "SUBSCRIBE\nid:1\ndestination:/amq/queue/a\n\n\0";
+    let mut consumer = TcpStream::connect(edge.address("stomp")).expect("a connection");
+    consumer.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+    write!(consumer, "CONNECT\naccept-version:1.2\nhost:/\n\n\0{subscribe}").expect("a write");
+    wait_until("the consumer", || (owner.metric("framegate_queue_consumers") > 0.0).then_some(()));
+    let pid = Pid::from_raw(nats.pid(0).try_into().expect("a pid"));
+    kill(pid, Signal::SIGSTOP).expect("a signal");
+    harness::wait::wait_until_stopped(nats.pid(0));
+    consumer.write_all(b"SEND\ndestination:/amq/queue/a\npersistent:true\n\npayload\0").expect("a write");
+    wait_until("the ack", || (owner.metric("framegate_acked_total") >= 1.0).then_some(()));
+
+    edge.terminate();
+    // The stall outlasts the 5 s for which an ordinary close waits.
+    let resume_at = Instant::now() + Duration::from_secs(7);
+    wait_until("the end of the stall", || (Instant::now() > resume_at).then_some(()));
+    kill(pid, Signal::SIGCONT).expect("a signal");
+
+    let mut received = String::new();
+    consumer.read_to_string(&mut received).expect("the last frames");
+    assert!(received.contains("payload"), "{received}");
+    drop(consumer);
+    assert!(edge.wait().success(), "{}", edge.log());
 }
 
 #[test]

@@ -76,6 +76,8 @@ pub(super) enum Stage {
 /// The state of a connection that has asked for deliveries with automatic acks.
 pub(super) struct AutoAck {
     pub(super) stage: Stage,
+    /// When a stop gives up on the last deliveries. Set once the flush has begun.
+    pub(super) flush_until: Option<Instant>,
     pub(super) linger: Linger,
     /// The session's acks for deliveries in the unwritten output, which limits their number, and the requeues
     /// that must follow them.
@@ -109,6 +111,7 @@ impl AutoAck {
     pub(super) fn start() -> Box<Self> {
         Box::new(Self {
             stage: Stage::Running,
+            flush_until: None,
             linger: Linger::new(Instant::now()),
             held_acks: Vec::new(),
             acks_after_write: false,

@@ -54,6 +54,9 @@ pub(super) const SLOW_ADMISSION: Duration = Duration::from_secs(1);
 pub(super) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a closing connection may take to submit its last requests.
 pub(super) const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stop waits for deliveries whose automatic acks are not yet stored. The server's grace period usually
+/// ends first.
+pub(super) const STOP_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a connection that was ordered to close may take to submit its last requests.
 pub(super) const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection that was ordered to close may take to send the reason.

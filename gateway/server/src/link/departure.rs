@@ -27,6 +27,8 @@ pub(crate) async fn announce_departure(node: &Node, index: u16) {
             // The owner has ended the polls that were waiting. The others may have acknowledged messages, and are
             // answered only once that is stored.
             node.shards.removals_answered(index).await;
+            // The same holds for the deliveries of a connection with automatic acks.
+            shard.tunnels_closed().await;
         };
         let mut abort = node.abort.clone();
         tokio::select! {

@@ -55,6 +55,12 @@ impl RemoteShard {
     pub(crate) fn end_input(&self) {
         self.input_ended.send_replace(true);
     }
+
+    /// Waits until every tunnel to this owner has ended. Each holds a receiver of [`ShardTable::input_ended`].
+    /// Cancel-safe.
+    pub(crate) async fn tunnels_closed(&self) {
+        self.input_ended.closed().await;
+    }
 }
 
 impl Location {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Connection;
 use super::panics::pass_effect;
-use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX};
+use crate::driver::limits::{CLOSING_TIMEOUT, OUTPUT_BYTES_MAX, STOP_FLUSH_TIMEOUT};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::driver::uplink::is_reply;
@@ -22,7 +22,7 @@ where
 {
     pub(super) fn poll_stop(&mut self, cx: &mut Context<'_>) {
         while self.is_live() && self.stop.as_mut().is_some_and(|stop| stop.poll_unpin(cx).is_ready()) {
-            if !self.uplink.is_flushing() && self.uplink.begin_flush() {
+            if self.may_flush(Instant::now()) && self.request_flush() {
                 self.stop = Some(sleep(CLOSING_TIMEOUT).boxed());
             } else {
                 self.drain(Instant::now());
@@ -33,6 +33,18 @@ where
                 }
             }
         }
+    }
+
+    /// Returns whether a stop may still wait for the last deliveries, which stalled storage holds back.
+    fn may_flush(&mut self, now: Instant) -> bool {
+        let Some(auto_ack) = &mut self.uplink.auto_ack else { return true };
+        now < *auto_ack.flush_until.get_or_insert(now + STOP_FLUSH_TIMEOUT)
+    }
+
+    /// Asks the broker for the last deliveries, and returns whether to wait for them. The request is repeated
+    /// during the wait, because a second login may have replaced the broker connection.
+    fn request_flush(&mut self) -> bool {
+        if self.uplink.is_flushing() { self.uplink.stop_deliveries() } else { self.uplink.begin_flush() }
     }
 
     pub(super) fn on_submit_failed(&mut self, cx: &mut Context<'_>, error: BrokerError, now: Instant) {

@@ -13,7 +13,7 @@ use super::panics::{pass_effect, report_lost};
 use crate::connections::Disconnect;
 use crate::driver::auto_ack::Stage;
 use crate::driver::lifecycle::{CloseReason, Phase};
-use crate::driver::limits::CLOSING_TIMEOUT;
+use crate::driver::limits::{CLOSING_TIMEOUT, STOP_FLUSH_TIMEOUT};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::session::SessionError;
@@ -71,9 +71,11 @@ where
     pub(super) fn poll_ending(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let is_waiting = self.is_live() || matches!(self.phase, Phase::Ending);
         let Some(mut ending) = self.ending.take().filter(|_| is_waiting) else { return true };
+        // A stopping gateway ends the input of its clients, and then waits for their last deliveries.
+        let limit = if self.uplink.is_flushing() { STOP_FLUSH_TIMEOUT } else { CLOSING_TIMEOUT };
         let until = *ending
             .until
-            .get_or_insert_with(|| if self.uplink.stop_deliveries() { now + CLOSING_TIMEOUT } else { now });
+            .get_or_insert_with(|| if self.uplink.stop_deliveries() { now + limit } else { now });
         if self.uplink.poll_last_delivery(cx).is_pending() && now < until {
             self.ending = Some(ending);
             return self.timer.poll(cx, until);
