@@ -130,6 +130,24 @@ fn disconnect_does_not_overtake_a_blocked_publish_through_a_forbidden_alias() {
 }
 
 #[test]
+fn disconnect_does_not_overtake_an_invalid_blocked_publish_at_qos_1() {
+    let (gateway, set_alarm) = start_with_alarm("");
+    let mut watcher = subscriber(&gateway, &v5(""), "wills", 1);
+    for invalid in [message("", "").with_number(TOPIC_ALIAS, 1), message("a/+", ""), message("", "")] {
+        let mut device = v5("device").with_will(message("wills", "gone")).open(&gateway);
+        set_alarm(&gateway, true);
+        device.write(&[vec![0xc0, 0], invalid.with_qos(1).encode(true), vec![0xe0, 0]].concat());
+        device.expect(PINGRESP);
+        set_alarm(&gateway, false);
+        while device.receive().is_some() {}
+
+        // This waits for the end of the previous connection.
+        v5("device").open(&gateway).disconnect();
+        assert_eq!(watcher.bodies(), ["gone"]);
+    }
+}
+
+#[test]
 fn forbidden_alias_defined_during_an_alarm_pauses_reading_only_at_qos_0() {
     let (gateway, set_alarm) = start_with_alarm(&format!("[auth]\nallow_anonymous = true{RESTRICTED_USER}"));
     let mut watcher = subscriber(&gateway, &v5("").with_login("user", "user"), "wills", 1);

@@ -66,23 +66,24 @@ impl MqttSession {
         if alias.is_some_and(|alias| alias > TOPIC_ALIASES_MAX) {
             return true;
         }
-        // 5.0 refuses QoS 1 and 2 in the acknowledgement, but a later QoS 0 may use the alias that they define.
-        if self.writer.is_v5() && packet.qos > 0 && (alias.is_none() || packet.topic.is_empty()) {
-            return false;
-        }
         let key = match alias.filter(|_| packet.topic.is_empty()) {
             Some(alias) => {
                 let kept = self.blocked.as_ref().and_then(|blocked| blocked.aliases.get(&alias).cloned());
                 let Some(key) = kept.or_else(|| self.publishing.key_of_alias(alias)) else { return true };
                 Ok(key)
             }
-            None => topic::check_name(packet.topic).and_then(|()| topic::to_key(packet.topic)),
+            None if topic::check_name(packet.topic).is_err() => return true,
+            None => topic::to_key(packet.topic),
         };
-        if let (Some(alias), Ok(key), Some(blocked)) = (alias, &key, &mut self.blocked) {
-            blocked.aliases.insert(alias, key.clone());
-            if packet.qos > 0 {
-                return false;
+        if let Some(alias) = alias {
+            let Ok(key) = &key else { return true };
+            if let Some(blocked) = &mut self.blocked {
+                blocked.aliases.insert(alias, key.clone());
             }
+        }
+        // 5.0 refuses a valid QoS 1 or 2 packet in its acknowledgement.
+        if self.writer.is_v5() && packet.qos > 0 {
+            return false;
         }
         let publish = key.and_then(|key| self.convert(key, &packet));
         !publish.is_ok_and(|publish| out.hold_publish(&mut Held::default(), &publish).is_ok())
