@@ -502,7 +502,7 @@ where
                 return Some(bytes);
             }
             Input::Eof => self.on_eof(now),
-            Input::Closed => self.on_socket_lost(CloseReason::Peer, now),
+            Input::Closed => self.on_closed(now),
             Input::Failed(error) => self.on_socket_lost(CloseReason::Failed(error), now),
             Input::Session(error) => self.apply_output(Err(error), now),
             Input::Close(close) => {

@@ -81,6 +81,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             output: BytesMut::new(),
             control_bytes: 0,
             holds_close_reply: false,
+            is_reading: false,
             trusted,
             untrusted_bytes: 0,
             added_bytes: 0,
@@ -134,8 +135,11 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
     type Item = Result<ws::Message, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let message = ready!(self.socket.poll_next_unpin(cx));
+        self.socket.get_mut().is_reading = true;
+        let polled = self.socket.poll_next_unpin(cx);
         let io = self.socket.get_mut();
+        io.is_reading = false;
+        let message = ready!(polled);
         match &message {
             // A control frame has a masked header of 6 bytes.
             Some(Ok(Message::Ping(data) | Message::Pong(data))) => {
@@ -274,6 +278,9 @@ struct BufferedIo<I> {
     control_bytes: usize,
     /// Whether tungstenite may write only `control_bytes`, and not the close frame that follows them.
     holds_close_reply: bool,
+    /// Whether tungstenite is reading. It writes pongs meanwhile, and a write error would end the input before the
+    /// messages that have already arrived. Such errors are ignored, and recur at the driver's next write.
+    is_reading: bool,
     /// Whether the peer has logged in or the listener allows anonymous access.
     trusted: Arc<AtomicBool>,
     /// The bytes that tungstenite took before `trusted` was set.
@@ -380,16 +387,22 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedIo<I> {
             // No wakeup is needed, because the socket's flush ignores this result.
             return Poll::Pending;
         }
-        ready!(self.poll_write_output(cx))?;
         let bytes = bytes.get(..self.control_bytes).unwrap_or(bytes);
-        let written = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
+        let result = match ready!(self.poll_write_output(cx)) {
+            Ok(()) => ready!(Pin::new(&mut self.io).poll_write(cx, bytes)),
+            Err(error) => Err(error),
+        };
+        let written = if self.is_reading { result.unwrap_or(bytes.len()) } else { result? };
         self.control_bytes = bytes.len() - written;
         Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_write_output(cx))?;
-        Pin::new(&mut self.io).poll_flush(cx)
+        let result = match ready!(self.poll_write_output(cx)) {
+            Ok(()) => ready!(Pin::new(&mut self.io).poll_flush(cx)),
+            Err(error) => Err(error),
+        };
+        Poll::Ready(if self.is_reading { Ok(()) } else { result })
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -463,7 +463,8 @@ where
         if self.missed_pongs >= PONGS_MISSED_MAX {
             return Some(Close { code: 4408, reason: "heartbeat lost".to_owned() });
         }
-        if self.unwritten() == 0 {
+        // Once its input has failed, tungstenite refuses a ping, which would end the remaining output.
+        if self.unwritten() == 0 && !self.read_failed {
             self.missed_pongs += 1;
             self.push(Message::Ping(Bytes::new()));
         }

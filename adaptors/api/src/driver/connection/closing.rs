@@ -41,6 +41,18 @@ where
         }
     }
 
+    /// Handles the end of a WebSocket's input. A stopping gateway ends it without a close frame, but still forwards
+    /// the deliveries that the broker has acknowledged.
+    pub(super) fn on_closed(&mut self, now: Instant) {
+        let is_writable = self.socket_lost.is_none() && !self.transport.has_peer_closed();
+        let awaits_deliveries = self.uplink.is_flushing() && self.uplink.has_broker_acks();
+        if is_writable && awaits_deliveries && matches!(self.phase, Phase::Open) {
+            self.on_eof(now);
+        } else {
+            self.on_socket_lost(CloseReason::Peer, now);
+        }
+    }
+
     /// Gives up on the output, but keeps reading what the peer sent before it left. Returns `true`, because
     /// another round must follow.
     pub(super) fn on_write_failed(&mut self, error: io::Error, now: Instant) -> bool {

@@ -150,3 +150,19 @@ async fn input_before_login_is_limited() {
         assert_eq!(server.next().await.unwrap().is_ok(), fits, "{len}");
     }
 }
+
+#[tokio::test]
+async fn messages_after_a_ping_are_read_although_the_pong_cannot_be_written() {
+    for (held_bytes, has_output) in [(0, false), (0, true), (4096, false), (4096, true)] {
+        let (mut server, mut client) = connect(1024, held_bytes, true).await;
+        client.send(Message::Ping("p".into())).await.unwrap();
+        client.send(Message::text("publish")).await.unwrap();
+        drop(client);
+        if has_output {
+            server.feed(Message::text("event")).await.unwrap();
+        }
+        assert!(matches!(server.next().await, Some(Ok(ws::Message::Ping(_)))));
+        assert!(matches!(server.next().await, Some(Ok(ws::Message::Text(_)))));
+        assert!(server.send(Message::text("reply")).await.is_err());
+    }
+}
