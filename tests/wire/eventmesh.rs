@@ -257,6 +257,19 @@ fn checks_credentials_and_permissions() {
 }
 
 #[test]
+fn a_reader_that_may_not_create_its_group_is_told_the_permission() {
+    let options = Options::default().config(
+        "[[auth.users]]\nname = \"ana\"\npassword = \"secret\"\npermissions = [{ vhost = \"*\", configure = \"\", write = \".*\", read = \".*\" }]\n",
+    );
+    let gateway = Gateway::start_with(options);
+    let mut ana = EventMesh::connect(&gateway.address("eventmesh"), Generation::B);
+    assert_eq!(ana.call("HELLO_REQUEST", &user_agent("sub", "g", "ana", "secret")).code(), 0);
+    let topics = json!({"topicList": [{"topic": "t", "mode": "CLUSTERING", "type": "ASYNC"}]});
+    let refused = ana.call("SUBSCRIBE_REQUEST", &topics);
+    assert!(refused.desc().contains("configure"), "{refused:?}");
+}
+
+#[test]
 fn recommends_an_address_and_unsubscribes_single_topics() {
     let config = "[protocols.eventmesh]\nadvertise = \"10.0.0.1:10000\"\n";
     let gateway = Gateway::start_with(Options::default().config(config));

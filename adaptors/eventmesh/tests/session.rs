@@ -204,7 +204,7 @@ fn clustering_joins_the_group_and_listen_grants_credit() {
 }
 
 #[test]
-fn subscribe_reports_a_broker_error() {
+fn a_failed_subscribe_reports_the_error_and_cancels_its_other_topics() {
     let mut peer = Peer::logged_in(Generation::B);
     peer.send(
         "SUBSCRIBE_REQUEST",
@@ -228,6 +228,7 @@ fn subscribe_reports_a_broker_error() {
     let package = peer.receive_one();
     assert_eq!(status(&package), failed("SUBSCRIBE_RESPONSE", "2"));
     assert_eq!(package.0["desc"], error.to_string());
+    assert!(matches!(peer.request().1, Request::Cancel(_)));
 }
 
 #[test]

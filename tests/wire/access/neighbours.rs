@@ -239,6 +239,14 @@ fn job_commands_do_not_empty_an_exclusive_queue() {
 }
 
 #[test]
+fn a_public_topic_does_not_allow_an_eventmesh_subscription() {
+    let fixture = Fixture::populated_with("alice", "[auth]\nanonymous_read = ['alice.*']\n");
+    let token = jwt("ann", "configure:topic:* write:topic:*", 3600.0);
+    let body = json!({"clientId": "c", "topic": "alice.news", "mode": "BROADCAST"});
+    assert_eq!(fixture.open(&token, "eventmesh-http", "POST /events/subscribe", &body).status, 403);
+}
+
+#[test]
 fn dotted_names_do_not_share_a_private_group() {
     let fixture = Fixture::empty();
     let statuses = [("ann", "lee.app"), ("ann.lee", "app"), ("ann.lee", "other"), ("ann", "lee.app")].map(

@@ -45,6 +45,14 @@ pub(super) struct Dispatcher {
     default_format: Option<Format>,
 }
 
+/// Returns the text of a broker error for a response.
+pub(super) fn describe(error: &BrokerError) -> String {
+    match error {
+        BrokerError::Held { hold } => format!("{OVERLOADED}: {hold}"),
+        error => error.to_string(),
+    }
+}
+
 impl Dispatcher {
     pub(super) fn new(
         agent: &UserAgent,
@@ -162,15 +170,14 @@ impl Dispatcher {
     }
 
     fn on_broker_reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        let error = result.as_ref().err().map(|error| match error {
-            BrokerError::Held { hold } => format!("{OVERLOADED}: {hold}"),
-            error => error.to_string(),
-        });
+        let error = result.as_ref().err().map(describe);
         let Some(pending) = self.link.complete(id) else { return };
         let link = &self.link;
         match (pending, error) {
             (Pending::Publish { ack, seq }, error) => link.respond(ack, &seq, error.as_deref(), out),
-            (Pending::Subscribe(consumer), error) => self.subscriptions.on_reply(consumer, error, link, out),
+            (Pending::Subscribe(consumer), _) => {
+                self.subscriptions.on_reply(consumer, result.err(), &mut self.link, out);
+            }
             (Pending::Call { correlation }, Some(error)) => {
                 self.outgoing.fail(&correlation, &error, link, out);
             }
@@ -192,7 +199,7 @@ impl Dispatcher {
         result: Result<(), BrokerError>,
         out: &mut Outbound,
     ) {
-        self.subscriptions.on_reply(consumer, result.err().map(|error| error.to_string()), &self.link, out);
+        self.subscriptions.on_reply(consumer, result.err(), &mut self.link, out);
     }
 
     /// Pushes a delivery of a consumer group.

@@ -7,9 +7,10 @@ use std::collections::HashMap;
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    Consume, ConsumerId, Credit, Define, GroupSpec, Member, Name, Request, Subscribe, feed,
+    BrokerError, Consume, ConsumerId, Credit, Define, GroupSpec, Member, Name, Request, Subscribe, feed,
 };
 
+use super::dispatcher::describe;
 use super::link::{Link, Pending};
 use crate::codec::command::Command;
 use crate::codec::topics::{Mode, TopicItem};
@@ -22,6 +23,10 @@ struct Subscription {
     outstanding: u8,
     /// The pending request that created the subscription.
     request: Option<u64>,
+    /// Why the user may not create the group, which is reported if the group does not exist.
+    refusal: Option<String>,
+    /// Whether a later request also asked for it, so that it outlives a failure of the first.
+    is_shared: bool,
 }
 
 /// A `SUBSCRIBE_REQUEST` that waits for the broker.
@@ -29,6 +34,8 @@ struct PendingRequest {
     seq: String,
     /// The number of its subscriptions that are still starting.
     remaining: usize,
+    /// The subscriptions that have started, which are cancelled if another one fails.
+    started: Vec<ConsumerId>,
     error: Option<String>,
 }
 
@@ -59,7 +66,8 @@ impl Subscriptions {
         self.by_consumer.remove(&consumer);
     }
 
-    /// Subscribes to `items`. The response is sent once the broker has replied for all of them.
+    /// Subscribes to `items`. The response is sent once the broker has replied for all of them. If one
+    /// fails, the request adds no subscription.
     pub(super) fn subscribe(
         &mut self,
         seq: &str,
@@ -80,11 +88,13 @@ impl Subscriptions {
         self.last_request += 1;
         let mut remaining = 0;
         for (item, group) in items.into_iter().zip(groups) {
-            let mut current = self.by_consumer.values_mut().map(|subscription| &mut subscription.item);
+            let mut current = self.by_consumer.values_mut();
             // Subscribing again can only change the push command.
-            if let Some(existing) = current.find(|other| other.topic == item.topic && other.mode == item.mode)
+            if let Some(existing) =
+                current.find(|other| other.item.topic == item.topic && other.item.mode == item.mode)
             {
-                *existing = item;
+                existing.item = item;
+                existing.is_shared |= existing.request != Some(self.last_request);
             } else {
                 remaining += 1;
                 self.start(item, group, link, out);
@@ -93,8 +103,10 @@ impl Subscriptions {
         if remaining == 0 {
             link.respond(Command::SubscribeResponse, seq, None, out);
         } else {
-            self.requests
-                .insert(self.last_request, PendingRequest { seq: seq.to_owned(), remaining, error: None });
+            self.requests.insert(
+                self.last_request,
+                PendingRequest { seq: seq.to_owned(), remaining, started: Vec::new(), error: None },
+            );
         }
         Ok(())
     }
@@ -114,8 +126,16 @@ impl Subscriptions {
             link.submit_tracked(Pending::Subscribe(consumer), Request::ConsumeGroup(consume, member), out);
             2
         };
-        self.by_consumer
-            .insert(consumer, Subscription { item, outstanding, request: Some(self.last_request) });
+        self.by_consumer.insert(
+            consumer,
+            Subscription {
+                item,
+                outstanding,
+                request: Some(self.last_request),
+                refusal: None,
+                is_shared: false,
+            },
+        );
     }
 
     /// Handles a broker reply for a subscription that is starting. Only the last reply determines the result,
@@ -123,31 +143,51 @@ impl Subscriptions {
     pub(super) fn on_reply(
         &mut self,
         consumer: ConsumerId,
-        error: Option<String>,
-        link: &Link,
+        error: Option<BrokerError>,
+        link: &mut Link,
         out: &mut Outbound,
     ) {
         let Some(subscription) = self.by_consumer.get_mut(&consumer) else { return };
         subscription.outstanding = subscription.outstanding.saturating_sub(1);
         if subscription.outstanding > 0 {
+            subscription.refusal =
+                error.as_ref().filter(|error| matches!(error, BrokerError::Forbidden { .. })).map(describe);
             return;
         }
+        let error = error.map(|error| match (&error, subscription.refusal.take()) {
+            (BrokerError::NotFound { .. }, Some(refusal)) => refusal,
+            _ => describe(&error),
+        });
         let request = subscription.request.take();
         if error.is_some() {
             self.remove(consumer);
+        } else if let Some(pending) = request.and_then(|id| self.requests.get_mut(&id)) {
+            pending.started.push(consumer);
         }
         if let Some(id) = request {
             self.finish_item(id, error, link, out);
         }
     }
 
-    fn finish_item(&mut self, id: u64, error: Option<String>, link: &Link, out: &mut Outbound) {
+    fn finish_item(&mut self, id: u64, error: Option<String>, link: &mut Link, out: &mut Outbound) {
         let Some(request) = self.requests.get_mut(&id) else { return };
         request.remaining -= 1;
         request.error = request.error.take().or(error);
-        if request.remaining == 0 {
-            link.respond(Command::SubscribeResponse, &request.seq, request.error.as_deref(), out);
-            self.requests.remove(&id);
+        if request.remaining > 0 {
+            return;
+        }
+        let Some(request) = self.requests.remove(&id) else { return };
+        link.respond(Command::SubscribeResponse, &request.seq, request.error.as_deref(), out);
+        if request.error.is_none() {
+            return;
+        }
+        for consumer in request.started {
+            if self.by_consumer.get(&consumer).is_some_and(|subscription| subscription.is_shared) {
+                continue;
+            }
+            if let Some(subscription) = self.by_consumer.remove(&consumer) {
+                cancel(consumer, &subscription.item, link, out);
+            }
         }
     }
 
@@ -175,10 +215,14 @@ impl Subscriptions {
             if let Some(id) = subscription.request {
                 self.finish_item(id, None, link, out);
             }
-            match subscription.item.mode {
-                Mode::Clustering => link.submit(Request::Cancel(consumer), out),
-                Mode::Broadcasting => out.unsubscribe.push(consumer),
-            }
+            cancel(consumer, &subscription.item, link, out);
         }
+    }
+}
+
+fn cancel(consumer: ConsumerId, item: &TopicItem, link: &mut Link, out: &mut Outbound) {
+    match item.mode {
+        Mode::Clustering => link.submit(Request::Cancel(consumer), out),
+        Mode::Broadcasting => out.unsubscribe.push(consumer),
     }
 }

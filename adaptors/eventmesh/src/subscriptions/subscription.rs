@@ -5,8 +5,8 @@ use std::sync::Arc;
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{Client, inventory};
 use framegate_broker::{
-    Access, BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, InternalQueue, KeySource,
-    Kind, Member, Name,
+    BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, InternalQueue, KeySource, Member,
+    Name,
 };
 use framegate_frame::{Frame, names};
 use serde::de::IgnoredAny;
@@ -183,7 +183,8 @@ impl Subscription {
     pub(crate) fn check_permissions(&self, client: &Client) -> Result<(), BrokerError> {
         let group = self.group(GroupStart::Latest)?;
         if self.is_exclusive() {
-            client.principal.check(Access::Read, Kind::Topic, &group.topic, &client.vhost)
+            // Polls join the client's own group, which a topic that is merely public does not allow.
+            groups::as_subscriber(client).principal.check_group(&group.topic, &group.name, &client.vhost)
         } else {
             client.principal.check_group(&group.topic, &group.name, &client.vhost)
         }
