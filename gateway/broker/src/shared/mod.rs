@@ -249,8 +249,18 @@ impl Shared {
         self.gate.open_permanently();
     }
 
+    /// Stores a fatal error without waking its watchers. This must precede anything that closes a client, which
+    /// then looks up the reason.
+    pub(crate) fn note_failure(&self, error: &StoreError) {
+        self.failure.send_if_modified(|failure| {
+            *failure = Some(error.clone());
+            false
+        });
+    }
+
     /// Records a fatal storage error.
     pub(crate) fn fail(&self, error: StoreError) {
+        self.note_failure(&error);
         self.failed.store(true, Ordering::Release);
         self.fence.end(ClaimEnd::Lost);
         self.close();

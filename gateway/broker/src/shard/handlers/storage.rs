@@ -116,6 +116,7 @@ fn fail(shard: &mut Shard, error: StoreError) {
         tracing::error!(%error, "storage failed: no further writes are confirmed; restart the process");
     }
     shard.log.mark_failed();
+    shard.ctx.shared.note_failure(&error);
     shard.outboxes.fail_all();
     shard.compactor.pins.cancel_requests();
     shard.topics.close();
