@@ -225,6 +225,18 @@ fn purge_keeps_dead_letters_that_await_an_at_least_once_target() {
 }
 
 #[test]
+fn restart_makes_dead_letters_that_await_an_at_least_once_target_ready() {
+    let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("missing") };
+    let mut scenario = Scenario::new(at_least_once(properties));
+    scenario.put("q", &["rejected", "exhausted"]);
+    scenario.settle_head(Outcome::Reject);
+    scenario.settle_head(Outcome::Requeue { delay_ms: 0 });
+    assert_eq!(info(&mut scenario.rig, &mut scenario.peer, "q").ready, 0);
+    scenario.restart();
+    assert_eq!(info(&mut scenario.rig, &mut scenario.peer, "q").ready, 2);
+}
+
+#[test]
 fn purge_removes_retained_exhausted_messages() {
     let mut properties = QueueProperties { delivery_limit: Some(0), ..Default::default() };
     properties.retain_exhausted();
