@@ -3,6 +3,9 @@
 //! Blocks are stored in order, so one that does not fit holds up the acknowledgements and snapshots that would
 //! free space. The low-disk alarm alone cannot prevent that, because a small quota can be used up between two
 //! measurements. Each measurement therefore grants credit, and a publish that exceeds it waits for the next.
+//!
+//! Data that is part of the state, such as a job's result, is also copied into every later snapshot. Its charge
+//! lasts until measurements include those copies.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -19,6 +22,8 @@ const SNAPSHOTS_PER_QUOTA: u64 = 16;
 const SNAPSHOT_INTERVAL_BYTES_MIN: u64 = 32 * 1024;
 /// A publish is charged this multiple of its size, which covers its record and its share of snapshots.
 const CHARGE_FACTOR: u64 = 2;
+/// Data in the state is stored in the log, in the two snapshots that are kept, and in the one being written.
+const STATE_CHARGE_FACTOR: u64 = 4;
 /// A smaller publish always waits, because other users of the quota may have left little of it for a while.
 const REFUSED_BYTES_MIN: u64 = 1024 * 1024;
 
@@ -39,6 +44,12 @@ pub(crate) struct Space {
     /// The largest publish that has waited since the last measurement.
     wanted: AtomicU64,
     grown_since_snapshot: AtomicU64,
+    /// The free space beyond half of the reserve, at the last measurement.
+    state_credit: AtomicU64,
+    /// The charges for the state since the last snapshot, and what remains of the earlier ones. Only the shard
+    /// changes them.
+    state_charged: AtomicU64,
+    state_charged_earlier: AtomicU64,
     is_reserve_low: AtomicBool,
     is_closed: AtomicBool,
     measured: Notify,
@@ -53,6 +64,9 @@ impl Space {
             credit: UNLIMITED.into(),
             wanted: 0.into(),
             grown_since_snapshot: 0.into(),
+            state_credit: UNLIMITED.into(),
+            state_charged: 0.into(),
+            state_charged_earlier: 0.into(),
             is_reserve_low: false.into(),
             is_closed: false.into(),
             measured: Notify::new(),
@@ -73,9 +87,10 @@ impl Space {
         let (mut credit, wanted) = (UNLIMITED, self.wanted.swap(0, Relaxed));
         let free = free.filter(|_| capacity.is_some() && free_min > 0);
         self.is_reserve_low.store(free.is_some_and(|free| free < free_min / 2), Relaxed);
+        self.state_credit.store(free.map_or(UNLIMITED, |free| free.saturating_sub(free_min / 2)), Relaxed);
         if let Some(free) = free {
             // Publishes that passed the alarm before it was raised may use a quarter of the reserve.
-            let floor = free_min - free_min / 4;
+            let floor = free_min - free_min / 4 + self.state_charges();
             credit = charged.saturating_add(free.saturating_sub(floor + in_flight * CHARGE_FACTOR));
             // A publish that does not fit raises the alarm, which also starts to free space.
             free_min = free_min.max(floor + wanted);
@@ -100,6 +115,29 @@ impl Space {
         }
         let max = (self.capacity.load(Relaxed) / 2).max(REFUSED_BYTES_MIN);
         if bytes > max { Err(BrokerError::TooLarge { bytes, max }) } else { Ok(false) }
+    }
+
+    /// Charges for data that the shard adds to the state, unless it could use the second half of the reserve.
+    pub(crate) fn try_grow_state(&self, bytes: u64) -> bool {
+        let (credit, charge) = (self.state_credit.load(Relaxed), bytes * STATE_CHARGE_FACTOR);
+        if credit == UNLIMITED {
+            return true;
+        }
+        let fits = self.state_charges() + charge <= credit;
+        if fits {
+            self.state_charged.fetch_add(charge, Relaxed);
+        }
+        fits
+    }
+
+    fn state_charges(&self) -> u64 {
+        self.state_charged.load(Relaxed) + self.state_charged_earlier.load(Relaxed)
+    }
+
+    /// Reduces the charges for the state after a snapshot was stored. The second snapshot ends a charge.
+    pub(crate) fn reduce_state_charges(&self) {
+        self.state_charged_earlier.store(self.state_charged.load(Relaxed) / 2, Relaxed);
+        self.state_charged.store(0, Relaxed);
     }
 
     /// Waits for the next measurement, which takes a publish of `bytes` into account.

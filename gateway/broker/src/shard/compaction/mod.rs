@@ -233,6 +233,7 @@ impl Compactor {
                 return;
             }
         };
+        ctx.shared.space.reduce_state_charges();
         Metrics::add(&metrics.snapshots, 1);
         metrics.snapshot_entries.store(report.entries, Ordering::Relaxed);
         metrics.snapshot_time_ms.store(report.time_ms, Ordering::Relaxed);

@@ -16,6 +16,7 @@ mod pull;
 mod push;
 mod query;
 mod queues;
+mod quota;
 mod request;
 mod response;
 mod restore;

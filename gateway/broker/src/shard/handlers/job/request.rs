@@ -20,6 +20,7 @@ use super::pull::start_pull;
 use super::push::{push_batch, push_flow};
 use super::query::{get_job, list_dlq, list_jobs, peek_job};
 use super::queues::find_queue;
+use super::quota::admit_request;
 use super::response::{Response, send_error};
 use super::restore::restore_jobs;
 use super::schedules::{list_schedules, remove_schedule, restore_schedule, upsert_schedule};
@@ -58,6 +59,9 @@ pub(crate) fn handle_request(
         return send_error(shard, to, error);
     }
     convert_referenced(shard, vhost, &request);
+    if let Err(error) = admit_request(shard, vhost, &request) {
+        return send_error(shard, to, error);
+    }
     let state = shard.log.logged();
     let immediate = |reply| Ok(Response::immediate(reply));
     let result = match request {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::events::notify_schedule_run;
 use super::push::{PushMode, push_job};
+use super::quota::admit_bytes;
 use super::response::{JobResult, Response};
 use crate::limits::{SCHEDULE_FRAME_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, SCHEDULES_MAX, WORK_BATCH_MAX};
 use crate::record::Record;
@@ -23,6 +24,8 @@ use crate::types::request::{JobError, JobReply, NewJob, ScheduleOutcome};
 
 /// How long a stored schedule is postponed if its timing cannot be evaluated.
 const INVALID_TIMING_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// How long a run is postponed if its job does not fit into the store's quota.
+const QUOTA_DELAY_MS: u64 = 10_000;
 
 /// Creates or replaces a schedule. A replaced schedule keeps its run count, and its next time if the timing
 /// is unchanged. `run_now` applies only to a new schedule.
@@ -161,6 +164,12 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
     if spec.needs_worker && !shard.jobs.workers.has_live_worker(vhost, &spec.queue, now) {
         notify_schedule_run(shard, vhost, schedule, ScheduleOutcome::Unserved);
         return (next_ms, runs);
+    }
+    if let Err(error) = admit_bytes(shard, spec.frame.as_bytes().len()) {
+        if shard.ctx.should_warn("schedule quota") {
+            tracing::warn!(name = %schedule.name, %error, "postponing scheduled jobs");
+        }
+        return (Some(now.wall_ms.saturating_add(QUOTA_DELAY_MS)), runs);
     }
     let job = NewJob {
         queue: spec.queue.clone(),
