@@ -77,6 +77,9 @@ fn apply(
             // Exhausted messages, and the delayed ones of a relay, are not ready, but this is their only copy.
             if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || is_relay_queue(&name) {
                 messages += shard.queues.get(queue).map_or(0, Queue::withheld);
+            } else if if_empty {
+                // The same holds for dead letters that await an at-least-once target.
+                messages += shard.queues.get(queue).map_or(0, Queue::parked_count);
             }
             if if_empty && messages > 0 {
                 return Err(BrokerError::NotEmpty { name, messages });

@@ -7,6 +7,7 @@ use super::rig::{
     Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
 };
 use crate::types::definition::{Overflow, PriorityMode, QueueProperties, TopicSpec};
+use crate::types::error::BrokerError;
 use crate::types::ids::{ConsumerId, PoolId};
 use crate::types::message::Delivery;
 use crate::types::request::{Consume, Credit, Define, Outcome, Publish, Query, Reply, Request};
@@ -222,6 +223,16 @@ fn purge_keeps_dead_letters_that_await_an_at_least_once_target() {
     scenario.wait(1000);
     assert_eq!(scenario.drain("target"), ["a"]);
     assert!(scenario.drain("q").is_empty());
+}
+
+#[test]
+fn queue_with_dead_letters_that_await_their_target_is_not_empty() {
+    let mut scenario = Scenario::new(at_least_once(dead_letter_to("missing")));
+    scenario.put("q", &["a"]);
+    scenario.settle_head(Outcome::Reject);
+    let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: true };
+    let refused = scenario.rig.call(&mut scenario.peer, Request::Define(delete));
+    assert!(matches!(refused, Err(BrokerError::NotEmpty { messages: 1, .. })), "{refused:?}");
 }
 
 #[test]
