@@ -19,7 +19,8 @@ impl Broker {
     /// Returns the free space below which publishers are blocked, under the quota that is in force.
     #[must_use]
     pub fn disk_free_min_bytes(&self) -> u64 {
-        self.limits().disk_free_min_bytes_within(self.shared().space.quota())
+        let space = &self.shared().space;
+        space.reserve_bytes(self.limits(), space.quota())
     }
 
     /// Returns the counts of the clients that a limit has refused since startup.

@@ -24,6 +24,9 @@ const SNAPSHOT_INTERVAL_BYTES_MIN: u64 = 32 * 1024;
 const CHARGE_FACTOR: u64 = 2;
 /// Data in the state is stored in the log, in the two snapshots that are kept, and in the one being written.
 const STATE_CHARGE_FACTOR: u64 = 4;
+/// An estimate of the record that settles a stored message, such as a dead letter with its route and history, or
+/// a finished job's state. That record also becomes part of the state.
+const SETTLEMENT_BYTES: u64 = 128;
 /// A smaller publish always waits, because other users of the quota may have left little of it for a while.
 const REFUSED_BYTES_MIN: u64 = 1024 * 1024;
 
@@ -38,6 +41,8 @@ pub(crate) struct Measurement {
 pub(crate) struct Space {
     capacity: AtomicU64,
     free_min_bytes: AtomicU64,
+    /// The number of stored messages and jobs, at the shard's last check under a quota.
+    backlog: AtomicU64,
     /// All charges so far, and the total that they may reach.
     charged: AtomicU64,
     credit: AtomicU64,
@@ -60,6 +65,7 @@ impl Space {
         Self {
             capacity: UNLIMITED.into(),
             free_min_bytes: limits.disk_free_min_bytes.into(),
+            backlog: 0.into(),
             charged: 0.into(),
             credit: UNLIMITED.into(),
             wanted: 0.into(),
@@ -73,6 +79,19 @@ impl Space {
         }
     }
 
+    pub(crate) fn set_backlog(&self, messages: u64) {
+        self.backlog.store(messages, Relaxed);
+    }
+
+    /// Returns the space that publishers must leave free. Under a quota, it grows with the backlog up to half
+    /// of the quota, because consumers write records and snapshots before they free any space.
+    pub(crate) fn reserve_bytes(&self, limits: &Limits, capacity: Option<u64>) -> u64 {
+        let configured = limits.disk_free_min_bytes_within(capacity);
+        let Some(capacity) = capacity.filter(|_| configured > 0) else { return configured };
+        let settlement = self.backlog.load(Relaxed).saturating_mul(SETTLEMENT_BYTES * STATE_CHARGE_FACTOR);
+        configured.max(settlement.min(capacity / 2))
+    }
+
     /// Calls `read` once, and renews the credit.
     pub(crate) fn measure(
         &self,
@@ -83,7 +102,7 @@ impl Space {
         // In this order, every charged publish is counted: it is either still in flight or already stored.
         let (charged, in_flight) = (self.charged.load(Acquire), admission.reserved_bytes());
         let Measurement { capacity, free, grown } = read();
-        let mut free_min = limits.disk_free_min_bytes_within(capacity);
+        let mut free_min = self.reserve_bytes(limits, capacity);
         let (mut credit, wanted) = (UNLIMITED, self.wanted.swap(0, Relaxed));
         let free = free.filter(|_| capacity.is_some() && free_min > 0);
         self.is_reserve_low.store(free.is_some_and(|free| free < free_min / 2), Relaxed);

@@ -8,6 +8,7 @@ use super::rig::{Peer, Rig, consumer, message, queue, seq, settlement};
 use crate::clock::Now;
 use crate::limits::Limits;
 use crate::shard::command::Command;
+use crate::shared::Measurement;
 use crate::types::blocking::BlockedReason;
 use crate::types::definition::QueueProperties;
 use crate::types::ids::Seq;
@@ -34,6 +35,30 @@ fn report_free_space(rig: &mut Rig, free: Option<u64>) {
 fn blocked_notices(peer: &mut Peer) -> Vec<bool> {
     let blocked = |effect: &Effect| if let Effect::Blocked(blocked) = effect { Some(*blocked) } else { None };
     peer.effects().iter().filter_map(blocked).collect()
+}
+
+#[test]
+fn reserve_of_a_quota_grows_with_the_backlog() {
+    let is_blocked = |disk_free_min_bytes: u64, capacity: Option<u64>, messages: usize| {
+        let (mut rig, mut peer) = setup(Limits { disk_free_min_bytes, ..Limits::default() });
+        for _ in 1..messages {
+            rig.put(&mut peer, message("q", "a"));
+        }
+        let free = Some(4000);
+        // The second measurement includes the backlog that the first check counted.
+        for _ in 0..2 {
+            let shared = rig.shared();
+            let mut read = || Measurement { capacity, free, grown: 0 };
+            shared.space.measure(&shared.limits, &shared.admission, &mut read);
+            report_free_space(&mut rig, free);
+        }
+        rig.shared().gate.blocked_reason() == Some(BlockedReason::DiskLow)
+    };
+    assert!(is_blocked(1000, Some(100_000), 10));
+    assert!(!is_blocked(1000, Some(100_000), 1), "a small backlog");
+    assert!(!is_blocked(1000, Some(8000), 10), "half of the quota stays usable");
+    assert!(!is_blocked(1000, None, 10), "no quota");
+    assert!(!is_blocked(0, Some(100_000), 10), "the check is disabled");
 }
 
 #[test]
