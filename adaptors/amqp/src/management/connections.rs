@@ -49,7 +49,10 @@ impl Client {
     fn new(mut connection: Connection) -> Option<Self> {
         let mut name =
             format!("{} -> {}", connection.peer.as_ref()?, connection.local.as_deref().unwrap_or("unknown"));
-        if connection.transport.as_deref() != Some("tcp") {
+        if connection.local.is_none() {
+            // Relays share a placeholder address, and an id is unique only within a shard.
+            name = format!("{name} #{} in {}", connection.id, connection.vhost);
+        } else if connection.transport.as_deref() != Some("tcp") {
             // The streams of an HTTP/2 connection share their addresses.
             name = format!("{name} #{}", connection.id);
         }

@@ -473,7 +473,8 @@ impl Queue {
         let reason = match self.left {
             Some(0) => return,
             Some(_) => {
-                "messages are left: a consumer holds them, they arrived later, or --broker-url is wrong"
+                "messages are left: a consumer holds them, they are dead letters that await their target \
+                 (messages_dlx), they arrived later, or --broker-url is wrong"
             }
             None => "RabbitMQ reports no count for the queue",
         };

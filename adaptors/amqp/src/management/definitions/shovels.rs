@@ -16,7 +16,7 @@ use crate::management::fields::Fields;
 /// The component of a shovel's runtime parameter.
 pub(super) const COMPONENT: &str = "shovel";
 /// The settings that are read below, or that change nothing about the messages.
-const KNOWN: [&str; 17] = [
+const KNOWN: [&str; 15] = [
     "src-uri",
     "src-protocol",
     "src-queue",
@@ -32,8 +32,6 @@ const KNOWN: [&str; 17] = [
     "prefetch-count",
     "delete-after",
     "reconnect-delay",
-    "src-predeclared",
-    "dest-predeclared",
 ];
 
 /// Removes, with a warning, the shovels whose routes `principal` may not add. They do not fail the import,

@@ -35,6 +35,19 @@ fn a_shovel_that_closes_a_cycle_is_reported() {
 }
 
 #[test]
+fn predeclared_settings_are_reported_unless_they_are_false() {
+    let gateway = Gateway::start();
+    for key in ["src-predeclared", "dest-predeclared"] {
+        let mut entry = shovel("r", "a", "b", "never");
+        entry["value"][key] = false.into();
+        assert_eq!(import(&gateway, std::slice::from_ref(&entry)), json!([]));
+        entry["value"][key] = true.into();
+        let warning = format!("shovel 'r' in vhost '/': {key} is not enforced");
+        assert_eq!(import(&gateway, &[entry]), json!([warning]));
+    }
+}
+
+#[test]
 fn a_shovel_starts_after_the_bindings_of_every_vhost_exist() {
     let gateway = Gateway::start();
     fill(connect(&gateway, "/"), "from", &numbered(3));
@@ -168,5 +181,20 @@ fn queues_that_routes_create_have_the_default_type_unless_that_is_a_stream() {
         for queue in queues {
             assert_eq!(queue["arguments"]["x-queue-type"], expected, "{queue}");
         }
+    }
+}
+
+#[test]
+fn relay_connections_have_distinct_names() {
+    let gateway =
+        Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    import(&gateway, &[shovel("r", "a", "b", "never"), shovel("other", "c", "d", "never")]);
+    let (address, login) = (gateway.address("amqp-http"), [("Authorization", "Basic Z3Vlc3Q6Z3Vlc3Q=")]);
+    let rows = wait_until("two relay connections", || {
+        let reply = super::super::http::request(&address, "GET", "/api/connections", &login, b"").json();
+        reply.as_array().filter(|rows| rows.len() >= 2).cloned()
+    });
+    for row in &rows {
+        assert_eq!(rows.iter().filter(|other| other["name"] == row["name"]).count(), 1, "{row}");
     }
 }
