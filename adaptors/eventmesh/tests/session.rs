@@ -232,6 +232,24 @@ fn a_failed_subscribe_reports_the_error_and_cancels_its_other_topics() {
 }
 
 #[test]
+fn a_subscribe_reports_the_limit_that_prevented_creating_its_group() {
+    let mut peer = Peer::logged_in(Generation::B);
+    peer.send("SUBSCRIBE_REQUEST", "2", topics("t", "CLUSTERING", "ASYNC"));
+    let limit = BrokerError::Limit { what: "topics per vhost", max: 4 };
+    let missing = BrokerError::NotFound {
+        kind: Kind::Topic,
+        name: Name::from_static("t"),
+        vhost: Name::from_static("/"),
+    };
+    for ((id, _), error) in peer.requests().into_iter().zip([limit.clone(), missing]) {
+        peer.script.effect(Effect::Reply(id, Err(error)));
+    }
+    let package = peer.receive_one();
+    assert_eq!(status(&package), failed("SUBSCRIBE_RESPONSE", "2"));
+    assert_eq!(package.0["desc"], limit.to_string());
+}
+
+#[test]
 fn ack_is_matched_by_sequence() {
     for generation in [Generation::A, Generation::B] {
         let mut peer = listening(generation, "ASYNC");

@@ -23,7 +23,7 @@ struct Subscription {
     outstanding: u8,
     /// The pending request that created the subscription.
     request: Option<u64>,
-    /// Why the user may not create the group, which is reported if the group does not exist.
+    /// The permission or limit that prevented creating the group, which is reported if the group does not exist.
     refusal: Option<String>,
     /// Whether a later request also asked for it, so that it outlives a failure of the first.
     is_shared: bool,
@@ -150,8 +150,10 @@ impl Subscriptions {
         let Some(subscription) = self.by_consumer.get_mut(&consumer) else { return };
         subscription.outstanding = subscription.outstanding.saturating_sub(1);
         if subscription.outstanding > 0 {
-            subscription.refusal =
-                error.as_ref().filter(|error| matches!(error, BrokerError::Forbidden { .. })).map(describe);
+            subscription.refusal = error
+                .as_ref()
+                .filter(|error| matches!(error, BrokerError::Forbidden { .. } | BrokerError::Limit { .. }))
+                .map(describe);
             return;
         }
         let error = error.map(|error| match (&error, subscription.refusal.take()) {
