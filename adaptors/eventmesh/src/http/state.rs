@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::payload::Accept;
+use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, HttpContext, Inbound};
 use framegate_broker::{BrokerError, Define, Name, Outcome, Query, Request};
 use tokio::time::timeout;
@@ -177,7 +178,8 @@ impl HttpState {
     ) -> Result<Stream, HttpError> {
         let mailbox: Arc<Mailbox> =
             self.mailboxes.open(&self.claim(client, id).await?, client.principal.account()).await;
-        Ok(Stream::open(client, mailbox, self.encoder.with_accept(accept), self.settings.window)?)
+        let stopping = client_stopping(&self.context.stopping);
+        Ok(Stream::open(client, mailbox, self.encoder.with_accept(accept), self.settings.window, stopping)?)
     }
 }
 

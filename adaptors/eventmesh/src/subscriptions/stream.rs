@@ -10,8 +10,8 @@ use bytes::Bytes;
 use framegate_adaptor_api::Client;
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::{
-    BrokerError, Connection, ConnectionId, Consume, ConsumerId, Define, Delivery, Effect, GroupStart, Lease,
-    Name, Outbox, Outcome, Request, RequestId, Settle, Token,
+    BrokerError, Connection, ConnectionEvent, ConnectionId, Consume, ConsumerId, Define, Delivery, Effect,
+    GroupStart, Lease, Name, Outbox, Outcome, Request, RequestId, Settle, Token,
 };
 use tokio::sync::watch;
 
@@ -92,10 +92,16 @@ pub(crate) struct Stream {
     window: u32,
     /// Delivered bytes that have not been reported to the broker's flow control.
     window_bytes: usize,
+    /// Set when this server, or the gateway that forwards the client, stops.
+    stopping: watch::Receiver<bool>,
 }
 
 impl Drop for Stream {
     fn drop(&mut self) {
+        // A stop is not the client's failure, so the events that it holds count no attempt.
+        if *self.stopping.borrow() {
+            self.connection.report(ConnectionEvent::Draining);
+        }
         self.mailbox.touch();
     }
 }
@@ -107,6 +113,7 @@ impl Stream {
         mailbox: Arc<Mailbox>,
         encoder: DeliveryEncoder,
         window: u32,
+        stopping: watch::Receiver<bool>,
     ) -> Result<Self, BrokerError> {
         let (connection, outbox) =
             as_subscriber(client).connect(&format!("eventmesh stream {}", mailbox.client_key.client))?;
@@ -123,6 +130,7 @@ impl Stream {
             last_id: 0,
             window,
             window_bytes: 0,
+            stopping,
         })
     }
 
