@@ -93,6 +93,25 @@ fn the_queue_limit_spares_obliterated_queues_that_a_schedule_or_route_targets() 
 }
 
 #[test]
+fn the_queue_limit_spares_obliterated_queues_that_an_import_declares() {
+    let server = Server::start("[limits]\nqueues_max = 8\n", &[]);
+    let succeeds =
+        |route: &str, body: Value| server.request("root", "bunqueue-http", route, body).json()["ok"] == true;
+    let push = |queue: &str| succeeds(&format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
+    let queues = ["imported", "unused"];
+    for queue in queues {
+        assert!(push(queue));
+        assert!(succeeds(&format!("POST /queues/{queue}/obliterate"), json!({})));
+    }
+    let definitions = json!({"queues": [{"vhost": "/", "name": "imported"}]});
+    assert!(server.request("root", "amqp-http", "POST /api/definitions", definitions).status < 300);
+
+    assert!((0..=8).any(|n| !push(&format!("new{n}"))), "the limit is reached");
+    let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
+    assert_eq!(queues.map(status), [200, 404]);
+}
+
+#[test]
 fn the_queue_limit_reclaims_only_undeclared_queues_that_the_user_may_delete() {
     let tenant = ("tenant", "permissions = [{ configure = '^t-.*', write = '^t-.*', read = '^t-.*' }]");
     let server = Server::start("[limits]\nqueues_max = 8\n", &[tenant]);

@@ -11,7 +11,7 @@ use framegate_broker::{
     InternalQueue, Kind, Name, QueueSpec, QueueType, Request, TopicSpec,
 };
 use framegate_management::{Error, Management};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use serde_json::Value;
 
 use super::document::{Findings, VhostEntries};
@@ -51,6 +51,8 @@ pub(super) struct Plan {
     /// The streams that exist or are planned.
     pub(super) streams: HashSet<Name>,
     policies: Vec<Policy>,
+    /// Passive declarations of the queues that exist, which keep obliterated ones from being reclaimed.
+    existing: Vec<Define>,
     objects: Vec<Define>,
     bindings: Vec<Define>,
 }
@@ -72,6 +74,7 @@ impl Plan {
             interim_max_queues: None,
             streams: HashSet::new(),
             policies: Vec::new(),
+            existing: Vec::new(),
             objects: Vec::new(),
             bindings: Vec::new(),
         };
@@ -106,6 +109,12 @@ impl Plan {
             store.set_max_queues(self.interim_max_queues.or(max)).await?;
         }
         let principal = unrestricted();
+        for batch in self.existing.chunks(BATCH_SIZE) {
+            let requests = batch.iter().cloned().map(Request::Define);
+            let calls: Vec<_> = requests.map(|request| broker.call(&principal, vhost, request)).collect();
+            // A queue that is exclusive, or was deleted since the planning, must not fail the import.
+            join_all(calls).await;
+        }
         for batch in self.objects.chunks(BATCH_SIZE).chain(self.bindings.chunks(BATCH_SIZE)) {
             let requests = batch.iter().cloned().map(Request::Define);
             let calls: Vec<_> = requests.map(|request| broker.call(&principal, vhost, request)).collect();
@@ -327,7 +336,12 @@ impl<'a> Planner<'a> {
                 && self.implicit_topics.contains(&name)
         };
         match self.queues.get(&name).filter(|current| !is_unrelated(current)) {
-            Some(current) => self.note_if_different(current.accepts(&declared)),
+            Some(current) => {
+                if matches!(current, Declared::Queue(_)) {
+                    self.plan.existing.push(Define::QueuePassive(name.clone()));
+                }
+                self.note_if_different(current.accepts(&declared));
+            }
             None => {
                 if let Define::Queue(spec) = &define {
                     spec.properties.check_arguments_size().map_err(|error| error.to_string())?;
