@@ -231,6 +231,10 @@ impl Session for SelectingSession {
         self.inner.read(input, out)
     }
 
+    fn may_select_vhost(&self) -> bool {
+        self.inner.may_select_vhost()
+    }
+
     fn authenticated(&mut self, principal: &Principal) {
         self.inner.authenticated(principal);
     }
