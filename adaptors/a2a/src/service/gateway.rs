@@ -207,8 +207,12 @@ impl Gateway {
     /// Checks that the caller may call the agent, and applies the rate limits.
     pub(crate) fn admit(&self, caller: &Caller, agent: &str) -> Result<(), Fault> {
         caller.check(Access::Write, agent)?;
+        // A user and a token may have the same name.
+        let user_max = self.settings.requests_per_user_max;
+        let account =
+            if user_max > 0 { format!("{}:{}", caller.account, caller.name()) } else { String::new() };
         for (limiter, key, max, subject) in [
-            (&self.user_rates, caller.name(), self.settings.requests_per_user_max, "user"),
+            (&self.user_rates, account.as_str(), user_max, "user"),
             (&self.agent_rates, agent, self.settings.requests_per_agent_max, "agent"),
         ] {
             if max > 0 && !limiter.try_acquire(key, max, Duration::from_millis(self.clock.now().steady_ms)) {
