@@ -8,7 +8,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::limits::{LINGER_TIMEOUT, LINGER_TIMEOUT_MAX};
 
-/// The rate that [`Linger`] assumes for a silent peer. A lower one would let idle clients delay a stop.
+/// The rate that [`Linger`] assumes for a silent peer. A lower one would let idle clients delay a stop, so the
+/// driver applies it only during a stop.
 const SILENT_BYTES_PER_SECOND: u32 = 32 * 1024;
 /// The rate that [`Linger`] assumes for a peer that still sends input, and would therefore provoke a reset.
 const ACTIVE_BYTES_PER_SECOND: u32 = 1024;
@@ -50,7 +51,7 @@ impl Linger {
         self.read_at.max(now + LINGER_TIMEOUT)
     }
 
-    /// Returns what replaces `deadline` once the peer has sent input during the wait.
+    /// Returns what replaces `deadline` if the peer has sent input during the wait, or may still do so.
     pub(super) fn extend(&self, deadline: Instant) -> Instant {
         deadline.max(self.active_read_at)
     }

@@ -307,7 +307,7 @@ where
 
     fn deadline(&self) -> Option<Instant> {
         let blocked = self.blocked_since.map(|since| since + WRITE_TIMEOUT);
-        let phase = self.phase.until();
+        let phase = self.phase_deadline();
         let (mut tick, mut unfinished, mut transport) = (None, None, None);
         if self.is_live() {
             tick = self.tick_at;
@@ -330,15 +330,15 @@ where
             self.begin_ending(Cause::SlowConsumer, now);
             return true;
         }
-        if due(self.phase.until()) {
+        let is_phase_due = due(self.phase_deadline());
+        if is_phase_due {
             self.let_will_overtake(now);
         }
         match self.phase {
             Phase::HalfClosed { until } if until <= now => self.expire_half_close(now),
             Phase::Closing { until, .. } if due(until) => self.uplink.disconnect(),
-            Phase::Lingering { until, .. } | Phase::Aborting { until } if until <= now => {
-                self.phase = Phase::Closed;
-            }
+            Phase::Lingering { .. } if is_phase_due => self.phase = Phase::Closed,
+            Phase::Aborting { until } if until <= now => self.phase = Phase::Closed,
             _ => {}
         }
         if due(self.abort_at) {

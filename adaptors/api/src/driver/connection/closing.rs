@@ -4,6 +4,7 @@ use std::io;
 use std::task::{Context, Poll};
 
 use framegate_broker::{BrokerError, ConnectionEvent};
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -139,8 +140,26 @@ where
         true
     }
 
-    /// Waits for the peer to close its side. With automatic acks, a peer that still sends input gets more time.
+    /// Returns when the current phase times out. Until the server stops, a silent peer with automatic acks lingers
+    /// as long as an active one, because its next heartbeat may be yet to come.
+    pub(super) fn phase_deadline(&self) -> Option<Instant> {
+        if let Phase::Lingering { until, .. } = &self.phase
+            && let Some(auto_ack) = &self.uplink.auto_ack
+            && self.stop.is_some()
+            && auto_ack.flush_until.is_none()
+        {
+            return Some(auto_ack.linger.extend(*until));
+        }
+        self.phase.until()
+    }
+
+    /// Waits for the peer to close its side. With automatic acks, a stop shortens the wait for a silent peer.
     pub(super) fn poll_lingering(&mut self, cx: &mut Context<'_>) {
+        if self.uplink.auto_ack.is_some()
+            && self.stop.as_mut().is_some_and(|stop| stop.poll_unpin(cx).is_ready())
+        {
+            self.stop = None;
+        }
         let Phase::Lingering { close, until } = &mut self.phase else { return };
         if self.transport.poll_close(cx, close).is_ready() {
             self.phase = Phase::Closed;
