@@ -193,6 +193,29 @@ fn an_http_pull_that_is_answered_through_a_frozen_edge_uses_no_attempt() {
     assert_eq!(call("GET", path, "")["job"]["id"], "j");
 }
 
+#[test]
+fn stops_of_edges_do_not_dead_letter_the_event_of_an_eventmesh_stream() {
+    let nats = Nats::single();
+    let owner = Gateway::start_with(options(&nats, "g0", ""));
+    let post = |path: &str, body: &str| {
+        http::request(&owner.address("eventmesh-http"), "POST", path, &[], body.as_bytes()).status
+    };
+    assert_eq!(post("/events/subscribe", r#"{"clientId": "c", "topic": "t", "mode": "BROADCAST"}"#), 200);
+    let event = r#"{"specversion": "1.0", "id": "held", "source": "/t", "type": "kind", "data": {"n": 1}}"#;
+    assert_eq!(post("/events/publish?topic=t", event), 202);
+    // Six counted attempts would dead-letter the event.
+    for n in 0..7 {
+        let edge =
+            Gateway::start_with(options(&nats, &format!("e{n}"), "").env("FRAMEGATE_CLUSTER__EDGE", "true"));
+        let mut stream =
+            Sse::request(&edge.address("eventmesh-http"), "GET", "/events/stream?clientId=c", &[], b"");
+        let delivery = stream.try_next().expect("a readable stream").expect("an event");
+        assert_eq!(delivery.json()["event"]["id"], "held");
+        edge.terminate();
+        while let Ok(Some(_)) = stream.try_next() {}
+    }
+}
+
 fn with_stomp(options: Options) -> Options {
     options.env("FRAMEGATE_LISTENERS__STOMP__ADDR", "127.0.0.1:0")
 }
