@@ -8,7 +8,9 @@ use super::table::{NO_RESPONSE, Row, Waiting, check_rows, is_refused, rows};
 pub(super) fn topic_scopes(row: &Row, topic: &str) -> String {
     let scopes = row.topic_scopes.iter().map(|access| format!("{access}:topic:{topic} "));
     // An EventMesh subscription creates a group that has a dead-letter topic.
-    let creates_group = row.transport == "eventmesh-ws" || row.name.contains("/events/subscribe");
+    let is_shared = row.name == "SUBSCRIBE_REQUEST" && row.topic_scopes.len() > 1;
+    let creates_group =
+        is_shared || row.transport == "eventmesh-ws" || row.name.contains("/events/subscribe");
     let dead_letters = creates_group.then(|| format!("write:topic:{topic}_DLQ "));
     scopes.chain(dead_letters).chain([all_access("queue", "bob.*")]).collect()
 }
