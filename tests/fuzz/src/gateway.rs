@@ -187,10 +187,25 @@ impl Gateway {
         let mut idle_rounds = 0;
         while idle_rounds < 2 {
             yield_now().await;
-            let query = Request::Query(Query::Topics);
-            self.http.broker.call(&self.principal, &self.http.vhost, query).await.expect("broker responds");
+            self.finish_pass().await;
             // Committing here is much faster than waiting for the store's thread.
             idle_rounds = if self.store.release(usize::MAX) == 0 { idle_rounds + 1 } else { 0 };
+        }
+    }
+
+    /// Waits until the broker has handled every earlier command, appended its records and sent its effects.
+    ///
+    /// A query is answered before its pass ends, and any number of queries can join that pass.
+    async fn finish_pass(&self) {
+        let broker = &self.http.broker;
+        let query = || broker.call(&self.principal, &self.http.vhost, Request::Query(Query::Topics));
+        let passes = || broker.metrics().passes.load(Ordering::Acquire);
+        query().await.expect("broker responds");
+        let before = passes();
+        // This causes another pass, in case the first one had already ended.
+        query().await.expect("broker responds");
+        while passes() == before {
+            std::thread::yield_now();
         }
     }
 

@@ -57,6 +57,8 @@ fn default_limit_leaves_room_beyond_ten_thousand_topics() {
         let topics: Vec<_> = (0..100).map(|n| format!("topic=users.{stream}.{n}")).collect();
         drop(subscribe(&gateway, "reader", &topics.join("&")));
     }
+    // A subscription does not wait until its topics are durable, but a later publish does.
+    assert_eq!(publish(&gateway, "users.0.0", "x"), 202);
     let gateway = gateway.kill_and_restart();
     assert_eq!(publish(&gateway, "users.new", "x"), 202);
     assert!(topic_count(&gateway).as_u64() > Some(10_000));

@@ -125,6 +125,8 @@ fn member_with_qos_0_leaves_the_backlog_to_a_member_that_acknowledges() {
     visitor.disconnect();
     gateway = gateway.restart();
     let mut resumed = stored.resume(&gateway);
+    // `CONNACK` can precede the start of the member's consumer, but this `PUBACK` cannot.
+    resumed.publish(&message("other", ""));
     v5("").open(&gateway).publish(&message("t", "later"));
     assert_eq!(resumed.take().body(), "later");
 
