@@ -69,7 +69,12 @@ impl<'a> Incoming<'a> {
         if let Some(table) = properties.headers {
             for entry in table.iter() {
                 match (entry.key, entry.value) {
-                    (b"CC", value) => add_keys(CC, &value, &mut keys)?,
+                    (b"CC", value) => {
+                        let earlier = keys.len();
+                        add_keys(CC, &value, &mut keys)?;
+                        // `x-death` hides the last keys, so those of `BCC` must stay behind.
+                        keys.rotate_left(earlier);
+                    }
                     (b"BCC", value) => {
                         has_bcc = true;
                         add_keys(BCC, &value, &mut keys)?;

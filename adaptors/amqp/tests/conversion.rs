@@ -167,6 +167,9 @@ fn delivery_mode_2_alone_is_not_stored() {
 #[test]
 fn cc_and_bcc_add_keys_and_bcc_is_removed() {
     let list = |key: &str| [b"A\x00\x00\x00\x06S\x00\x00\x00\x01".as_slice(), key.as_bytes()].concat();
+    let reversed = table(&[("BCC", &list("b")), ("CC", &list("c"))]);
+    let keys = decode(&[vec![0x20, 0], reversed].concat()).keys;
+    assert_eq!(keys.iter().map(|key| key.as_str()).collect::<Vec<_>>(), ["c", "b"], "hidden keys come last");
     let headers = table(&[("CC", &list("c")), ("BCC", &list("b")), ("x", b"t\x01")]);
     let inbound = decode(&[vec![0x20, 0], headers].concat());
     assert_eq!(inbound.keys.iter().map(|key| key.as_str()).collect::<Vec<_>>(), ["c", "b"]);
