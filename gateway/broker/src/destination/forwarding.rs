@@ -126,14 +126,11 @@ impl Forwarding<'_> {
             self.follow_exchange(KeySet::Any { source: None }, &alternate)?;
         }
         match (name("dead-letter-exchange"), name("dead-letter-routing-key")) {
-            // A topic of that name may be created at any time.
-            (Some(exchange), Some(key))
-                if exchange.is_empty() && self.topology.queue(self.vhost, &key).is_none() =>
-            {
-                self.check_key(&exchange, Some(&key))?;
-                self.check_key(AMQ_TOPIC, Some(&key))
+            (exchange, Some(key)) => {
+                // A queue of that name may be deleted, and a queue's arguments may replace the exchange.
+                self.check_key(AMQ_TOPIC, Some(&key))?;
+                self.check_fixed_key(exchange.as_ref(), &key)
             }
-            (exchange, Some(key)) => self.check_fixed_key(exchange.as_ref(), &key),
             (Some(exchange), None) => self.follow_exchange(KeySet::Any { source: None }, &exchange),
             (None, None) => Ok(()),
         }

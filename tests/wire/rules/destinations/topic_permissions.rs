@@ -275,7 +275,11 @@ fn a_job_result_does_not_reach_a_forbidden_topic() {
 fn dead_letters_under_a_policy_do_not_reach_a_forbidden_topic() {
     let server = start(r"news\..*");
     let policy = |definition: Value| json!({"pattern": "^work$", "definition": definition});
+    // The user could delete this queue after setting the policy.
+    server.amqp("ann", |client| client.send_declare(1, "pay.queue", DURABLE, &[]));
     for (definition, is_allowed) in [
+        (json!({"dead-letter-exchange": "", "dead-letter-routing-key": "pay.queue"}), false),
+        (json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "pay.x"}), false),
         (json!({"dead-letter-exchange": "amq.topic"}), false),
         (json!({"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "pay.x"}), false),
         (json!({"dead-letter-exchange": "", "dead-letter-routing-key": "pay.x"}), false),
