@@ -81,6 +81,10 @@ pub trait StoreProxy: Send + Sync + 'static {
         self.behind()?.put_snapshot(claim, upto, replay_from, parts)
     }
 
+    fn release_fallback(&self, claim: &Claim) -> Result<(), StoreError> {
+        self.behind()?.release_fallback(claim)
+    }
+
     fn snapshot(&self, shard: ShardId) -> Result<Option<Snapshot>, StoreError> {
         self.behind()?.snapshot(shard)
     }
@@ -186,6 +190,10 @@ impl<T: StoreProxy> ShardStore for T {
         parts: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), StoreError> {
         StoreProxy::put_snapshot(self, claim, upto, replay_from, parts)
+    }
+
+    fn release_fallback(&self, claim: &Claim) -> Result<(), StoreError> {
+        StoreProxy::release_fallback(self, claim)
     }
 
     fn snapshot(&self, shard: ShardId) -> Result<Option<Snapshot>, StoreError> {

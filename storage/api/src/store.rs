@@ -165,6 +165,12 @@ pub trait ShardStore: Send + Sync + 'static {
         parts: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), StoreError>;
 
+    /// Frees the previous snapshot and the log that only it needs, because a quota has no room for a further one.
+    /// Keeps them if the newest snapshot is damaged. Blocks the calling thread.
+    fn release_fallback(&self, _claim: &Claim) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Returns the newest intact snapshot, if any. Blocks the calling thread.
     fn snapshot(&self, shard: ShardId) -> Result<Option<Snapshot>, StoreError>;
 

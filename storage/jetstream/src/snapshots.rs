@@ -50,9 +50,21 @@ pub(crate) fn write(
 /// Purges obsolete and uncommitted snapshots, and the released extents below the older retained snapshot.
 pub(crate) fn prune(stream: &Stream, writer: &Writer, retry: Retry<'_>) -> Result<()> {
     let Some(&older) = retry.run(|| retained(stream))?.first() else { return Ok(()) };
-    writer.extents().set_floor(Pos(older.replay_from));
-    stream.purge(subject::SNAPSHOT, older.first)?;
-    stream.purge(subject::PARTS, older.first)?;
+    purge_before(stream, writer, &older)
+}
+
+/// Purges the older snapshot too, once the newer one has been read back whole.
+pub(crate) fn release_fallback(stream: &Stream, writer: &Writer, retry: Retry<'_>) -> Result<()> {
+    let [_, newest] = retry.run(|| retained(stream))?[..] else { return Ok(()) };
+    assemble(stream, &newest, read_messages(stream, &newest, retry)??)?;
+    writer.check()?;
+    purge_before(stream, writer, &newest)
+}
+
+fn purge_before(stream: &Stream, writer: &Writer, oldest: &SnapshotBody) -> Result<()> {
+    writer.extents().set_floor(Pos(oldest.replay_from));
+    stream.purge(subject::SNAPSHOT, oldest.first)?;
+    stream.purge(subject::PARTS, oldest.first)?;
     writer.reclaim()
 }
 

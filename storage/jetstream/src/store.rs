@@ -317,6 +317,12 @@ impl ShardStore for JetStreamStore {
         Ok(())
     }
 
+    fn release_fallback(&self, claim: &Claim) -> Result<()> {
+        let _guard = lock(&self.snapshot_lock);
+        let writer = self.writer_of(claim)?;
+        snapshots::release_fallback(&self.stream, &writer, Retry::While(&|| writer.check()))
+    }
+
     fn snapshot(&self, _shard: ShardId) -> Result<Option<Snapshot>> {
         self.follow(|retry| snapshots::newest(&self.stream, retry))
     }

@@ -42,6 +42,34 @@ fn released_extents_are_purged_only_below_the_older_snapshot() {
 }
 
 #[test]
+fn older_snapshot_is_freed_only_if_the_newer_one_is_whole() {
+    for is_damaged in [false, true] {
+        let nats = Nats::single();
+        let mut options = without_heartbeats(&nats);
+        options.extent_bytes = 1000;
+        let mut log = Log::open(options.clone());
+        for _ in 0..4 {
+            log.write(1000);
+        }
+        log.snapshot(1, &["old".into()]);
+        log.snapshot(3, &["new".into()]);
+        for extent in &log.store.extents(SHARD)[1..] {
+            log.store.release_extent(&log.claim, extent).expect("release failed");
+        }
+        if is_damaged {
+            let upto = log.store.snapshot(SHARD).expect("read").expect("a snapshot").upto.0;
+            nats.stream_api("PURGE", &json!({ "filter": format!("fg.framegate.0.part.{upto}") }));
+        }
+        assert_eq!(log.store.release_fallback(&log.claim).is_err(), is_damaged);
+        assert_eq!(log.fetch(2).is_ok(), is_damaged);
+        log.fetch(0).expect("the unreleased extent is kept");
+        let snapshot = open(options).snapshot(SHARD).expect("read").expect("a snapshot");
+        let parts: Vec<Bytes> = snapshot.parts.collect::<Result<_, _>>().expect("parts");
+        assert_eq!(parts, [if is_damaged { "old" } else { "new" }]);
+    }
+}
+
+#[test]
 fn snapshot_parts_keep_their_boundaries() {
     let nats = Nats::single();
     let mut log = Log::open(nats.options());
