@@ -154,6 +154,20 @@ fn a_message_beyond_the_quota_is_refused_and_removing_the_quota_unblocks() {
 }
 
 #[test]
+fn a_publish_that_crosses_the_quota_is_refused_if_it_must_not_wait() {
+    let nats = Nats::single();
+    let gateway =
+        Gateway::start_with(options(&nats, "g0", "protocols.cloudevents.event_bytes_max = 8000000"));
+    nats.configure_stream("max_bytes", QUOTA);
+    wait_until("the quota", || {
+        (gateway.metric("framegate_storage_free_min_bytes") == (QUOTA / 2) as f64).then_some(())
+    });
+    let body = vec![0; QUOTA as usize * 3 / 8];
+    let post = || http::request(&gateway.address("http"), "POST", "/v1/topics/t/events", &[], &body).status;
+    assert_eq!([post(), post()], [202, 503]);
+}
+
+#[test]
 fn a_purge_of_a_replicated_stream_ends_its_owner() {
     let nats = Nats::cluster();
     let mut gateway =

@@ -257,7 +257,8 @@ impl Webhooks {
     /// needs only read permission on the topic.
     async fn define(&self, define: Define) -> Result<(), BrokerError> {
         let HttpContext { broker, vhost, .. } = &self.context.http;
-        let principal = Principal::internal(Name::from_static("framegate.webhooks"));
+        // With a protocol, the call counts as a client's, which must leave the store's reserve.
+        let principal = Principal::internal(Name::from_static("framegate.webhooks")).with_protocol("webhook");
         broker.call(&principal, vhost, Request::Define(define)).await.map(drop)
     }
 

@@ -411,14 +411,30 @@ impl Submitter {
 
     async fn send_batch(
         &self,
-        tasks: Vec<(RequestId, Task)>,
-        bytes: usize,
+        mut tasks: Vec<(RequestId, Task)>,
+        mut bytes: usize,
         applied: Option<oneshot::Sender<()>>,
     ) -> Result<(), BrokerError> {
         let shared = self.executor.shared();
         // The slot comes first, so that a paced connection does not hold the shared budget while it waits.
         let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| shared.closed_error())?;
-        let permit = shared.admit(bytes).await?;
+        // What an engine has stored cannot be refused any more.
+        let mut may_refuse = !self.ignores_alarms && shared.sinks.slots().is_empty();
+        let permit = loop {
+            match shared.admit(bytes, may_refuse).await {
+                Err(BrokerError::Held { hold }) => {
+                    for (_, task) in &mut tasks {
+                        let charged = route::admission_bytes(task) + route::fanout_bytes(task);
+                        route::reject_blocked(task, hold);
+                        if matches!(task, Task::Refused(_)) {
+                            bytes = bytes.saturating_sub(charged);
+                        }
+                    }
+                    may_refuse = false;
+                }
+                result => break result?,
+            }
+        };
         Metered { meter: &shared.meter, principal: &self.principal, vhost: &self.vhost, connection: self.id }
             .count_tasks(tasks.iter().map(|(_, task)| task));
         let requests = tasks.len();

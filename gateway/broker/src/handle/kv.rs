@@ -116,7 +116,7 @@ impl KvStore {
         self.executor.shared().pass_fence().await?;
         let task = Box::new(route::route_batch(&self.executor, principal, &self.vhost, batch).await?);
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
-        let permit = self.executor.shared().admit(bytes).await?;
+        let permit = self.executor.shared().admit(bytes, false).await?;
         let (reply, result) = oneshot::channel();
         let call = Command::Call { vhost: self.vhost.clone(), task, caller: None, permit, reply };
         self.executor.submit(call, 1, bytes)?;

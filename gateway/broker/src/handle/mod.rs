@@ -256,7 +256,7 @@ impl Broker {
             Box::pin(blob::store(&self.executor, vhost, &mut task)).await?;
         }
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
-        let permit = self.shared().admit(bytes).await?;
+        let permit = self.shared().admit(bytes, positions.is_empty()).await?;
         let metered = Metered { meter: &self.shared().meter, principal, vhost, connection: ConnectionId(0) };
         metered.count_tasks(std::iter::once(&*task));
         let _poll = metered.track_poll(&task);

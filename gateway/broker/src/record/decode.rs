@@ -110,6 +110,11 @@ fn decode_content(
         }
         RecordKind::Ack => Record::Ack { queue: QueueId(f.varint32("queue")?), seqs: f.seqs()? },
         RecordKind::Return => Record::Return { queue: QueueId(f.varint32("queue")?), seqs: f.seqs()? },
+        RecordKind::Park => Record::Park {
+            queue: QueueId(f.varint32("queue")?),
+            seq: Seq(f.varint("sequence number")?),
+            reason: envelope::reason_from_code(f.byte("reason")?)?,
+        },
         RecordKind::Delivered => Record::Delivered {
             queue: QueueId(f.varint32("queue")?),
             upto: Seq(f.varint("delivery watermark")?),

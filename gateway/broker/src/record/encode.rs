@@ -75,6 +75,11 @@ impl Encoder {
                 put_varint(&mut content, queue.0.into());
                 encode_seqs(&mut content, seqs);
             }
+            Record::Park { queue, seq, reason } => {
+                put_varint(&mut content, queue.0.into());
+                put_varint(&mut content, seq.0);
+                content.push(envelope::reason_code(*reason));
+            }
             Record::Delivered { queue, upto } => {
                 put_varint(&mut content, queue.0.into());
                 put_varint(&mut content, upto.0);

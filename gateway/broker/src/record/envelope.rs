@@ -289,7 +289,7 @@ fn decode_death(f: &mut Fields<'_>) -> Result<Death, DecodeError> {
     })
 }
 
-fn reason_code(reason: DeathReason) -> u8 {
+pub(crate) fn reason_code(reason: DeathReason) -> u8 {
     match reason {
         DeathReason::Rejected => 1,
         DeathReason::Expired => 2,
@@ -299,7 +299,7 @@ fn reason_code(reason: DeathReason) -> u8 {
     }
 }
 
-fn reason_from_code(code: u8) -> Result<DeathReason, DecodeError> {
+pub(crate) fn reason_from_code(code: u8) -> Result<DeathReason, DecodeError> {
     Ok(match code {
         1 => DeathReason::Rejected,
         2 => DeathReason::Expired,

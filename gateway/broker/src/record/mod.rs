@@ -7,6 +7,7 @@
 //! Enqueue     queue, envelope, frame bytes to the end of the record
 //! EnqueueRef  queue, envelope, block, offset in the block, length
 //! Ack         queue, ascending ranges of sequence numbers as (gap after the previous range, length)
+//! Park        queue, sequence number, dead-letter reason u8
 //! ```
 //! Integers are varints unless a width is given. Strings (UTF-8) and lists start with their length. Fields in
 //! square brackets are optional. Each submodule documents the layout of its own records.
@@ -36,7 +37,7 @@ use framegate_storage::{BodyRef, Lsn};
 
 pub(crate) use decode::{DecodeContext, Reader};
 pub(crate) use encode::Encoder;
-pub(crate) use envelope::Extras;
+pub(crate) use envelope::{Extras, reason_code, reason_from_code};
 pub(crate) use feed::FeedRecord;
 pub(crate) use group::Settled;
 pub(crate) use job_links::{Dependency, JobKey, JobLinks, LINK_BYTES};
@@ -54,7 +55,7 @@ use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::kv::ScopedKey;
-use crate::types::message::{Dedup, Envelope};
+use crate::types::message::{DeathReason, Dedup, Envelope};
 use crate::types::name::Name;
 
 /// The placeholder position of the open block, which has not been appended yet.
@@ -69,6 +70,8 @@ pub(crate) enum Record {
     Ack { queue: QueueId, seqs: SeqSet },
     /// Increments the attempt count of requeued messages.
     Return { queue: QueueId, seqs: SeqSet },
+    /// Marks a message as a dead letter that waits for its target. Release 0.1.1 skips this record.
+    Park { queue: QueueId, seq: Seq, reason: DeathReason },
     /// Records that messages up to and including `upto` may have been delivered.
     Delivered { queue: QueueId, upto: Seq },
     /// Appends an event to a topic.

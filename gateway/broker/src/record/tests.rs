@@ -145,6 +145,7 @@ fn samples() -> Vec<(&'static str, Record)> {
         ("enqueue-ref-here", Record::Enqueue { queue, seq, envelope: plain(), body: at(OPEN_BLOCK) }),
         ("ack", Record::Ack { queue, seqs: seqs.clone() }),
         ("return", Record::Return { queue, seqs }),
+        ("park", Record::Park { queue, seq, reason: DeathReason::Expired }),
         ("delivered", Record::Delivered { queue, upto: Seq(300) }),
         ("append", Record::Append { topic, offset, envelope: in_topic.clone(), body: in_memory() }),
         ("append-ref", Record::Append { topic, offset, envelope: in_topic, body: at(0) }),

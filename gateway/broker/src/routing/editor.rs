@@ -78,6 +78,11 @@ impl TopologyEditor {
         &self.current
     }
 
+    /// Returns the topology as it is now. Call `publish` first, so that the next edit starts a new version.
+    pub(crate) fn snapshot(&self) -> Arc<Topology> {
+        Arc::clone(&self.current)
+    }
+
     /// Returns the estimated memory of the declared exchanges and the bindings.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.footprints.total()

@@ -55,10 +55,11 @@ fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Re
             // The quota comes first, so that the free space is never from before it was set.
             let (capacity, usage) = (store.capacity_bytes(shard), store.usage(shard));
             let last = last_usage.replace(usage).unwrap_or(usage);
+            let measured = shared.space.free_bytes(capacity, &usage);
             // A quota that was removed must not leave publishers blocked.
-            free = usage.free_bytes.or(last.free_bytes.map(|_| u64::MAX));
+            free = measured.or(last.free_bytes.map(|_| u64::MAX));
             let grown = usage.disk_bytes.saturating_sub(last.disk_bytes);
-            Measurement { capacity, free: usage.free_bytes, grown }
+            Measurement { capacity, free: measured, grown }
         });
         let free_min = shared.space.free_min_bytes();
         let records = shared.metrics.records.load(Ordering::Relaxed);

@@ -321,6 +321,8 @@ pub(crate) struct JobHead {
 /// The result of writing a snapshot and releasing unused segments.
 #[derive(Default)]
 pub(crate) struct SnapshotReport {
+    /// The room that the snapshot needs, if it was not written because the store's quota has less.
+    pub(crate) needed_bytes: Option<u64>,
     pub(crate) entries: u64,
     pub(crate) live_bytes: u64,
     /// The completion time in milliseconds since the Unix epoch.

@@ -101,6 +101,11 @@ impl Default for IdGenerator {
 }
 
 impl IdGenerator {
+    #[cfg(test)]
+    pub(crate) fn with_seed(seed: u64) -> Self {
+        Self { rng: StdRng::seed_from_u64(seed), last_ms: 0, counter: 0 }
+    }
+
     pub(crate) fn next_u64(&mut self) -> u64 {
         self.rng.random()
     }

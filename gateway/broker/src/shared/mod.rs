@@ -58,7 +58,7 @@ pub(crate) use read_alarm::{BodySource, ReadAlarm};
 pub use remote::RemoteConnections;
 pub(crate) use remote::{Remote, RemotePeer, RemoteShard, UserQuery};
 pub(crate) use sinks::{SinkSlot, Sinks};
-pub(crate) use space::Measurement;
+pub(crate) use space::{Measurement, SETTLEMENT_BYTES};
 pub(crate) use unread::{LARGE_BYTES_MIN, UnreadBudget};
 pub(crate) use window::Window;
 
@@ -219,7 +219,9 @@ impl Shared {
     }
 
     /// Waits until `bytes` fit into the admission budget and the store's quota. Zero bytes need no permit.
-    pub(crate) async fn admit(&self, bytes: usize) -> Result<Option<Permit>, BrokerError> {
+    ///
+    /// With `may_refuse`, it fails with `Held` instead if the quota blocks publishers meanwhile.
+    pub(crate) async fn admit(&self, bytes: usize, may_refuse: bool) -> Result<Option<Permit>, BrokerError> {
         if bytes == 0 {
             return Ok(None);
         }
@@ -232,6 +234,9 @@ impl Shared {
                 return Ok(Some(Permit { requested_at, _reserved: reserved }));
             }
             drop(reserved);
+            if let Some(hold) = self.gate.blocked_reason().filter(|_| may_refuse) {
+                return Err(BrokerError::Held { hold });
+            }
             // Boxed, so that the future of a connection stays small.
             Box::pin(self.space.wait_for(bytes as u64)).await;
         }

@@ -10,6 +10,7 @@
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use framegate_storage::Usage;
 use tokio::sync::Notify;
 
 use super::Admission;
@@ -26,7 +27,7 @@ const CHARGE_FACTOR: u64 = 2;
 const STATE_CHARGE_FACTOR: u64 = 4;
 /// An estimate of the record that settles a stored message, such as a dead letter with its route and history, or
 /// a finished job's state. That record also becomes part of the state.
-const SETTLEMENT_BYTES: u64 = 128;
+pub(crate) const SETTLEMENT_BYTES: u64 = 128;
 /// A smaller publish always waits, because other users of the quota may have left little of it for a while.
 const REFUSED_BYTES_MIN: u64 = 1024 * 1024;
 
@@ -55,6 +56,8 @@ pub(crate) struct Space {
     /// changes them.
     state_charged: AtomicU64,
     state_charged_earlier: AtomicU64,
+    /// The room for the last snapshot if it did not fit, or zero.
+    postponed_snapshot: AtomicU64,
     is_reserve_low: AtomicBool,
     is_closed: AtomicBool,
     measured: Notify,
@@ -73,6 +76,7 @@ impl Space {
             state_credit: UNLIMITED.into(),
             state_charged: 0.into(),
             state_charged_earlier: 0.into(),
+            postponed_snapshot: 0.into(),
             is_reserve_low: false.into(),
             is_closed: false.into(),
             measured: Notify::new(),
@@ -81,6 +85,20 @@ impl Space {
 
     pub(crate) fn set_backlog(&self, messages: u64) {
         self.backlog.store(messages, Relaxed);
+    }
+
+    pub(crate) fn set_postponed_snapshot(&self, bytes: u64) {
+        self.postponed_snapshot.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn has_postponed_snapshot(&self) -> bool {
+        self.postponed_snapshot.load(Relaxed) > 0
+    }
+
+    /// Returns the store's free space, less the room that a postponed snapshot is waiting for.
+    pub(crate) fn free_bytes(&self, capacity: Option<u64>, usage: &Usage) -> Option<u64> {
+        let used = usage.disk_bytes + self.postponed_snapshot.load(Relaxed);
+        Some(usage.free_bytes?.min(capacity.map_or(UNLIMITED, |capacity| capacity.saturating_sub(used))))
     }
 
     /// Returns the space that publishers must leave free. Under a quota, it grows with the backlog up to half
@@ -136,9 +154,11 @@ impl Space {
         if bytes > max { Err(BrokerError::TooLarge { bytes, max }) } else { Ok(false) }
     }
 
-    /// Charges for data that the shard adds to the state, unless it could use the second half of the reserve.
-    pub(crate) fn try_grow_state(&self, bytes: u64) -> bool {
-        let (credit, charge) = (self.state_credit.load(Relaxed), bytes * STATE_CHARGE_FACTOR);
+    /// Charges for data that the shard adds to the state, and for bodies that it adds only to the log, unless they
+    /// could use the second half of the reserve.
+    pub(crate) fn try_grow(&self, state_bytes: u64, body_bytes: u64) -> bool {
+        let (credit, charge) =
+            (self.state_credit.load(Relaxed), state_bytes * STATE_CHARGE_FACTOR + body_bytes);
         if credit == UNLIMITED {
             return true;
         }

@@ -80,6 +80,11 @@ impl State {
                     }
                 }
             }
+            Record::Park { queue, seq, reason } => {
+                if let Some(queue) = self.queue_mut(queue) {
+                    queue.park(seq, reason);
+                }
+            }
             Record::Delivered { queue, upto } => {
                 if let Some(group) = self.group_mut(queue) {
                     group.delivered_below = group.delivered_below.max(upto.0.saturating_add(1));

@@ -330,6 +330,7 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         route_ids: _,
         envelopes: _,
         has_reply_copies: _,
+        has_parked: _,
     } = state;
     let queue = *id;
     let mut at = from;
@@ -351,6 +352,9 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         let record = Record::Enqueue { queue, seq, envelope, body: Body::At(body) };
         encoder.put(&record, None, *next, &state.spec.name);
         *next = number + 1;
+        if let Some(reason) = slot.parked_reason() {
+            Export::put(encoder, &Record::Park { queue, seq, reason });
+        }
     }
     let (next, delivered) = (Seq(*next_logged), Seq(*delivered));
     Export::put(encoder, &Record::QueueCounters { queue, next, delivered });

@@ -29,6 +29,9 @@ impl State {
             format!("{:?}", queue.spec).hash(&mut hasher);
             for (seq, slot) in queue.slots.iter().filter(|(_, s)| !s.is_transient()) {
                 (seq, slot.len, slot.attempts).hash(&mut hasher);
+                if let Some(reason) = slot.parked_reason() {
+                    reason.as_str().hash(&mut hasher);
+                }
                 body(at(slot.block, slot.offset, slot.len), hasher);
                 format!("{:?}", queue.envelope(crate::types::ids::Seq(seq))).hash(&mut hasher);
             }

@@ -6,11 +6,11 @@ use framegate_storage::{BodyRef, Pos};
 
 use super::envelopes::Envelopes;
 use super::pages::{Pages, Vacant};
-use crate::record::{Body, Extras};
+use crate::record::{Body, Extras, reason_code, reason_from_code};
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job_group::JobGroup;
-use crate::types::message::{Envelope, Keys, clone_keys};
+use crate::types::message::{DeathReason, Envelope, Keys, clone_keys};
 use crate::types::name::Name;
 use crate::types::policy::Selection;
 
@@ -49,6 +49,8 @@ pub(crate) struct Slot {
 const PERSISTENT: u8 = 1;
 const TRANSIENT: u8 = 2;
 const FULL_ENVELOPE: u8 = 4;
+/// The flags above these bits hold the code of the reason for which the message is parked, or zero.
+const FLAG_BITS: u32 = 3;
 /// The largest measured payload size. For such a message, the frame length is close enough.
 const PAYLOAD_BYTES_MAX: u32 = (1 << 24) - 1;
 
@@ -56,6 +58,11 @@ impl Slot {
     /// Returns whether the message is absent from the log, in which case its ack is not logged either.
     pub(crate) fn is_transient(&self) -> bool {
         self.flags & TRANSIENT != 0
+    }
+
+    /// Returns why the message is a dead letter, if it waits in its queue for a target.
+    pub(crate) fn parked_reason(&self) -> Option<DeathReason> {
+        Some(self.flags >> FLAG_BITS).filter(|code| *code != 0).and_then(|code| reason_from_code(code).ok())
     }
 
     fn payload_bytes(&self) -> u32 {
@@ -150,6 +157,8 @@ pub(crate) struct QueueState {
     pub(super) envelopes: Envelopes,
     /// Whether the queue has ever held a reply copy. Other queues need not look for one.
     pub(super) has_reply_copies: bool,
+    /// Whether the queue has ever parked a message. A start need not scan other queues.
+    pub(super) has_parked: bool,
 }
 
 impl QueueState {
@@ -168,6 +177,7 @@ impl QueueState {
             route_ids: HashMap::new(),
             envelopes: Envelopes::default(),
             has_reply_copies: false,
+            has_parked: false,
         }
     }
 
@@ -361,6 +371,19 @@ impl QueueState {
                 seq = self.slots.at_or_after(seq + 1).map_or(end, |(next, _)| next);
             }
         }
+    }
+
+    pub(super) fn park(&mut self, seq: Seq, reason: DeathReason) {
+        if let Some(slot) = self.slots.get_mut(seq.0) {
+            slot.flags = (slot.flags % (1 << FLAG_BITS)) | (reason_code(reason) << FLAG_BITS);
+            self.has_parked = true;
+        }
+    }
+
+    /// Iterates over the dead letters that wait for a target.
+    pub(crate) fn parked(&self) -> impl Iterator<Item = (Seq, DeathReason)> {
+        let slots = self.slots.iter().take_while(|_| self.has_parked);
+        slots.filter_map(|(seq, slot)| Some((Seq(seq), slot.parked_reason()?)))
     }
 
     fn remove(&mut self, seq: Seq) {

@@ -133,7 +133,7 @@ pub(crate) fn unreadable(frame: &Frame) -> BrokerError {
     BrokerError::Invalid {
         what: "message of the adaptor",
         value: adaptor.to_owned(),
-        reason: "its headers cannot be read",
+        reason: "has headers that cannot be read",
     }
 }
 

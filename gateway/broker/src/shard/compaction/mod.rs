@@ -27,6 +27,7 @@ use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::log::{ClosedBlock, ShardLog};
 use crate::shard::timers::{Deadline, Timer};
 use crate::shard::worker::{WorkerPool, call_store, fetch_bodies};
+use crate::types::blocking::BlockedReason;
 
 /// The snapshot interval is divided by this for a follow-up snapshot, which frees released segments.
 const FOLLOW_UP_DIVISOR: u64 = 10;
@@ -155,8 +156,10 @@ impl Compactor {
         let started = Instant::now();
         // A takeover adds the age of the last block to the log's time, which may be that of the snapshot.
         let time_ms = if log.store().caps().shared { self.last_block_ms } else { ctx.now.wall_ms };
-        let snapshot =
-            Snapshot::freeze(log, self.pins.states(), last_block, self.bytes_since_snapshot, time_ms);
+        let is_urgent =
+            ctx.shared.space.has_quota() && ctx.shared.gate.blocked_reason() == Some(BlockedReason::DiskLow);
+        let (pinned, new_bytes) = (self.pins.states(), self.bytes_since_snapshot);
+        let snapshot = Snapshot::freeze(log, pinned, last_block, new_bytes, time_ms, is_urgent);
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
         self.snapshot_running = self.worker.send(Task::Snapshot(Box::new(snapshot)));
@@ -233,6 +236,19 @@ impl Compactor {
                 return;
             }
         };
+        ctx.shared.space.set_postponed_snapshot(report.needed_bytes.unwrap_or(0));
+        if let Some(needed_bytes) = report.needed_bytes {
+            Metrics::add(&metrics.snapshot_failures, 1);
+            // The next attempt needs no new record, and follows even if the shard is idle.
+            self.snapshot_end = Lsn(0);
+            if ctx.should_warn("snapshot") {
+                tracing::warn!(
+                    needed_bytes,
+                    "no room for a snapshot; remove messages or raise the storage limit"
+                );
+            }
+            return;
+        }
         ctx.shared.space.reduce_state_charges();
         Metrics::add(&metrics.snapshots, 1);
         metrics.snapshot_entries.store(report.entries, Ordering::Relaxed);
@@ -242,6 +258,9 @@ impl Compactor {
         Metrics::add(&metrics.release_failures, report.release_failures);
         if report.needs_follow_up && !log.is_closing() {
             self.schedule_follow_up(ctx);
+            if ctx.shared.gate.blocked_reason() == Some(BlockedReason::DiskLow) {
+                self.schedule_within(LOW_DISK_INTERVAL_MS, ctx);
+            }
         }
         // Under a quota, the next snapshot frees what this one has released, and publishers are waiting for it.
         let is_awaited = ctx.shared.space.has_quota() && ctx.shared.gate.blocked_reason().is_some();

@@ -9,6 +9,11 @@ use crate::shard::log::ShardLog;
 use crate::shard::log::segment_usage::SegmentUsage;
 use crate::state::{Export, Frozen};
 
+/// A snapshot is sized before it is written once the store has used its quota divided by this.
+const SIZING_DIVISOR: u64 = 3;
+/// A snapshot leaves its size divided by this to the blocks that are written meanwhile.
+const MARGIN_DIVISOR: u64 = 8;
+
 /// A frozen state that the compactor thread can write while the shard continues.
 pub(super) struct Snapshot {
     /// The persistent state, which the snapshot stores.
@@ -26,6 +31,8 @@ pub(super) struct Snapshot {
     /// The bytes logged since the previous snapshot.
     new_bytes: u64,
     time_ms: u64,
+    /// Whether a quota blocks the publishers, so that compaction tolerates no overhead.
+    is_urgent: bool,
 }
 
 impl Snapshot {
@@ -35,6 +42,7 @@ impl Snapshot {
         last_block: Pos,
         new_bytes: u64,
         time_ms: u64,
+        is_urgent: bool,
     ) -> Self {
         Self {
             durable: log.logged().freeze(),
@@ -45,7 +53,19 @@ impl Snapshot {
             last_block,
             new_bytes,
             time_ms,
+            is_urgent,
         }
+    }
+
+    /// Returns the room that the snapshot needs, if the store's quota has less. It would fill the store, and then not
+    /// even the removal that makes it smaller could be logged.
+    fn needs_more_room(&self, store: &dyn ShardStore, claim: &Claim) -> Option<u64> {
+        let (capacity, used) = (store.capacity_bytes(claim.shard)?, store.usage(claim.shard).disk_bytes);
+        if used < capacity / SIZING_DIVISOR {
+            return None;
+        }
+        let bytes: u64 = Export::new(self.durable.clone(), self.time_ms).map(|part| part.len() as u64).sum();
+        Some(bytes + bytes / MARGIN_DIVISOR).filter(|needed| used + needed > capacity)
     }
 
     /// Writes the snapshot. `previous` is the replay position of the last snapshot, and is updated.
@@ -56,6 +76,12 @@ impl Snapshot {
         previous: &mut Option<Pos>,
         trimmer: &mut Trimmer,
     ) -> Result<SnapshotReport, StoreError> {
+        if let needed_bytes @ Some(_) = self.needs_more_room(store, claim) {
+            if let Err(error) = store.release_fallback(claim) {
+                tracing::warn!(%error, "failed to free the older snapshot; will retry");
+            }
+            return Ok(SnapshotReport { needed_bytes, ..SnapshotReport::default() });
+        }
         let replay_from = store.next_pos(claim.shard, self.last_block)?;
         store.put_snapshot(
             claim,
@@ -87,7 +113,7 @@ impl Snapshot {
                 continue;
             }
             report.released_segments += 1;
-            report.needs_follow_up |= previous.is_some_and(|previous| segment.end > previous);
+            report.needs_follow_up |= previous.is_none_or(|previous| segment.end > previous);
         }
         if !self.blobs.is_empty() {
             let blobs = SegmentUsage::new(&self.blobs, &[&states[..], &pinned].concat()).live(&self.blobs);
@@ -100,7 +126,7 @@ impl Snapshot {
             let interval = previous.unwrap_or(Pos(0))..replay_from;
             trimmer.trim((store, claim), (interval, self.new_bytes), (&states[..], &pinned[..]), &mut report);
         } else {
-            report.to_relocate = usage.select_for_relocation(&segments, replay_from, &states);
+            report.to_relocate = usage.select_for_relocation(&segments, replay_from, self.is_urgent, &states);
         }
         report.time_ms = system_time_ms();
         *previous = Some(replay_from);

@@ -1,4 +1,5 @@
-//! Marks the leases of HTTP responses that a failed gateway or link may not have forwarded.
+//! Marks the leases whose end counts no attempt: those of HTTP responses that a failed gateway or link may not have
+//! forwarded, and those of jobs whose data a quota refused.
 
 use super::Consumers;
 use crate::shard::ids::ConsumerKey;

@@ -20,7 +20,7 @@ pub(crate) struct LeaseEntry {
     pub(crate) token: Option<Token>,
     /// Whether the lease lasts only until the message is sent, because the client does not acknowledge.
     pub(crate) is_provisional: bool,
-    /// Whether the delivery may have been lost between gateways, so that its expiry counts no attempt.
+    /// Whether its end counts no attempt, for example because the delivery may have been lost between gateways.
     pub(crate) is_excused: bool,
 }
 

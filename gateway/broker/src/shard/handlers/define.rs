@@ -3,8 +3,8 @@
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, arguments, consume, exchange, group, job, memory, not_found, policy, query, removal, reply,
-    restrictions, topic,
+    Shard, arguments, consume, dead_letter, exchange, expiry, group, job, memory, not_found, policy, query,
+    quota, removal, reply, restrictions, topic,
 };
 use crate::record::Record;
 use crate::shard::ids::{AnswerTo, is_volatile};
@@ -12,7 +12,7 @@ use crate::shard::queue::Queue;
 use crate::shared::ObjectKind;
 use crate::state::GROUP_BIT;
 use crate::types::arguments::RETAINS_EXHAUSTED;
-use crate::types::definition::QueueSpec;
+use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
@@ -54,11 +54,11 @@ fn apply(
     request: Define,
 ) -> Result<Reply, BrokerError> {
     match request {
-        Define::Exchange(spec) => exchange::declare(shard, vhost, &spec),
+        Define::Exchange(spec) => exchange::declare(shard, connection, vhost, &spec),
         Define::ExchangePassive(name) => query::exchange_reply(shard, vhost, &name),
         Define::DeleteExchange { name, if_unused } => exchange::delete(shard, vhost, &name, if_unused),
         Define::Queue(mut spec) => match spec.stream() {
-            Some(stream) => topic::declare(shard, vhost, stream, spec.properties.take_record()),
+            Some(stream) => topic::declare(shard, connection, vhost, stream, spec.properties.take_record()),
             None => {
                 declare_queue(shard, connection, vhost, spec).map(|queue| query::queue_reply(shard, queue))
             }
@@ -73,13 +73,12 @@ fn apply(
             if if_unused && shard.consumers.active_count(queue) > 0 {
                 return Err(BrokerError::InUse { kind: Kind::Queue, name });
             }
+            expiry::catch_up(shard, queue);
             let mut messages = shard.queues.ready_count(queue, &shard.log);
-            // Exhausted messages, and the delayed ones of a relay, are not ready, but this is their only copy.
-            if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || is_relay_queue(&name) {
+            if if_empty {
+                messages += count_not_ready(shard, queue);
+            } else if restrictions::applies(shard, queue, RETAINS_EXHAUSTED) || is_relay_queue(&name) {
                 messages += shard.queues.get(queue).map_or(0, Queue::withheld);
-            } else if if_empty {
-                // The same holds for dead letters that await an at-least-once target.
-                messages += shard.queues.get(queue).map_or(0, Queue::parked_count);
             }
             if if_empty && messages > 0 {
                 return Err(BrokerError::NotEmpty { name, messages });
@@ -88,21 +87,33 @@ fn apply(
             Ok(Reply::Removed { messages })
         }
         Define::Purge(name) => {
-            let messages = removal::purge(shard, resolve_queue(shard, connection, vhost, &name)?);
+            let queue = resolve_queue(shard, connection, vhost, &name)?;
+            expiry::catch_up(shard, queue);
+            let messages = removal::purge(shard, queue);
             shard.emit().queue_purged(vhost, &name, messages);
             Ok(Reply::Removed { messages })
         }
         Define::Bind(binding) => exchange::bind(shard, connection, vhost, binding),
         Define::Unbind(binding) => exchange::unbind(shard, connection, vhost, binding),
-        Define::Topic(spec) => topic::declare(shard, vhost, spec, Ok(None)),
+        Define::Topic(spec) => topic::declare(shard, connection, vhost, spec, Ok(None)),
         Define::DeleteTopic(name) => {
             topic::remove(shard, topic::resolve(shard, vhost, &name)?.id);
             Ok(Reply::Done)
         }
-        Define::Group(spec) => group::declare(shard, vhost, spec),
+        Define::Group(spec) => group::declare(shard, connection, vhost, spec),
         Define::DeleteGroup { topic, group } => group::delete(shard, vhost, &topic, &group),
         Define::SeekGroup { topic, group, to } => group::seek(shard, vhost, &topic, &group, to),
     }
+}
+
+/// Counts the messages that are not ready, but prevent a deletion with `if_empty`.
+///
+/// Completed jobs do not. Neither do the unacknowledged plain messages of a classic queue, as in RabbitMQ.
+fn count_not_ready(shard: &Shard, queue: QueueId) -> u64 {
+    let jobs = job::count_jobs(shard, queue);
+    let is_quorum = shard.log.properties(queue).is_some_and(QueueProperties::is_quorum);
+    let leased = if is_quorum { jobs.active } else { shard.jobs.attempts.in_queue(queue).len() as u64 };
+    jobs.delayed + jobs.dependent + jobs.failed + leased
 }
 
 /// Makes changed definitions visible to the tasks that route publishes.
@@ -165,6 +176,9 @@ fn declare_queue(
         });
     }
     memory::admit_definition(shard, footprint::of_queue(&spec.properties))?;
+    if spec.durable && !spec.exclusive {
+        quota::admit_definition(shard, connection)?;
+    }
     create_queue(shard, connection, vhost, spec)
 }
 
@@ -298,6 +312,13 @@ pub(super) fn create_hidden_queue(shard: &mut Shard, vhost: &Name, name: &'stati
 
 /// Deletes a queue with its messages, bindings and consumers.
 pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
+    expiry::catch_up(shard, queue);
+    dead_letter::hand_over(shard, queue);
+    discard_queue(shard, queue, reason);
+}
+
+/// Like `remove_queue`, but also discards the dead letters that are on their way out.
+pub(super) fn discard_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
     let Some(state) = shard.log.queue(queue) else { return };
     let (vhost, name, messages) = (state.vhost.clone(), state.spec.name.clone(), state.count);
     job::remove_archived(shard, queue, reason);

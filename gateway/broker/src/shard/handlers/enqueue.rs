@@ -51,6 +51,21 @@ pub(super) fn enqueue(
     body: Option<Body>,
     len: u32,
 ) -> (Seq, Lsn, Option<Body>) {
+    // A replay stores its position, so it would not queue a retained message again after a restart.
+    let must_survive = envelope.persistent || envelope.retained_for().is_some();
+    enqueue_as(shard, queue, envelope, frame, body, len, must_survive)
+}
+
+/// Like [`enqueue`], but the caller decides whether a durable classic queue logs the message.
+pub(super) fn enqueue_as(
+    shard: &mut Shard,
+    queue: QueueId,
+    envelope: &mut Envelope,
+    frame: Option<&Frame>,
+    body: Option<Body>,
+    len: u32,
+    must_survive: bool,
+) -> (Seq, Lsn, Option<Body>) {
     let Some(state) = shard.log.queue(queue).invariant("the target queue exists") else {
         return (Seq(0), Lsn(0), body);
     };
@@ -66,9 +81,7 @@ pub(super) fn enqueue(
     let times = Times::of(envelope);
 
     shard.ctx.shared.messages.count_added(1);
-    // A replay stores its position, so it would not queue a retained message again after a restart.
-    let must_survive = envelope.persistent || properties.is_quorum() || envelope.retained_for().is_some();
-    let (lsn, written) = if must_survive && !is_volatile(queue) {
+    let (lsn, written) = if (must_survive || properties.is_quorum()) && !is_volatile(queue) {
         let body = body.unwrap_or(Body::Memory { len });
         shard.log.enqueue((queue, seq), envelope, body, frame)
     } else {

@@ -1,6 +1,6 @@
 //! Declares and deletes exchanges and bindings.
 
-use super::{Shard, define, memory, not_found, policy, query, topic};
+use super::{Shard, define, memory, not_found, policy, query, quota, topic};
 use crate::record::Record;
 use crate::routing::{Removed, Topology, is_predeclared};
 use crate::shard::ids::is_volatile;
@@ -13,7 +13,12 @@ use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
-pub(super) fn declare(shard: &mut Shard, vhost: &Name, spec: &ExchangeSpec) -> Result<Reply, BrokerError> {
+pub(super) fn declare(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    spec: &ExchangeSpec,
+) -> Result<Reply, BrokerError> {
     if let Some(current) = shard.topology.current().exchange(vhost, &spec.name) {
         check_equivalent(current, spec)?;
     } else {
@@ -22,6 +27,9 @@ pub(super) fn declare(shard: &mut Shard, vhost: &Name, spec: &ExchangeSpec) -> R
         }
         Name::declared(&spec.name)?;
         memory::admit_definition(shard, footprint::of_exchange(spec))?;
+        if spec.durable {
+            quota::admit_definition(shard, connection)?;
+        }
         shard.topology.declare_exchange(vhost, spec.clone());
         policy::apply_to_exchange(shard, vhost, &spec.name);
         if spec.durable {
@@ -126,6 +134,9 @@ pub(super) fn bind(
     // A stored route binds its backlog again at every start.
     if !matches!(&binding.target, BindTarget::Queue(name) if internal::is_route_backlog(name)) {
         memory::admit_definition(shard, footprint::of_binding(&binding))?;
+        if is_durable(shard.topology.current(), vhost, &binding) {
+            quota::admit_definition(shard, connection)?;
+        }
     }
     if shard.topology.bind(vhost, &binding) {
         if is_durable(shard.topology.current(), vhost, &binding) {

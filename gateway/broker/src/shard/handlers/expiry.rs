@@ -1,6 +1,7 @@
 //! Expires messages at the head of a queue, and queues that are no longer used.
 
 use super::{Shard, dead_letter, define, job};
+use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
 use crate::types::definition::QueueProperties;
 use crate::types::ids::{QueueId, Seq};
@@ -9,8 +10,20 @@ use crate::types::removal::RemovalReason;
 
 /// Returns the next message to deliver, after dead-lettering the expired ones before it.
 pub(super) fn next_unexpired(shard: &mut Shard, queue: QueueId) -> Option<u64> {
+    expire_head(shard, queue, WORK_BATCH_MAX)
+}
+
+/// Dead-letters the expired messages that the next dispatches would, before a purge or deletion takes them.
+pub(super) fn catch_up(shard: &mut Shard, queue: QueueId) {
+    if shard.log.properties(queue).is_some_and(|properties| properties.dead_letter_exchange.is_some()) {
+        expire_skipped_messages(shard, queue);
+        expire_head(shard, queue, usize::MAX);
+    }
+}
+
+fn expire_head(shard: &mut Shard, queue: QueueId, max: usize) -> Option<u64> {
     let mut expired = Vec::new();
-    let next = shard.queues.next_unexpired(shard.log.queue(queue)?, shard.ctx.now.wall_ms, &mut expired);
+    let next = shard.queues.next_unexpired(shard.log.queue(queue)?, shard.ctx.now.wall_ms, &mut expired, max);
     if !expired.is_empty() {
         expire(shard, queue, expired);
     }

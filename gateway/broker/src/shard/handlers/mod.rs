@@ -30,6 +30,7 @@ mod policy;
 mod publish;
 mod pull;
 mod query;
+mod quota;
 mod removal;
 mod reply;
 mod reply_copy;

@@ -44,6 +44,12 @@ fn rejects_when_full(shard: &Shard, queue: QueueId) -> bool {
         .is_some_and(|state| state.is_limited() && state.properties().overflow != Overflow::DropHead)
 }
 
+/// Returns whether a queue has no room for a message, and makes none.
+#[inline]
+pub(super) fn would_reject(shard: &mut Shard, queue: QueueId, frame: &Frame) -> bool {
+    rejects_when_full(shard, queue) && is_full(shard, queue, 1, data_bytes(frame).into())
+}
+
 /// Returns the queue's name if it rejects a message, and dead-letters the message if the policy requires.
 /// `body` is set if the frame is already stored.
 pub(super) fn rejects(
@@ -53,7 +59,7 @@ pub(super) fn rejects(
     frame: &Frame,
     body: Option<Body>,
 ) -> Option<Name> {
-    if !rejects_when_full(shard, queue) || !is_full(shard, queue, 1, data_bytes(frame).into()) {
+    if !would_reject(shard, queue, frame) {
         return None;
     }
     let state = shard.log.queue(queue)?;

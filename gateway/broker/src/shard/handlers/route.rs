@@ -9,7 +9,7 @@ use framegate_storage::Lsn;
 use smallvec::{SmallVec, smallvec};
 
 use super::{
-    Shard, browse, define, job, overflow, publish, pull, removal, reply, settle, topic, undeliverable,
+    Shard, browse, define, job, overflow, publish, pull, quota, removal, reply, settle, topic, undeliverable,
 };
 use crate::AMQ_TOPIC;
 use crate::metrics::Metrics;
@@ -290,6 +290,7 @@ fn forward(
     if body.is_none() {
         shard.ctx.shared.check_body(&frame)?;
     }
+    quota::admit_copies(shard, &targets, &envelope, body.is_none().then(|| frame_len(&frame)), 0)?;
     acked.push(seq);
     Ok(publish::distribute(shard, vhost, envelope, &frame, body, &targets).gate)
 }

@@ -174,11 +174,11 @@ pub(super) fn excuse_if_ended_by_server(shard: &Shard, connection: ConnectionId,
     }
 }
 
-/// Requeues the messages of leases that ended unsettled. A provisional lease counts no failed delivery.
+/// Requeues the messages of leases that ended unsettled. A provisional or excused lease counts no failed delivery.
 pub(super) fn requeue_abandoned(shard: &mut Shard, queue: QueueId, leases: &Leases) {
     let (mut unsent, mut failed) = (SeqSet::default(), SeqSet::default());
     for (seq, lease) in leases {
-        let seqs = if lease.is_provisional { &mut unsent } else { &mut failed };
+        let seqs = if lease.is_provisional || lease.is_excused { &mut unsent } else { &mut failed };
         seqs.push(Seq(*seq));
     }
     if !unsent.is_empty() {

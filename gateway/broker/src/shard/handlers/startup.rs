@@ -127,8 +127,11 @@ fn recover_queues(shard: &mut Shard) {
     job::remove_orphans(shard);
     shard.queues.recover(&shard.log, &mut shard.ctx);
     job::recover_locks(shard);
-    // Messages that were leased are ready again, and may exceed a length limit.
     for id in ids {
+        if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) {
+            queue.restore_parked(state, &mut shard.ctx);
+        }
+        // Messages that were leased are ready again, and may exceed a length limit.
         shard.queues.check_overflow(id, &shard.log);
     }
 }

@@ -132,6 +132,7 @@ pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
     if shard.ctx.shared.space.has_quota() {
         shard.ctx.shared.space.set_backlog(shard.log.logged().queues().map(|queue| queue.count).sum());
     }
+    shard.queues.retry_due();
     let change = free_bytes.and_then(|bytes| shard.flow_control.check_disk(bytes, &shard.ctx.shared));
     announce(shard, change);
     let (shared, definitions) = (&shard.ctx.shared, memory::definition_bytes(shard));

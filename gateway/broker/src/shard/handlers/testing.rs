@@ -8,7 +8,7 @@ use crate::shard::bodies::BodyCache;
 use crate::shard::command::{FetchedBody, ReplyTo, Task};
 use crate::shard::consumer::Consumers;
 use crate::shard::events::Events;
-use crate::shard::ids::{AnswerTo, DETACHED};
+use crate::shard::ids::{AnswerTo, DETACHED, IdGenerator};
 use crate::shard::job::messages;
 use crate::shard::log::ShardLog;
 use crate::shard::log::segment_usage::LiveBody;
@@ -95,6 +95,11 @@ impl Shard {
 
     pub(crate) fn limit_completed_jobs(&mut self, max: usize) {
         self.jobs.archive.set_completed_max(max);
+    }
+
+    /// Makes generated ids and the jitter of retries reproducible.
+    pub(crate) fn seed_ids(&mut self, seed: u64) {
+        self.ctx.ids = IdGenerator::with_seed(seed);
     }
 
     pub(crate) fn register_call(&mut self, reply: ReplyTo) -> AnswerTo {

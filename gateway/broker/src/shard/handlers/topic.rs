@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{
-    Shard, arguments, define, exchange, external, group, not_found, policy, query, reply, topic_limit,
+    Shard, arguments, define, exchange, external, group, not_found, policy, query, quota, reply, topic_limit,
 };
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::SubscriptionParts;
@@ -18,7 +18,7 @@ use crate::state::TopicState;
 use crate::types::definition::TopicSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::HistoryQuery;
-use crate::types::ids::TopicId;
+use crate::types::ids::{ConnectionId, TopicId};
 use crate::types::name::Name;
 use crate::types::request::{Query, Reply};
 
@@ -81,6 +81,7 @@ fn insert(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, B
 /// `record` holds the queue arguments of a stream, or the reason why a new one cannot have them.
 pub(super) fn declare(
     shard: &mut Shard,
+    connection: ConnectionId,
     vhost: &Name,
     mut spec: TopicSpec,
     record: Result<Option<String>, BrokerError>,
@@ -99,6 +100,7 @@ pub(super) fn declare(
         }
     } else {
         let record = record?;
+        quota::admit_definition(shard, connection)?;
         let id = create(shard, vhost, spec.clone())?;
         shard.log.append_synced(Record::DeclareTopic { id, spec });
         arguments::set(shard, vhost, ObjectKind::Topic, &name, record, true);

@@ -5,7 +5,7 @@
 
 use framegate_storage::Lsn;
 
-use super::{Shard, topic};
+use super::{Shard, quota, topic};
 use crate::destination::{AuthorizedSubscribe, Usage};
 use crate::limits::GROUPS_MAX;
 use crate::record::{FeedRecord, Record};
@@ -57,8 +57,8 @@ pub(super) fn has_dead_letter_reserve(shard: &Shard, vhost: &Name) -> bool {
     state.topic_totals(vhost).topics < topics_max && state.all_topic_totals().memory_bytes < bytes_max
 }
 
-/// Creates a topic that a subscription names, unless it exists or subscribers have had their share. The
-/// subscription then waits for a publisher to create it.
+/// Creates a topic that a subscription names, unless it exists, subscribers have had their share or the store is
+/// nearly full. The subscription then waits for a publisher to create it.
 pub(super) fn create_for_subscriber(
     shard: &mut Shard,
     vhost: &Name,
@@ -77,7 +77,8 @@ pub(super) fn create_for_subscriber(
     let (TopicTotals { topics, blank, .. }, max) = (state.topic_totals(vhost), limits.topics_max as u64);
     let has_share = blank < max.div_ceil(2)
         && state.all_topic_totals().blank_bytes < limits.index_bytes_max as u64 / INDEX_DIVISOR;
-    if has_share && request.may_create(name, vhost, Usage { count: topics, max }) {
+    let has_room = quota::check_reserve(shard).is_ok();
+    if has_share && has_room && request.may_create(name, vhost, Usage { count: topics, max }) {
         let id = topic::find_or_create(shard, vhost, name)?;
         if let Some(topic) = shard.log.logged().topic(id) {
             shard.topics.retention().allow_eviction(topic);

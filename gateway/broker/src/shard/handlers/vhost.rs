@@ -82,7 +82,7 @@ fn remove_queues_and_topics(shard: &mut Shard, vhost: &Name) {
     // The hidden queues go last, because deleting a job queue removes its jobs from the archive.
     queues.shared_sort();
     for (_, id) in queues {
-        define::remove_queue(shard, id, RemovalReason::QueueDeleted);
+        define::discard_queue(shard, id, RemovalReason::QueueDeleted);
     }
     let topics = shard.log.logged().topics_in(vhost, "", None);
     for id in topics.map(|topic| topic.id).collect::<Vec<_>>() {

@@ -41,6 +41,9 @@ pub(crate) struct Attempt {
     may_stall: bool,
     /// Set once the lock has been renewed, or if the pull asked to detach.
     outlives_connection: bool,
+    /// Whether a quota refused the attempt's result or other data. It then does not count, and its lock is not
+    /// logged, because a restart would count it.
+    pub(crate) is_refused: bool,
 }
 
 impl Attempt {
@@ -63,6 +66,7 @@ impl Attempt {
             silent_from_ms: served.wall_ms,
             may_stall: false,
             outlives_connection: false,
+            is_refused: false,
         }
     }
 
@@ -86,6 +90,7 @@ impl Attempt {
             silent_from_ms: takeover_ms.unwrap_or(lock.renewed_ms),
             may_stall: token.is_none(),
             outlives_connection: true,
+            is_refused: false,
         }
     }
 
@@ -268,6 +273,13 @@ impl Attempts {
         attempt.outlives_connection |= pull.detach;
         attempt.may_stall = attempt.token.is_none();
         Some(*attempt)
+    }
+
+    /// Marks an attempt as refused, and returns the consumer that holds it.
+    pub(crate) fn mark_refused(&mut self, location: Location) -> Option<ConsumerKey> {
+        let attempt = self.active.get_mut(&location)?;
+        attempt.is_refused = true;
+        Some(attempt.holder)
     }
 
     pub(crate) fn heartbeat(&mut self, location: Location, ctx: &Context) {

@@ -51,7 +51,7 @@ pub(crate) type Location = (QueueId, Seq);
 pub(crate) struct Jobs {
     pub(crate) archive: archive::Archive,
     pub(super) attempts: attempts::Attempts,
-    /// The user of the request in progress, if it has no connection and could reclaim an obliterated queue.
+    /// The user of the request in progress, if it has no connection and could create a definition.
     pub(super) caller: Option<Box<Principal>>,
     pub(super) dependencies: flows::DependencyResolver,
     pub(super) dlq: dlq::DlqScanner,

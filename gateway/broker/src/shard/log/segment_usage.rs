@@ -58,16 +58,12 @@ impl SegmentUsage {
         segments.filter(|(extent, live)| extent.end <= end && **live == 0).map(|(extent, _)| extent).collect()
     }
 
-    /// Selects bodies to relocate until the log is at most twice its live size plus two segments.
+    /// Selects segments until the log is at most twice its live size plus two segments, or with `is_urgent`, all
+    /// that qualify.
     ///
     /// The emptiest segments before `end` go first. Segments that are more than half full are left alone,
     /// which bounds write amplification at two.
-    pub(crate) fn select_for_relocation(
-        &self,
-        extents: &[Extent],
-        end: Pos,
-        states: &[&Frozen],
-    ) -> Vec<LiveBody> {
+    fn select_segments(&self, extents: &[Extent], end: Pos, is_urgent: bool) -> Vec<bool> {
         let live = &self.per_segment;
         let in_use = || (0..extents.len()).filter(|&i| live[i] > 0);
         let disk_bytes: u64 = in_use().map(|i| extents[i].bytes).sum();
@@ -79,12 +75,24 @@ impl SegmentUsage {
         candidates.sort_by_key(|&i| live[i] * 1024 / extents[i].bytes.max(1));
         let mut selected = vec![false; extents.len()];
         for i in candidates {
-            if excess == 0 {
+            if excess == 0 && !is_urgent {
                 break;
             }
             selected[i] = true;
             excess = excess.saturating_sub(extents[i].bytes - live[i]);
         }
+        selected
+    }
+
+    /// Returns the live bodies of the segments to compact. `is_urgent` means that publishers wait for the space.
+    pub(crate) fn select_for_relocation(
+        &self,
+        extents: &[Extent],
+        end: Pos,
+        is_urgent: bool,
+        states: &[&Frozen],
+    ) -> Vec<LiveBody> {
+        let selected = self.select_segments(extents, end, is_urgent);
         if !selected.contains(&true) {
             return Vec::new();
         }
@@ -130,5 +138,14 @@ mod tests {
         let unused = |end| usage.unused(&extents, Pos(end)).iter().map(|e| e.first.0).collect::<Vec<_>>();
         assert_eq!(unused(150), [0], "the second segment was still being written");
         assert_eq!(unused(200), [0, 100]);
+    }
+
+    #[test]
+    fn urgent_compaction_selects_every_half_empty_segment() {
+        let extents =
+            [0, 100, 200].map(|first| Extent { first: Pos(first), end: Pos(first + 100), bytes: 100 });
+        let usage = SegmentUsage { per_segment: vec![10, 50, 51], ..SegmentUsage::default() };
+        assert_eq!(usage.select_segments(&extents, Pos(300), false), [false; 3]);
+        assert_eq!(usage.select_segments(&extents, Pos(300), true), [true, true, false]);
     }
 }

@@ -1,10 +1,12 @@
 //! Builds the message that is sent to a queue's dead-letter exchange.
 
+use std::sync::Arc;
+
 use framegate_frame::Frame;
 
 use super::death_history::record_death;
 use crate::record::Body;
-use crate::routing::Targets;
+use crate::routing::{Targets, Topology};
 use crate::shard::bodies::BodyCache;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::{ShardLog, frame_len, is_in_open_block};
@@ -13,6 +15,14 @@ use crate::types::ids::{QueueId, Seq};
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
 use crate::types::properties::{Overflow, QueueProperties};
+
+/// Where a message had to go when it died. Definitions that change while its body is read do not affect it.
+#[derive(Debug)]
+pub(crate) struct SavedRoute {
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) exchange: Name,
+    pub(crate) key: Option<Name>,
+}
 
 /// A message addressed to a dead-letter exchange. At least one of `frame` and `body` is set.
 #[derive(Debug)]
@@ -26,19 +36,30 @@ pub(crate) struct DeadLetter {
     pub(crate) len: u32,
     /// The queue that it leaves.
     pub(crate) source: QueueId,
+    /// Replaces the current definitions.
+    pub(crate) route: Option<Arc<SavedRoute>>,
 }
 
 impl DeadLetter {
     /// Returns `None` if the queue has no dead-letter exchange.
-    fn new(state: &QueueState, mut envelope: Envelope, reason: DeathReason, now_ms: u64) -> Option<Self> {
-        let properties = state.properties();
-        let exchange = properties.dead_letter_exchange.clone()?;
+    fn new(
+        state: &QueueState,
+        mut envelope: Envelope,
+        reason: DeathReason,
+        route: Option<Arc<SavedRoute>>,
+        now_ms: u64,
+    ) -> Option<Self> {
+        let (exchange, key) = match (&route, state.properties()) {
+            (Some(route), _) => (&route.exchange, &route.key),
+            (None, properties) => (properties.dead_letter_exchange.as_ref()?, &properties.dead_letter_key),
+        };
         record_death(&mut envelope, &state.spec.name, reason, now_ms);
-        envelope.exchange = exchange;
-        if let Some(key) = &properties.dead_letter_key {
+        envelope.exchange = exchange.clone();
+        if let Some(key) = key {
             envelope.keys = smallvec::smallvec![key.clone()];
         }
-        Some(Self { vhost: state.vhost.clone(), envelope, frame: None, body: None, len: 0, source: state.id })
+        let vhost = state.vhost.clone();
+        Some(Self { vhost, envelope, frame: None, body: None, len: 0, source: state.id, route })
     }
 
     /// Builds the dead letter for a message in a queue.
@@ -46,6 +67,7 @@ impl DeadLetter {
         queue: QueueId,
         seq: Seq,
         reason: DeathReason,
+        route: Option<Arc<SavedRoute>>,
         log: &ShardLog,
         bodies: &BodyCache,
         now_ms: u64,
@@ -55,7 +77,7 @@ impl DeadLetter {
             frame: bodies.frame(queue, seq.0).cloned(),
             body: log.body_reference(queue, seq),
             len: state.slots.get(seq.0)?.len,
-            ..Self::new(state, state.envelope(seq)?, reason, now_ms)?
+            ..Self::new(state, state.envelope(seq)?, reason, route, now_ms)?
         })
     }
 
@@ -71,7 +93,7 @@ impl DeadLetter {
             frame: Some(frame.clone()),
             body,
             len: frame_len(frame),
-            ..Self::new(state, envelope.clone(), DeathReason::MaxLen, now_ms)?
+            ..Self::new(state, envelope.clone(), DeathReason::MaxLen, None, now_ms)?
         })
     }
 

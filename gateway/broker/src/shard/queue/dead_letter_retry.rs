@@ -1,8 +1,9 @@
 //! At-least-once dead-lettering: a dead letter stays in its source queue until every target has accepted it.
 //!
-//! Meanwhile the message is *parked*. So is an exhausted message whose queue retains it for want of a target.
+//! Meanwhile the message is *parked*. So is an exhausted message whose queue retains it for want of a target,
+//! and any dead letter whose copies do not fit into the store's quota.
 //!
-//! The retry state is in memory only. After a restart the message is ready in its source queue again.
+//! The log marks a parked message. The retry state is in memory only, so a restart can repeat it in a target.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,14 @@ pub(crate) struct AcceptedTargets {
     pub(crate) topics: bool,
     /// Whether implicit topics and subscribers received it while it had no other target.
     pub(crate) implicit_topics: bool,
+    /// Whether the store's quota has admitted its copies.
+    pub(crate) is_charged: bool,
+}
+
+impl AcceptedTargets {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.is_empty() && !self.topics
+    }
 }
 
 /// The dead letters of one queue that some target has not accepted yet.
@@ -49,7 +58,7 @@ impl DeadLetterRetries {
     pub(super) fn start(state: &QueueState, ctx: &mut Context) -> Self {
         tracing::warn!(
             vhost = ?state.vhost, queue = ?state.spec.name,
-            "dead-letter target is full or missing; keeping the messages and retrying"
+            "dead-letter target is full or missing, or storage is low; keeping the messages and retrying"
         );
         let mut retries = Self::default();
         retries.schedule_round(state.id, ctx);
@@ -74,8 +83,8 @@ impl DeadLetterRetries {
     }
 
     /// Returns the dead letters from `first` onwards that await the next retry round.
-    pub(super) fn waiting(&self, first: Seq) -> impl Iterator<Item = Seq> {
-        self.waiting.range(first.0..).map(|(seq, _)| Seq(*seq))
+    pub(super) fn waiting(&self, first: Seq) -> impl Iterator<Item = (u64, DeathReason)> {
+        self.waiting.range(first.0..).map(|(seq, reason)| (*seq, *reason))
     }
 
     /// Adds a dead letter to those that await the next retry round.

@@ -3,20 +3,22 @@
 //! A *skipped* message is ready, but hidden from each *recipient* (a consumer, or the pulls of a connection)
 //! whose protocol cannot carry it.
 
+mod dead_letters;
 mod reveal;
 mod sent;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
 use super::activity::Activity;
-use super::dead_letter_retry::{AcceptedTargets, DeadLetterRetries};
+use super::dead_letter::SavedRoute;
+use super::dead_letter_retry::DeadLetterRetries;
 use super::ready::Ready;
 use super::skipped::{Recipient, Skipped};
 use crate::limits::{UNDELIVERABLE_MAX, WORK_BATCH_MAX};
 use crate::record::SeqSet;
-use crate::shard::bodies::BodyCache;
 use crate::shard::context::Context;
 use crate::shard::ids::{IdMap, is_volatile};
 use crate::shard::log::ShardLog;
@@ -67,6 +69,8 @@ pub(crate) struct Queue {
     skipped: Option<Box<Skipped>>,
     /// Messages to dead-letter once their bodies have been read.
     awaiting_body: BTreeMap<u64, DeathReason>,
+    /// The routes of at-most-once dead letters that wait for their bodies or have outlived their queue.
+    saved_routes: IdMap<u64, Arc<SavedRoute>>,
     /// Dead letters that a target has not accepted yet.
     retries: Option<Box<DeadLetterRetries>>,
     pub(crate) activity: Activity,
@@ -103,6 +107,7 @@ impl Queue {
             undeliverable: IdMap::default(),
             skipped: None,
             awaiting_body: BTreeMap::new(),
+            saved_routes: IdMap::default(),
             retries: None,
             activity: Activity::default(),
             is_dirty: false,
@@ -259,6 +264,9 @@ impl Queue {
     pub(crate) fn forget_message(&mut self, seq: u64) {
         if !self.undeliverable.is_empty() {
             self.undeliverable.remove(&seq);
+        }
+        if !self.saved_routes.is_empty() {
+            self.take_route(Seq(seq));
         }
         if let Some(skipped) = &mut self.skipped {
             skipped.remove(seq);
@@ -531,58 +539,6 @@ impl Queue {
             self.arm_expiry_timer(expires_ms, ctx);
         }
         expired
-    }
-
-    /// Withholds a message that can be dead-lettered only after its body has been read.
-    pub(crate) fn await_body(&mut self, seq: Seq, reason: DeathReason) {
-        self.withheld += u64::from(self.awaiting_body.insert(seq.0, reason).is_none());
-    }
-
-    /// Returns the number of dead letters that are waiting for their bodies.
-    pub(crate) fn pending_dead_letters(&self) -> usize {
-        self.awaiting_body.len()
-    }
-
-    /// Takes the pending dead letters whose bodies are now cached.
-    pub(crate) fn take_loaded_dead_letters(&mut self, bodies: &BodyCache) -> Vec<(u64, DeathReason)> {
-        let loaded: Vec<_> =
-            self.awaiting_body.extract_if(.., |seq, _| bodies.contains(self.id, *seq)).collect();
-        self.withheld -= loaded.len() as u64;
-        loaded
-    }
-
-    /// Returns the targets that accepted a dead letter in earlier attempts.
-    pub(crate) fn accepted_targets(&self, seq: Seq) -> AcceptedTargets {
-        self.retries.as_ref().and_then(|retries| retries.accepted(seq)).unwrap_or_default()
-    }
-
-    /// Withholds a dead letter for a later attempt.
-    pub(crate) fn defer_dead_letter(
-        &mut self,
-        state: &QueueState,
-        seq: Seq,
-        reason: DeathReason,
-        accepted: AcceptedTargets,
-        ctx: &mut Context,
-    ) {
-        let retries = self.retries.get_or_insert_with(|| Box::new(DeadLetterRetries::start(state, ctx)));
-        retries.defer(seq, reason, accepted, state.delivery_attrs(seq).bytes);
-        self.withheld += 1;
-    }
-
-    /// Takes the dead letters to retry, if a retry is due. They remain withheld.
-    pub(crate) fn take_retry_round(&mut self, ctx: &mut Context) -> Option<Vec<(u64, DeathReason)>> {
-        self.retries.take_if(|retries| retries.count() == 0);
-        self.retries.as_mut()?.take_round(self.id, ctx)
-    }
-
-    /// Returns the dead letters from `first` onwards that await a retry because no target has accepted them.
-    pub(crate) fn parked(&self, first: Seq) -> impl Iterator<Item = Seq> {
-        self.retries.iter().flat_map(move |retries| retries.waiting(first))
-    }
-
-    pub(crate) fn parked_count(&self) -> u64 {
-        self.retries.as_ref().map_or(0, |retries| retries.count())
     }
 }
 

@@ -25,7 +25,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use self::volatile_ids::VolatileIds;
-use crate::limits::{PENDING_DEAD_LETTERS_MAX, WORK_BATCH_MAX};
+use crate::limits::PENDING_DEAD_LETTERS_MAX;
 use crate::record::{Body, SeqSet};
 use crate::routing::Targets;
 use crate::shard::bodies::BodyCache;
@@ -43,7 +43,7 @@ use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::properties::Overflow;
 
-pub(crate) use dead_letter::DeadLetter;
+pub(crate) use dead_letter::{DeadLetter, SavedRoute};
 pub(crate) use dead_letter_retry::AcceptedTargets;
 pub(crate) use entry::Queue;
 pub(crate) use round_robin::RoundRobin;
@@ -342,12 +342,13 @@ impl Queues {
     }
 
     /// Returns the next message to deliver, and moves the expired messages ahead of it to `expired`, at most
-    /// one batch per call.
+    /// `max` per call.
     pub(crate) fn next_unexpired(
         &mut self,
         state: &QueueState,
         now_ms: u64,
         expired: &mut Vec<Seq>,
+        max: usize,
     ) -> Option<u64> {
         let queue = self.queues.get_mut(&state.id)?;
         loop {
@@ -355,7 +356,7 @@ impl Queues {
             if !queue.has_expired(state, seq, now_ms) {
                 return Some(seq);
             }
-            if expired.len() + queue.pending_dead_letters() >= WORK_BATCH_MAX {
+            if expired.len() + queue.pending_dead_letters() >= max {
                 // If nothing expired, the queue is waiting for a body read, whose completion marks it dirty.
                 if !expired.is_empty() {
                     self.mark_dirty(state.id);
@@ -559,6 +560,14 @@ impl Queues {
     /// Returns the next message of a `DELAYED_QUEUE` that is due for routing.
     pub(crate) fn peek_due(&self, id: QueueId) -> Option<u64> {
         self.delayed_exchanges.get(&id)?.front().copied()
+    }
+
+    /// Dispatches the `DELAYED_QUEUE`s that still have due messages.
+    pub(crate) fn retry_due(&mut self) {
+        let waiting = self.delayed_exchanges.iter().filter(|(_, due)| !due.is_empty());
+        for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.mark_dirty(id);
+        }
     }
 
     pub(crate) fn pop_due(&mut self, id: QueueId) -> Option<u64> {

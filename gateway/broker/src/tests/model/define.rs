@@ -17,6 +17,13 @@ impl Model {
     /// Applies a topology change and returns its reply, with the durability that the reply must wait for.
     pub(super) fn define(&mut self, id: ConnectionId, define: &Define) -> (Gate, ExpectedReply) {
         let (logged, unlogged) = (Gate::Logged(self.pass()), Gate::Unlogged(self.pass()));
+        if let Define::Purge(name) | Define::DeleteQueue { name, .. } = define
+            && let Ok(queue) = self.accessible_queue(id, name)
+            && !(matches!(define, Define::DeleteQueue { if_unused: true, .. })
+                && self.consumer_count(queue) > 0)
+        {
+            self.expire_before_removal(name);
+        }
         match define {
             Define::Exchange(spec) => self.declare_exchange(spec),
             Define::ExchangePassive(name) => match self.state.routing.exchanges.contains_key(name) {
@@ -37,7 +44,9 @@ impl Model {
                 Ok(queue) if *if_unused && self.consumer_count(queue) > 0 => {
                     (unlogged, ExpectedReply::Error("in use"))
                 }
-                Ok(queue) if *if_empty && queue.ready() > 0 => (unlogged, ExpectedReply::Error("not empty")),
+                Ok(queue) if *if_empty && !self.is_empty(queue) => {
+                    (unlogged, ExpectedReply::Error("not empty"))
+                }
                 Ok(queue) => {
                     let (messages, stored) = (queue.ready(), queue.is_stored());
                     self.drop_queue(name, RemovalReason::QueueDeleted);

@@ -364,6 +364,7 @@ impl Model {
 
     /// Deletes a queue with its messages, bindings and consumers.
     fn drop_queue(&mut self, name: &Name, reason: RemovalReason) {
+        self.expire_before_removal(name);
         if self.state.queues.get(name).is_some_and(|queue| queue.messages.iter().any(|m| m.lease().is_some()))
         {
             self.orphaned_names.push(name.clone());
@@ -403,10 +404,14 @@ impl Model {
 
     /// Like `head`, but ignores the messages whose uids are in `excluded`.
     fn head_except(&self, queue: &Queue, excluded: &[u64]) -> Option<usize> {
+        self.first_ready_except(queue, excluded).filter(|_| self.may_deliver(queue))
+    }
+
+    fn first_ready_except(&self, queue: &Queue, excluded: &[u64]) -> Option<usize> {
         let end = self.first_invisible(queue, Self::earliest_lsn);
         let is_eligible =
             |m: &Message| m.status == MessageStatus::Ready && m.uid < end && !excluded.contains(&m.uid);
-        queue.first(is_eligible).filter(|_| self.may_deliver(queue))
+        queue.first(is_eligible)
     }
 
     /// Marks a queue as used.

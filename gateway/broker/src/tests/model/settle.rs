@@ -240,6 +240,10 @@ impl Model {
 
     /// Expires the skipped messages wherever they are, and then the messages at the head.
     pub(super) fn expire(&mut self, name: &Name) {
+        self.expire_from(name, Self::head_except);
+    }
+
+    fn expire_from(&mut self, name: &Name, head: fn(&Self, &super::Queue, &[u64]) -> Option<usize>) {
         let wall_ms = self.now.wall_ms;
         let is_skipped = |m: &&Message| m.skipped && m.status == MessageStatus::Ready;
         let Some(queue) = self.state.queues.get(name) else { return };
@@ -248,7 +252,7 @@ impl Model {
         // Skipped messages do not hold back the others.
         let mut excluded: Vec<u64> = skipped().map(|m| m.uid).collect();
         let mut expired = Vec::new();
-        while let Some(index) = self.head_except(queue, &excluded)
+        while let Some(index) = head(self, queue, &excluded)
             && queue.messages[index].is_expired(wall_ms)
         {
             expired.push(queue.messages[index].uid);
@@ -256,6 +260,18 @@ impl Model {
         }
         self.dead_letter_expired(name, &expired_skipped);
         self.dead_letter_expired(name, &expired);
+    }
+
+    /// Dead-letters the expired messages that a purge or deletion would take, even if the queue may not deliver yet.
+    pub(super) fn expire_before_removal(&mut self, name: &Name) {
+        if self
+            .state
+            .queues
+            .get(name)
+            .is_some_and(|queue| queue.spec.properties.dead_letter_exchange.is_some())
+        {
+            self.expire_from(name, Self::first_ready_except);
+        }
     }
 
     /// Dead-letters messages that expire together, in publish order.

@@ -14,14 +14,19 @@ use crate::types::error::BrokerError;
 use crate::types::group::Member;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::message::{Delivery, SentLease};
+use crate::types::principal::Principal;
 use crate::types::request::{Fetch, Lease, Outcome, Reply, Request, Settle};
 
 type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
 
-fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
+pub(super) fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
+    call_as(rig, None, Task::Request(Authorized::unchecked(request)))
+}
+
+pub(super) fn call_as(rig: &mut Rig, caller: Option<Box<Principal>>, task: Task) -> ReplyReceiver {
     let (reply, answer) = oneshot::channel();
-    let task = Box::new(Task::Request(Authorized::unchecked(request)));
-    rig.shard.handle(Command::Call { vhost: name("/"), task, caller: None, permit: None, reply }, rig.now);
+    let task = Box::new(task);
+    rig.shard.handle(Command::Call { vhost: name("/"), task, caller, permit: None, reply }, rig.now);
     rig.pass();
     answer
 }

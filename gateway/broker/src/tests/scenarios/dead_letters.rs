@@ -6,14 +6,19 @@ use super::rig::{
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage_memory::MemoryStore;
+use serde_json::json;
+use tokio::sync::oneshot;
 
 use crate::clock::Now;
 use crate::limits::{Limits, WORK_BATCH_MAX};
+use crate::shard::command::Command;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue, QueueProperties,
+    QueueSpec,
 };
 use crate::types::ids::{ConsumerId, Seq};
 use crate::types::message::DeathReason;
+use crate::types::policy::{Policy, PolicyChange, PolicyKind};
 use crate::types::request::{Define, Outcome, Publish, Query, Reply, Request};
 
 /// Settles up to `times` deliveries with `outcome` and returns how many arrived.
@@ -212,6 +217,116 @@ fn uncached_dead_letter_is_routed_by_its_headers() {
     let red = ("red".to_owned(), DeathReason::Expired, 1);
     assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), [red.clone(), red]);
     rig.assert_log_matches_state();
+}
+
+#[test]
+fn uncached_dead_letter_outlives_its_queue() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    // A byte limit needs the frame.
+    let limited = QueueProperties { bytes_max: Some(1000), ..QueueProperties::default() };
+    rig.call(&mut peer, queue("dead", limited)).expect("declare failed");
+    rig.call(&mut peer, queue("q", dead_letter_to("dead"))).expect("declare failed");
+    rig.put(&mut peer, Publish { ttl_ms: Some(100), ..message("q", "a") });
+    rig = Rig::on(&rig.store, rig.now);
+    let mut peer = rig.connect();
+    rig.wait(100);
+    // The pass starts to read the body, and the deletion is handled before the result.
+    rig.pass();
+    rig.send(&mut peer, vec![Request::Define(delete_source())]);
+    rig.run_until_idle();
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), [("a".to_owned(), DeathReason::Expired, 1)]);
+    rig.assert_log_matches_state();
+}
+
+#[test]
+fn uncached_dead_letter_follows_the_bindings_at_its_death() {
+    for deletes_queue in [false, true] {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        declare_headers_exchange(&mut rig, &mut peer);
+        let properties = QueueProperties { dead_letter_exchange: Some(name("dlx")), ..Default::default() };
+        rig.call(&mut peer, queue("q", properties)).expect("declare failed");
+        let frame = Frame::build(FrameKind::Event, [("color", "red")], b"a", &FrameLimits::GATEWAY);
+        let frame = frame.expect("invalid frame");
+        rig.put(&mut peer, Publish { ttl_ms: Some(100), frame, ..message("q", "") });
+        rig = Rig::on(&rig.store, rig.now);
+        let mut peer = rig.connect();
+        rig.wait(100);
+        rig.pass();
+        let mut teardown = vec![Define::DeleteExchange { name: name("dlx"), if_unused: false }];
+        teardown.extend(deletes_queue.then(delete_source));
+        rig.send(&mut peer, teardown.into_iter().map(Request::Define).collect());
+        rig.run_until_idle();
+        assert_eq!(
+            drain_dead_letters(&mut rig, &mut peer, "dead"),
+            [("a".to_owned(), DeathReason::Expired, 1)]
+        );
+        rig.assert_log_matches_state();
+    }
+}
+
+#[test]
+fn uncached_dead_letter_outlives_the_policy_that_gave_it_a_target() {
+    for strategy in ["at-most-once", "at-least-once"] {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        declare_headers_exchange(&mut rig, &mut peer);
+        rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declare failed");
+        let definition = json!({ "dead-letter-exchange": "dlx", "dead-letter-strategy": strategy });
+        let body = json!({ "pattern": "^q$", "apply-to": "queues", "definition": definition });
+        let policy = Policy::from_json(PolicyKind::Regular, "dlx", &body).expect("invalid policy");
+        change_policy(&mut rig, PolicyChange::Put(policy));
+        let frame = Frame::build(FrameKind::Event, [("color", "red")], b"a", &FrameLimits::GATEWAY);
+        let frame = frame.expect("invalid frame");
+        rig.put(&mut peer, Publish { ttl_ms: Some(100), frame, ..message("q", "") });
+        rig = Rig::on(&rig.store, rig.now);
+        let mut peer = rig.connect();
+        rig.wait(100);
+        rig.pass();
+        change_policy(&mut rig, PolicyChange::Delete(PolicyKind::Regular, name("dlx")));
+        rig.run_until_idle();
+        let expected = [("a".to_owned(), DeathReason::Expired, 1)];
+        assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), expected, "{strategy}");
+    }
+}
+
+fn change_policy(rig: &mut Rig, change: PolicyChange) {
+    let (reply, _answer) = oneshot::channel();
+    rig.shard.handle(Command::Policy { vhost: name("/"), change, reply }, rig.now);
+}
+
+fn delete_source() -> Define {
+    Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false }
+}
+
+#[test]
+fn expired_messages_that_return_are_dead_lettered_before_a_purge_or_deletion() {
+    let count = WORK_BATCH_MAX + 1;
+    let endings = [Define::Purge(name("q")), delete_source()].map(Request::Define);
+    for ending in endings.into_iter().chain([Request::Cancel(ConsumerId(5))]) {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declare failed");
+        let properties = QueueProperties { message_ttl_ms: Some(100), ..dead_letter_to("dead") };
+        let spec = QueueSpec { name: name("q"), auto_delete: true, properties, ..QueueSpec::default() };
+        rig.call(&mut peer, Request::Define(Define::Queue(spec))).expect("declare failed");
+        rig.send(&mut peer, vec![Request::Consume(consumer(5, "q", None))]);
+        let mut held = Vec::new();
+        for _ in 0..count {
+            rig.put(&mut peer, message("q", "a"));
+            rig.run_until_idle();
+            held.extend(peer.deliveries().iter().map(seq));
+        }
+        assert_eq!(held.len(), count);
+        rig.wait(100);
+        rig.send(
+            &mut peer,
+            vec![Request::Settle(settlement(5, &held, Outcome::Requeue { delay_ms: 0 })), ending],
+        );
+        rig.run_until_idle();
+        assert_eq!(info(&mut rig, &mut peer, "dead").ready, count as u64);
+    }
 }
 
 #[test]

@@ -2,9 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use framegate_storage::ShardId;
 use framegate_storage_memory::MemoryStore;
 
-use super::rig::{Peer, Rig, consumer, message, queue, seq, settlement};
+use super::rig::{Peer, Rig, consumer, message, name, queue, seq, settlement};
+use super::store::Store;
 use crate::clock::Now;
 use crate::limits::Limits;
 use crate::shard::command::Command;
@@ -12,7 +14,7 @@ use crate::shared::Measurement;
 use crate::types::blocking::BlockedReason;
 use crate::types::definition::QueueProperties;
 use crate::types::ids::Seq;
-use crate::types::request::{Effect, Outcome, Request};
+use crate::types::request::{Define, Effect, Outcome, Request};
 
 fn setup(limits: Limits) -> (Rig, Peer) {
     let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
@@ -172,4 +174,25 @@ fn draining_on_a_low_disk_triggers_a_snapshot() {
         1,
         "no new snapshot without further draining"
     );
+}
+
+#[test]
+fn purge_before_the_first_snapshot_frees_a_low_disk() {
+    let mut rig =
+        Rig::start(Store::files(), Rig::new().now, Limits { disk_free_min_bytes: 1000, ..Limits::default() });
+    rig.run_until_idle();
+    let mut peer = rig.connect();
+    rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declare failed");
+    for _ in 0..40 {
+        rig.put(&mut peer, message("q", &"x".repeat(10_000)));
+    }
+    let full = rig.store.usage(ShardId(0)).disk_bytes;
+    rig.call(&mut peer, Request::Define(Define::Purge(name("q")))).expect("purge failed");
+    for _ in 0..2 {
+        report_free_space(&mut rig, Some(0));
+        rig.wait(5001);
+        rig.run_until_idle();
+        rig.wait_for_snapshot();
+    }
+    assert!(rig.store.usage(ShardId(0)).disk_bytes < full / 2);
 }

@@ -32,7 +32,11 @@ use crate::types::request::{Query, Reply, Request};
 type Golden = (&'static str, fn(&mut Script));
 
 /// Oldest format first.
-const JOURNALS: &[Golden] = &[("journal-1", golden_script::format_1), ("journal-2", golden_script::format_2)];
+const JOURNALS: &[Golden] = &[
+    ("journal-1", golden_script::format_1),
+    ("journal-2", golden_script::format_2),
+    ("journal-2-parked", golden_script::format_2_parked),
+];
 
 fn golden_dir(journal: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(journal)

@@ -441,3 +441,13 @@ pub(super) fn format_2(script: &mut Script) {
     script.message(entry.home, plain_envelope("jobs"), "in a split block");
     script.rig.shard.close_block_within(128);
 }
+
+/// Adds the optional `Park` record, which release 0.1.1 skips.
+pub(super) fn format_2_parked(script: &mut Script) {
+    format_2(script);
+    let work = script.rig.shard.logged().queues().find(|queue| *queue.spec.name == *"work");
+    let work = work.expect("the queue exists");
+    let (seq, _) = work.slots.iter().next().expect("the queue has a message");
+    script.log(Record::Park { queue: work.id, seq: Seq(seq), reason: DeathReason::Rejected });
+    script.end_block();
+}

@@ -1,18 +1,15 @@
 //! What outlives a job or an attempt: the result of a removed job, a job's maximum backoff, and a long timeout.
-//! Also the results that a quota has no room for.
 
 use framegate_frame::Limits;
 
 use super::jobs::{ack, call, fail, get, new_job, options, pull, pull_with, push, state};
 use super::rig::{Peer, Rig, frame, name};
 use crate::record::{JobHome, unpack_job};
-use crate::shared::Measurement;
-use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{BackoffStrategy, JobBackoff, JobOptions, JobState};
 use crate::types::job_message::JOB_MAX_BACKOFF_ATTRIBUTE;
 use crate::types::job_message::MaxBackoff;
-use crate::types::request::{JobAck, JobReply, JobRequest, NewJob};
+use crate::types::request::{JobReply, JobRequest, NewJob};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -20,41 +17,6 @@ fn start() -> (Rig, Peer) {
     let mut rig = Rig::new();
     let peer = rig.connect();
     (rig, peer)
-}
-
-/// Reports a quota of 1 MiB in which `room` bytes are free beyond half of the reserve.
-fn set_room(rig: &Rig, room: u64) {
-    let (shared, capacity) = (rig.shared(), Some(1 << 20));
-    let free = Some(shared.limits.disk_free_min_bytes_within(capacity) / 2 + room);
-    shared.space.measure(&shared.limits, &shared.admission, &mut || Measurement { capacity, free, grown: 0 });
-}
-
-#[test]
-fn quota_refuses_job_data_but_not_the_requests_that_free_space() {
-    let (mut rig, mut peer) = start();
-    push(&mut rig, &mut peer, ["a", "b", "c", "d"].map(new_job).into());
-    let jobs = pull(&mut rig, &mut peer);
-    let ack_of = |index: usize| ack(&jobs[index].job.id, jobs[index].token);
-    // One result fits, and its charge outlasts the next measurement.
-    set_room(&rig, 30);
-    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack_of(0)])).expect("completed");
-    set_room(&rig, 30);
-    let log = JobRequest::Log { id: "b".into(), level: 0, text: "line".into() };
-    let progress = JobRequest::Progress { id: "b".into(), progress: 1.0, message: Some("busy".into()) };
-    for request in [JobRequest::Ack(vec![ack_of(1)]), log, progress] {
-        assert!(matches!(call(&mut rig, &mut peer, request), Err(BrokerError::Held { .. })));
-    }
-    assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Active));
-
-    set_room(&rig, 0);
-    let acks = vec![JobAck { result: None, ..ack_of(2) }, JobAck { remove: Some(true), ..ack_of(3) }];
-    call(&mut rig, &mut peer, JobRequest::Ack(acks)).expect("completed");
-
-    set_room(&rig, 1000);
-    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack_of(1)])).expect("completed");
-    set_room(&rig, 0);
-    call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("removed");
-    assert_eq!(state(&mut rig, &mut peer, "a"), None);
 }
 
 #[test]

@@ -3,14 +3,20 @@
 //! A *skipped* message is one that a consumer settled as undeliverable, and that stays in its queue for other
 //! consumers.
 
+use framegate_storage::ShardId;
+
+use super::jobs;
 use super::rig::{
     Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
 };
 use crate::types::definition::{Overflow, PriorityMode, QueueProperties, TopicSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConsumerId, PoolId};
+use crate::types::job::JobOptions;
 use crate::types::message::Delivery;
-use crate::types::request::{Consume, Credit, Define, Outcome, Publish, Query, Reply, Request};
+use crate::types::request::{
+    Consume, Credit, Define, JobFail, JobRequest, NewJob, Outcome, Publish, Query, Reply, Request,
+};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -50,6 +56,11 @@ impl Scenario {
 
     fn settle(&mut self, delivery: &Delivery, outcome: Outcome) {
         self.call(Request::Settle(settlement(delivery.consumer.0, &[seq(delivery)], outcome)));
+    }
+
+    fn delete_if_empty(&mut self) -> Result<Reply, BrokerError> {
+        let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: true };
+        self.rig.call(&mut self.peer, Request::Define(delete))
     }
 
     /// Pulls the head of `q` and settles it.
@@ -199,6 +210,34 @@ fn at_least_once_retries_only_the_targets_that_refused() {
 }
 
 #[test]
+fn at_least_once_dead_letter_waits_for_a_full_target_that_dead_letters_what_it_rejects() {
+    let mut scenario = Scenario::new(at_least_once(dead_letter_to("target")));
+    let (length_max, overflow) = (Some(1), Overflow::RejectPublishDeadLetter);
+    scenario.call(queue("target", QueueProperties { length_max, overflow, ..dead_letter_to("missing") }));
+    scenario.put("target", &["filler"]);
+    scenario.put("q", &["a"]);
+    scenario.settle_head(Outcome::Reject);
+    scenario.wait(1000);
+    assert_eq!(scenario.drain("target"), ["filler"]);
+    scenario.wait(1000);
+    assert_eq!(scenario.drain("target"), ["a"]);
+}
+
+#[test]
+fn dead_letter_that_a_job_worker_failed_stays_parked_after_a_restart() {
+    let mut scenario = Scenario::new(at_least_once(dead_letter_to("target")));
+    scenario.put("q", &["a"]);
+    let Scenario { rig, peer } = &mut scenario;
+    let pulled = jobs::pull(rig, peer).remove(0);
+    let JobRequest::Fail(failure) = jobs::fail(&pulled.job.id, pulled.token) else { panic!("not a failure") };
+    jobs::call(rig, peer, JobRequest::Fail(JobFail { is_final: true, ..failure })).expect("report refused");
+    scenario.restart();
+    scenario.call(queue("target", QueueProperties::default()));
+    scenario.wait(1000);
+    assert_eq!(scenario.drain("target"), ["a"]);
+}
+
+#[test]
 fn redeclaring_enables_at_least_once_durably_and_a_backlog_drains_at_once() {
     let properties = QueueProperties { message_ttl_ms: Some(5), ..dead_letter_to("target") };
     let mut scenario = Scenario::new(properties.clone());
@@ -230,21 +269,96 @@ fn queue_with_dead_letters_that_await_their_target_is_not_empty() {
     let mut scenario = Scenario::new(at_least_once(dead_letter_to("missing")));
     scenario.put("q", &["a"]);
     scenario.settle_head(Outcome::Reject);
-    let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: true };
-    let refused = scenario.rig.call(&mut scenario.peer, Request::Define(delete));
+    let refused = scenario.delete_if_empty();
     assert!(matches!(refused, Err(BrokerError::NotEmpty { messages: 1, .. })), "{refused:?}");
 }
 
 #[test]
-fn restart_makes_dead_letters_that_await_an_at_least_once_target_ready() {
-    let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("missing") };
-    let mut scenario = Scenario::new(at_least_once(properties));
-    scenario.put("q", &["rejected", "exhausted"]);
-    scenario.settle_head(Outcome::Reject);
+fn queue_with_a_message_that_is_not_ready_is_not_empty() {
+    let setups: [fn(&mut Scenario); 5] = [
+        |scenario| {
+            scenario.rig.put(&mut scenario.peer, Publish { delay_ms: DAY_MS, ..message("q", "later") });
+        },
+        |scenario| {
+            scenario.put("q", &["retried"]);
+            scenario.settle_head(Outcome::Requeue { delay_ms: DAY_MS });
+        },
+        |Scenario { rig, peer }| {
+            jobs::push(rig, peer, vec![NewJob { delay_ms: DAY_MS, ..jobs::new_job("a") }]);
+        },
+        |Scenario { rig, peer }| {
+            jobs::push(rig, peer, vec![jobs::new_job("active")]);
+            jobs::pull(rig, peer);
+        },
+        |Scenario { rig, peer }| {
+            let terms = JobOptions { max_attempts: 1, ..jobs::options() };
+            jobs::push(rig, peer, vec![NewJob { terms, ..jobs::new_job("failed") }]);
+            let token = jobs::pull(rig, peer)[0].token;
+            jobs::call(rig, peer, jobs::fail("failed", token)).expect("the report was refused");
+        },
+    ];
+    for (index, setup) in setups.iter().enumerate() {
+        let mut scenario = Scenario::new(QueueProperties::default());
+        setup(&mut scenario);
+        let refused = scenario.delete_if_empty();
+        assert!(matches!(refused, Err(BrokerError::NotEmpty { messages: 1, .. })), "{index}: {refused:?}");
+    }
+}
+
+#[test]
+fn unacknowledged_message_prevents_deleting_only_a_quorum_queue_as_empty() {
+    let mut quorum = QueueProperties::default();
+    quorum.set_argument(crate::types::arguments::names::QUEUE_TYPE, "quorum".to_owned());
+    for (properties, is_deleted) in [(quorum, false), (QueueProperties::default(), true)] {
+        let mut scenario = Scenario::new(properties);
+        scenario.put("q", &["a"]);
+        scenario.rig.send(&mut scenario.peer, vec![pull(9, "q", 1, 0, false)]);
+        scenario.rig.wait_for_fetch(&mut scenario.peer);
+        assert_eq!(scenario.delete_if_empty().is_ok(), is_deleted);
+    }
+}
+
+#[test]
+fn dead_letters_await_their_target_through_restarts_and_a_purge() {
+    let fifo = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("target") };
+    let prioritized = QueueProperties { priority: PriorityMode::Full, ..fifo.clone() };
+    let limited = QueueProperties { bytes_max: Some(1000), ..fifo.clone() };
+    for properties in [fifo, prioritized, limited] {
+        let mut scenario = Scenario::new(at_least_once(properties));
+        scenario.put("q", &["held", "rejected", "exhausted", "ready"]);
+        scenario.rig.send(&mut scenario.peer, vec![pull(8, "q", 1, 0, false)]);
+        scenario.rig.wait_for_fetch(&mut scenario.peer);
+        scenario.settle_head(Outcome::Reject);
+        scenario.settle_head(Outcome::Requeue { delay_ms: 0 });
+        scenario.restart();
+        // The second start reads the marks from a snapshot.
+        scenario.wait(0);
+        scenario.rig.shard.start_snapshot();
+        scenario.rig.wait_for_snapshot();
+        assert!(scenario.rig.store.snapshot(ShardId(0)).expect("read failed").is_some());
+        scenario.restart();
+        let purged = scenario.call(Request::Define(Define::Purge(name("q"))));
+        assert!(matches!(purged, Reply::Removed { messages: 2 }), "{purged:?}");
+        scenario.call(queue("target", QueueProperties::default()));
+        scenario.wait(1000);
+        scenario.rig.send(&mut scenario.peer, vec![pull(9, "target", 9, 0, true)]);
+        let received = scenario.rig.wait_for_fetch(&mut scenario.peer);
+        let deaths: Vec<_> =
+            received.iter().map(|d| (text(d), d.envelope.deaths[0].reason.as_str())).collect();
+        assert_eq!(deaths, [("rejected".to_owned(), "rejected"), ("exhausted".to_owned(), "delivery_limit")]);
+    }
+}
+
+#[test]
+fn retained_exhausted_message_stays_parked_after_a_restart() {
+    let mut properties = QueueProperties { delivery_limit: Some(0), ..Default::default() };
+    properties.retain_exhausted();
+    let mut scenario = Scenario::new(properties);
+    scenario.put("q", &["a", "b"]);
     scenario.settle_head(Outcome::Requeue { delay_ms: 0 });
-    assert_eq!(info(&mut scenario.rig, &mut scenario.peer, "q").ready, 0);
     scenario.restart();
-    assert_eq!(info(&mut scenario.rig, &mut scenario.peer, "q").ready, 2);
+    assert_eq!(scenario.drain("q"), ["b"]);
+    assert_eq!(scenario.rig.shard.log().stored_messages(), 1);
 }
 
 #[test]

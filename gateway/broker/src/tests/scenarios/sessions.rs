@@ -1,14 +1,18 @@
 //! The deadlines of stored sessions, wills and retained messages, through restarts and steps of the clock.
 
-use super::rig::{Peer, Rig, consumer, frame, name};
+use framegate_storage::ShardId;
+
+use super::quota::set_room;
+use super::rig::{Peer, Rig, consumer, frame, info, name, queue};
 use super::store::Store;
 use crate::clock::{ClockOffset, Now};
 use crate::destination::Authorized;
 use crate::shard::command::{Command, StoreCommand, StoreStep};
+use crate::types::definition::{BindTarget, BindingSpec, QueueProperties};
 use crate::types::ids::RequestId;
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::principal::Principal;
-use crate::types::request::{Consume, Effect, Publish, Reply};
+use crate::types::request::{Consume, Define, Effect, Publish, Reply, Request};
 use crate::types::session::{Retain, SessionRequest, SessionSpec, SessionSubscription, Will};
 use crate::types::session_store::NAMESPACE_PREFIX;
 
@@ -107,6 +111,29 @@ fn assert_deadline(prepare: fn(&mut Rig), condition: fn(&mut Rig) -> bool) {
 #[test]
 fn offline_session_expires() {
     assert_deadline(|rig| leave(rig, DEADLINE_MS, None), has_session);
+}
+
+#[test]
+fn session_resumes_with_a_low_reserve_and_its_will_waits_for_room() {
+    let mut rig = Rig::new();
+    let mut reader = rig.connect();
+    rig.call(&mut reader, queue("q", QueueProperties::default())).expect("declare failed");
+    let (exchange, target) = (name(crate::AMQ_TOPIC), BindTarget::Queue(name("q")));
+    let binding = BindingSpec { exchange, target, key: name("wills"), arguments: Vec::new() };
+    rig.call(&mut reader, Request::Define(Define::Bind(binding))).expect("bind failed");
+    leave(&mut rig, SessionSpec::NEVER, None);
+    set_room(&rig, -1);
+    let stored = rig.store.usage(ShardId(0)).log_bytes;
+    let publish = Publish::new(name(crate::AMQ_TOPIC), name("wills"), frame(&"x".repeat(5000)));
+    let will = Will::new(Publish { persistent: true, ..publish }, 0, Retain::Unchanged);
+    leave(&mut rig, SessionSpec::NEVER, Some(will));
+    wait(&mut rig, 1000);
+    assert!(rig.store.usage(ShardId(0)).log_bytes < stored + 5000);
+    assert_eq!(info(&mut rig, &mut reader, "q").ready, 0);
+    set_room(&rig, 10_000);
+    rig.shard.handle(Command::DiskChecked { free: None }, rig.now);
+    rig.run_until_idle();
+    assert_eq!(info(&mut rig, &mut reader, "q").ready, 1);
 }
 
 #[test]

@@ -162,6 +162,8 @@ pub(crate) struct FileStore {
     journal: Arc<Mutex<Option<Arc<dyn ShardStore>>>>,
     nats: Option<Arc<Nats>>,
     is_shared: bool,
+    /// A quota that is reported, but not enforced.
+    pub(crate) capacity: Arc<Mutex<Option<u64>>>,
     pending: Arc<Mutex<PendingReports>>,
     durable_changed: Arc<Condvar>,
 }
@@ -237,6 +239,9 @@ impl StoreProxy for FileStore {
     }
     fn name(&self) -> &'static str {
         "files"
+    }
+    fn capacity_bytes(&self, _shard: ShardId) -> Option<u64> {
+        *lock(&self.capacity)
     }
     fn caps(&self) -> Caps {
         Caps {

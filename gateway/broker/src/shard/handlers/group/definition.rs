@@ -6,11 +6,11 @@ use super::query::info_reply;
 use crate::limits::GROUPS_MAX;
 use crate::record::Record;
 use crate::shard::group::GroupView;
-use crate::shard::handlers::{Shard, consume, define, not_found, settle, topic};
+use crate::shard::handlers::{Shard, consume, define, not_found, quota, settle, topic};
 use crate::shard::topic::offset_at;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupSpec, GroupStart};
-use crate::types::ids::{Offset, QueueId, TopicId};
+use crate::types::ids::{ConnectionId, Offset, QueueId, TopicId};
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
@@ -24,7 +24,12 @@ pub(crate) fn find(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Re
 }
 
 /// Creates a group, and its topic if necessary. An existing group must have an equivalent definition.
-pub(crate) fn declare(shard: &mut Shard, vhost: &Name, spec: GroupSpec) -> Result<Reply, BrokerError> {
+pub(crate) fn declare(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    spec: GroupSpec,
+) -> Result<Reply, BrokerError> {
     spec.check()?;
     if let Ok(id) = find(shard, vhost, &spec.topic, &spec.name) {
         if let Some(existing) = shard.log.logged().group(id) {
@@ -35,6 +40,7 @@ pub(crate) fn declare(shard: &mut Shard, vhost: &Name, spec: GroupSpec) -> Resul
     if shard.log.logged().groups().filter(|group| group.vhost == *vhost).count() >= GROUPS_MAX {
         return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
     }
+    quota::admit_group(shard, connection)?;
 
     let topic = topic::find_or_create(shard, vhost, &spec.topic)?;
     let floor = shard.log.logged().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));

@@ -29,7 +29,8 @@ use crate::types::request::{JobExtend, JobReply};
 
 /// Logs an attempt's lock. Returns its LSN, or 0 if the attempt has no lock.
 pub(super) fn write_lock(log: &mut ShardLog, (queue, seq): Location, attempt: &Attempt) -> Lsn {
-    attempt.lock().map_or(Lsn(0), |lock| log.append(Record::JobLock { queue, seq, lock: Some(lock) }))
+    let lock = attempt.lock().filter(|_| !attempt.is_refused);
+    lock.map_or(Lsn(0), |lock| log.append(Record::JobLock { queue, seq, lock: Some(lock) }))
 }
 
 /// Removes the stored locks of messages that return to their queue without moving.
@@ -51,13 +52,13 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
         let Some((location, _)) = shard.log.logged().jobs.find(vhost, &request.id) else { continue };
         let Some(renewal) = shard.jobs.attempts.renew(location, request, &shard.ctx) else { continue };
         count += 1;
-        // A worker that sends a heartbeat has received the job.
-        shard.consumers.set_excused(renewal.attempt.holder, location.1, false);
         if let Some(lease_ms) = renewal.lease_ms {
             shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
             let attempt = for_next_start(shard, renewal.attempt);
             gate = gate.max(write_lock(&mut shard.log, location, &attempt));
         }
+        // A worker that sends a heartbeat has received the job.
+        shard.consumers.set_excused(renewal.attempt.holder, location.1, renewal.attempt.is_refused);
     }
     Response::after(gate, JobReply::Count(count))
 }
@@ -195,7 +196,7 @@ pub(crate) fn save_attempts(shard: &mut Shard) {
     for ((queue, seq), attempt) in shard.jobs.attempts.iter() {
         let jobs = &shard.log.logged().jobs;
         let lock = for_next_start(shard, *attempt).lock_for_restart(jobs.policy(queue).silence_ms);
-        if lock.is_some() && lock != jobs.lock_of(queue, seq.0).copied() {
+        if lock.is_some() && !attempt.is_refused && lock != jobs.lock_of(queue, seq.0).copied() {
             shard.log.append(Record::JobLock { queue, seq, lock });
         }
     }

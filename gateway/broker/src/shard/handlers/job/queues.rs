@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::response::Response;
 use crate::record::{Record, SeqSet};
-use crate::shard::handlers::{Shard, define, removal};
+use crate::shard::handlers::{Shard, define, quota, removal};
 use crate::shard::ids::IdSet;
 use crate::shard::queue::{DELAYED_QUEUE, JOB_ARCHIVE_QUEUE};
 use crate::state::{QueueState, VOLATILE_BIT};
@@ -47,7 +47,10 @@ pub(super) fn find_or_create(
         None if *name == JOB_ARCHIVE_QUEUE || *name == DELAYED_QUEUE => {
             Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() })
         }
-        None => define::create_queue(shard, connection, vhost, default_spec(name)),
+        None => {
+            quota::admit_definition(shard, connection)?;
+            define::create_queue(shard, connection, vhost, default_spec(name))
+        }
     }
 }
 

@@ -2,10 +2,15 @@
 //!
 //! A request that does not fit is refused instead of waiting, because its connection may go on to free space.
 
+use super::locks::clear_locks;
+use crate::record::SeqSet;
 use crate::shard::handlers::Shard;
+use crate::shard::job::Attempt;
 use crate::shard::job::flows::links_of;
 use crate::types::blocking::BlockedReason;
 use crate::types::error::BrokerError;
+use crate::types::ids::Token;
+use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::request::{JobAck, JobChange, JobRequest};
 
@@ -18,6 +23,12 @@ pub(super) fn admit_request(
     if !shard.ctx.shared.space.has_quota() {
         return Ok(());
     }
+    // A worker reports a refusal as the job's failure. The job runs again when its lock expires.
+    if let JobRequest::Fail(failure) = request
+        && find_attempt(shard, vhost, &failure.id, failure.token).is_some_and(|attempt| attempt.is_refused)
+    {
+        return Err(BrokerError::Held { hold: BlockedReason::DiskLow });
+    }
     let bytes: usize = match request {
         JobRequest::Ack(acks) => acks.iter().map(|ack| stored_result_bytes(shard, vhost, ack)).sum(),
         JobRequest::Fail(failure) => failure.error.iter().chain(&failure.stack).map(|text| text.len()).sum(),
@@ -27,12 +38,40 @@ pub(super) fn admit_request(
         JobRequest::RestoreSchedule(schedule) => schedule.what.frame.as_bytes().len(),
         _ => 0,
     };
-    admit_bytes(shard, bytes)
+    let admitted = admit_bytes(shard, bytes);
+    match request {
+        _ if admitted.is_ok() => {}
+        JobRequest::Ack(acks) => {
+            for ack in acks {
+                if find_attempt(shard, vhost, &ack.id, ack.token).is_some() {
+                    excuse(shard, vhost, &ack.id);
+                }
+            }
+        }
+        JobRequest::Progress { id, .. } | JobRequest::Log { id, .. } | JobRequest::Change(id, ..) => {
+            excuse(shard, vhost, id);
+        }
+        _ => {}
+    }
+    admitted
+}
+
+fn find_attempt(shard: &Shard, vhost: &Name, id: &JobId, token: Option<Token>) -> Option<Attempt> {
+    Some(shard.jobs.attempts.validate_lock(shard.log.logged(), vhost, id, token).ok()??.1)
+}
+
+/// Lets a job's current attempt end without counting, because its worker may give up after a refusal.
+fn excuse(shard: &mut Shard, vhost: &Name, id: &JobId) {
+    let Some(((queue, seq), _)) = shard.log.logged().jobs.find(vhost, id) else { return };
+    if let Some(holder) = shard.jobs.attempts.mark_refused((queue, seq)) {
+        shard.consumers.set_excused(holder, seq, true);
+        clear_locks(shard, queue, &SeqSet::one(seq));
+    }
 }
 
 /// Charges `bytes` of new job data, unless they would use the space that removals and snapshots need.
 pub(super) fn admit_bytes(shard: &mut Shard, bytes: usize) -> Result<(), BrokerError> {
-    if bytes == 0 || shard.ctx.shared.space.try_grow_state(bytes as u64) {
+    if bytes == 0 || shard.ctx.shared.space.try_grow(bytes as u64, 0) {
         return Ok(());
     }
     // Snapshots end the earlier charges.

@@ -20,7 +20,7 @@ use crate::types::request::{JobCounts, JobQueueStats, JobStats, JobWorker};
 
 /// Counts a queue's jobs by state. Messages from other protocols count as jobs, which they become when
 /// pulled.
-pub(super) fn count_jobs(shard: &Shard, id: QueueId) -> JobCounts {
+pub(crate) fn count_jobs(shard: &Shard, id: QueueId) -> JobCounts {
     let Some(queue) = shard.queues.get(id) else { return JobCounts::default() };
     let jobs = &shard.log.logged().jobs;
     let prioritized = queue.ready().prioritized_count();

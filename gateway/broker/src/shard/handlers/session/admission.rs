@@ -1,6 +1,6 @@
 //! Checks whether a login may open a session, without changing the session.
 
-use super::super::{Shard, memory};
+use super::super::{Shard, memory, quota};
 use super::narrowing::{self, Login};
 use super::will;
 use crate::limits::WORK_BATCH_MAX;
@@ -81,6 +81,10 @@ pub(super) fn check(
     let others = shard.sessions.count(&key.vhost) - u64::from(existing.is_some());
     if lasting.is_none() && others >= spec.sessions_max {
         return Err(BrokerError::Limit { what: "sessions per vhost", max: spec.sessions_max });
+    }
+    // A returning client may free space, so it connects even if its will cannot be stored.
+    if lasting.is_none() && (spec.expiry_ms > 0 || spec.will.is_some()) {
+        quota::check_reserve(shard)?;
     }
     let filter = principal.read_filter(&key.vhost);
     let filter_bytes = |filter: Option<&ReadFilter>| filter.map_or(0, ReadFilter::memory_bytes);

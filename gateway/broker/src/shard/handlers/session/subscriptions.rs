@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::{Shard, kv, memory, not_found, session_store};
+use super::super::{Shard, kv, memory, not_found, quota, session_store};
 use super::{backlog, create_queue, delete_queue, length_limit, readers, replay, stored};
 use crate::limits::SESSION_SUBSCRIPTIONS_MAX;
 use crate::record::Record;
@@ -73,6 +73,7 @@ fn admit(
             let key = stored::subscription_key(&session.key, &new.group, &new.pattern, new.options);
             growth += session_store::growth_of(shard, &stored::marker(key));
             session_store::admit_lasting(shard, &session.key.vhost, growth, 0)?;
+            quota::check_reserve(shard)?;
         }
     }
     memory::admit_subscriptions(shard, &session.key.vhost, bytes, principal.may_write(&session.key.vhost))

@@ -1,11 +1,17 @@
 //! Stores and publishes the wills of sessions.
 
-use super::super::{Shard, delayed_exchange, kv, publish, session_store};
+use framegate_storage::BodyRef;
+
+use super::super::{Shard, delayed_exchange, kv, publish, quota, session_store};
 use super::retained::{self, Content};
 use super::stored;
 use crate::AMQ_TOPIC;
 use crate::metrics::add_in_pass;
+use crate::routing::Targets;
+use crate::shard::log::frame_len;
 use crate::shard::sessions::{PendingWill, StoredLogin};
+use crate::shared::SETTLEMENT_BYTES;
+use crate::state::OPEN_BLOCK;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::ids::QueueId;
@@ -48,11 +54,16 @@ fn to_write(session: &ScopedKey, will: &PendingWill) -> KvWrite {
     }
 }
 
+/// Sets a session's will, and stores it unless the store is nearly full.
 pub(super) fn store(shard: &mut Shard, queue: QueueId, will: PendingWill) {
     let Some(session) = shard.sessions.get_mut(queue) else { return };
     let write = to_write(&session.key, &will);
     session.will = Some(Box::new(will));
-    kv::write(shard, write, None);
+    if quota::check_reserve(shard).is_ok() {
+        kv::write(shard, write, None);
+    } else if shard.ctx.should_warn("wills") {
+        tracing::warn!("storage is low; the wills of resumed sessions are kept only in memory");
+    }
 }
 
 fn take(shard: &mut Shard, queue: QueueId) -> Option<(Box<PendingWill>, ScopedKey)> {
@@ -72,14 +83,15 @@ pub(super) fn cancel(shard: &mut Shard, queue: QueueId) {
 pub(super) fn publish(shard: &mut Shard, queue: QueueId) {
     let Some((will, key)) = take(shard, queue) else { return };
     let (vhost, index) = (&key.vhost, &shard.log.logged().kv);
-    let content = match (&will.source, index.id(&key).and_then(|id| index.get(id))) {
-        (Some((_, principal)), _) if is_revoked(shard, &key, &will, principal) => None,
-        (Some((frame, _)), _) => Some(Content::Frame(frame, None)),
-        (None, _) if !is_still_allowed(shard, &key, &will) => None,
-        (None, value) => value.map(|value| Content::Stored(value.body)),
+    let stored = index.id(&key).and_then(|id| index.get(id)).map(|value| value.body);
+    let content = match &will.source {
+        Some((_, principal)) if is_revoked(shard, &key, &will, principal) => None,
+        Some((frame, _)) => Some(Content::Frame(frame, None)),
+        None if !is_still_allowed(shard, &key, &will) => None,
+        None => stored.map(Content::Stored),
     };
     if let Some(content) = content {
-        send(shard, queue, vhost, &will, content);
+        send(shard, queue, vhost, &will, content, stored);
     }
     stored::delete(shard, key);
 }
@@ -112,7 +124,14 @@ fn is_still_allowed(shard: &Shard, key: &ScopedKey, will: &PendingWill) -> bool 
     })
 }
 
-fn send(shard: &mut Shard, session: QueueId, vhost: &Name, will: &PendingWill, content: Content<'_>) {
+fn send(
+    shard: &mut Shard,
+    session: QueueId,
+    vhost: &Name,
+    will: &PendingWill,
+    mut content: Content<'_>,
+    stored: Option<BodyRef>,
+) {
     let now_ms = shard.ctx.now.wall_ms;
     let envelope = Envelope {
         exchange: Name::from_static(AMQ_TOPIC),
@@ -123,9 +142,31 @@ fn send(shard: &mut Shard, session: QueueId, vhost: &Name, will: &PendingWill, c
         time_ms: now_ms,
         ..Envelope::default()
     };
-    let mut retain = will.retain;
+    let (mut retain, mut targets, mut room) = (will.retain, Targets::default(), Ok(()));
+    if let Content::Frame(frame, _) = content {
+        targets = publish::route(shard, vhost, &envelope, frame).unwrap_or_default();
+        room = quota::admit_copies(shard, &targets, &envelope, Some(frame_len(frame)), 0);
+        if retain == Retain::Replace && !shard.ctx.shared.space.try_grow(0, frame_len(frame).into()) {
+            room = Err(quota::exhausted(shard));
+        }
+    }
+    // Copies of a stored will can share its body.
+    if room.is_err()
+        && let Some(body) = stored
+    {
+        room = Ok(());
+        if body.block.0 != OPEN_BLOCK {
+            content = Content::Stored(body);
+        }
+    }
+    let must_wait = room.is_err();
+    // The reserve covers a small retained status.
+    if u64::from(content.len()) <= SETTLEMENT_BYTES {
+        room = Ok(());
+    }
     if retain == Retain::Replace
-        && let Err(error) = retained::admit(shard, vhost, &will.key, content.len(), &mut 0)
+        && let Err(error) =
+            room.and_then(|()| retained::admit(shard, vhost, &will.key, content.len(), &mut 0))
     {
         // The client cannot be told. As after a refused publish, the earlier retained message stays.
         shard.ctx.shared.refusals.observe(&error);
@@ -136,10 +177,8 @@ fn send(shard: &mut Shard, session: QueueId, vhost: &Name, will: &PendingWill, c
     }
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
     match content {
-        Content::Frame(frame, _) => {
-            let targets = publish::route(shard, vhost, &envelope, frame).unwrap_or_default();
-            publish::distribute(shard, vhost, envelope, frame, None, &targets);
-        }
+        Content::Frame(frame, _) if must_wait => delayed_exchange::route_later(shard, vhost, envelope, frame),
+        Content::Frame(frame, _) => _ = publish::distribute(shard, vhost, envelope, frame, None, &targets),
         Content::Stored(body) => delayed_exchange::route_stored(shard, vhost, envelope, body),
     }
 }

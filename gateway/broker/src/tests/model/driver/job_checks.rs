@@ -98,12 +98,16 @@ impl Simulation {
             // the pull.
             created.retain(|entry| !entry.job.is_passing && !is_known(&entry.job.id));
             created.sort_by_key(|entry| entry.location.1);
+            // An auto-ack delivery of the same pass can add a successor, which the model creates only when it
+            // validates that delivery. `compare_jobs` finds one that the model never creates.
+            if created.iter().skip(placeholders.len()).all(|entry| entry.job.terms.repeat.is_some()) {
+                created.truncate(placeholders.len());
+            }
             if created.len() != placeholders.len() {
-                return Err(format!(
-                    "{queue} has {} new jobs, expected {}",
-                    created.len(),
-                    placeholders.len()
-                ));
+                let actual: Vec<_> = created.iter().map(|entry| &entry.job).collect();
+                let all = &self.model.state.jobs.all;
+                let expected: Vec<_> = placeholders.iter().map(|id| &all[id].job).collect();
+                return Err(format!("{queue} has the new jobs\n{actual:?}, expected\n{expected:?}"));
             }
             for (placeholder, entry) in placeholders.iter().zip(&created) {
                 self.model.resolve_placeholder(placeholder, &entry.job.id);

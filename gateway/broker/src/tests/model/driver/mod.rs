@@ -1,7 +1,8 @@
 //! Drives the shard and the model with the same random commands.
 //!
-//! `MODEL_COMMANDS` sets the number of commands and `MODEL_SEED` the first seed. On a mismatch, the driver
-//! shrinks the sequence and prints the seed, the last commands and the difference.
+//! `MODEL_COMMANDS` sets the number of commands, `MODEL_SEED` the first seed, and `MODEL_ID_SEED` the seed of the
+//! shard's ids and retry jitter. On a mismatch, the driver shrinks the sequence and prints the seed, the last
+//! commands and the difference.
 
 mod commands;
 mod compare;

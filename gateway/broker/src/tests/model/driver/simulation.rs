@@ -87,7 +87,7 @@ impl Simulation {
     pub(super) fn with_store(store: Store, budget: Budget, snapshot_bytes: u64) -> Result<Self, String> {
         let now = Now { wall_ms: 1_000_000, mono_ms: 10 };
         let limits = limits(budget, snapshot_bytes);
-        let rig = start_rig(&store, now, limits.clone());
+        let rig = start_rig(&store, now, limits.clone(), 0);
         let model = Model::new(limits, now);
         let (peers, subscriptions) = (Vec::new(), BTreeMap::new());
         let mut simulation = Self {
@@ -264,7 +264,7 @@ impl Simulation {
         self.subscriptions.clear();
         self.peers.clear();
         let (store, now) = (self.rig.store.clone(), self.rig.now);
-        self.rig = start_rig(&store, now, limits(self.budget, self.snapshot_bytes));
+        self.rig = start_rig(&store, now, limits(self.budget, self.snapshot_bytes), self.steps);
         let next = self.rig.claim.next.0;
         // Files may retain more than was reported as durable.
         let is_expected = next == last_lsn + 1 || (next > last_lsn && matches!(store, Store::Files(_)));
@@ -552,8 +552,10 @@ fn definition(command: &ModelCommand, is_uncached: bool) -> Option<(u64, Define)
     })
 }
 
-fn start_rig(store: &Store, now: Now, limits: Limits) -> Rig {
+/// Starts a shard after `steps` commands, which gives each start its own ids.
+fn start_rig(store: &Store, now: Now, limits: Limits, steps: u64) -> Rig {
     let mut rig = Rig::start(store, now, limits);
+    rig.shard.seed_ids(super::env_number("MODEL_ID_SEED", 0) << 32 | steps);
     rig.shard.limit_completed_jobs(COMPLETED_MAX);
     rig
 }

@@ -245,6 +245,17 @@ impl Model {
         purged.len()
     }
 
+    /// Returns whether a queue may be deleted with `if_empty`.
+    pub(crate) fn is_empty(&self, queue: &super::super::queue::Queue) -> bool {
+        let may_drop = |message: &super::super::Message| {
+            message.lease().is_some()
+                && !queue.spec.properties.is_quorum()
+                && self.job_of(message.uid).is_none()
+        };
+        let counts = self.count_jobs(&queue.spec.name);
+        queue.messages.iter().all(may_drop) && counts.failed + counts.dependent == 0
+    }
+
     /// Counts jobs by state. Messages from other protocols count as jobs.
     pub(super) fn count_jobs(&self, name: &Name) -> JobCounts {
         let Some(queue) = self.state.queues.get(name) else { return JobCounts::default() };
