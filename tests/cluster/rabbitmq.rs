@@ -68,6 +68,27 @@ fn each_node_imports_its_definitions_into_the_shards_of_any_owner() {
 }
 
 #[test]
+fn node_with_unchanged_definitions_starts_although_one_stream_is_full() {
+    let (nats, directory) = (Nats::single(), tempfile::tempdir().expect("a directory"));
+    let file = directory.path().join("definitions.json");
+    let config =
+        format!("{TWO_SHARDS}[listeners.amqp-http]\naddr = '127.0.0.1:0'\n[definitions]\npath = {file:?}\n");
+    let queue =
+        json!({"vhost": "billing", "name": "q", "durable": true, "arguments": {"note": "x".repeat(4000)}});
+    std::fs::write(&file, json!({"queues": [queue]}).to_string()).expect("a file");
+    let owner = Gateway::start_with(options(&nats, "g0", &config));
+    call(&owner, "DELETE", "queues/billing/q", Value::Null);
+    let mut info = nats.request("$JS.API.STREAM.INFO.FG_framegate_1", b"").expect("stream info");
+    info["config"]["max_bytes"] = json!(info["state"]["bytes"].as_u64().expect("a size") + 2000);
+    nats.request("$JS.API.STREAM.UPDATE.FG_framegate_1", info["config"].to_string().as_bytes())
+        .expect("a reply");
+
+    let standby = Gateway::start_with(options(&nats, "g1", &config));
+    assert!(owner.metric("framegate_held_disk_full") > 0.0);
+    Amqp::connect(&standby.address("amqp")).declare("served");
+}
+
+#[test]
 fn nothing_takes_effect_behind_a_failed_publish_of_a_forwarded_client() {
     let nats = Nats::single();
     let [owner, standby] = start(&nats, "[listeners.stomp]\naddr = '127.0.0.1:0'\n");

@@ -11,7 +11,7 @@ use framegate_management::{DefinitionsImporter, Error, Management, ShardCall, Sh
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::{Config, decode_text};
 use crate::exit::{Exit, FatalError};
@@ -27,6 +27,8 @@ const FILES_MAX: usize = 10_000;
 /// How long an import is repeated while a shard has no owner.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How long a node of a cluster waits for files that it has imported before.
+const REIMPORT_WAIT: Duration = Duration::from_secs(10);
 
 /// The parsed files.
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,6 +36,8 @@ pub(crate) struct Definitions {
     files: Vec<(String, Value)>,
     digest: Vec<u8>,
     skip_if_unchanged: bool,
+    /// Whether other shards can serve while one does not take its part of the import.
+    is_clustered: bool,
 }
 
 impl Definitions {
@@ -58,11 +62,12 @@ impl Definitions {
         if files.is_empty() {
             tracing::warn!(path = %path.display(), "the directory of definitions has no files");
         }
-        Ok(Some(Self { files, digest: digest.finalize().to_vec(), skip_if_unchanged }))
+        Ok(Some(Self { files, digest: digest.finalize().to_vec(), skip_if_unchanged, is_clustered: false }))
     }
 
     /// Imports the files on the owner of shard 0, waiting for one if necessary.
-    pub(crate) async fn import(self, node: &Arc<Node>) -> Result<(), FatalError> {
+    pub(crate) async fn import(mut self, node: &Arc<Node>) -> Result<(), FatalError> {
+        self.is_clustered = node.is_clustered();
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             // A local shard is called directly, because a call has a time limit.
@@ -106,7 +111,19 @@ impl ShardCall for Definitions {
             return Ok(false);
         }
         let caller = shard.caller(Principal::unrestricted(Name::from_static(USER)));
-        DefinitionsImporter::import(caller, self.files).await?;
+        let import = DefinitionsImporter::import(caller, self.files);
+        if is_unchanged && self.is_clustered {
+            // One shard with a full stream must not keep restarted nodes from serving the others. The import is
+            // abandoned, because it would otherwise undo the changes that operators make meanwhile.
+            let Ok(result) = timeout(REIMPORT_WAIT, import).await else {
+                tracing::warn!(
+                    "a shard does not take the unchanged definitions; starting without the rest of them"
+                );
+                return Ok(false);
+            };
+            return result.map(|_| true);
+        }
+        import.await?;
         // Stored last, so that an interrupted import is repeated.
         if !is_unchanged {
             let mut batch = store.batch();
