@@ -33,6 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// RabbitMQ updates the counts of quorum queues and streams every 5 seconds.
 const COUNT_LAG: Duration = Duration::from_secs(6);
+/// RabbitMQ keeps MQTT subscriptions and delayed wills in queues, which no MQTT client of framegate would read.
+const MQTT_PREFIXES: [&str; 2] = ["mqtt-subscription-", "mqtt-will-"];
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
     ("queue", "queue", Left),
@@ -340,6 +342,8 @@ impl Queue {
             Some("a stream cannot be drained")
         } else if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
+        } else if MQTT_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            Some("it belongs to an MQTT session")
         } else if relay::is_queue(&name) {
             Some("it belongs to a route")
         } else if InternalQueue::exists(&name) {

@@ -132,11 +132,12 @@ impl Plan {
     }
 }
 
-/// Returns whether the name of a queue or exchange belongs to a server or a relay. A copy of a relay's queue would
-/// fill without a consumer.
+/// Returns whether the name of a queue or exchange belongs to a server, a relay or one of RabbitMQ's MQTT sessions.
+/// A copy of a relay's or a session's queue would fill without a consumer.
 fn is_reserved(kind: &str, name: &str) -> bool {
+    let is_session = ["mqtt-subscription-", "mqtt-will-"].iter().any(|prefix| name.starts_with(prefix));
     name.starts_with(RESERVED_PREFIX)
-        || (kind == "queue" && (relay::is_queue(name) || InternalQueue::exists(name)))
+        || (kind == "queue" && (is_session || relay::is_queue(name) || InternalQueue::exists(name)))
 }
 
 /// A queue or a stream, for comparing two declarations.

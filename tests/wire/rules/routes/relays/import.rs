@@ -403,3 +403,22 @@ fn an_import_skips_a_queue_with_a_reserved_name_and_its_bindings() {
     }
     assert_eq!(get(&gateway, "/queues")["queues"][0]["name"], "plain");
 }
+
+#[test]
+fn queues_of_mqtt_sessions_stay_in_the_old_server() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let queues = ["mqtt-subscription-devqos1", "mqtt-will-dev"];
+    for queue in queues {
+        fill(connect(&old, "/"), queue, &numbered(2));
+    }
+    let (from, to) = (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+    let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    assert_eq!(out.matches("skipped: it belongs to an MQTT session").count(), 2, "{out}");
+    assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
+    for queue in queues {
+        assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
+    }
+}
