@@ -229,16 +229,17 @@ fn fill(
     } else {
         files.open(&candidate.path, true)?
     };
-    if !zero_fill || candidate.bytes >= capacity {
+    let is_aligned = capacity.is_multiple_of(PAGE_BYTES as u64);
+    let mut offset =
+        if is_aligned { candidate.bytes.next_multiple_of(PAGE_BYTES as u64) } else { candidate.bytes };
+    // A file that ends in its last page needs no zeros, but recovery relies on its full size.
+    if !zero_fill || offset >= capacity {
         file.set_len(capacity)?;
         return Ok(Some(file));
     }
-    let is_aligned = capacity.is_multiple_of(PAGE_BYTES as u64);
     let direct = if is_aligned { files.open_unread(&candidate.path)? } else { Arc::clone(&file) };
     let buffer = vec![0; ZERO_BYTES + PAGE_BYTES];
     let aligned = &buffer[buffer.as_ptr().align_offset(PAGE_BYTES)..][..ZERO_BYTES];
-    let mut offset =
-        if is_aligned { candidate.bytes.next_multiple_of(PAGE_BYTES as u64) } else { candidate.bytes };
     while offset < capacity {
         if stop.load(Ordering::Relaxed) {
             return Ok(None);
@@ -262,7 +263,8 @@ mod tests {
     fn recycled_file_is_resized_to_the_requested_capacity() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join(names::spare(1));
-        for (bytes, capacity) in [(5000, 5000), (5000, 16_384), (5000, 4096), (4096, 16_384), (5000, 16_000)]
+        for (bytes, capacity) in
+            [(5000, 5000), (5000, 16_384), (5000, 4096), (4096, 16_384), (5000, 16_000), (5000, 8192)]
         {
             for zero_fill in [true, false] {
                 let spares = Spares::default();
