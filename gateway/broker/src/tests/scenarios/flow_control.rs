@@ -1,6 +1,7 @@
 //! Blocking and unblocking publishers.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use framegate_storage::ShardId;
 use framegate_storage_memory::MemoryStore;
@@ -194,5 +195,10 @@ fn purge_before_the_first_snapshot_frees_a_low_disk() {
         rig.run_until_idle();
         rig.wait_for_snapshot();
     }
-    assert!(rig.store.usage(ShardId(0)).disk_bytes < full / 2);
+    // The journal's maintenance thread deletes the segments.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while rig.store.usage(ShardId(0)).disk_bytes >= full / 2 {
+        assert!(Instant::now() < deadline, "the purged messages still use the disk");
+        std::thread::yield_now();
+    }
 }
