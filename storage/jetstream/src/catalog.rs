@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::format::{ClaimBody, Message, subject, to_json};
 use crate::options::Options;
 use crate::replicas::Query;
-use crate::stream::{ApiError, POLL_TIMEOUT, STREAM_NOT_FOUND, Stream, TRANSFER_TIMEOUT, parse_reply};
+use crate::stream::{ApiError, POLL_TIMEOUT, STREAM_NOT_FOUND, Stream, TRANSFER_TIMEOUT};
 use crate::{Result, provision};
 
 /// The size that the record's stream reserves. Some accounts require a limit.
@@ -164,15 +164,15 @@ impl Catalog {
         self.stream.retry().run(|| {
             if self.state(&name, &subject)?.is_none() {
                 let create = format!("$JS.API.STREAM.CREATE.{name}");
-                parse_reply(self.stream.connection.request(create, to_json(&config), TRANSFER_TIMEOUT))
-                    .map_err(|error| failed("create", &error))?;
+                let reply = self.stream.connection.request(create, to_json(&config), TRANSFER_TIMEOUT);
+                self.stream.parse_or_switch(reply).map_err(|error| failed("create", &error))?;
             }
             let mut headers = HeaderMap::new();
             headers.insert(header::NATS_EXPECTED_LAST_SEQUENCE, revision.to_string());
             let request = Request::new().headers(headers).payload(content.to_vec().into());
             let (sender, replies) = mpsc::channel();
             self.stream.connection.send(subject.clone(), request, TRANSFER_TIMEOUT, sender);
-            match parse_reply(replies.recv().unwrap_or_else(|error| Err(error.to_string()))) {
+            match self.stream.parse_or_switch(replies.recv().unwrap_or_else(|error| Err(error.to_string()))) {
                 Ok(_) => Ok(true),
                 Err(error) if WRONG_LAST_SEQUENCE.contains(&error.err_code) => Ok(false),
                 Err(error) => Err(failed("write to", &error)),
@@ -182,7 +182,10 @@ impl Catalog {
 
     /// Returns the state of the stream `name`, which stores `subject`, according to its leader.
     fn state(&self, name: &str, subject: &str) -> Result<Option<Value>> {
-        let unavailable = |cause| self.stream.connection.unavailable(format_args!("stream {name} {cause}"));
+        let unavailable = |cause| {
+            self.stream.connection.switch_server();
+            self.stream.connection.unavailable(format_args!("stream {name} {cause}"))
+        };
         match self.call(format!("$JS.API.STREAM.INFO.{name}"), &json!({})) {
             Ok(info)
                 if info["cluster"].is_object()
@@ -220,7 +223,7 @@ impl Catalog {
     }
 
     fn call(&self, subject: String, request: &Value) -> Result<Value, ApiError> {
-        parse_reply(self.stream.connection.request(subject, to_json(request), POLL_TIMEOUT))
+        self.stream.parse_or_switch(self.stream.connection.request(subject, to_json(request), POLL_TIMEOUT))
     }
 
     fn read_error(&self, name: &str, error: &ApiError) -> StoreError {

@@ -127,6 +127,11 @@ impl Stream {
             "STREAM.CREATE" | "STREAM.DELETE" => self.connection.request_once(subject, payload, wait),
             _ => self.connection.request(subject, payload, wait),
         };
+        self.parse_or_switch(reply)
+    }
+
+    /// Parses a reply, and prefers another server if this one may be cut off from its cluster.
+    pub(crate) fn parse_or_switch(&self, reply: Reply) -> Result<Value, ApiError> {
         parse_reply(reply).inspect_err(|error| {
             if matches!(error.err_code, 0 | CLUSTER_UNAVAILABLE) {
                 self.connection.switch_server();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use framegate_storage::conformance::Sample;
 use framegate_storage::{Lsn, Ownership, Pos, ShardStore, StoreError};
+use framegate_storage_jetstream::{Catalog, StreamContent};
 use harness::wait_until;
 use serde_json::json;
 
@@ -52,6 +53,25 @@ fn a_silent_server_is_bypassed_and_its_late_copy_is_rejected() {
     silent.set(Mode::Forward);
     log.write(100);
     log.verify(&nats);
+}
+
+#[test]
+fn the_catalog_bypasses_a_server_that_is_cut_off_from_its_cluster() {
+    let (mut minority, healthy) = (Nats::cluster(), Nats::single());
+    (1..3).for_each(|index| minority.kill(index));
+    minority.restart(0);
+    let distant = Proxy::start(&healthy);
+    let mut options = distant.route(healthy.options());
+    options.servers.push(minority.address(0).to_owned());
+    // The catalog starts with the server that connects first.
+    distant.set(Mode::DelayRequests);
+    let catalog = Catalog::connect(options).expect("connected");
+    wait_until("the refusal", || {
+        minority.request("$JS.API.STREAM.NAMES", b"").filter(|reply| reply["error"].is_object())
+    });
+    distant.set(Mode::Forward);
+    assert_eq!(catalog.content(0).expect("an answer"), StreamContent::Missing);
+    assert!(catalog.write_record(0, b"record").expect("an answer"));
 }
 
 #[test]
