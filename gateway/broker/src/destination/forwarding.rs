@@ -136,6 +136,22 @@ impl Forwarding<'_> {
         }
     }
 
+    /// Checks that the user may change policies at all. A change can suspend another user's forwarding, and
+    /// messages that enter a queue meanwhile are not checked when it resumes.
+    pub(crate) fn check_policy_change(&self) -> Result<(), BrokerError> {
+        if !self.principal.has_key_rules(self.vhost) {
+            return Ok(());
+        }
+        let mut exchanges: BTreeSet<Name> = self.topology.forwarding_exchanges(self.vhost).cloned().collect();
+        for policy in self.shared.policies.set(self.vhost).unwrap_or_default().policies.values() {
+            let text = |key: &str| policy.definition().get(key)?.as_str();
+            if let (Some(exchange), None) = (text("dead-letter-exchange"), text("dead-letter-routing-key")) {
+                exchanges.extend(Name::new(exchange));
+            }
+        }
+        exchanges.iter().try_for_each(|exchange| self.follow_exchange(KeySet::Any { source: None }, exchange))
+    }
+
     fn check_fixed_key(&self, exchange: Option<&Name>, key: &Name) -> Result<(), BrokerError> {
         match exchange {
             Some(exchange) => self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange),

@@ -87,14 +87,17 @@ impl Policies {
         self.table().declared_topic(&self.vhost, topic)
     }
 
-    /// Checks that a user's topic permissions allow the keys with which a policy would forward messages.
+    /// Checks that a user's topic permissions allow storing `policy`, or with `None`, deleting one. They must allow
+    /// the keys with which that policy, and the vhost's other policies and queues, forward messages.
     ///
     /// # Errors
     /// `Forbidden` otherwise.
-    pub fn authorize(&self, principal: &Principal, policy: &Policy) -> Result<(), PolicyError> {
+    pub fn authorize(&self, principal: &Principal, policy: Option<&Policy>) -> Result<(), PolicyError> {
         let shared = self.broker.shared();
-        Ok(Forwarding { shared, topology: &shared.topology.load(), principal, vhost: &self.vhost }
-            .check_policy(policy)?)
+        let topology = shared.topology.load();
+        let forwarding = Forwarding { shared, topology: &topology, principal, vhost: &self.vhost };
+        forwarding.check_policy_change()?;
+        Ok(policy.map_or(Ok(()), |policy| forwarding.check_policy(policy))?)
     }
 
     /// Creates or replaces a policy, and returns whether it is new.

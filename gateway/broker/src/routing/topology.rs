@@ -120,6 +120,11 @@ impl Topology {
         self.vhosts.get(vhost)?.forwarding_exchanges.get(&queue)
     }
 
+    /// Returns the [`Self::forwarding_exchange`] of every queue that has one.
+    pub(crate) fn forwarding_exchanges(&self, vhost: &str) -> impl Iterator<Item = &Name> {
+        self.vhosts.get(vhost).into_iter().flat_map(|tables| tables.forwarding_exchanges.values())
+    }
+
     pub(crate) fn topic(&self, vhost: &str, name: &str) -> Option<TopicId> {
         self.vhosts.get(vhost)?.topics.get(name).copied()
     }

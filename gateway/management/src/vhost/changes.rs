@@ -50,7 +50,7 @@ impl VhostAdmin {
         };
         self.caller.require(role)?;
         let (store, name) = (self.policy_store(), policy.name().clone());
-        store.authorize(self.caller.principal(), &policy)?;
+        store.authorize(self.caller.principal(), Some(&policy))?;
         self.logged(action, &name, async move { store.put(policy).await }).await
     }
 
@@ -62,6 +62,7 @@ impl VhostAdmin {
         };
         self.caller.require(role)?;
         let (store, policy, unknown) = (self.policy_store(), name.to_owned(), self.unknown_policy(name));
+        store.authorize(self.caller.principal(), None)?;
         let change = async move { store.delete(kind, &policy).await?.then_some(()).ok_or(unknown) };
         self.logged(action, name, change).await
     }

@@ -314,6 +314,27 @@ fn dead_letters_under_a_policy_do_not_reach_a_forbidden_topic() {
 }
 
 #[test]
+fn a_restricted_policy_maker_cannot_suspend_the_forwarding_of_another_user() {
+    let server = start(r"news\..*");
+    let definition = json!({"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "news.x"});
+    let shadow = json!({"pattern": "^work$", "priority": 9, "definition": definition});
+    let put = || server.status("ann", "PUT /admin/v1/policies/shadow", shadow.clone());
+    let delete = || server.status("ann", "DELETE /admin/v1/policies/shadow", Value::Null);
+    assert_eq!(put(), 201);
+    server.admin(
+        "PUT /policies/p",
+        json!({"pattern": "", "definition": {"dead-letter-exchange": "amq.topic"}}),
+    );
+    assert_eq!([put(), delete()], [403, 403]);
+    server.admin("DELETE /policies/p", Value::Null);
+    assert_eq!(delete(), 204);
+
+    let arguments = [("x-dead-letter-exchange", Field::Text("amq.topic"))];
+    server.amqp("root", |client| client.send_declare(1, "work", DURABLE, &arguments));
+    assert_eq!(put(), 403);
+}
+
+#[test]
 fn a_refused_stomp_subscription_names_its_topic() {
     let ann = "permissions = [{ read = '.*' }]\ntopic_permissions = [{ write = '', read = 'news' }]";
     let server = Server::start("", &[("ann", ann)]);
