@@ -124,6 +124,7 @@ pub(crate) fn import(
             None => broker_url(&read("overview")?, scheme == "https", login, address)?,
         };
         moves = Some((url, list(true)?));
+        warn_about_delays(&file, vhost.as_deref());
     }
 
     warn_about_routing(&file, vhost.as_deref(), moves.as_ref().map_or(&[][..], |(_, queues)| queues));
@@ -131,6 +132,11 @@ pub(crate) fn import(
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
     let server = Admin::new(&target.server)?.or_login(login);
+    let mut existing = Value::Null;
+    if let Some((_, queues)) = &moves {
+        existing = server.get("definitions")?;
+        targets::check_limits(&admin, &existing, &file, vhost.as_deref(), queues)?;
+    }
     let mut report = match vhost.as_deref() {
         Some(vhost) if server.find(&path(&["vhosts", vhost]))?.is_none() => {
             if dry_run {
@@ -147,7 +153,7 @@ pub(crate) fn import(
     };
     let admin = admin.or_login(login);
     if dry_run {
-        targets::predict(&admin, &server.get("definitions")?, &file, vhost.as_deref(), &mut queues);
+        targets::predict(&admin, &existing, &file, vhost.as_deref(), &mut queues);
     } else {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&|| list(false), &mut queues) {
@@ -173,6 +179,17 @@ pub(crate) fn import(
             counted(count as u64, "queue"),
             counted(queues.iter().filter_map(|queue| queue.left).sum(), "message")
         ))),
+    }
+}
+
+/// Names the exchanges that hold messages outside any queue, where no count shows them.
+fn warn_about_delays(file: &Value, vhost: Option<&str>) {
+    for exchange in items(&file["exchanges"]).iter().filter(|entry| entry["type"] == "x-delayed-message") {
+        terminal::warn(format_args!(
+            "exchange {} in vhost {:?}: its delayed messages cannot be moved yet; repeat the command once they are due",
+            exchange["name"],
+            exchange["vhost"].as_str().or(vhost).unwrap_or_default()
+        ));
     }
 }
 

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::Queue;
 use crate::client::admin::{Admin, path};
 use crate::client::output::items;
+use crate::exit::FatalError;
 
 /// Marks the queues whose move would be refused after the import of `file`, which belongs to `vhost` or else to
 /// the whole server. `existing` holds framegate's definitions.
@@ -16,16 +17,12 @@ pub(super) fn predict(
     vhost: Option<&str>,
     queues: &mut [Queue],
 ) {
-    let parse = |name: &str| {
-        let mut policies = policies_in(existing, name, false)?;
-        policies.extend(policies_in(file, name, vhost.is_some())?);
-        Ok::<_, PolicyError>(policies)
-    };
     // RabbitMQ lists its queues by vhost, so it is enough to keep the policies of the last one.
     let (mut last_vhost, mut policies) = (None, Ok(Vec::new()));
     for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
         if last_vhost.as_ref() != Some(&queue.vhost) {
-            (last_vhost, policies) = (Some(queue.vhost.clone()), parse(&queue.vhost));
+            last_vhost = Some(queue.vhost.clone());
+            policies = policies_after(existing, file, &queue.vhost, vhost);
         }
         let policies = match &policies {
             Ok(policies) => policies,
@@ -34,13 +31,69 @@ pub(super) fn predict(
                 continue;
             }
         };
-        // The lookup fails if the import has yet to create the vhost, or the permissions on it.
-        let found = admin.in_vhost(&queue.vhost).find(&path(&["queues", &queue.name])).ok().flatten();
-        let mut target = found.unwrap_or_else(|| queue.as_imported());
+        let mut target = find_target(admin, queue).unwrap_or_else(|| queue.as_imported());
         let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
         target["effective_policy"] = Applied::for_queue(policies, &queue.name, is_quorum).definition.into();
         queue.result = queue.flaw_of(&target).map(|flaw| Ok(format!("would fail: {flaw}")));
     }
+}
+
+/// Fails if the policies of `file` would remove messages from framegate's queues. An earlier move may have filled
+/// them after their limits were raised in framegate alone.
+pub(super) fn check_limits(
+    admin: &Admin,
+    existing: &Value,
+    file: &Value,
+    vhost: Option<&str>,
+    queues: &[Queue],
+) -> Result<(), FatalError> {
+    for queues in queues.chunk_by(|a, b| a.vhost == b.vhost) {
+        // The import itself reports an invalid policy.
+        let Ok(policies) = policies_after(existing, file, &queues[0].vhost, vhost) else { continue };
+        for queue in queues.iter().filter(|_| !policies.is_empty()) {
+            let Some(target) = find_target(admin, queue) else { continue };
+            let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
+            let policy = Value::from(Applied::for_queue(&policies, &queue.name, is_quorum).definition);
+            let overflow =
+                target["declared_arguments"]["x-overflow"].as_str().or(policy["overflow"].as_str());
+            let drops_head = overflow.is_none_or(|overflow| overflow == "drop-head");
+            let count = |key: &str| target[key].as_u64().unwrap_or(0);
+            let ready = count("ready") + count("unacked");
+            for key in ["max-length", "max-length-bytes", "message-ttl"] {
+                let Some(limit) = policy[key].as_u64() else { continue };
+                let is_exceeded = match key {
+                    "max-length" => drops_head && ready > limit,
+                    "max-length-bytes" => drops_head && count("bytes") > limit,
+                    _ => ready > 0,
+                };
+                if is_exceeded && target["effective_policy"][key].as_u64().is_none_or(|old| old > limit) {
+                    return Err(FatalError::failed(format!(
+                        "RabbitMQ's policies would lower {key} to {limit} for queue {:?} in vhost {:?}, which \
+                         could remove its messages from framegate; use the same limit in both servers, and repeat",
+                        queue.name, queue.vhost
+                    )));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns framegate's queue. The lookup fails if the import has yet to create the vhost, or the permissions on it.
+fn find_target(admin: &Admin, queue: &Queue) -> Option<Value> {
+    admin.in_vhost(&queue.vhost).find(&path(&["queues", &queue.name])).ok().flatten()
+}
+
+/// Returns the policies that the vhost `name` has after the import.
+fn policies_after(
+    existing: &Value,
+    file: &Value,
+    name: &str,
+    vhost: Option<&str>,
+) -> Result<Vec<Policy>, PolicyError> {
+    let mut policies = policies_in(existing, name, false)?;
+    policies.extend(policies_in(file, name, vhost.is_some())?);
+    Ok(policies)
 }
 
 /// Parses the policies and operator policies of a vhost. The entries of a scoped file need not name it.

@@ -405,6 +405,29 @@ fn an_import_skips_a_queue_with_a_reserved_name_and_its_bindings() {
 }
 
 #[test]
+fn a_repeated_move_does_not_restore_a_limit_that_would_remove_moved_messages() {
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    admin(&old, "POST /queues", json!({"name": "q"}));
+    let exchange = json!({"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": {"x-delayed-type": "direct"}});
+    admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
+    for key in ["max-length", "max-length-bytes", "message-ttl"] {
+        let gateway = Gateway::start();
+        let policy = |limit: u64| json!({"pattern": "^q$", "definition": {key: limit}});
+        admin(&old, "PUT /policies/p", policy(2));
+        admin(&gateway, "PUT /policies/p", policy(3_600_000));
+        fill(connect(&gateway, "/"), "q", &numbered(5));
+        let (from, to) =
+            (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
+        let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+        let (code, _, error) = run(&args, &[], gateway.home());
+        assert_eq!(code, Some(1), "{error}");
+        assert!(error.contains(&format!("would lower {key} to 2 for queue \"q\"")), "{error}");
+        assert!(error.contains("its delayed messages cannot be moved yet"), "{error}");
+        assert_eq!(contents(connect(&gateway, "/"), "q"), numbered(5));
+    }
+}
+
+#[test]
 fn queues_of_mqtt_sessions_stay_in_the_old_server() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
