@@ -261,7 +261,7 @@ impl Nats {
     }
 
     /// Like [`Self::request`], but gives up sooner, because NATS drops requests during an election.
-    fn poll(&self, subject: &str, payload: &[u8]) -> Option<Value> {
+    pub(crate) fn poll(&self, subject: &str, payload: &[u8]) -> Option<Value> {
         self.exchange(subject, "", payload, Duration::from_secs(2))
     }
 

@@ -67,7 +67,7 @@ fn the_catalog_bypasses_a_server_that_is_cut_off_from_its_cluster() {
     distant.set(Mode::DelayRequests);
     let catalog = Catalog::connect(options).expect("connected");
     wait_until("the refusal", || {
-        minority.request("$JS.API.STREAM.NAMES", b"").filter(|reply| reply["error"].is_object())
+        minority.poll("$JS.API.STREAM.NAMES", b"").filter(|reply| reply["error"].is_object())
     });
     distant.set(Mode::Forward);
     assert_eq!(catalog.content(0).expect("an answer"), StreamContent::Missing);

@@ -327,7 +327,7 @@ fn a_restricted_policy_maker_cannot_suspend_the_forwarding_of_another_user() {
     );
     assert_eq!([put(), delete()], [403, 403]);
     server.admin("DELETE /policies/p", Value::Null);
-    assert_eq!(delete(), 204);
+    assert_eq!(delete(), 200);
 
     let arguments = [("x-dead-letter-exchange", Field::Text("amq.topic"))];
     server.amqp("root", |client| client.send_declare(1, "work", DURABLE, &arguments));
