@@ -14,7 +14,7 @@ use super::entries::{Destination, Entry};
 use super::footprints::Footprints;
 use super::pattern::pattern_matches;
 use super::route::Matches;
-use super::topology::{Exchange, Table, Topology, Vhost};
+use super::topology::{Exchange, ForwardingExchange, Table, Topology, Vhost};
 use super::watches::Watches;
 use super::{consistent_hash, headers};
 use crate::sort::SharedSort as _;
@@ -126,21 +126,26 @@ impl TopologyEditor {
         }
     }
 
-    /// Records where a queue sends its dead letters. `properties` are those in force, or `None` after a deletion.
+    /// Records where a queue sends its dead letters. `properties` are the declared ones and those in force, or
+    /// `None` after a deletion.
     pub(crate) fn set_dead_lettering(
         &mut self,
         vhost: &str,
         id: QueueId,
-        properties: Option<&QueueProperties>,
+        properties: Option<[&QueueProperties; 2]>,
     ) {
-        let exchange =
-            properties.filter(|p| p.dead_letter_key.is_none()).and_then(|p| p.dead_letter_exchange.as_ref());
-        if self.current.forwarding_exchange(vhost, id) != exchange
+        let entry = properties.and_then(|[declared, effective]| {
+            let keyless = [effective, declared].into_iter().find(|p| p.dead_letter_key.is_none())?;
+            let is_suspended = effective.dead_letter_key.is_some();
+            Some(ForwardingExchange { name: keyless.dead_letter_exchange.clone()?, is_suspended })
+        });
+        let current = self.current.vhosts.get(vhost).and_then(|tables| tables.forwarding_exchanges.get(&id));
+        if current != entry.as_ref()
             && let Some(tables) = self.edit(vhost)
         {
             tables.forwarding_exchanges.remove(&id);
-            if let Some(exchange) = exchange {
-                tables.forwarding_exchanges.insert(id, exchange.clone());
+            if let Some(entry) = entry {
+                tables.forwarding_exchanges.insert(id, entry);
             }
         }
     }

@@ -56,8 +56,8 @@ pub(crate) struct Topology {
 pub(super) struct Vhost {
     pub(super) exchanges: SharedMap<Name, Arc<Exchange>>,
     pub(super) queues: SharedMap<Name, QueueId>,
-    /// The dead-letter exchanges of the queues that have no dead-letter key.
-    pub(super) forwarding_exchanges: SharedMap<QueueId, Name>,
+    /// The dead-letter exchanges of the queues that declare no dead-letter key.
+    pub(super) forwarding_exchanges: SharedMap<QueueId, ForwardingExchange>,
     pub(super) topics: SharedMap<Name, TopicId>,
     /// The names of the topics that are, or have been, the target of a binding.
     pub(super) bound_topics: SharedMap<TopicId, Name>,
@@ -71,6 +71,13 @@ pub(super) struct Vhost {
     pub(super) filter_cache: Arc<Mutex<FilterCache>>,
     /// The engines that store topics of this vhost, each with its index among the broker's engines.
     pub(super) engines: Vec<(usize, Arc<ExternalTopics>)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ForwardingExchange {
+    pub(super) name: Name,
+    /// Whether a policy supplies a dead-letter key.
+    pub(super) is_suspended: bool,
 }
 
 /// An exchange and its bindings.
@@ -117,12 +124,14 @@ impl Topology {
 
     /// Returns the exchange to which a queue dead-letters messages with their own keys.
     pub(crate) fn forwarding_exchange(&self, vhost: &str, queue: QueueId) -> Option<&Name> {
-        self.vhosts.get(vhost)?.forwarding_exchanges.get(&queue)
+        let exchange = self.vhosts.get(vhost)?.forwarding_exchanges.get(&queue)?;
+        (!exchange.is_suspended).then_some(&exchange.name)
     }
 
-    /// Returns the [`Self::forwarding_exchange`] of every queue that has one.
+    /// Returns the [`Self::forwarding_exchange`] of every queue that has one, or would without its policy.
     pub(crate) fn forwarding_exchanges(&self, vhost: &str) -> impl Iterator<Item = &Name> {
-        self.vhosts.get(vhost).into_iter().flat_map(|tables| tables.forwarding_exchanges.values())
+        let tables = self.vhosts.get(vhost).into_iter();
+        tables.flat_map(|tables| tables.forwarding_exchanges.values()).map(|exchange| &exchange.name)
     }
 
     pub(crate) fn topic(&self, vhost: &str, name: &str) -> Option<TopicId> {

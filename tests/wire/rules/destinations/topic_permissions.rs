@@ -332,6 +332,8 @@ fn a_restricted_policy_maker_cannot_suspend_the_forwarding_of_another_user() {
     let arguments = [("x-dead-letter-exchange", Field::Text("amq.topic"))];
     server.amqp("root", |client| client.send_declare(1, "work", DURABLE, &arguments));
     assert_eq!(put(), 403);
+    server.admin("PUT /policies/shadow", shadow.clone());
+    assert_eq!([put(), delete()], [403, 403], "the queue would forward again without the policy's key");
 }
 
 #[test]

@@ -254,7 +254,7 @@ pub(super) fn install_queue(
     arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
     restrictions::store(shard, vhost, &name, &marks);
     shard.topology.add_queue(vhost, name, id);
-    shard.topology.set_dead_lettering(vhost, id, shard.log.properties(id));
+    shard.topology.set_dead_lettering(vhost, id, shard.log.properties(id).map(|declared| [declared; 2]));
     let queue = Queue::new(id, definition_lsn, &shard.log).with_declaration(
         owner,
         shard.topology.version(),

@@ -108,7 +108,11 @@ fn build_topology(state: &State, vhosts: &[Name]) -> TopologyEditor {
     }
     for queue in state.queues().filter(|queue| !is_hidden(queue)) {
         topology.add_queue(&queue.vhost, queue.spec.name.clone(), queue.id);
-        topology.set_dead_lettering(&queue.vhost, queue.id, Some(queue.properties()));
+        topology.set_dead_lettering(
+            &queue.vhost,
+            queue.id,
+            Some([&queue.spec.properties, queue.properties()]),
+        );
     }
     for topic in state.topics() {
         topology.add_topic(&topic.vhost, topic.spec.name.clone(), topic.id);

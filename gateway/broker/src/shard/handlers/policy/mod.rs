@@ -150,7 +150,7 @@ fn install_in_queue(shard: &mut Shard, id: QueueId, selection: Option<Selection>
     shard.log.set_queue_policy(id, selection);
 
     let Some(state) = shard.log.queue(id) else { return };
-    shard.topology.set_dead_lettering(&state.vhost, id, Some(state.properties()));
+    shard.topology.set_dead_lettering(&state.vhost, id, Some([&state.spec.properties, state.properties()]));
     let has_byte_limit = state.properties().bytes_max.is_some();
     if has_byte_limit && !had_byte_limit {
         shard.payload_sizes.add(id, state.slots.first()..state.slots.next());
