@@ -32,6 +32,7 @@ inventory::submit! {
     RelayPlugin {
         protocol: "faulty",
         schemes: [("x", "x"); 2],
+        session_queues: &[],
         check: |_| injected(),
         run: |_| failing_task(),
         release: |_, _, _| failing_task(),

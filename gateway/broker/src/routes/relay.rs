@@ -142,6 +142,8 @@ pub struct RelayPlugin {
     pub protocol: &'static str,
     /// The URL scheme and the name that RabbitMQ gives its listener, without and with TLS.
     pub schemes: [(&'static str, &'static str); 2],
+    /// The name prefixes of the queues in which RabbitMQ keeps the sessions of other protocols.
+    pub session_queues: &'static [&'static str],
     /// Validates a URL. The error must not quote its credentials.
     pub check: fn(&RemoteUrl) -> Result<(), String>,
     /// Forwards messages, retrying after every failure. Returns `true` if it has finished, and was not stopped.

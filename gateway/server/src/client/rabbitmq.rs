@@ -33,8 +33,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// RabbitMQ updates the counts of quorum queues and streams every 5 seconds.
 const COUNT_LAG: Duration = Duration::from_secs(6);
-/// RabbitMQ keeps MQTT subscriptions and delayed wills in queues, which no MQTT client of framegate would read.
-const MQTT_PREFIXES: [&str; 2] = ["mqtt-subscription-", "mqtt-will-"];
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
     ("queue", "queue", Left),
@@ -81,6 +79,8 @@ struct Queue {
     /// The dead-letter exchange and routing key in RabbitMQ, from an argument or a policy.
     dead_letter_target: [Option<String>; 2],
     has_single_active_consumer: bool,
+    /// Whether an application's consumer holds some of its messages.
+    is_consumed: bool,
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
     is_skipped: bool,
@@ -132,11 +132,8 @@ pub(crate) fn import(
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
     let server = Admin::new(&target.server)?.or_login(login);
-    let mut existing = Value::Null;
-    if let Some((_, queues)) = &moves {
-        existing = server.get("definitions")?;
-        targets::check_limits(&admin, &existing, &file, vhost.as_deref(), queues)?;
-    }
+    let existing = server.get("definitions")?;
+    targets::check_limits(&admin, &existing, &file, vhost.as_deref())?;
     let mut report = match vhost.as_deref() {
         Some(vhost) if server.find(&path(&["vhosts", vhost]))?.is_none() => {
             if dry_run {
@@ -355,12 +352,13 @@ fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
 impl Queue {
     fn new(listed: &Value) -> Self {
         let [vhost, name] = ["vhost", "name"].map(|key| listed[key].as_str().unwrap_or_default().to_owned());
+        let sessions = RelayPlugin::find().map_or(&[][..], |plugin| plugin.session_queues);
         let skipped = if listed["type"] == "stream" {
             Some("a stream cannot be drained")
         } else if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
-        } else if MQTT_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            Some("it belongs to an MQTT session")
+        } else if sessions.iter().any(|prefix| name.starts_with(prefix)) {
+            Some("it belongs to a session of another protocol")
         } else if relay::is_queue(&name) {
             Some("it belongs to a route")
         } else if InternalQueue::exists(&name) {
@@ -395,6 +393,7 @@ impl Queue {
             expires_ms: limit("expires"),
             is_policy_known: !listed["effective_policy_definition"].is_null(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
+            is_consumed: listed["messages_unacknowledged"].as_u64().is_some_and(|count| count > 0),
             dead_letters_by_own_keys: exchange.is_some() && routing_key.is_none(),
             dead_letter_target: [exchange, routing_key],
             is_skipped: skipped.is_some(),
@@ -456,6 +455,10 @@ impl Queue {
 
     /// Starts the queue's route or reads its progress, and deletes it when it has finished.
     fn poll(&mut self, admin: &Admin, url: &str) -> Result<(), FatalError> {
+        let route_path = path(&["routes", &self.route_name()]);
+        let route = admin.find(&route_path)?;
+        // The consumer may be the route of an earlier run.
+        self.is_consumed &= route.is_none();
         if !self.is_started
             && let Some(target) = admin.find(&path(&["queues", &self.name]))?
             && let Some(flaw) = self.flaw_of(&target)
@@ -463,8 +466,7 @@ impl Queue {
             self.result = Some(Err(flaw));
             return Ok(());
         }
-        let route_path = path(&["routes", &self.route_name()]);
-        let route = match admin.find(&route_path)? {
+        let route = match route {
             Some(route) if self.is_started => route,
             earlier => self.start(admin, url, earlier.as_ref())?,
         };

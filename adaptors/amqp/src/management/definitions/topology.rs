@@ -18,6 +18,7 @@ use super::document::{Findings, VhostEntries};
 use super::export::{DEFAULT_AGE, DEFAULT_BYTES};
 use super::files::origin;
 use super::{Objects, RESERVED_PREFIX, dialect, retries, unrestricted};
+use crate::client::SESSION_QUEUES;
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
@@ -135,7 +136,7 @@ impl Plan {
 /// Returns whether the name of a queue or exchange belongs to a server, a relay or one of RabbitMQ's MQTT sessions.
 /// A copy of a relay's or a session's queue would fill without a consumer.
 fn is_reserved(kind: &str, name: &str) -> bool {
-    let is_session = ["mqtt-subscription-", "mqtt-will-"].iter().any(|prefix| name.starts_with(prefix));
+    let is_session = SESSION_QUEUES.iter().any(|prefix| name.starts_with(prefix));
     name.starts_with(RESERVED_PREFIX)
         || (kind == "queue" && (is_session || relay::is_queue(name) || InternalQueue::exists(name)))
 }

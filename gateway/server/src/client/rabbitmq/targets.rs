@@ -8,6 +8,14 @@ use crate::client::admin::{Admin, path};
 use crate::client::output::items;
 use crate::exit::FatalError;
 
+/// The policy keys that remove messages, each with the fields of a queue's description that count what is at stake.
+const REMOVAL_KEYS: [(&str, &[&str]); 4] = [
+    ("max-length", &["ready", "unacked"]),
+    ("max-length-bytes", &["bytes"]),
+    ("message-ttl", &["ready", "unacked"]),
+    ("expires", &["ready", "unacked"]),
+];
+
 /// Marks the queues whose move would be refused after the import of `file`, which belongs to `vhost` or else to
 /// the whole server. `existing` holds framegate's definitions.
 pub(super) fn predict(
@@ -31,7 +39,7 @@ pub(super) fn predict(
                 continue;
             }
         };
-        let mut target = find_target(admin, queue).unwrap_or_else(|| queue.as_imported());
+        let mut target = find_target(admin, &queue.vhost, &queue.name).unwrap_or_else(|| queue.as_imported());
         let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
         target["effective_policy"] = Applied::for_queue(policies, &queue.name, is_quorum).definition.into();
         queue.result = queue.flaw_of(&target).map(|flaw| Ok(format!("would fail: {flaw}")));
@@ -45,32 +53,28 @@ pub(super) fn check_limits(
     existing: &Value,
     file: &Value,
     vhost: Option<&str>,
-    queues: &[Queue],
 ) -> Result<(), FatalError> {
-    for queues in queues.chunk_by(|a, b| a.vhost == b.vhost) {
+    for queues in items(&existing["queues"]).chunk_by(|a, b| a["vhost"] == b["vhost"]) {
+        let name = queues[0]["vhost"].as_str().unwrap_or_default();
+        if vhost.is_some_and(|selected| selected != name) {
+            continue;
+        }
         // The import itself reports an invalid policy.
-        let Ok(policies) = policies_after(existing, file, &queues[0].vhost, vhost) else { continue };
-        for queue in queues.iter().filter(|_| !policies.is_empty()) {
-            let Some(target) = find_target(admin, queue) else { continue };
-            let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
-            let policy = Value::from(Applied::for_queue(&policies, &queue.name, is_quorum).definition);
-            let overflow =
-                target["declared_arguments"]["x-overflow"].as_str().or(policy["overflow"].as_str());
-            let drops_head = overflow.is_none_or(|overflow| overflow == "drop-head");
-            let count = |key: &str| target[key].as_u64().unwrap_or(0);
-            let ready = count("ready") + count("unacked");
-            for key in ["max-length", "max-length-bytes", "message-ttl"] {
-                let Some(limit) = policy[key].as_u64() else { continue };
-                let is_exceeded = match key {
-                    "max-length" => drops_head && ready > limit,
-                    "max-length-bytes" => drops_head && count("bytes") > limit,
-                    _ => ready > 0,
-                };
-                if is_exceeded && target["effective_policy"][key].as_u64().is_none_or(|old| old > limit) {
+        let Ok(before) = policies_in(existing, name, false) else { continue };
+        let Ok(after) = policies_after(existing, file, name, vhost) else { continue };
+        for queue in queues {
+            let (arguments, queue) = (&queue["arguments"], queue["name"].as_str().unwrap_or_default());
+            let [old, new] = [&before, &after].map(|policies| removal_limits(policies, queue, arguments));
+            for (((key, count), old), new) in REMOVAL_KEYS.into_iter().zip(old).zip(new) {
+                if new >= old {
+                    continue;
+                }
+                let Some(target) = find_target(admin, name, queue) else { continue };
+                let used: u64 = count.iter().filter_map(|field| target[field].as_u64()).sum();
+                if used > if key.starts_with("max-length") { new } else { 0 } {
                     return Err(FatalError::failed(format!(
-                        "RabbitMQ's policies would lower {key} to {limit} for queue {:?} in vhost {:?}, which \
-                         could remove its messages from framegate; use the same limit in both servers, and repeat",
-                        queue.name, queue.vhost
+                        "RabbitMQ's policies could remove messages from framegate's queue {queue:?} in vhost \
+                         {name:?}, with {key} {new}; use the same policy in both servers, and repeat"
                     )));
                 }
             }
@@ -79,9 +83,22 @@ pub(super) fn check_limits(
     Ok(())
 }
 
+/// Returns the limit of each of the [`REMOVAL_KEYS`] beyond which a queue loses messages, or `u64::MAX`.
+fn removal_limits(policies: &[Policy], queue: &str, arguments: &Value) -> [u64; REMOVAL_KEYS.len()] {
+    let is_quorum = arguments["x-queue-type"] == "quorum";
+    let policy = Value::from(Applied::for_queue(policies, queue, is_quorum).definition);
+    let overflow = arguments["x-overflow"].as_str().or(policy["overflow"].as_str());
+    REMOVAL_KEYS.map(|(key, _)| {
+        let removes =
+            !key.starts_with("max-length") || overflow.is_none_or(|overflow| overflow == "drop-head");
+        let limits = [&arguments[format!("x-{key}")], &policy[key]].into_iter().filter_map(Value::as_u64);
+        limits.min().filter(|_| removes).unwrap_or(u64::MAX)
+    })
+}
+
 /// Returns framegate's queue. The lookup fails if the import has yet to create the vhost, or the permissions on it.
-fn find_target(admin: &Admin, queue: &Queue) -> Option<Value> {
-    admin.in_vhost(&queue.vhost).find(&path(&["queues", &queue.name])).ok().flatten()
+fn find_target(admin: &Admin, vhost: &str, queue: &str) -> Option<Value> {
+    admin.in_vhost(vhost).find(&path(&["queues", queue])).ok().flatten()
 }
 
 /// Returns the policies that the vhost `name` has after the import.
@@ -118,6 +135,7 @@ impl Queue {
     fn as_imported(&self) -> Value {
         json!({
             "arguments": {"x-queue-type": self.is_quorum.then_some("quorum")},
+            "expires_ms": self.arguments["x-expires"],
             "dead_letter_exchange": self.arguments["x-dead-letter-exchange"],
             "dead_letter_key": self.arguments["x-dead-letter-routing-key"],
         })
@@ -169,6 +187,14 @@ impl Queue {
         };
         if let Some(flaw) = flaw {
             return Some(format!("framegate's queue of this name is {flaw}; delete it and repeat"));
+        }
+        let expires = target["expires_ms"].is_u64() || policy["expires"].is_u64();
+        if expires && self.is_consumed && target["consumers"].as_u64().unwrap_or(0) == 0 {
+            return Some(
+                "framegate's queue would expire while a consumer keeps RabbitMQ's alive; point that consumer at \
+                 framegate, and repeat"
+                    .to_owned(),
+            );
         }
         // RabbitMQ applies a policy's TTL only to later messages, and does not reveal which those are. A
         // dead-letter exchange is no remedy, because it may be missing, unbound or part of a cycle.

@@ -191,6 +191,22 @@ fn messages_are_not_moved_under_a_shorter_policy_or_without_their_dead_letter_ex
 }
 
 #[test]
+fn messages_are_not_moved_into_a_queue_that_expires_while_the_old_one_is_in_use() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    admin(&old, "PUT /policies/p", json!({"pattern": "", "definition": {"expires": 600_000}}));
+    for queue in ["busy", "idle"] {
+        fill(connect(&old, "/"), queue, &numbered(2));
+    }
+    let mut worker = connect(&old, "/");
+    worker.get("busy").expect("a message");
+    for flags in [&["--dry-run"][..], &[]] {
+        assert_eq!(refused_queues(&old, &gateway, flags), ["busy"], "{flags:?}");
+    }
+    assert_eq!(get(&gateway, "/queues/busy")["ready"], 0);
+}
+
+#[test]
 fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
@@ -407,22 +423,26 @@ fn an_import_skips_a_queue_with_a_reserved_name_and_its_bindings() {
 #[test]
 fn a_repeated_move_does_not_restore_a_limit_that_would_remove_moved_messages() {
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
-    admin(&old, "POST /queues", json!({"name": "q"}));
     let exchange = json!({"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": {"x-delayed-type": "direct"}});
     admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
-    for key in ["max-length", "max-length-bytes", "message-ttl"] {
+    for (key, raised, flags) in [
+        ("max-length", json!({"max-length": 5}), &["--vhost", "/", "--move-messages"][..]),
+        ("max-length", json!({"max-length": 2, "overflow": "reject-publish"}), &[]),
+        ("max-length-bytes", json!({"max-length-bytes": 1000}), &["--dry-run"]),
+        ("message-ttl", json!({"message-ttl": 3_600_000}), &["--move-messages"]),
+        ("expires", json!({"max-length": 5}), &["--vhost", "/"]),
+    ] {
         let gateway = Gateway::start();
-        let policy = |limit: u64| json!({"pattern": "^q$", "definition": {key: limit}});
-        admin(&old, "PUT /policies/p", policy(2));
-        admin(&gateway, "PUT /policies/p", policy(3_600_000));
         fill(connect(&gateway, "/"), "q", &numbered(5));
+        admin(&old, "PUT /policies/p", json!({"pattern": "^q$", "definition": {key: 2}}));
+        admin(&gateway, "PUT /policies/p", json!({"pattern": "^q$", "definition": raised}));
         let (from, to) =
             (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
-        let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
+        let args = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags].concat();
         let (code, _, error) = run(&args, &[], gateway.home());
-        assert_eq!(code, Some(1), "{error}");
-        assert!(error.contains(&format!("would lower {key} to 2 for queue \"q\"")), "{error}");
-        assert!(error.contains("its delayed messages cannot be moved yet"), "{error}");
+        assert_eq!(code, Some(1), "{key}: {error}");
+        assert!(error.contains(&format!("queue \"q\" in vhost \"/\", with {key} 2;")), "{error}");
+        assert_eq!(error.contains("cannot be moved yet"), flags.contains(&"--move-messages"), "{error}");
         assert_eq!(contents(connect(&gateway, "/"), "q"), numbered(5));
     }
 }
@@ -439,7 +459,7 @@ fn queues_of_mqtt_sessions_stay_in_the_old_server() {
     let args = ["import", "rabbitmq", "--from", &from, "--url", &to, "--vhost", "/", "--move-messages"];
     let (code, out, error) = run(&args, &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
-    assert_eq!(out.matches("skipped: it belongs to an MQTT session").count(), 2, "{out}");
+    assert_eq!(out.matches("skipped: it belongs to a session of another protocol").count(), 2, "{out}");
     assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
     for queue in queues {
         assert_eq!(contents(connect(&old, "/"), queue), numbered(2));
