@@ -135,15 +135,16 @@ pub(super) fn source_error(Closed { code, reason }: Closed, queue: &Name) -> Str
     reason
 }
 
-/// Opens a channel with publisher confirms.
-pub(super) async fn open_target(relay: &Relay) -> Result<Connection, Closed> {
+/// Opens a channel with publisher confirms. Also returns whether the target is a queue that may be inspected.
+pub(super) async fn open_target(relay: &Relay) -> Result<(Connection, bool), Closed> {
     let target = &relay.target;
     let mut connection = Connection::open(&target.location, &relay.dialer, &relay.name).await?;
-    if let Some(queue) = target.key.as_ref().filter(|_| target.exchange.is_empty()) {
-        ensure_queue(&mut connection, queue, false).await?;
-    }
+    let may_inspect = match target.key.as_ref().filter(|_| target.exchange.is_empty()) {
+        Some(queue) => ensure_queue(&mut connection, queue, false).await?,
+        None => false,
+    };
     connection.call(Method::ConfirmSelect { nowait: false }).await?;
-    Ok(connection)
+    Ok((connection, may_inspect))
 }
 
 /// Unbinds the queue of a deleted route, and deletes it if it is empty or `force` is set.

@@ -124,6 +124,7 @@ struct Pump {
     relay: Relay,
     source: End,
     target: End,
+    may_inspect_target: bool,
     queue: SourceState,
     window: Window,
     stored: Stored,
@@ -148,6 +149,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         relay,
         source: End::default(),
         target: End::default(),
+        may_inspect_target: false,
         queue: SourceState::default(),
         window: Window::default(),
         stored: Stored::Nothing,
@@ -223,7 +225,7 @@ impl Pump {
         let relay = &self.relay;
         self.target.connect(|| {
             let relay = relay.clone();
-            Box::pin(async move { Ok((open_target(&relay).await?, false)) })
+            Box::pin(async move { open_target(&relay).await })
         });
         self.source.connect(|| {
             let relay = relay.clone();
@@ -428,7 +430,8 @@ impl Pump {
 
     fn poll_target(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(result) = self.target.poll(cx, true) else { return false };
-        if let Ok(Some(_)) = result {
+        if let Ok(Some(may_inspect)) = result {
+            self.may_inspect_target = may_inspect;
             self.locate();
         }
         if let Err(closed) = result.and_then(|_| self.read_target()) {
@@ -486,6 +489,18 @@ impl Pump {
             && target.key.is_some()
     }
 
+    /// Keeps a local queue with `x-expires` from being deleted while its source is drained into it.
+    fn renew_target(&mut self) {
+        if self.relay.until_empty
+            && self.may_inspect_target
+            && self.has_local_queue()
+            && let (Some(connection), Some(queue)) = (&mut self.target.connection, &self.relay.target.key)
+            && connection.blocker().is_none()
+        {
+            connection.send(&declare(queue, true));
+        }
+    }
+
     fn tick(&mut self, elapsed: Duration) {
         // A backup may have held back acknowledgements.
         self.acknowledge();
@@ -503,6 +518,7 @@ impl Pump {
         if self.target.connection.is_some() && self.window.is_empty() {
             self.target.error = None;
         }
+        self.renew_target();
         if let Some(Err(closed)) = self.target.connection.as_mut().map(Connection::keep_alive) {
             self.lose_target(closed);
         }
