@@ -78,6 +78,7 @@ struct Queue {
     is_policy_known: bool,
     /// The dead-letter exchange and routing key in RabbitMQ, from an argument or a policy.
     dead_letter_target: [Option<String>; 2],
+    dead_letters_at_least_once: bool,
     has_single_active_consumer: bool,
     /// Whether an application's consumer holds some of its messages.
     is_consumed: bool,
@@ -371,7 +372,8 @@ impl Queue {
         // A queue that is down reports no messages.
         let is_down = matches!(listed["state"].as_str(), Some("down" | "crashed" | "stopped" | "minority"));
         let left = listed["messages"].as_u64().filter(|_| !is_down);
-        let [exchange, routing_key] = ["dead-letter-exchange", "dead-letter-routing-key"].map(|key| {
+        let keys = ["dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy"];
+        let [exchange, routing_key, strategy] = keys.map(|key| {
             let declared = listed["arguments"][format!("x-{key}")].as_str();
             declared.or(listed["effective_policy_definition"][key].as_str()).map(str::to_owned)
         });
@@ -395,6 +397,7 @@ impl Queue {
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
             is_consumed: listed["messages_unacknowledged"].as_u64().is_some_and(|count| count > 0),
             dead_letters_by_own_keys: exchange.is_some() && routing_key.is_none(),
+            dead_letters_at_least_once: exchange.is_some() && strategy.as_deref() == Some("at-least-once"),
             dead_letter_target: [exchange, routing_key],
             is_skipped: skipped.is_some(),
             moved: 0,

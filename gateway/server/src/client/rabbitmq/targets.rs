@@ -135,6 +135,7 @@ impl Queue {
     fn as_imported(&self) -> Value {
         json!({
             "arguments": {"x-queue-type": self.is_quorum.then_some("quorum")},
+            "declared_arguments": self.arguments,
             "expires_ms": self.arguments["x-expires"],
             "dead_letter_exchange": self.arguments["x-dead-letter-exchange"],
             "dead_letter_key": self.arguments["x-dead-letter-routing-key"],
@@ -170,6 +171,8 @@ impl Queue {
                 describe(wanted)
             ));
         }
+        let strategy = &target["declared_arguments"]["x-dead-letter-strategy"];
+        let strategy = strategy.as_str().or(policy["dead-letter-strategy"].as_str());
         let flaw = if target["exclusive"] == true {
             Some("exclusive")
         } else if target["auto_delete"] == true {
@@ -180,6 +183,8 @@ impl Queue {
             Some("declared with a shorter x-expires")
         } else if self.is_durable && target["durable"] == false {
             Some("transient")
+        } else if self.dead_letters_at_least_once && strategy != Some("at-least-once") {
+            Some("not set to dead-letter at least once")
         } else {
             // Only a quorum queue stores transient messages.
             (self.is_quorum && target["arguments"]["x-queue-type"] != "quorum")

@@ -207,6 +207,28 @@ fn messages_are_not_moved_into_a_queue_that_expires_while_the_old_one_is_in_use(
 }
 
 #[test]
+fn messages_are_not_moved_into_a_queue_that_dead_letters_at_most_once() {
+    let gateway = Gateway::start();
+    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
+    let declare = |server: &Gateway, name: &str, strategy: &str| {
+        let arguments = json!({
+            "x-queue-type": "quorum",
+            "x-overflow": "reject-publish",
+            "x-dead-letter-exchange": "amq.fanout",
+            "x-dead-letter-strategy": strategy,
+        });
+        let queue = json!({"vhost": "/", "name": name, "arguments": arguments});
+        admin(server, "POST /definitions", json!({"queues": [queue]}));
+    };
+    declare(&old, "equal", "at-least-once");
+    declare(&old, "weaker", "at-least-once");
+    declare(&gateway, "weaker", "at-most-once");
+    for flags in [&["--dry-run"][..], &[]] {
+        assert_eq!(refused_queues(&old, &gateway, flags), ["weaker"], "{flags:?}");
+    }
+}
+
+#[test]
 fn messages_are_not_moved_into_a_queue_that_dead_letters_elsewhere() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
