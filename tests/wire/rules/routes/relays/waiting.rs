@@ -164,7 +164,7 @@ fn a_full_target_does_not_expire_while_a_source_is_drained_into_it() {
     super::fill(connect(&remote, "/"), "q", &numbered(3));
     let policy = |definition| json!({"pattern": ".*", "definition": definition});
     admin(&gateway, "PUT /policies/p", policy(json!({"max-length": 2})));
-    let from_url = super::url(&remote);
+    let from_url = url(&remote);
     add(&gateway, json!({"from": "queue:q", "from_url": from_url, "to": "queue:q", "until_empty": true}));
     wait_for(&gateway, "forwarded", 2);
     admin(&gateway, "PUT /policies/p", policy(json!({"max-length": 2, "expires": 2500})));
@@ -172,5 +172,5 @@ fn a_full_target_does_not_expire_while_a_source_is_drained_into_it() {
     wait_until("the other queue to expire", || {
         (call(&gateway, "http", "GET /admin/v1/queues/control", &Value::Null).0 == 404).then_some(())
     });
-    assert_eq!(super::contents(connect(&gateway, "/"), "q")[..2], numbered(2));
+    assert_eq!(contents(connect(&gateway, "/"), "q")[..2], numbered(2));
 }
