@@ -462,12 +462,17 @@ impl Queue {
         let route = admin.find(&route_path)?;
         // The consumer may be the route of an earlier run.
         self.is_consumed &= route.is_none();
-        if !self.is_started
-            && let Some(target) = admin.find(&path(&["queues", &self.name]))?
-            && let Some(flaw) = self.flaw_of(&target)
-        {
-            self.result = Some(Err(flaw));
-            return Ok(());
+        if !self.is_started {
+            let flaw = match admin.find(&path(&["queues", &self.name]))? {
+                Some(target) => self.flaw_of(&target),
+                // The route would declare it without its arguments and bindings.
+                None => (self.expires_ms < u64::MAX)
+                    .then(|| "framegate's queue expired before its turn; repeat".to_owned()),
+            };
+            if let Some(flaw) = flaw {
+                self.result = Some(Err(flaw));
+                return Ok(());
+            }
         }
         let route = match route {
             Some(route) if self.is_started => route,

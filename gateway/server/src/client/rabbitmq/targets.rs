@@ -8,14 +8,6 @@ use crate::client::admin::{Admin, path};
 use crate::client::output::items;
 use crate::exit::FatalError;
 
-/// The policy keys that remove messages, each with the fields of a queue's description that count what is at stake.
-const REMOVAL_KEYS: [(&str, &[&str]); 4] = [
-    ("max-length", &["ready", "unacked"]),
-    ("max-length-bytes", &["bytes"]),
-    ("message-ttl", &["ready", "unacked"]),
-    ("expires", &["ready", "unacked"]),
-];
-
 /// Marks the queues whose move would be refused after the import of `file`, which belongs to `vhost` or else to
 /// the whole server. `existing` holds framegate's definitions.
 pub(super) fn predict(
@@ -64,36 +56,68 @@ pub(super) fn check_limits(
         let Ok(after) = policies_after(existing, file, name, vhost) else { continue };
         for queue in queues {
             let (arguments, queue) = (&queue["arguments"], queue["name"].as_str().unwrap_or_default());
-            let [old, new] = [&before, &after].map(|policies| removal_limits(policies, queue, arguments));
-            for (((key, count), old), new) in REMOVAL_KEYS.into_iter().zip(old).zip(new) {
-                if new >= old {
-                    continue;
-                }
-                let Some(target) = find_target(admin, name, queue) else { continue };
-                let used: u64 = count.iter().filter_map(|field| target[field].as_u64()).sum();
-                if used > if key.starts_with("max-length") { new } else { 0 } {
-                    return Err(FatalError::failed(format!(
-                        "RabbitMQ's policies could remove messages from framegate's queue {queue:?} in vhost \
-                         {name:?}, with {key} {new}; use the same policy in both servers, and repeat"
-                    )));
-                }
+            let [old, new] = [&before, &after].map(|policies| settings(policies, queue, arguments));
+            if old != new
+                && let Some(target) = find_target(admin, name, queue)
+                && let Some(key) = harmful_change(&old, &new, &target)
+            {
+                return Err(FatalError::failed(format!(
+                    "RabbitMQ's policies could remove messages from framegate's queue {queue:?} in vhost {name:?}, \
+                     with {key} {}; use the same policy in both servers, and repeat",
+                    new[key]
+                )));
             }
         }
     }
     Ok(())
 }
 
-/// Returns the limit of each of the [`REMOVAL_KEYS`] beyond which a queue loses messages, or `u64::MAX`.
-fn removal_limits(policies: &[Policy], queue: &str, arguments: &Value) -> [u64; REMOVAL_KEYS.len()] {
+/// Combines a queue's policy with its arguments. Of two limits, the lower one counts.
+fn settings(policies: &[Policy], queue: &str, arguments: &Value) -> Value {
     let is_quorum = arguments["x-queue-type"] == "quorum";
-    let policy = Value::from(Applied::for_queue(policies, queue, is_quorum).definition);
-    let overflow = arguments["x-overflow"].as_str().or(policy["overflow"].as_str());
-    REMOVAL_KEYS.map(|(key, _)| {
-        let removes =
-            !key.starts_with("max-length") || overflow.is_none_or(|overflow| overflow == "drop-head");
-        let limits = [&arguments[format!("x-{key}")], &policy[key]].into_iter().filter_map(Value::as_u64);
-        limits.min().filter(|_| removes).unwrap_or(u64::MAX)
-    })
+    let mut settings = Value::from(Applied::for_queue(policies, queue, is_quorum).definition);
+    for (key, value) in arguments.as_object().into_iter().flatten() {
+        if let Some(key) = key.strip_prefix("x-")
+            && value.as_u64().zip(settings[key].as_u64()).is_none_or(|(declared, limit)| declared < limit)
+        {
+            settings[key] = value.clone();
+        }
+    }
+    settings
+}
+
+/// Returns the key whose change could remove some of the messages that `target` has.
+fn harmful_change(old: &Value, new: &Value, target: &Value) -> Option<&'static str> {
+    let count = |key: &str| target[key].as_u64().unwrap_or(0);
+    let (messages, bytes) = (count("ready") + count("unacked") + count("delayed"), count("bytes"));
+    let limit = |settings: &Value, key: &str| {
+        let rejects = settings["overflow"].as_str().is_some_and(|overflow| overflow != "drop-head");
+        settings[key].as_u64().filter(|_| !(rejects && key.starts_with("max-length"))).unwrap_or(u64::MAX)
+    };
+    // A limit is harmless at or above these values.
+    let needed = [
+        ("max-length", messages),
+        ("max-length-bytes", bytes),
+        ("message-ttl", u64::MAX),
+        ("expires", u64::MAX),
+    ];
+    let lowered = needed.into_iter().find(|(key, needed)| limit(new, key) < limit(old, key).min(*needed));
+    let is_lossless = old["dead-letter-strategy"] == "at-least-once";
+    let changed = [
+        "dead-letter-exchange",
+        "dead-letter-routing-key",
+        "dead-letter-strategy",
+        "overflow",
+        "delivery-limit",
+    ]
+    .into_iter()
+    .filter(|key| old[*key] != new[*key])
+    .find(|key| match *key {
+        "overflow" => is_lossless,
+        "delivery-limit" => limit(new, key) < limit(old, key) || new[*key].is_null(),
+        _ => !old["dead-letter-exchange"].is_null(),
+    });
+    lowered.map(|(key, _)| key).or(changed).filter(|_| messages > 0)
 }
 
 /// Returns framegate's queue. The lookup fails if the import has yet to create the vhost, or the permissions on it.

@@ -453,17 +453,19 @@ fn a_repeated_move_does_not_restore_a_limit_that_would_remove_moved_messages() {
         ("max-length-bytes", json!({"max-length-bytes": 1000}), &["--dry-run"]),
         ("message-ttl", json!({"message-ttl": 3_600_000}), &["--move-messages"]),
         ("expires", json!({"max-length": 5}), &["--vhost", "/"]),
+        ("dead-letter-exchange", json!({"dead-letter-exchange": "amq.fanout"}), &[]),
     ] {
         let gateway = Gateway::start();
         fill(connect(&gateway, "/"), "q", &numbered(5));
-        admin(&old, "PUT /policies/p", json!({"pattern": "^q$", "definition": {key: 2}}));
+        let value = if key == "dead-letter-exchange" { json!("amq.direct") } else { json!(2) };
+        admin(&old, "PUT /policies/p", json!({"pattern": "^q$", "definition": {key: value}}));
         admin(&gateway, "PUT /policies/p", json!({"pattern": "^q$", "definition": raised}));
         let (from, to) =
             (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
         let args = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags].concat();
         let (code, _, error) = run(&args, &[], gateway.home());
         assert_eq!(code, Some(1), "{key}: {error}");
-        assert!(error.contains(&format!("queue \"q\" in vhost \"/\", with {key} 2;")), "{error}");
+        assert!(error.contains(&format!("queue \"q\" in vhost \"/\", with {key} {value};")), "{error}");
         assert_eq!(error.contains("cannot be moved yet"), flags.contains(&"--move-messages"), "{error}");
         assert_eq!(contents(connect(&gateway, "/"), "q"), numbered(5));
     }
