@@ -181,7 +181,7 @@ impl Worker {
                     self.spares.finish();
                     prepared
                 }
-                Task::UpdateManifest => self.update_manifest(),
+                Task::UpdateManifest => self.update_manifest(&[]),
                 Task::Seal(segment) => self.seal(&segment),
                 Task::Release(dead) => self.release(&dead),
                 Task::SnapshotWritten => {
@@ -197,10 +197,14 @@ impl Worker {
         self.spares.finish();
     }
 
-    fn update_manifest(&self) -> io::Result<()> {
+    /// Lists the segments in the manifest, except for the `dead` ones.
+    fn update_manifest(&self, dead: &[&Segment]) -> io::Result<()> {
         let mut stored = lock(&self.manifest);
         let mut manifest = stored.clone();
         manifest.list(&self.segments);
+        for segment in dead {
+            manifest.segments.remove(&segment.number);
+        }
         if manifest != *stored {
             manifest.store(&*self.files, &self.dir).map_err(io::Error::other)?;
             *stored = manifest;
@@ -237,33 +241,35 @@ impl Worker {
         let (floor, _) = names::unpack(Pos(self.floor.load(Ordering::Acquire)));
         let (trimmed, _) = names::unpack(self.segments.trimmed());
         let has_snapshot = self.floor.load(Ordering::Acquire) != u64::MAX;
-        let (mut removed, mut recyclable) = (0, Vec::new());
+        let mut dead: Vec<&Segment> = Vec::new();
         for segment in all.iter().take(all.len().saturating_sub(1)).filter(|segment| segment.number < floor) {
             if segment.number < trimmed || (has_snapshot && self.is_dead(segment)?) {
-                self.segments.remove(segment.number);
-                if let Some(path) = self.spares.recycle_path(&self.dir, recyclable.len()) {
-                    self.files.rename(&segment.path, &path)?;
-                    recyclable.push(RecyclableFile {
-                        path,
-                        bytes: segment.size.load(Ordering::Acquire),
-                        recycled: true,
-                    });
-                } else {
-                    self.files.remove(&segment.path)?;
-                }
-                removed += 1;
+                dead.push(segment);
             }
         }
-        if removed == 0 {
+        if dead.is_empty() {
             return Ok(());
         }
-        JournalMetrics::add(&self.metrics.segments_deleted, removed);
+        // A repair reports a listed segment without a file as lost. On a full disk, the list has to wait.
+        let _ = self.update_manifest(&dead);
+        let mut recyclable = Vec::new();
+        for segment in &dead {
+            self.segments.remove(segment.number);
+            if let Some(path) = self.spares.recycle_path(&self.dir, recyclable.len()) {
+                self.files.rename(&segment.path, &path)?;
+                let bytes = segment.size.load(Ordering::Acquire);
+                recyclable.push(RecyclableFile { path, bytes, recycled: true });
+            } else {
+                self.files.remove(&segment.path)?;
+            }
+        }
+        JournalMetrics::add(&self.metrics.segments_deleted, dead.len() as u64);
         self.files.sync_dir(&self.dir)?;
         if !recyclable.is_empty() {
             self.spares.add_recyclable(recyclable);
             self.prepare()?;
         }
-        self.update_manifest()
+        self.update_manifest(&[])
     }
 
     /// Whether every block of the segment was released.

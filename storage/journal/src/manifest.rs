@@ -9,8 +9,8 @@
 //! segment 7 5120 4194240       number, first LSN, durable bytes (0: unknown); one line each, since format 2
 //! crc 89abcdef                 crc32c of the lines above
 //! ```
-//! The segment list is updated after a segment is created or deleted, so that a full disk never blocks a
-//! deletion. It can therefore lack the newest segment or name a deleted one.
+//! The segment list is updated after a segment is created and before one is deleted, so it can lack segments.
+//! It can also name a deleted one, because a full disk must not block a deletion.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};

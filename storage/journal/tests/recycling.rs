@@ -215,6 +215,30 @@ fn bit_flip_before_stale_batches_is_detected_and_repaired() {
 }
 
 #[test]
+fn repair_after_a_crash_does_not_report_reclaimed_segments() {
+    let (files, crashes) = (SimFiles::new(), Arc::new(Mutex::new(Vec::new())));
+    let (source, copies) = (files.clone(), Arc::clone(&crashes));
+    let observed = files.observed(Arc::new(move || copies.lock().expect("lock").push(source.copy())));
+    let store = Journal::open_with(Arc::new(observed), options(8 << 10)).expect("open");
+    let mut fixture = Fixture::new(&files, Arc::new(store));
+    fixture.append_many(30, 900);
+    fixture.snapshot();
+    fixture.append(900);
+    let oldest = fixture.paths("seg-").remove(0);
+    fixture.snapshot();
+    let is_reclaimed = |files: &SimFiles| files.bytes(&oldest).is_none() && files.paths().len() > 4;
+    wait_until("a segment is reclaimed", || crashes.lock().expect("lock").last().is_some_and(is_reclaimed))
+        .expect("reclaimed");
+    drop(fixture);
+    let crashes = std::mem::take(&mut *crashes.lock().expect("lock"));
+    for (point, files) in crashes.iter().enumerate().filter(|(_, files)| is_reclaimed(files)) {
+        let killed = files.crash(Crash::Process);
+        let repaired = repair_with(&killed, Path::new("/sim"), Path::new("/new"), &|_, _| None);
+        assert_eq!(repaired.expect("copy").lost, [], "crash point {point}");
+    }
+}
+
+#[test]
 fn reader_of_a_recycled_segment_never_sees_new_data() {
     const LEN: u32 = 100_000;
     type Read = fn(&Journal, Pos) -> Result<Bytes, StoreError>;
