@@ -30,9 +30,8 @@ fn declare_with<'a>(queue: &'a Name, passive: bool, arguments: Table<'a>) -> Met
     }
 }
 
-/// Declares a durable queue unless it exists, with whatever arguments. Returns `false` if the user may not
-/// inspect it, which need not prevent its use. A new queue has the vhost's default type, unless `is_classic`.
-async fn ensure_queue(connection: &mut Connection, queue: &Name, is_classic: bool) -> Result<bool, Closed> {
+/// Checks that a queue exists. Returns `false` if the user may not inspect it, which need not prevent its use.
+async fn find_queue(connection: &mut Connection, queue: &Name) -> Result<bool, Closed> {
     // Without this argument, which RabbitMQ ignores, framegate also reports an implicit topic as a queue.
     let mut encoded = BytesMut::new();
     let mut table = TableWriter::begin(&mut encoded);
@@ -41,6 +40,13 @@ async fn ensure_queue(connection: &mut Connection, queue: &Name, is_classic: boo
     let arguments = Table::parse(encoded.get(4..).unwrap_or_default()).unwrap_or_default();
     match connection.call(declare_with(queue, true, arguments)).await {
         Err(Closed { code: ACCESS_REFUSED, .. }) => connection.open_channel().await.map(|()| false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Like [`find_queue`], but declares a missing queue as durable, with the vhost's default type unless `is_classic`.
+async fn ensure_queue(connection: &mut Connection, queue: &Name, is_classic: bool) -> Result<bool, Closed> {
+    match find_queue(connection, queue).await {
         Err(Closed { code: NOT_FOUND, .. }) => {
             connection.open_channel().await?;
             let mut encoded = BytesMut::new();
@@ -63,7 +69,7 @@ async fn ensure_queue(connection: &mut Connection, queue: &Name, is_classic: boo
                 result => result.map(|()| true),
             }
         }
-        result => result.map(|()| true),
+        result => result,
     }
 }
 
@@ -140,6 +146,7 @@ pub(super) async fn open_target(relay: &Relay) -> Result<(Connection, bool), Clo
     let target = &relay.target;
     let mut connection = Connection::open(&target.location, &relay.dialer, &relay.name).await?;
     let may_inspect = match target.key.as_ref().filter(|_| target.exchange.is_empty()) {
+        Some(queue) if target.is_predeclared => find_queue(&mut connection, queue).await?,
         Some(queue) => ensure_queue(&mut connection, queue, false).await?,
         None => false,
     };

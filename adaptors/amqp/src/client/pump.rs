@@ -467,7 +467,7 @@ impl Pump {
                     self.target.error =
                         Some("the broker refused a message; its queue may be full".to_owned());
                 }
-                // The confirm that follows must not count. The next connection declares the queue again.
+                // The confirm that follows must not count. The next connection looks for the queue again.
                 Input::Method(Method::BasicReturn { .. }) if self.relay.target.exchange.is_empty() => {
                     return Err("the queue does not exist".to_owned().into());
                 }

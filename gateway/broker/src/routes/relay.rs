@@ -92,6 +92,8 @@ pub struct Target {
     pub key: Option<Name>,
     /// Whether the route sets the key. Otherwise, a queue of this server keeps each message's exchange and key.
     pub has_own_key: bool,
+    /// Whether a missing queue is an error. Otherwise, it is declared.
+    pub is_predeclared: bool,
 }
 
 /// What a plugin needs to run one route.

@@ -250,5 +250,6 @@ fn target_of(route: &StoredRoute) -> Result<Target, RouteError> {
         Endpoint::Topic(name) => (Name::from_static(AMQ_TOPIC), Some(name.clone())),
         Endpoint::Queue(name) | Endpoint::Jobs(name) => (Name::default(), Some(name.clone())),
     };
-    Ok(Target { location: location(&end)?, exchange, key, has_own_key: end.key.is_some() })
+    let (has_own_key, is_predeclared) = (end.key.is_some(), route.spec.to_predeclared);
+    Ok(Target { location: location(&end)?, exchange, key, has_own_key, is_predeclared })
 }

@@ -41,7 +41,8 @@ impl Session {
     }
 
     pub(super) async fn create_endpoints(&mut self, spec: &RouteSpec) -> Result<(), BrokerError> {
-        for End { endpoint, is_own, .. } in [spec.source(), spec.target()] {
+        let target = (!spec.to_predeclared).then(|| spec.target());
+        for End { endpoint, is_own, .. } in [Some(spec.source()), target].into_iter().flatten() {
             if is_own && !endpoint.is_pattern() && !matches!(endpoint, Endpoint::Exchange(_)) {
                 self.call(RouteTask::Create(endpoint.clone())).await?;
             }

@@ -67,6 +67,9 @@ pub struct RouteSpec {
     /// With `until_empty`, whether the relay also stops after as many messages as the queue had at first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_existing: bool,
+    /// Whether a relay waits for a missing target queue instead of declaring it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub to_predeclared: bool,
 }
 
 /// The source or target of a route, with its location.
@@ -195,6 +198,7 @@ impl RouteSpec {
             prefetch: None,
             until_empty: false,
             only_existing: false,
+            to_predeclared: false,
         }
     }
 
@@ -306,9 +310,13 @@ impl RouteSpec {
                 _ => {}
             }
         }
+        let is_to_queue = matches!(self.to, Endpoint::Queue(_) | Endpoint::Jobs(_));
         match (self.is_relay(), self.prefetch, &self.filter) {
             _ if self.only_existing && !self.until_empty => {
                 invalid("only_existing", &true, "it requires until_empty")
+            }
+            (is_relay, ..) if self.to_predeclared && !(is_relay && is_to_queue) => {
+                invalid("to_predeclared", &true, "only a relay to a queue takes it")
             }
             (false, Some(prefetch), _) => invalid("prefetch", &prefetch, ONLY_RELAYS),
             (false, ..) if self.until_empty => invalid("until_empty", &true, ONLY_RELAYS),

@@ -86,13 +86,19 @@ fn warn_about_bindings(definitions: &Value) {
 /// Imports a definitions file into a running server, and prints what the server does not enforce.
 pub(crate) fn import(target: &VhostTarget, file: &Path, dry_run: bool) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
-    let report = send(&admin, &read_json(file)?, dry_run)?;
+    let report = send(&admin, &read_json(file)?, dry_run, false)?;
     admin.show(&report, |report| format_report(report, dry_run))
 }
 
 /// Imports definitions, prints the warnings and returns the server's report.
-pub(super) fn send(admin: &Admin, definitions: &impl Serialize, dry_run: bool) -> Result<Value, FatalError> {
-    let report = admin.post(&with_query("definitions", &[("dry_run", flag(dry_run))]), definitions)?;
+pub(super) fn send(
+    admin: &Admin,
+    definitions: &impl Serialize,
+    dry_run: bool,
+    keep_policies: bool,
+) -> Result<Value, FatalError> {
+    let query = [("dry_run", flag(dry_run)), ("keep_policies", flag(keep_policies))];
+    let report = admin.post(&with_query("definitions", &query), definitions)?;
     for warning in items(&report["warnings"]) {
         terminal::warn(text(warning));
     }

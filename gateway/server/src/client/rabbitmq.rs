@@ -33,6 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// RabbitMQ updates the counts of quorum queues and streams every 5 seconds.
 const COUNT_LAG: Duration = Duration::from_secs(6);
+const TARGET_IS_GONE: &str = "framegate's queue was deleted, has expired or ended with a restart";
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
     ("queue", "queue", Left),
@@ -133,32 +134,32 @@ pub(crate) fn import(
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
     let server = Admin::new(&target.server)?.or_login(login);
-    let existing = server.get("definitions")?;
-    targets::check_limits(&admin, &existing, &file, vhost.as_deref())?;
+    // Applications may already use framegate, where a changed policy could remove their messages.
+    let send = |admin: &Admin, file: &Value| definitions::send(admin, file, dry_run, true);
     let mut report = match vhost.as_deref() {
         Some(vhost) if server.find(&path(&["vhosts", vhost]))?.is_none() => {
             if dry_run {
-                definitions::send(&server, &with_vhost(file.clone(), vhost), true)?
+                send(&server, &with_vhost(file.clone(), vhost))?
             } else {
                 server.put(&path(&["vhosts", vhost]), &json!({}))?;
-                definitions::send(&admin, &file, false)?
+                send(&admin, &file)?
             }
         }
-        _ => definitions::send(&admin, &file, dry_run)?,
+        _ => send(&admin, &file)?,
     };
     let Some((url, mut queues)) = moves else {
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
     let admin = admin.or_login(login);
     if dry_run {
-        targets::predict(&admin, &existing, &file, vhost.as_deref(), &mut queues);
+        targets::predict(&admin, &server.get("definitions")?, &file, vhost.as_deref(), &mut queues);
     } else {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&|| list(false), &mut queues) {
             terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
             queues.iter_mut().for_each(|queue| queue.left = None);
         }
-        queues.iter_mut().for_each(Queue::conclude);
+        queues.iter_mut().for_each(|queue| queue.conclude(&admin));
     }
     report["queues"] = queues.iter().map(Queue::row).collect();
     admin.show(&report, |report| {
@@ -430,6 +431,8 @@ impl Queue {
             "from_url": format!("{}/{}{query}", base.trim_end_matches('/'), segment(&self.vhost)),
             "to": endpoint,
             "until_empty": true,
+            // The relay would declare the queue without its type, arguments and bindings.
+            "to_predeclared": true,
         });
         if let Some(earlier) = earlier {
             let [forwarded, pending] = ["forwarded", "pending"].map(|key| earlier[key].as_u64().unwrap_or(0));
@@ -462,12 +465,15 @@ impl Queue {
         let route = admin.find(&route_path)?;
         // The consumer may be the route of an earlier run.
         self.is_consumed &= route.is_none();
-        if !self.is_started {
-            let flaw = match admin.find(&path(&["queues", &self.name]))? {
-                Some(target) => self.flaw_of(&target),
-                // The route would declare it without its arguments and bindings.
-                None => (self.expires_ms < u64::MAX)
-                    .then(|| "framegate's queue expired before its turn; repeat".to_owned()),
+        if !self.is_started || route.as_ref().is_none_or(|route| route["error"].is_string()) {
+            let target = admin.find(&path(&["queues", &self.name]))?;
+            // A route that is left waiting would fill whatever queue gets the name next.
+            if target.is_none() && route.is_some() {
+                admin.delete(&route_path)?;
+            }
+            let flaw = match target {
+                Some(target) => self.flaw_of(&target).filter(|_| !self.is_started),
+                None => Some(format!("{TARGET_IS_GONE}; repeat the command")),
             };
             if let Some(flaw) = flaw {
                 self.result = Some(Err(flaw));
@@ -496,8 +502,14 @@ impl Queue {
         route["error"].as_str().map_or(Ok(()), |error| Err(FatalError::failed(escape(error))))
     }
 
-    /// Takes back the result `drained` unless RabbitMQ's queue is empty.
-    fn conclude(&mut self) {
+    /// Takes back the result `drained` unless RabbitMQ's queue is empty and framegate's still exists.
+    fn conclude(&mut self, admin: &Admin) {
+        if self.moved > 0
+            && self.messages.is_some()
+            && matches!(admin.in_vhost(&self.vhost).find(&path(&["queues", &self.name])), Ok(None))
+        {
+            (self.messages, self.result) = (None, Some(Err(format!("after its move, {TARGET_IS_GONE}"))));
+        }
         if self.is_count_late {
             self.found = self.found.max(self.moved + self.left.unwrap_or(0));
         }

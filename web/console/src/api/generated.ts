@@ -767,6 +767,7 @@ export type Route = {
   prefetch?: number;
   until_empty?: boolean;
   only_existing?: boolean;
+  to_predeclared?: boolean;
 };
 
 /** A job schedule, which has either a cron `pattern` or an interval. */

@@ -160,7 +160,7 @@ fn foreign() -> Vec<(&'static str, Value)> {
     let relay = [
         (text(), "from_url to_url from_vhost to_vhost from_key to_key"),
         (json!({"type": "integer", "minimum": 1, "maximum": u16::MAX}), "prefetch"),
-        (boolean(), "until_empty only_existing"),
+        (boolean(), "until_empty only_existing to_predeclared"),
     ];
     for (name, schema) in properties(&relay) {
         route["properties"][&name] = schema.clone();

@@ -14,7 +14,7 @@ use framegate_management::{AdminRoutes, Caller, Error};
 use serde_json::json;
 
 use super::export::export;
-use super::import::import;
+use super::import::{Options, import};
 use crate::management::error::json_response;
 use crate::management::fields::parse_object;
 
@@ -42,11 +42,14 @@ async fn import_definitions(
     body: Bytes,
 ) -> Result<Response, Error> {
     let query = Query::parse(query.as_deref());
-    let text = query.get("dry_run").unwrap_or("false");
-    let invalid = |_| Error::invalid(format!("invalid dry_run '{text:.40}': expected true or false"));
-    let dry_run = text.parse().map_err(invalid)?;
+    let flag = |name: &str| {
+        let text = query.get(name).unwrap_or("false");
+        text.parse()
+            .map_err(|_| Error::invalid(format!("invalid {name} '{text:.40}': expected true or false")))
+    };
+    let options = Options { dry_run: flag("dry_run")?, keep_policies: flag("keep_policies")? };
     let file = parse_object(&body).map_err(Error::invalid)?;
-    let report = import(&caller, vhost(&query)?.as_ref(), &file, dry_run).await?;
+    let report = import(&caller, vhost(&query)?.as_ref(), &file, options).await?;
     Ok(json_response(StatusCode::OK, &json!(report)))
 }
 
@@ -80,6 +83,11 @@ fn describe(document: &mut Document) {
     );
     let import = operation("importDefinitions", "Validate and import definitions")
         .query("dry_run", "Whether to validate without changing anything.", json!({"type": "boolean"}))
+        .query(
+            "keep_policies",
+            "Whether to keep existing policies, and to refuse new ones in a vhost that has messages.",
+            json!({"type": "boolean"}),
+        )
         .body(true, [(JSON, definitions)])
         .response(200, "The number of entries, and those that are not enforced.", [(JSON, report)])
         .error_responses("Problem", &[409, 413, 429]);

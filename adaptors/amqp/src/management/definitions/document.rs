@@ -84,6 +84,9 @@ pub(super) struct VhostEntries {
     pub(super) max_queues: Option<i64>,
     pub(super) policies: Vec<Value>,
     pub(super) operator_policies: Vec<Value>,
+    /// Whether existing policies are kept, and new ones are refused while the vhost has messages.
+    #[serde(default)]
+    pub(super) keep_policies: bool,
     pub(super) exchanges: Vec<Value>,
     pub(super) queues: Vec<Value>,
     pub(super) bindings: Vec<Value>,

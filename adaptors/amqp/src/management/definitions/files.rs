@@ -3,7 +3,7 @@
 use framegate_management::{Caller, DefinitionsImporter, Error};
 use serde_json::{Map, Value};
 
-use super::import::import;
+use super::import::{Options, import};
 
 /// The member with which an entry of the merged document names its file and position.
 const ORIGIN: &str = "framegate_origin";
@@ -25,7 +25,7 @@ framegate_adaptor_api::submit_bundled! {
 }
 
 async fn import_files(caller: Caller, files: Vec<(String, Value)>) -> Result<(), Error> {
-    import(&caller, None, &merge(files).map_err(Error::invalid)?, false).await.map(drop)
+    import(&caller, None, &merge(files).map_err(Error::invalid)?, Options::default()).await.map(drop)
 }
 
 /// Concatenates the sections, so that files can refer to each other and none is applied if one is invalid.

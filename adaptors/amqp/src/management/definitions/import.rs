@@ -33,6 +33,13 @@ pub(super) struct Report {
     warnings: Vec<String>,
 }
 
+#[derive(Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) dry_run: bool,
+    /// See [`VhostEntries::keep_policies`].
+    pub(super) keep_policies: bool,
+}
+
 /// Imports `file` into `vhost`, which must be on the caller's shard, or else into the whole server.
 ///
 /// Fails with 400 and without any change if the file is invalid.
@@ -40,7 +47,7 @@ pub(super) async fn import(
     caller: &Caller,
     vhost: Option<&Name>,
     file: &Value,
-    dry_run: bool,
+    Options { dry_run, keep_policies }: Options,
 ) -> Result<Report, Error> {
     caller.require(Role::Administrator)?;
     vhost.map(|vhost| caller.vhost(vhost)).transpose()?;
@@ -53,6 +60,7 @@ pub(super) async fn import(
     for (name, mut entries) in vhosts {
         let stored = || directory.vhost(&name)?.default_queue_type.clone();
         entries.default_queue_type = entries.default_queue_type.or_else(stored);
+        entries.keep_policies = keep_policies;
         if !entries.shovels.is_empty() {
             let own = Name::new(&name)?;
             shovels::retain_permitted(caller.principal(), &own, &mut entries.shovels, &mut findings);

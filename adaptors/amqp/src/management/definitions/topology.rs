@@ -82,6 +82,12 @@ impl Plan {
         let mut planner = Planner::new(plan, shard, &current, findings);
         planner.default_type =
             entries.default_queue_type.as_deref().and_then(QueueType::parse).unwrap_or_default();
+        if entries.keep_policies {
+            let store = shard.broker().policies(&planner.plan.vhost);
+            planner.kept_policies =
+                [PolicyKind::Regular, PolicyKind::Operator].map(|kind| store.list(kind)).concat();
+            planner.refuses_new_policies = current.may_have_messages();
+        }
         planner.check("policy", &entries.policies, |p, entry| p.add_policy(PolicyKind::Regular, entry));
         planner.check("operator policy", &entries.operator_policies, |p, entry| {
             p.add_policy(PolicyKind::Operator, entry)
@@ -163,6 +169,9 @@ impl Declared {
 struct Planner<'a> {
     plan: Plan,
     default_type: QueueType,
+    /// The existing policies that must not be overwritten.
+    kept_policies: Vec<Policy>,
+    refuses_new_policies: bool,
     exchanges: HashMap<Name, ExchangeSpec>,
     queues: HashMap<Name, Declared>,
     /// The topics that were created on first use. They do not keep a queue from having their name.
@@ -222,6 +231,8 @@ impl<'a> Planner<'a> {
             invalid: HashSet::new(),
             plan,
             default_type: QueueType::default(),
+            kept_policies: Vec::new(),
+            refuses_new_policies: false,
             findings,
             notes: Vec::new(),
         }
@@ -263,7 +274,17 @@ impl<'a> Planner<'a> {
         let policy = if entry.flag(LENIENT)? == Some(true) { policy } else { policy.strict() };
         self.notes
             .extend(policy.ignored_keys().into_iter().map(|key| format!("the key {key} is not enforced")));
-        self.plan.policies.push(policy);
+        match self.kept_policies.iter().find(|kept| kept.kind() == kind && kept.name() == policy.name()) {
+            Some(kept) => self.note_if_different(kept.clone().strict() == policy.strict()),
+            None if self.refuses_new_policies => {
+                return Err(
+                    "a new policy could remove messages that the vhost has; set it in framegate, or \
+                            delete it in RabbitMQ, and repeat"
+                        .to_owned(),
+                );
+            }
+            None => self.plan.policies.push(policy),
+        }
         Ok(())
     }
 

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::Queue;
 use crate::client::admin::{Admin, path};
 use crate::client::output::items;
-use crate::exit::FatalError;
 
 /// Marks the queues whose move would be refused after the import of `file`, which belongs to `vhost` or else to
 /// the whole server. `existing` holds framegate's definitions.
@@ -38,88 +37,6 @@ pub(super) fn predict(
     }
 }
 
-/// Fails if the policies of `file` would remove messages from framegate's queues. An earlier move may have filled
-/// them after their limits were raised in framegate alone.
-pub(super) fn check_limits(
-    admin: &Admin,
-    existing: &Value,
-    file: &Value,
-    vhost: Option<&str>,
-) -> Result<(), FatalError> {
-    for queues in items(&existing["queues"]).chunk_by(|a, b| a["vhost"] == b["vhost"]) {
-        let name = queues[0]["vhost"].as_str().unwrap_or_default();
-        if vhost.is_some_and(|selected| selected != name) {
-            continue;
-        }
-        // The import itself reports an invalid policy.
-        let Ok(before) = policies_in(existing, name, false) else { continue };
-        let Ok(after) = policies_after(existing, file, name, vhost) else { continue };
-        for queue in queues {
-            let (arguments, queue) = (&queue["arguments"], queue["name"].as_str().unwrap_or_default());
-            let [old, new] = [&before, &after].map(|policies| settings(policies, queue, arguments));
-            if old != new
-                && let Some(target) = find_target(admin, name, queue)
-                && let Some(key) = harmful_change(&old, &new, &target)
-            {
-                return Err(FatalError::failed(format!(
-                    "RabbitMQ's policies could remove messages from framegate's queue {queue:?} in vhost {name:?}, \
-                     with {key} {}; use the same policy in both servers, and repeat",
-                    new[key]
-                )));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Combines a queue's policy with its arguments. Of two limits, the lower one counts.
-fn settings(policies: &[Policy], queue: &str, arguments: &Value) -> Value {
-    let is_quorum = arguments["x-queue-type"] == "quorum";
-    let mut settings = Value::from(Applied::for_queue(policies, queue, is_quorum).definition);
-    for (key, value) in arguments.as_object().into_iter().flatten() {
-        if let Some(key) = key.strip_prefix("x-")
-            && value.as_u64().zip(settings[key].as_u64()).is_none_or(|(declared, limit)| declared < limit)
-        {
-            settings[key] = value.clone();
-        }
-    }
-    settings
-}
-
-/// Returns the key whose change could remove some of the messages that `target` has.
-fn harmful_change(old: &Value, new: &Value, target: &Value) -> Option<&'static str> {
-    let count = |key: &str| target[key].as_u64().unwrap_or(0);
-    let (messages, bytes) = (count("ready") + count("unacked") + count("delayed"), count("bytes"));
-    let limit = |settings: &Value, key: &str| {
-        let rejects = settings["overflow"].as_str().is_some_and(|overflow| overflow != "drop-head");
-        settings[key].as_u64().filter(|_| !(rejects && key.starts_with("max-length"))).unwrap_or(u64::MAX)
-    };
-    // A limit is harmless at or above these values.
-    let needed = [
-        ("max-length", messages),
-        ("max-length-bytes", bytes),
-        ("message-ttl", u64::MAX),
-        ("expires", u64::MAX),
-    ];
-    let lowered = needed.into_iter().find(|(key, needed)| limit(new, key) < limit(old, key).min(*needed));
-    let is_lossless = old["dead-letter-strategy"] == "at-least-once";
-    let changed = [
-        "dead-letter-exchange",
-        "dead-letter-routing-key",
-        "dead-letter-strategy",
-        "overflow",
-        "delivery-limit",
-    ]
-    .into_iter()
-    .filter(|key| old[*key] != new[*key])
-    .find(|key| match *key {
-        "overflow" => is_lossless,
-        "delivery-limit" => limit(new, key) < limit(old, key) || new[*key].is_null(),
-        _ => !old["dead-letter-exchange"].is_null(),
-    });
-    lowered.map(|(key, _)| key).or(changed).filter(|_| messages > 0)
-}
-
 /// Returns framegate's queue. The lookup fails if the import has yet to create the vhost, or the permissions on it.
 fn find_target(admin: &Admin, vhost: &str, queue: &str) -> Option<Value> {
     admin.in_vhost(vhost).find(&path(&["queues", queue])).ok().flatten()
@@ -132,8 +49,9 @@ fn policies_after(
     name: &str,
     vhost: Option<&str>,
 ) -> Result<Vec<Policy>, PolicyError> {
-    let mut policies = policies_in(existing, name, false)?;
-    policies.extend(policies_in(file, name, vhost.is_some())?);
+    // Of two policies with the same name, the later one counts.
+    let mut policies = policies_in(file, name, vhost.is_some())?;
+    policies.extend(policies_in(existing, name, false)?);
     Ok(policies)
 }
 
@@ -167,7 +85,7 @@ impl Queue {
     }
 
     /// Returns why the target would lose messages that RabbitMQ keeps. The import does not replace a queue that
-    /// a client has already declared, nor remove a policy.
+    /// a client has already declared, nor change a policy.
     pub(super) fn flaw_of(&self, target: &Value) -> Option<String> {
         let is_below = |key: &str, limit: u64| target[key].as_u64().is_some_and(|ms| ms < limit);
         let policy = &target["effective_policy"];

@@ -87,6 +87,8 @@ fn invalid_relays_are_refused_with_the_reason() {
         (json!({"to_vhost": "other", "to": "jobs:j"}), 400, "expected queue:NAME"),
         (json!({"to_vhost": "other", "from": "topic:t", "until_empty": true}), 400, "must be a queue"),
         (json!({"to_key": "k"}), 400, "only an exchange takes a key"),
+        (json!({"to_predeclared": true}), 400, "invalid to_predeclared"),
+        (json!({"to": "exchange:amq.direct", "to_predeclared": true}), 400, "a relay to a queue"),
         (json!({"until_empty": true}), 400, "invalid until_empty"),
         (json!({"from": "exchange:missing"}), 404, "missing"),
         (

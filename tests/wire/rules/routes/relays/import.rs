@@ -361,21 +361,21 @@ fn messages_are_not_moved_under_a_ttl_policy_that_may_be_newer_than_they_are() {
 fn a_dry_run_applies_the_policies_of_both_servers_to_new_and_existing_queues() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
-    for queue in ["displaced", "existing", "replaced", "shorter"] {
+    for queue in ["displaced", "existing", "kept", "shorter"] {
         fill(connect(&old, "/"), queue, &numbered(2));
     }
     let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "work"});
     admin(&old, "PUT /policies/dead", json!({"pattern": "displaced|existing", "definition": definition}));
-    admin(&old, "PUT /policies/replaced", json!({"pattern": "replaced", "definition": {"max-length": 9}}));
-    for (name, key) in [("displaced", "max-length"), ("replaced", "expires"), ("shorter", "expires")] {
+    admin(&old, "PUT /policies/kept", json!({"pattern": "kept", "definition": {"max-length": 9}}));
+    for (name, key) in [("displaced", "max-length"), ("kept", "expires"), ("shorter", "expires")] {
         let policy = json!({"pattern": name, "priority": 1, "definition": {key: 600_000}});
         admin(&gateway, &format!("PUT /policies/{name}"), policy);
     }
-    for queue in ["existing", "replaced"] {
+    for queue in ["existing", "kept"] {
         admin(&gateway, "POST /queues", json!({"name": queue}));
     }
     for flags in [&["--dry-run"][..], &["--dry-run", "--vhost", "/"], &[]] {
-        assert_eq!(refused_queues(&old, &gateway, flags), ["displaced", "shorter"], "{flags:?}");
+        assert_eq!(refused_queues(&old, &gateway, flags), ["displaced", "kept", "shorter"], "{flags:?}");
     }
 }
 
@@ -440,35 +440,6 @@ fn an_import_skips_a_queue_with_a_reserved_name_and_its_bindings() {
         assert_eq!(warnings.as_array().map(Vec::len), Some(2), "{warnings}");
     }
     assert_eq!(get(&gateway, "/queues")["queues"][0]["name"], "plain");
-}
-
-#[test]
-fn a_repeated_move_does_not_restore_a_limit_that_would_remove_moved_messages() {
-    let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));
-    let exchange = json!({"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": {"x-delayed-type": "direct"}});
-    admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
-    for (key, raised, flags) in [
-        ("max-length", json!({"max-length": 5}), &["--vhost", "/", "--move-messages"][..]),
-        ("max-length", json!({"max-length": 2, "overflow": "reject-publish"}), &[]),
-        ("max-length-bytes", json!({"max-length-bytes": 1000}), &["--dry-run"]),
-        ("message-ttl", json!({"message-ttl": 3_600_000}), &["--move-messages"]),
-        ("expires", json!({"max-length": 5}), &["--vhost", "/"]),
-        ("dead-letter-exchange", json!({"dead-letter-exchange": "amq.fanout"}), &[]),
-    ] {
-        let gateway = Gateway::start();
-        fill(connect(&gateway, "/"), "q", &numbered(5));
-        let value = if key == "dead-letter-exchange" { json!("amq.direct") } else { json!(2) };
-        admin(&old, "PUT /policies/p", json!({"pattern": "^q$", "definition": {key: value}}));
-        admin(&gateway, "PUT /policies/p", json!({"pattern": "^q$", "definition": raised}));
-        let (from, to) =
-            (format!("http://guest:guest@{}", old.address("amqp-http")), gateway.address("http"));
-        let args = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags].concat();
-        let (code, _, error) = run(&args, &[], gateway.home());
-        assert_eq!(code, Some(1), "{key}: {error}");
-        assert!(error.contains(&format!("queue \"q\" in vhost \"/\", with {key} {value};")), "{error}");
-        assert_eq!(error.contains("cannot be moved yet"), flags.contains(&"--move-messages"), "{error}");
-        assert_eq!(contents(connect(&gateway, "/"), "q"), numbered(5));
-    }
 }
 
 #[test]

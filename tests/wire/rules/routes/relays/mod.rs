@@ -9,6 +9,7 @@ mod flow;
 mod import;
 mod losses;
 mod queues;
+mod repeats;
 mod shovels;
 mod unroutable;
 mod waiting;
