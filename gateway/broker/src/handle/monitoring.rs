@@ -97,6 +97,16 @@ impl Broker {
         })
     }
 
+    /// Returns whether any queue or topic of a vhost has messages, including the internal queues that no list shows.
+    /// Permissions are not checked.
+    ///
+    /// # Errors
+    /// `Stopping` or `StorageFailed` if the broker has stopped.
+    pub async fn has_messages(&self, vhost: &Name) -> Result<bool, BrokerError> {
+        let vhost = vhost.clone();
+        self.ask(|reply| Command::Monitor(MonitorRequest::HasMessages { vhost, reply })).await
+    }
+
     /// Returns the statistics of one queue.
     ///
     /// # Errors

@@ -174,6 +174,10 @@ pub(crate) enum MonitorRequest {
         name: Name,
         reply: ReplyTo<QueueStats>,
     },
+    HasMessages {
+        vhost: Name,
+        reply: ReplyTo<bool>,
+    },
     Consumers {
         vhosts: BTreeSet<Name>,
         reply: ReplyTo<Vec<ConsumerInfo>>,

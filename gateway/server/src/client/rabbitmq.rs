@@ -3,6 +3,7 @@
 //! The server moves each queue with a route that stops at an empty source. The routes are durable and have
 //! fixed names, so they outlive this command, and a second run takes them over.
 
+mod dead_letters;
 mod targets;
 
 use std::collections::HashMap;
@@ -86,6 +87,8 @@ struct Queue {
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
     is_skipped: bool,
+    /// Whether framegate's queue would lose the dead letters of other queues.
+    is_unfit: bool,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
     counted: u64,
@@ -125,7 +128,13 @@ pub(crate) fn import(
             Some(url) => with_password(url),
             None => broker_url(&read("overview")?, scheme == "https", login, address)?,
         };
-        moves = Some((url, list(true)?));
+        let mut queues = list(true)?;
+        // Only the count of unacknowledged messages reveals the consumer that keeps such a queue alive.
+        if queues.iter().any(|queue| queue.is_count_late && queue.expires_ms < u64::MAX) {
+            wait_for_counts();
+            queues = list(true)?;
+        }
+        moves = Some((url, queues));
         warn_about_delays(&file, vhost.as_deref());
     }
 
@@ -151,9 +160,10 @@ pub(crate) fn import(
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
     let admin = admin.or_login(login);
-    if dry_run {
-        targets::predict(&admin, &server.get("definitions")?, &file, vhost.as_deref(), &mut queues);
-    } else {
+    let existing = server.or_login(login).get("definitions")?;
+    targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
+    dead_letters::check(&existing, &file, vhost.is_some(), &mut queues, dry_run);
+    if !dry_run {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&|| list(false), &mut queues) {
             terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
@@ -238,6 +248,11 @@ fn list_queues(rabbit: &Api, scope: &str, with_policies: bool) -> Result<Vec<Que
     Ok(queues)
 }
 
+fn wait_for_counts() {
+    #[allow(clippy::disallowed_methods, reason = "RabbitMQ does not announce its updates")]
+    std::thread::sleep(COUNT_LAG);
+}
+
 /// Counts what RabbitMQ still has. A route sees neither the messages that other consumers hold, nor those that
 /// arrive after it has finished.
 fn count_left(
@@ -246,8 +261,7 @@ fn count_left(
 ) -> Result<(), FatalError> {
     for _ in 0..2 {
         if queues.iter().any(|queue| queue.is_count_late) {
-            #[allow(clippy::disallowed_methods, reason = "RabbitMQ does not announce its updates")]
-            std::thread::sleep(COUNT_LAG);
+            wait_for_counts();
         }
         let mut current: HashMap<_, _> =
             list()?.into_iter().map(|queue| ((queue.vhost.clone(), queue.name.clone()), queue)).collect();
@@ -355,20 +369,19 @@ impl Queue {
     fn new(listed: &Value) -> Self {
         let [vhost, name] = ["vhost", "name"].map(|key| listed[key].as_str().unwrap_or_default().to_owned());
         let sessions = RelayPlugin::find().map_or(&[][..], |plugin| plugin.session_queues);
-        let skipped = if listed["type"] == "stream" {
-            Some("a stream cannot be drained")
-        } else if listed["exclusive"] == true || name.starts_with("amq.") {
+        let not_imported = if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
         } else if sessions.iter().any(|prefix| name.starts_with(prefix)) {
             Some("it belongs to a session of another protocol")
         } else if relay::is_queue(&name) {
             Some("it belongs to a route")
-        } else if InternalQueue::exists(&name) {
-            Some("framegate reserves its name")
-        } else if listed["auto_delete"] == true {
-            Some("an interruption would auto-delete it")
         } else {
-            None
+            InternalQueue::exists(&name).then_some("framegate reserves its name")
+        };
+        let skipped = if listed["type"] == "stream" {
+            Some("a stream cannot be drained")
+        } else {
+            not_imported.or((listed["auto_delete"] == true).then_some("an interruption would auto-delete it"))
         };
         // A queue that is down reports no messages.
         let is_down = matches!(listed["state"].as_str(), Some("down" | "crashed" | "stopped" | "minority"));
@@ -401,6 +414,7 @@ impl Queue {
             dead_letters_at_least_once: exchange.is_some() && strategy.as_deref() == Some("at-least-once"),
             dead_letter_target: [exchange, routing_key],
             is_skipped: skipped.is_some(),
+            is_unfit: not_imported.is_some(),
             moved: 0,
             counted: 0,
             is_started: false,
@@ -463,22 +477,17 @@ impl Queue {
     fn poll(&mut self, admin: &Admin, url: &str) -> Result<(), FatalError> {
         let route_path = path(&["routes", &self.route_name()]);
         let route = admin.find(&route_path)?;
-        // The consumer may be the route of an earlier run.
-        self.is_consumed &= route.is_none();
-        if !self.is_started || route.as_ref().is_none_or(|route| route["error"].is_string()) {
-            let target = admin.find(&path(&["queues", &self.name]))?;
-            // A route that is left waiting would fill whatever queue gets the name next.
-            if target.is_none() && route.is_some() {
+        // A client may delete or replace the queue at any time.
+        let flaw = match admin.find(&path(&["queues", &self.name]))? {
+            Some(target) => self.flaw_of(&target).or_else(|| self.retroactive_ttl(&target)),
+            None => Some(format!("{TARGET_IS_GONE}; repeat the command")),
+        };
+        if let Some(flaw) = flaw {
+            if route.is_some() {
                 admin.delete(&route_path)?;
             }
-            let flaw = match target {
-                Some(target) => self.flaw_of(&target).filter(|_| !self.is_started),
-                None => Some(format!("{TARGET_IS_GONE}; repeat the command")),
-            };
-            if let Some(flaw) = flaw {
-                self.result = Some(Err(flaw));
-                return Ok(());
-            }
+            self.result = Some(Err(flaw));
+            return Ok(());
         }
         let route = match route {
             Some(route) if self.is_started => route,

@@ -16,7 +16,7 @@ mod topology;
 
 use axum::http::StatusCode;
 use framegate_broker::{
-    BindingInfo, ExchangeInfo, ExchangeKind, Name, Principal, Query, QueueInfo, Reply, Request, TopicInfo,
+    BindingInfo, ExchangeInfo, Name, Principal, Query, QueueInfo, Reply, Request, TopicInfo,
 };
 use framegate_management::{Error, Management};
 
@@ -66,12 +66,5 @@ impl Objects {
             }
         }
         Ok(objects)
-    }
-
-    /// A delayed exchange counts, because its messages are in no listed queue.
-    fn may_have_messages(&self) -> bool {
-        self.queues.iter().any(|queue| queue.bytes > 0)
-            || self.topics.iter().any(|topic| topic.bytes > 0)
-            || self.exchanges.iter().any(|exchange| matches!(exchange.kind, ExchangeKind::Delayed(_)))
     }
 }

@@ -86,7 +86,7 @@ impl Plan {
             let store = shard.broker().policies(&planner.plan.vhost);
             planner.kept_policies =
                 [PolicyKind::Regular, PolicyKind::Operator].map(|kind| store.list(kind)).concat();
-            planner.refuses_new_policies = current.may_have_messages();
+            planner.refuses_new_policies = shard.broker().has_messages(&planner.plan.vhost).await?;
         }
         planner.check("policy", &entries.policies, |p, entry| p.add_policy(PolicyKind::Regular, entry));
         planner.check("operator policy", &entries.operator_policies, |p, entry| {

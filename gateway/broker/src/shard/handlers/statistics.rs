@@ -38,6 +38,10 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
             let stats = state.and_then(|state| queue_stats(shard, state));
             let _ = reply.send(stats.ok_or_else(|| not_found(Kind::Queue, &name, &vhost)));
         }
+        MonitorRequest::HasMessages { vhost, reply } => {
+            let is_queued = shard.log.queues().any(|queue| queue.vhost == vhost && queue.count > 0);
+            let _ = reply.send(Ok(is_queued || shard.log.logged().topic_totals(&vhost).events > 0));
+        }
         MonitorRequest::Consumers { vhosts, reply } => {
             let is_selected = |id| shard.log.source_name(id).is_some_and(|(vhost, _)| vhosts.contains(vhost));
             let peer = |id| shard.outboxes.peer(id);

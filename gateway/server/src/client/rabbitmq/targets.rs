@@ -7,39 +7,45 @@ use super::Queue;
 use crate::client::admin::{Admin, path};
 use crate::client::output::items;
 
-/// Marks the queues whose move would be refused after the import of `file`, which belongs to `vhost` or else to
-/// the whole server. `existing` holds framegate's definitions.
-pub(super) fn predict(
+/// Marks the queues that are unfit after the import of `file`, which belongs to `vhost` or else to the whole server.
+/// A dry run also gets their results. `existing` holds framegate's definitions.
+pub(super) fn check(
     admin: &Admin,
     existing: &Value,
     file: &Value,
     vhost: Option<&str>,
     queues: &mut [Queue],
+    dry_run: bool,
 ) {
-    // RabbitMQ lists its queues by vhost, so it is enough to keep the policies of the last one.
-    let (mut last_vhost, mut policies) = (None, Ok(Vec::new()));
-    for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
-        if last_vhost.as_ref() != Some(&queue.vhost) {
-            last_vhost = Some(queue.vhost.clone());
-            policies = policies_after(existing, file, &queue.vhost, vhost);
-        }
-        let policies = match &policies {
-            Ok(policies) => policies,
-            Err(error) => {
-                queue.result = Some(Ok(format!("cannot be predicted: a policy has an {error}")));
-                continue;
+    // RabbitMQ lists its queues by vhost.
+    for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
+        let admin = admin.in_vhost(&queues[0].vhost);
+        let policies = policies_after(existing, file, &queues[0].vhost, vhost);
+        // A lookup fails if the import has yet to create the vhost, or the permissions on it.
+        let find = |kind, name: &str| admin.find(&path(&[kind, name])).ok().flatten();
+        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
+            // The consumer may be the route of an earlier run.
+            queue.is_consumed = queue.is_consumed && find("routes", &queue.route_name()).is_none();
+            let mut target = find("queues", &queue.name).unwrap_or_else(|| queue.as_imported());
+            match &policies {
+                _ if !dry_run => {}
+                Ok(policies) => {
+                    let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
+                    target["effective_policy"] =
+                        Applied::for_queue(policies, &queue.name, is_quorum).definition.into();
+                }
+                Err(error) => {
+                    queue.result = Some(Ok(format!("cannot be predicted: a policy has an {error}")));
+                    continue;
+                }
             }
-        };
-        let mut target = find_target(admin, &queue.vhost, &queue.name).unwrap_or_else(|| queue.as_imported());
-        let is_quorum = target["arguments"]["x-queue-type"] == "quorum";
-        target["effective_policy"] = Applied::for_queue(policies, &queue.name, is_quorum).definition.into();
-        queue.result = queue.flaw_of(&target).map(|flaw| Ok(format!("would fail: {flaw}")));
+            let flaw = queue.flaw_of(&target);
+            queue.is_unfit = flaw.is_some();
+            if dry_run && let Some(flaw) = flaw.or_else(|| queue.retroactive_ttl(&target)) {
+                queue.result = Some(Ok(format!("would fail: {flaw}")));
+            }
+        }
     }
-}
-
-/// Returns framegate's queue. The lookup fails if the import has yet to create the vhost, or the permissions on it.
-fn find_target(admin: &Admin, vhost: &str, queue: &str) -> Option<Value> {
-    admin.in_vhost(vhost).find(&path(&["queues", queue])).ok().flatten()
 }
 
 /// Returns the policies that the vhost `name` has after the import.
@@ -108,7 +114,7 @@ impl Queue {
                 (Some(exchange), Some(key)) => format!("exchange {exchange:?} with key {key:?}"),
             };
             return Some(format!(
-                "framegate's queue dead-letters to {} instead of {}; delete it or change its policy, and repeat",
+                "framegate's queue dead-letters to {} instead of {}; change its policy, or delete it once it is empty, and repeat",
                 describe([exchange, key]),
                 describe(wanted)
             ));
@@ -133,7 +139,9 @@ impl Queue {
                 .then_some("not a quorum queue")
         };
         if let Some(flaw) = flaw {
-            return Some(format!("framegate's queue of this name is {flaw}; delete it and repeat"));
+            return Some(format!(
+                "framegate's queue of this name is {flaw}; delete it once it is empty, and repeat"
+            ));
         }
         let expires = target["expires_ms"].is_u64() || policy["expires"].is_u64();
         if expires && self.is_consumed && target["consumers"].as_u64().unwrap_or(0) == 0 {
@@ -143,10 +151,15 @@ impl Queue {
                     .to_owned(),
             );
         }
+        None
+    }
+
+    /// Returns why a policy of the target would expire this queue's messages too early.
+    pub(super) fn retroactive_ttl(&self, target: &Value) -> Option<String> {
         // RabbitMQ applies a policy's TTL only to later messages, and does not reveal which those are. A
         // dead-letter exchange is no remedy, because it may be missing, unbound or part of a cycle.
         let declared_ms = self.arguments["x-message-ttl"].as_u64().unwrap_or(u64::MAX);
-        let ms = policy["message-ttl"].as_u64().filter(|ms| *ms < declared_ms)?;
+        let ms = target["effective_policy"]["message-ttl"].as_u64().filter(|ms| *ms < declared_ms)?;
         (self.left != Some(0)).then(|| {
             format!(
                 "a policy's message-ttl of {ms} ms would expire messages that are older than the policy; let \

@@ -4,7 +4,10 @@ use harness::gateway::run;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-use super::{add, admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error};
+use super::{
+    add, admin, connect, contents, fill, get, numbered, publish, url, wait_for, wait_for_error,
+    wait_for_ready,
+};
 
 fn old_server() -> Gateway {
     Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"))
@@ -19,9 +22,16 @@ fn limit(server: &Gateway, kind: &str, max: u64) {
     admin(server, &format!("PUT /{kind}/p"), json!({"pattern": "", "definition": {"max-length": max}}));
 }
 
-fn delayed_exchange() -> Value {
-    let arguments = json!({"x-delayed-type": "direct"});
-    json!({"exchanges": [{"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": arguments}]})
+/// Starts a move, and makes a change once a full target has blocked it.
+fn interrupt_move(old: &Gateway, gateway: &Gateway, change: impl FnOnce()) -> (Option<i32>, String, String) {
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| import(old, gateway, &["--move-messages"]));
+        wait_until("a blocked move", || {
+            (get(gateway, "/routes")["routes"][0]["state"] == "blocked").then_some(())
+        });
+        change();
+        command.join().expect("the command")
+    })
 }
 
 #[test]
@@ -44,33 +54,106 @@ fn existing_policies_are_kept_with_a_warning_if_they_differ() {
 }
 
 #[test]
-fn a_new_policy_is_refused_while_the_vhost_may_have_messages() {
+fn a_new_policy_is_refused_while_the_vhost_has_messages() {
     let old = old_server();
     limit(&old, "policies", 2);
-    let stream = json!({"queues": [{"vhost": "/", "name": "q", "arguments": {"x-queue-type": "stream"}}]});
-    let queue = json!({"queues": [{"vhost": "/", "name": "q"}]});
-    for (definitions, count, expected) in
-        [(&queue, 0, 0), (&queue, 5, 1), (&stream, 0, 0), (&stream, 5, 1), (&delayed_exchange(), 0, 1)]
-    {
+    for holder in ["nothing", "queue", "stream", "backlog"] {
         let gateway = Gateway::start();
-        admin(&gateway, "POST /definitions", definitions.clone());
-        if count > 0 {
-            publish(connect(&gateway, "/"), "", "q", &numbered(count));
+        let stream = json!({"vhost": "/", "name": "stream", "arguments": {"x-queue-type": "stream"}});
+        let full = json!({"vhost": "/", "name": "full", "arguments": {"x-max-length": 0, "x-overflow": "reject-publish"}});
+        admin(
+            &gateway,
+            "POST /definitions",
+            json!({"queues": [stream, full, {"vhost": "/", "name": "queue"}]}),
+        );
+        add(&gateway, json!({"from": "exchange:amq.fanout", "to": "queue:full"}));
+        match holder {
+            "nothing" => {}
+            "backlog" => publish(connect(&gateway, "/"), "amq.fanout", "", &numbered(5)),
+            _ => publish(connect(&gateway, "/"), "", holder, &numbered(5)),
         }
+        let is_refused = holder != "nothing";
         for flags in [&["--dry-run"][..], &["--vhost", "/"], &[]] {
             let (code, _, error) = import(&old, &gateway, flags);
-            assert_eq!(code, Some(expected), "{definitions} {count}: {error}");
-            assert_eq!(error.contains("policy 'p' in vhost '/': a new policy"), expected == 1, "{error}");
+            assert_eq!(code, Some(is_refused.into()), "{holder}: {error}");
+            assert_eq!(error.contains("policy 'p' in vhost '/': a new policy"), is_refused, "{error}");
         }
         let policies = get(&gateway, "/definitions")["policies"].take();
-        assert_eq!(policies == json!([]), expected == 1, "{definitions} {count}: {policies}");
+        assert_eq!(policies == json!([]), is_refused, "{holder}: {policies}");
     }
+}
+
+#[test]
+fn a_queue_is_not_moved_while_its_dead_letters_could_be_lost_further_on() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    let queue = |name: &str, arguments: Value| json!({"vhost": "/", "name": name, "arguments": arguments});
+    let via = |name, exchange: &str| queue(name, json!({"x-dead-letter-exchange": exchange}));
+    let to = |name, key: &str| {
+        queue(name, json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": key}))
+    };
+    let exchange = |name: &str, kind: &str, arguments: Value| json!({"vhost": "/", "name": name, "type": kind, "arguments": arguments});
+    let bind = |source: &str, queue: &str| json!({"vhost": "/", "source": source, "destination": queue, "destination_type": "queue"});
+    let definitions = json!({
+        "exchanges": [
+            exchange("first", "direct", json!({"alternate-exchange": "amq.fanout"})),
+            exchange("retyped", "fanout", json!({})),
+        ],
+        "queues": [
+            queue("short", json!({})), queue("good", json!({})),
+            to("direct", "short"), to("chained", "direct"), to("skipped", "mqtt-will-d"), to("safe", "good"),
+            via("alternate", "first"), via("typed", "retyped"), via("bound", "amq.direct"),
+        ],
+        "bindings": [bind("amq.fanout", "short"), bind("amq.direct", "good")],
+    });
+    admin(&old, "POST /definitions", definitions);
+    connect(&old, "/").declare("mqtt-will-d");
+    let others = json!({
+        "queues": [queue("short", json!({"x-message-ttl": 1}))],
+        "exchanges": [exchange("retyped", "direct", json!({}))],
+    });
+    admin(&gateway, "POST /definitions", others);
+    publish(connect(&old, "/"), "", "chained", &numbered(2));
+    for flags in [&["--dry-run"][..], &["--vhost", "/"], &[]] {
+        let (_, out, error) = import(&old, &gateway, &[&["--move-messages", "--json"], flags].concat());
+        let report: Value = serde_json::from_str(&out).expect(&error);
+        for (queue, result) in [
+            ("direct", "could reach queue \"short\""),
+            ("chained", "could reach queue \"short\""),
+            ("alternate", "could reach queue \"short\""),
+            ("skipped", "could reach queue \"mqtt-will-d\""),
+            ("typed", "could reach exchange \"retyped\""),
+            ("safe", "drained"),
+            ("bound", "drained"),
+        ] {
+            let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
+            let actual = row.and_then(|row| row["result"].as_str());
+            assert!(actual.is_some_and(|actual| actual.contains(result)), "{queue} {flags:?}: {actual:?}");
+        }
+    }
+    assert_eq!(contents(connect(&old, "/"), "chained"), numbered(2));
+}
+
+#[test]
+fn a_running_move_stops_when_its_target_becomes_unfit() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    fill(connect(&old, "/"), "q", &numbered(5));
+    limit(&gateway, "policies", 0);
+    let (code, out, error) = interrupt_move(&old, &gateway, || {
+        let definition = json!({"max-length": 0, "message-ttl": 1});
+        admin(&gateway, "PUT /policies/p", json!({"pattern": "", "definition": definition}));
+    });
+    assert!(code == Some(1) && out.contains("a shorter message-ttl"), "{out} {error}");
+    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
+    wait_for_ready(&old, "q", 5);
 }
 
 #[test]
 fn a_move_names_the_delayed_exchanges() {
     let (old, gateway) = (old_server(), Gateway::start());
-    admin(&old, "POST /definitions", delayed_exchange());
+    let arguments = json!({"x-delayed-type": "direct"});
+    let exchange =
+        json!({"vhost": "/", "name": "later", "type": "x-delayed-message", "arguments": arguments});
+    admin(&old, "POST /definitions", json!({"exchanges": [exchange]}));
     for (flags, warns) in [(&[][..], false), (&["--move-messages"], true)] {
         let (code, _, error) = import(&old, &gateway, flags);
         assert_eq!((code, error.contains("cannot be moved yet")), (Some(0), warns), "{error}");
@@ -83,22 +166,15 @@ fn a_move_fails_if_its_target_is_deleted_and_a_repeat_restores_the_definition() 
     let queue = json!({"vhost": "/", "name": "q", "arguments": {"x-max-priority": 3}});
     admin(&old, "POST /definitions", json!({"queues": [queue]}));
     publish(connect(&old, "/"), "", "q", &numbered(5));
-    // The limit holds the move before its first message.
     limit(&gateway, "policies", 0);
-    let (code, out, error) = std::thread::scope(|scope| {
-        let command = scope.spawn(|| import(&old, &gateway, &["--move-messages"]));
-        wait_until("a blocked move", || {
-            (get(&gateway, "/routes")["routes"][0]["state"] == "blocked").then_some(())
-        });
-        admin(&gateway, "DELETE /queues/q", Value::Null);
-        command.join().expect("the command")
-    });
+    let (code, out, error) =
+        interrupt_move(&old, &gateway, || drop(admin(&gateway, "DELETE /queues/q", Value::Null)));
     assert!(code == Some(1) && out.contains("failed: framegate's queue was deleted"), "{out} {error}");
     assert_eq!(get(&gateway, "/queues")["queues"], json!([]));
     assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
 
     admin(&gateway, "DELETE /policies/p", Value::Null);
-    super::wait_for_ready(&old, "q", 5);
+    wait_for_ready(&old, "q", 5);
     let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
     assert_eq!(code, Some(0), "{out} {error}");
     assert_eq!(get(&gateway, "/queues/q")["declared_arguments"]["x-max-priority"], 3);
