@@ -32,7 +32,7 @@ const PARALLEL_MAX: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a queue may go without progress, which covers a restart of either server.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// RabbitMQ updates the counts of quorum queues and streams every 5 seconds.
+/// RabbitMQ updates its consumers, and the counts of quorum queues and streams, every 5 seconds.
 const COUNT_LAG: Duration = Duration::from_secs(6);
 const TARGET_IS_GONE: &str = "framegate's queue was deleted, has expired or ended with a restart";
 const COLUMNS: &Columns = &[
@@ -82,7 +82,7 @@ struct Queue {
     dead_letter_target: [Option<String>; 2],
     dead_letters_at_least_once: bool,
     has_single_active_consumer: bool,
-    /// Whether an application's consumer holds some of its messages.
+    /// Whether an application's consumer keeps it from expiring.
     is_consumed: bool,
     /// Whether dead letters are routed by the keys that they were published with.
     dead_letters_by_own_keys: bool,
@@ -129,10 +129,21 @@ pub(crate) fn import(
             None => broker_url(&read("overview")?, scheme == "https", login, address)?,
         };
         let mut queues = list(true)?;
-        // Only the count of unacknowledged messages reveals the consumer that keeps such a queue alive.
-        if queues.iter().any(|queue| queue.is_count_late && queue.expires_ms < u64::MAX) {
+        // Whether these queues may be moved depends on their consumers and counts, which RabbitMQ reports late.
+        let is_timed = |queue: &Queue| {
+            queue.expires_ms < u64::MAX || (queue.is_count_late && queue.message_ttl_ms < u64::MAX)
+        };
+        if queues.iter().any(is_timed) {
             wait_for_counts();
             queues = list(true)?;
+            // Without statistics, the request fails, and only unacknowledged messages reveal a consumer.
+            let consumers =
+                read(&format!("consumers{}", scope.as_deref().unwrap_or_default())).unwrap_or_default();
+            for queue in queues.iter_mut().filter(|queue| queue.expires_ms < u64::MAX) {
+                let is_own =
+                    |source: &Value| source["name"] == *queue.name && source["vhost"] == *queue.vhost;
+                queue.is_consumed |= items(&consumers).iter().any(|consumer| is_own(&consumer["queue"]));
+            }
         }
         moves = Some((url, queues));
         warn_about_delays(&file, vhost.as_deref());
@@ -480,7 +491,7 @@ impl Queue {
         // A client may delete or replace the queue at any time.
         let flaw = match admin.find(&path(&["queues", &self.name]))? {
             Some(target) => self.flaw_of(&target).or_else(|| self.retroactive_ttl(&target)),
-            None => Some(format!("{TARGET_IS_GONE}; repeat the command")),
+            None => Some(format!("{TARGET_IS_GONE}, or a topic has its name; repeat the command")),
         };
         if let Some(flaw) = flaw {
             if route.is_some() {

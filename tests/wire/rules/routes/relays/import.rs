@@ -200,8 +200,11 @@ fn messages_are_not_moved_into_a_queue_that_expires_while_the_old_one_is_in_use(
     }
     let mut worker = connect(&old, "/");
     worker.get("busy").expect("a message");
+    let mut waiting = connect(&old, "/");
+    waiting.declare("waiting");
+    waiting.consume("waiting", "tag", 0);
     for flags in [&["--dry-run"][..], &[]] {
-        assert_eq!(refused_queues(&old, &gateway, flags), ["busy"], "{flags:?}");
+        assert_eq!(refused_queues(&old, &gateway, flags), ["busy", "waiting"], "{flags:?}");
     }
     assert_eq!(get(&gateway, "/queues/busy")["ready"], 0);
 }
