@@ -17,6 +17,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use self::dead_letters::Comparison;
 use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
@@ -89,6 +90,8 @@ struct Queue {
     is_skipped: bool,
     /// Whether framegate's queue would lose the dead letters of other queues.
     is_unfit: bool,
+    /// Why its own dead letters forbid the move.
+    refusal: Option<String>,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
     counted: u64,
@@ -173,8 +176,17 @@ pub(crate) fn import(
     let admin = admin.or_login(login);
     let existing = server.or_login(login).get("definitions")?;
     targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
-    dead_letters::check(&existing, &file, vhost.is_some(), &mut queues, dry_run);
-    if !dry_run {
+    if queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
+        let bindings = read(&format!("bindings{}", scope.as_deref().unwrap_or_default()))?;
+        let (bindings, warnings) = (items(&bindings), items(&report["warnings"]));
+        Comparison { existing: &existing, file: &file, is_scoped: vhost.is_some(), bindings, warnings }
+            .check(&mut queues);
+    }
+    if dry_run {
+        for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {
+            queue.result = queue.refusal.take().map(|reason| Ok(format!("would fail: {reason}")));
+        }
+    } else {
         move_queues(&admin, &url, &mut queues);
         if let Err(error) = count_left(&|| list(false), &mut queues) {
             terminal::warn(format_args!("cannot count the messages that are left: {}", error.message));
@@ -380,19 +392,20 @@ impl Queue {
     fn new(listed: &Value) -> Self {
         let [vhost, name] = ["vhost", "name"].map(|key| listed[key].as_str().unwrap_or_default().to_owned());
         let sessions = RelayPlugin::find().map_or(&[][..], |plugin| plugin.session_queues);
-        let not_imported = if listed["exclusive"] == true || name.starts_with("amq.") {
+        let skipped = if listed["type"] == "stream" {
+            Some("a stream cannot be drained")
+        } else if listed["exclusive"] == true || name.starts_with("amq.") {
             Some("it belongs to one client")
         } else if sessions.iter().any(|prefix| name.starts_with(prefix)) {
             Some("it belongs to a session of another protocol")
         } else if relay::is_queue(&name) {
             Some("it belongs to a route")
+        } else if InternalQueue::exists(&name) {
+            Some("framegate reserves its name")
+        } else if listed["auto_delete"] == true {
+            Some("an interruption would auto-delete it")
         } else {
-            InternalQueue::exists(&name).then_some("framegate reserves its name")
-        };
-        let skipped = if listed["type"] == "stream" {
-            Some("a stream cannot be drained")
-        } else {
-            not_imported.or((listed["auto_delete"] == true).then_some("an interruption would auto-delete it"))
+            None
         };
         // A queue that is down reports no messages.
         let is_down = matches!(listed["state"].as_str(), Some("down" | "crashed" | "stopped" | "minority"));
@@ -425,7 +438,8 @@ impl Queue {
             dead_letters_at_least_once: exchange.is_some() && strategy.as_deref() == Some("at-least-once"),
             dead_letter_target: [exchange, routing_key],
             is_skipped: skipped.is_some(),
-            is_unfit: not_imported.is_some(),
+            is_unfit: skipped.is_some() && listed["type"] != "stream",
+            refusal: None,
             moved: 0,
             counted: 0,
             is_started: false,
@@ -493,7 +507,7 @@ impl Queue {
             Some(target) => self.flaw_of(&target).or_else(|| self.retroactive_ttl(&target)),
             None => Some(format!("{TARGET_IS_GONE}, or a topic has its name; repeat the command")),
         };
-        if let Some(flaw) = flaw {
+        if let Some(flaw) = flaw.or_else(|| self.refusal.clone()) {
             if route.is_some() {
                 admin.delete(&route_path)?;
             }

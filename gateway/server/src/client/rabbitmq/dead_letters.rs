@@ -1,75 +1,134 @@
-//! Holds back the queues whose dead letters framegate could lose further on.
+//! Holds back the queues whose dead letters could take another course in framegate.
+//!
+//! Any difference counts, because too many settings can lose a dead letter to list the harmful ones.
 
-use serde_json::Value;
+use framegate_broker::policy::{Applied, Policy, PolicyKind};
+use serde_json::{Value, json};
 
 use super::Queue;
+use super::targets::policy_entries;
 use crate::client::output::items;
 
-/// Refuses each queue from which a path leads to an unfit queue, or to an exchange that routes differently in
-/// framegate. Routing keys are ignored, because those of the messages are unknown. The entries of a scoped `file`
-/// need not name their vhost.
-pub(super) fn check(existing: &Value, file: &Value, is_scoped: bool, queues: &mut [Queue], dry_run: bool) {
-    for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
-        let vhost = queues[0].vhost.clone();
-        let entries = |section: &str| -> Vec<&Value> {
-            items(&file[section]).iter().filter(|entry| is_scoped || entry["vhost"] == *vhost).collect()
-        };
-        let mut graph = Graph::default();
-        for binding in entries("bindings") {
-            let kind = binding["destination_type"].as_str().unwrap_or_default();
-            graph.link(node("exchange", &binding["source"]), node(kind, &binding["destination"]));
-        }
-        let policies = entries("policies");
-        for exchange in entries("exchanges") {
-            let name = node("exchange", &exchange["name"]);
-            // Any policy may apply to the exchange.
-            for settings in
-                policies.iter().map(|policy| &policy["definition"]).chain([&exchange["arguments"]])
-            {
-                if settings["alternate-exchange"].is_string() {
-                    graph.link(name.clone(), node("exchange", &settings["alternate-exchange"]));
-                }
-            }
-            let is_namesake = |other: &&Value| other["vhost"] == *vhost && other["name"] == exchange["name"];
-            if items(&existing["exchanges"])
-                .iter()
-                .find(is_namesake)
-                .is_some_and(|other| differs(other, exchange))
-            {
-                graph.faults.push(name);
-            }
-        }
-        for queue in &*queues {
-            let name = node("queue", &queue.name.as_str().into());
-            graph.link(node("exchange", &"".into()), name.clone());
-            if let Some(target) = queue.dead_letter_node() {
-                graph.link(name.clone(), target);
-            }
-            if queue.is_unfit {
-                graph.faults.push(name);
-            }
-        }
-        let blamed = graph.blame();
-        for queue in queues.iter_mut().filter(|queue| queue.result.is_none() && !queue.is_unfit) {
-            if let Some(fault) = queue.dead_letter_node().and_then(|target| blamed[&target].as_str()) {
-                let reason = format!(
-                    "its dead letters could reach {fault}, which differs or is missing in framegate; correct or \
-                     unbind that, and repeat"
-                );
-                queue.result = Some(if dry_run { Ok(format!("would fail: {reason}")) } else { Err(reason) });
+/// The definitions of both servers, and what the import has reported about them.
+pub(super) struct Comparison<'a> {
+    /// framegate's definitions.
+    pub(super) existing: &'a Value,
+    /// RabbitMQ's definitions.
+    pub(super) file: &'a Value,
+    /// Whether `file` belongs to one vhost, which its entries need not name.
+    pub(super) is_scoped: bool,
+    /// RabbitMQ's bindings. Unlike `file`, they include those of exclusive queues.
+    pub(super) bindings: &'a [Value],
+    pub(super) warnings: &'a [Value],
+}
+
+impl Comparison<'_> {
+    /// Refuses each queue that dead-letters, if it or anything that its dead letters can reach differs or is unfit.
+    /// Routing keys are ignored, because those of the messages are unknown.
+    pub(super) fn check(&self, queues: &mut [Queue]) {
+        for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
+            let blamed = self.graph(queues).blame();
+            for queue in queues.iter_mut().filter(|queue| queue.dead_letter_target[0].is_some()) {
+                queue.refusal = blamed[node("queue", &queue.name)].as_str().map(|fault| {
+                    format!(
+                        "its dead letters depend on {fault}, which is not moved or has other settings or \
+                         policies in framegate; make it equal in both servers or unbind it, and repeat"
+                    )
+                });
             }
         }
     }
+
+    /// Returns the graph of the vhost that has these queues.
+    fn graph(&self, queues: &[Queue]) -> Graph {
+        let vhost = queues[0].vhost.as_str();
+        let is_own = |entry: &&Value| self.is_scoped || entry["vhost"] == vhost;
+        let differing = self.differing_policies(vhost);
+        let differs = |kind: &str, name: &str| {
+            self.is_kept(kind, name, vhost)
+                || !Applied::for_queue(&differing, name, false).definition.is_empty()
+        };
+        let mut graph = Graph::default();
+        let mut exchanges = Vec::new();
+        for binding in self.bindings.iter().filter(is_own) {
+            let [source, kind, name] =
+                ["source", "destination_type", "destination"].map(|key| text(binding, key));
+            graph.link(node("exchange", source), node(kind, name));
+        }
+        for exchange in items(&self.file["exchanges"]).iter().filter(is_own) {
+            exchanges.push(text(exchange, "name"));
+            if let Some(alternate) = exchange["arguments"]["alternate-exchange"].as_str() {
+                graph.link(node("exchange", text(exchange, "name")), node("exchange", alternate));
+            }
+        }
+        // No export has the built-in exchanges.
+        exchanges.extend(["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"]);
+        for policy in items(&self.file["policies"]).iter().filter(is_own) {
+            if let Some(alternate) = policy["definition"]["alternate-exchange"].as_str() {
+                let matcher = Vec::from_iter(matcher(policy, 0));
+                for name in &exchanges {
+                    if !Applied::for_queue(&matcher, name, false).definition.is_empty() {
+                        graph.link(node("exchange", name), node("exchange", alternate));
+                    }
+                }
+            }
+        }
+        for name in exchanges.into_iter().filter(|name| differs("exchange", name)) {
+            graph.faults.push(node("exchange", name));
+        }
+        for queue in queues {
+            let name = node("queue", &queue.name);
+            graph.link(node("exchange", ""), name.clone());
+            match queue.dead_letter_target.each_ref().map(Option::as_deref) {
+                [Some(""), Some(key)] => graph.link(name.clone(), node("queue", key)),
+                [Some(exchange), _] => graph.link(name.clone(), node("exchange", exchange)),
+                [None, _] => {}
+            }
+            if queue.is_unfit || differs("queue", &queue.name) {
+                graph.faults.push(name);
+            }
+        }
+        graph
+    }
+
+    /// Returns whether the import has kept an entry that has other settings in framegate.
+    fn is_kept(&self, kind: &str, name: &str, vhost: &str) -> bool {
+        let warning = format!("{kind} '{name}' in vhost '{vhost}': kept as it is");
+        self.warnings.iter().any(|text| text.as_str().is_some_and(|text| text.starts_with(&warning)))
+    }
+
+    /// Returns a [`matcher`] for each policy that only framegate has, and for both versions of one that differs.
+    fn differing_policies(&self, vhost: &str) -> Vec<Policy> {
+        let imported = policy_entries(self.file, vhost, self.is_scoped);
+        let mut matchers = Vec::new();
+        for (kind, entry, body) in policy_entries(self.existing, vhost, false) {
+            let noun = if kind == PolicyKind::Operator { "operator policy" } else { "policy" };
+            let namesake = imported.iter().find(|other| other.0 == kind && other.1["name"] == entry["name"]);
+            if namesake.is_none() || self.is_kept(noun, text(entry, "name"), vhost) {
+                matchers.extend(matcher(body, matchers.len()));
+                matchers.extend(namesake.and_then(|other| matcher(other.2, matchers.len())));
+            }
+        }
+        matchers
+    }
+}
+
+/// Returns a policy that applies to each name that the pattern of `body` matches, or to all if that is not understood.
+fn matcher(body: &Value, number: usize) -> Option<Policy> {
+    let parse = |pattern: &str| {
+        let body = json!({"pattern": pattern, "definition": {"max-length": 0}});
+        Policy::from_json(PolicyKind::Regular, &number.to_string(), &body).ok()
+    };
+    parse(text(body, "pattern")).or_else(|| parse(""))
+}
+
+fn text<'a>(entry: &'a Value, key: &str) -> &'a str {
+    entry[key].as_str().unwrap_or_default()
 }
 
 /// Names an exchange or a queue, for the graph and for the user.
-fn node(kind: &str, name: &Value) -> String {
-    format!("{kind} {name}")
-}
-
-fn differs(a: &Value, b: &Value) -> bool {
-    let keys = ["alternate-exchange", "x-delayed-type", "hash-header", "hash-property"];
-    a["type"] != b["type"] || keys.into_iter().any(|key| a["arguments"][key] != b["arguments"][key])
+fn node(kind: &str, name: &str) -> String {
+    format!("{kind} {name:?}")
 }
 
 /// The paths that messages can take in one vhost.
@@ -102,14 +161,5 @@ impl Graph {
             }
         }
         blamed
-    }
-}
-
-impl Queue {
-    fn dead_letter_node(&self) -> Option<String> {
-        match self.dead_letter_target.each_ref().map(Option::as_deref) {
-            [Some(""), Some(key)] => Some(node("queue", &key.into())),
-            [exchange, _] => exchange.map(|exchange| node("exchange", &exchange.into())),
-        }
     }
 }

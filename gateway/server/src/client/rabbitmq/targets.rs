@@ -61,19 +61,26 @@ fn policies_after(
     Ok(policies)
 }
 
-/// Parses the policies and operator policies of a vhost. The entries of a scoped file need not name it.
-fn policies_in(definitions: &Value, vhost: &str, is_scoped: bool) -> Result<Vec<Policy>, PolicyError> {
+/// Lists the policies and operator policies of a vhost, each with its entry and its body. The entries of a scoped
+/// file need not name the vhost.
+pub(super) fn policy_entries<'a>(
+    definitions: &'a Value,
+    vhost: &str,
+    is_scoped: bool,
+) -> Vec<(PolicyKind, &'a Value, &'a Value)> {
     let regular = items(&definitions["policies"]).iter().map(|entry| (PolicyKind::Regular, entry, entry));
     let operator = items(&definitions["parameters"])
         .iter()
         .filter(|entry| entry["component"] == "operator_policy")
         .map(|entry| (PolicyKind::Operator, entry, &entry["value"]));
+    regular.chain(operator).filter(|(_, entry, _)| is_scoped || entry["vhost"] == vhost).collect()
+}
+
+fn policies_in(definitions: &Value, vhost: &str, is_scoped: bool) -> Result<Vec<Policy>, PolicyError> {
     let mut policies = Vec::new();
-    for (kind, entry, body) in regular.chain(operator) {
-        if is_scoped || entry["vhost"] == vhost {
-            let policy = Policy::from_json(kind, entry["name"].as_str().unwrap_or_default(), body)?;
-            policies.push(if entry["framegate_lenient"] == true { policy } else { policy.strict() });
-        }
+    for (kind, entry, body) in policy_entries(definitions, vhost, is_scoped) {
+        let policy = Policy::from_json(kind, entry["name"].as_str().unwrap_or_default(), body)?;
+        policies.push(if entry["framegate_lenient"] == true { policy } else { policy.strict() });
     }
     Ok(policies)
 }

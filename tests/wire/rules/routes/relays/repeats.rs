@@ -1,6 +1,8 @@
 //! `framegate import rabbitmq --from` while framegate is in use. A framegate serves RabbitMQ's management API.
 
+use harness::amqp_spec::{EXCLUSIVE, QUEUE_BIND, QUEUE_BIND_OK, QUEUE_DECLARE_OK};
 use harness::gateway::run;
+use harness::peers::amqp::args;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
@@ -101,27 +103,48 @@ fn a_queue_is_not_moved_while_its_dead_letters_could_be_lost_further_on() {
         "queues": [
             queue("short", json!({})), queue("good", json!({})),
             to("direct", "short"), to("chained", "direct"), to("skipped", "mqtt-will-d"), to("safe", "good"),
+            to("streamed", "log"), queue("log", json!({"x-queue-type": "stream"})), to("limited", "good"),
+            via("tapped", "amq.topic"), via("shadowed", "amq.headers"),
             via("alternate", "first"), via("typed", "retyped"), via("bound", "amq.direct"),
         ],
         "bindings": [bind("amq.fanout", "short"), bind("amq.direct", "good")],
     });
     admin(&old, "POST /definitions", definitions);
-    connect(&old, "/").declare("mqtt-will-d");
+    let mut client = connect(&old, "/");
+    client.declare("mqtt-will-d");
+    client.send_declare(1, "tap", EXCLUSIVE, &[]);
+    client.expect_method(QUEUE_DECLARE_OK);
+    client.send_method(
+        1,
+        QUEUE_BIND,
+        args().short(0).text("tap").text("amq.topic").text("#").octet(0).table(&[]),
+    );
+    client.expect_method(QUEUE_BIND_OK);
     let others = json!({
-        "queues": [queue("short", json!({"x-message-ttl": 1}))],
+        "queues": [queue("short", json!({"x-message-ttl": 1})), queue("log", json!({}))],
+        "policies": [{"vhost": "/", "name": "p", "pattern": "limited|headers", "definition": {"max-length": 9}}],
         "exchanges": [exchange("retyped", "direct", json!({}))],
     });
     admin(&gateway, "POST /definitions", others);
     publish(connect(&old, "/"), "", "chained", &numbered(2));
+    // The refusal must also stop the relay of an earlier run, which here waits for a missing source.
+    let earlier = json!({
+        "name": "import:direct", "from": "queue:none", "from_url": url(&old), "to": "queue:good", "until_empty": true,
+    });
+    admin(&gateway, "POST /routes", earlier);
     for flags in [&["--dry-run"][..], &["--vhost", "/"], &[]] {
         let (_, out, error) = import(&old, &gateway, &[&["--move-messages", "--json"], flags].concat());
         let report: Value = serde_json::from_str(&out).expect(&error);
         for (queue, result) in [
-            ("direct", "could reach queue \"short\""),
-            ("chained", "could reach queue \"short\""),
-            ("alternate", "could reach queue \"short\""),
-            ("skipped", "could reach queue \"mqtt-will-d\""),
-            ("typed", "could reach exchange \"retyped\""),
+            ("direct", "depend on queue \"short\""),
+            ("chained", "depend on queue \"short\""),
+            ("alternate", "depend on queue \"short\""),
+            ("skipped", "depend on queue \"mqtt-will-d\""),
+            ("typed", "depend on exchange \"retyped\""),
+            ("streamed", "depend on queue \"log\""),
+            ("limited", "depend on queue \"limited\""),
+            ("tapped", "depend on queue \"tap\""),
+            ("shadowed", "depend on exchange \"amq.headers\""),
             ("safe", "drained"),
             ("bound", "drained"),
         ] {
@@ -131,6 +154,7 @@ fn a_queue_is_not_moved_while_its_dead_letters_could_be_lost_further_on() {
         }
     }
     assert_eq!(contents(connect(&old, "/"), "chained"), numbered(2));
+    assert_eq!(get(&gateway, "/routes")["routes"], json!([]));
 }
 
 #[test]
