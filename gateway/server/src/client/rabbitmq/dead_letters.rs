@@ -28,13 +28,15 @@ impl Comparison<'_> {
     pub(super) fn check(&self, queues: &mut [Queue]) {
         for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
             let blamed = self.graph(queues).blame();
-            for queue in queues.iter_mut().filter(|queue| queue.dead_letter_target[0].is_some()) {
-                queue.refusal = blamed[node("queue", &queue.name)].as_str().map(|fault| {
-                    format!(
+            for queue in queues {
+                if queue.dead_letter_target[0].is_some()
+                    && let Some(fault) = blamed[node("queue", &queue.name)].as_str()
+                {
+                    queue.refusal = Some(format!(
                         "its dead letters depend on {fault}, which is not moved or has other settings or \
                          policies in framegate; make it equal in both servers or unbind it, and repeat"
-                    )
-                });
+                    ));
+                }
             }
         }
     }
@@ -49,11 +51,11 @@ impl Comparison<'_> {
                 || !Applied::for_queue(&differing, name, false).definition.is_empty()
         };
         let mut graph = Graph::default();
-        let mut exchanges = Vec::new();
+        // No export has the built-in exchanges.
+        let mut exchanges = vec!["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
         for binding in self.bindings.iter().filter(is_own) {
-            let [source, kind, name] =
-                ["source", "destination_type", "destination"].map(|key| text(binding, key));
-            graph.link(node("exchange", source), node(kind, name));
+            let destination = node(text(binding, "destination_type"), text(binding, "destination"));
+            graph.link(node("exchange", text(binding, "source")), destination);
         }
         for exchange in items(&self.file["exchanges"]).iter().filter(is_own) {
             exchanges.push(text(exchange, "name"));
@@ -61,20 +63,20 @@ impl Comparison<'_> {
                 graph.link(node("exchange", text(exchange, "name")), node("exchange", alternate));
             }
         }
-        // No export has the built-in exchanges.
-        exchanges.extend(["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"]);
         for policy in items(&self.file["policies"]).iter().filter(is_own) {
             if let Some(alternate) = policy["definition"]["alternate-exchange"].as_str() {
-                let matcher = Vec::from_iter(matcher(policy, 0));
+                let matcher = matcher(policy, 0);
                 for name in &exchanges {
-                    if !Applied::for_queue(&matcher, name, false).definition.is_empty() {
+                    if !Applied::for_queue(matcher.as_slice(), name, false).definition.is_empty() {
                         graph.link(node("exchange", name), node("exchange", alternate));
                     }
                 }
             }
         }
-        for name in exchanges.into_iter().filter(|name| differs("exchange", name)) {
-            graph.faults.push(node("exchange", name));
+        for name in &exchanges {
+            if differs("exchange", name) {
+                graph.faults.push(node("exchange", name));
+            }
         }
         for queue in queues {
             let name = node("queue", &queue.name);
