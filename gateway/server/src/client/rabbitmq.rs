@@ -178,8 +178,8 @@ pub(crate) fn import(
     targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
     if queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
         let bindings = read(&format!("bindings{}", scope.as_deref().unwrap_or_default()))?;
-        let (bindings, warnings) = (items(&bindings), items(&report["warnings"]));
-        Comparison { existing: &existing, file: &file, is_scoped: vhost.is_some(), bindings, warnings }
+        let (bindings, kept) = (items(&bindings), items(&report["kept"]));
+        Comparison { existing: &existing, file: &file, is_scoped: vhost.is_some(), bindings, kept }
             .check(&mut queues);
     }
     if dry_run {

@@ -74,6 +74,7 @@ fn describe(document: &mut Document) {
             "dry_run": {"type": "boolean"},
             "counts": {"type": "object", "additionalProperties": {"type": "integer"}},
             "warnings": {"type": "array", "items": {"type": "string"}},
+            "kept": {"type": "array", "items": {"type": "string"}},
         },
     });
     let export = operation("exportDefinitions", "Export users, vhosts, policies and topology").response(
@@ -85,7 +86,7 @@ fn describe(document: &mut Document) {
         .query("dry_run", "Whether to validate without changing anything.", json!({"type": "boolean"}))
         .query(
             "keep_policies",
-            "Whether to keep existing policies, and to refuse new ones in a vhost that has messages.",
+            "Whether to keep existing policies, refuse new ones in a vhost that has messages, and list what is `kept`.",
             json!({"type": "boolean"}),
         )
         .body(true, [(JSON, definitions)])

@@ -73,6 +73,9 @@ pub(super) struct Findings {
     pub(super) errors: Messages,
     /// Entries that are skipped, kept as they are, or not enforced.
     pub(super) warnings: Messages,
+    /// The entries that are kept with other settings. Unlike `warnings`, this list is complete.
+    #[serde(default)]
+    pub(super) kept: Vec<String>,
 }
 
 /// The entries that a vhost's shard checks and applies.

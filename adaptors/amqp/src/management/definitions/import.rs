@@ -31,6 +31,9 @@ pub(super) struct Report {
     counts: Map<String, Value>,
     /// The entries that are skipped, kept as they are, or not enforced.
     warnings: Vec<String>,
+    /// With `keep_policies`, all entries that are kept with other settings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    kept: Vec<String>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -77,14 +80,18 @@ pub(super) async fn import(
         }
     }
     for (shard, call) in &calls {
-        let found = shards.call(*shard, call.clone()).await?;
+        let mut found = shards.call(*shard, call.clone()).await?;
+        if keep_policies {
+            findings.kept.append(&mut found.kept);
+        }
         findings.errors.append(found.errors);
         findings.warnings.append(found.warnings);
     }
     if !findings.errors.is_empty() {
         return Err(Error::invalid(findings.errors.into_lines(ERRORS_MAX).join("\n")));
     }
-    let report = Report { dry_run, counts, warnings: findings.warnings.into_lines(usize::MAX) };
+    let report =
+        Report { dry_run, counts, warnings: findings.warnings.into_lines(usize::MAX), kept: findings.kept };
     if dry_run {
         return Ok(report);
     }

@@ -32,6 +32,7 @@ const BATCH_SIZE: usize = 128;
 const DEFAULT_DURABLE: bool = true;
 /// How long a shard may take to serve a vhost that the import has just created.
 const VHOST_TIMEOUT: Duration = Duration::from_secs(30);
+const KEPT: &str = "kept as it is, because it exists with other settings";
 /// The exchanges that a new vhost will have, apart from the default exchange.
 const BUILT_IN: [(&str, ExchangeKind); 7] = [
     ("amq.direct", ExchangeKind::Direct),
@@ -257,9 +258,12 @@ impl<'a> Planner<'a> {
                 ),
                 _ => format!("{noun} '{:.255}' in vhost '{vhost}'", text("name")),
             };
-            self.notes
-                .drain(..)
-                .for_each(|note| self.findings.warnings.push(format_args!("{}: {note}", subject())));
+            for note in self.notes.drain(..) {
+                self.findings.warnings.push(format_args!("{}: {note}", subject()));
+                if note == KEPT {
+                    self.findings.kept.push(subject());
+                }
+            }
             if let Err(error) = result {
                 let origin = origin(entry).map(|origin| format!("{origin}: ")).unwrap_or_default();
                 self.findings.errors.push(format_args!("{origin}{}: {error}", subject()));
@@ -275,11 +279,13 @@ impl<'a> Planner<'a> {
         self.notes
             .extend(policy.ignored_keys().into_iter().map(|key| format!("the key {key} is not enforced")));
         match self.kept_policies.iter().find(|kept| kept.kind() == kind && kept.name() == policy.name()) {
-            Some(kept) => self.note_if_different(kept.clone().strict() == policy.strict()),
+            Some(kept) => self.note_if_different(
+                kept.is_lenient() == policy.is_lenient() && kept.clone().strict() == policy.strict(),
+            ),
             None if self.refuses_new_policies => {
                 return Err(
-                    "a new policy could remove messages that the vhost has; set it in framegate, or \
-                            delete it in RabbitMQ, and repeat"
+                    "a new policy could remove messages that the vhost has; add it with `framegate definitions \
+                     import`, or delete it in RabbitMQ, and repeat"
                         .to_owned(),
                 );
             }
@@ -300,7 +306,7 @@ impl<'a> Planner<'a> {
 
     fn note_if_different(&mut self, is_equal: bool) {
         if !is_equal {
-            self.notes.push("kept as it is, because it exists with other settings".to_owned());
+            self.notes.push(KEPT.to_owned());
         }
     }
 

@@ -19,7 +19,8 @@ pub(super) struct Comparison<'a> {
     pub(super) is_scoped: bool,
     /// RabbitMQ's bindings. Unlike `file`, they include those of exclusive queues.
     pub(super) bindings: &'a [Value],
-    pub(super) warnings: &'a [Value],
+    /// The entries that the import has kept, because they have other settings in framegate.
+    pub(super) kept: &'a [Value],
 }
 
 impl Comparison<'_> {
@@ -33,8 +34,8 @@ impl Comparison<'_> {
                     && let Some(fault) = blamed[node("queue", &queue.name)].as_str()
                 {
                     queue.refusal = Some(format!(
-                        "its dead letters depend on {fault}, which is not moved or has other settings or \
-                         policies in framegate; make it equal in both servers or unbind it, and repeat"
+                        "its dead letters depend on {fault}, which is not moved or has other settings, bindings \
+                         or policies in framegate; make it equal or unbind it in both servers, and repeat"
                     ));
                 }
             }
@@ -53,9 +54,17 @@ impl Comparison<'_> {
         let mut graph = Graph::default();
         // No export has the built-in exchanges.
         let mut exchanges = vec!["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
+        let mut known = Value::Null;
         for binding in self.bindings.iter().filter(is_own) {
+            known[binding_id(binding)] = true.into();
             let destination = node(text(binding, "destination_type"), text(binding, "destination"));
             graph.link(node("exchange", text(binding, "source")), destination);
+        }
+        // An import removes no binding, so framegate may route where RabbitMQ no longer does.
+        for binding in items(&self.existing["bindings"]) {
+            if binding["vhost"] == vhost && known[binding_id(binding)].is_null() {
+                graph.faults.push(node("exchange", text(binding, "source")));
+            }
         }
         for exchange in items(&self.file["exchanges"]).iter().filter(is_own) {
             exchanges.push(text(exchange, "name"));
@@ -93,10 +102,8 @@ impl Comparison<'_> {
         graph
     }
 
-    /// Returns whether the import has kept an entry that has other settings in framegate.
     fn is_kept(&self, kind: &str, name: &str, vhost: &str) -> bool {
-        let warning = format!("{kind} '{name}' in vhost '{vhost}': kept as it is");
-        self.warnings.iter().any(|text| text.as_str().is_some_and(|text| text.starts_with(&warning)))
+        self.kept.contains(&format!("{kind} '{name}' in vhost '{vhost}'").into())
     }
 
     /// Returns a [`matcher`] for each policy that only framegate has, and for both versions of one that differs.
@@ -122,6 +129,11 @@ fn matcher(body: &Value, number: usize) -> Option<Policy> {
         Policy::from_json(PolicyKind::Regular, &number.to_string(), &body).ok()
     };
     parse(text(body, "pattern")).or_else(|| parse(""))
+}
+
+fn binding_id(binding: &Value) -> String {
+    let destination = node(text(binding, "destination_type"), text(binding, "destination"));
+    format!("{} {destination} {}", binding["source"], binding["routing_key"])
 }
 
 fn text<'a>(entry: &'a Value, key: &str) -> &'a str {

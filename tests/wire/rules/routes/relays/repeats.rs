@@ -158,6 +158,44 @@ fn a_queue_is_not_moved_while_its_dead_letters_could_be_lost_further_on() {
 }
 
 #[test]
+fn dead_letter_check_finds_stale_bindings_lenient_policies_and_differences_beyond_the_warnings() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    let queue = |name: &str, arguments: Value| json!({"vhost": "/", "name": name, "arguments": arguments});
+    let dead_lettering = |name, exchange: &str| queue(name, json!({"x-dead-letter-exchange": exchange}));
+    let mut queues = vec![
+        dead_lettering("stale", "amq.fanout"),
+        dead_lettering("lenient", "amq.direct"),
+        dead_lettering("safe", "amq.direct"),
+        dead_lettering("unlisted", "amq.direct"),
+    ];
+    let policy = json!({
+        "vhost": "/", "name": "p", "pattern": "lenient", "definition": {"max-length": 2, "delivery-limit": 5},
+    });
+    // Policies are checked first, so the warnings about their ignored keys displace those about queues.
+    let ignored =
+        json!({"ha-mode": "all", "ha-sync-mode": "automatic", "queue-mode": "lazy", "queue-version": 2});
+    let mut policies =
+        Vec::from_iter((0..400).map(
+            |n| json!({"vhost": "/", "name": format!("n{n}"), "pattern": "none", "definition": ignored}),
+        ));
+    policies.push(policy.clone());
+    admin(&old, "POST /definitions", json!({"queues": queues, "policies": policies}));
+    queues[3]["arguments"]["x-max-length"] = json!(1);
+    let binding =
+        json!({"vhost": "/", "source": "amq.fanout", "destination": "safe", "destination_type": "queue"});
+    admin(&gateway, "POST /definitions", json!({"queues": queues, "bindings": [binding]}));
+    admin(&gateway, "PUT /policies/p", json!({"pattern": "lenient", "definition": policy["definition"]}));
+    let (_, out, error) = import(&old, &gateway, &["--move-messages", "--json"]);
+    assert!(!error.contains("queue 'unlisted'"), "{error}");
+    let report: Value = serde_json::from_str(&out).expect(&error);
+    for row in report["queues"].as_array().expect("rows") {
+        let result = row["result"].as_str().unwrap_or_default();
+        assert_eq!(result.contains("its dead letters depend on"), row["queue"] != "safe", "{row}");
+    }
+    assert_eq!(report["queues"].as_array().map(Vec::len), Some(4));
+}
+
+#[test]
 fn a_running_move_stops_when_its_target_becomes_unfit() {
     let (old, gateway) = (old_server(), Gateway::start());
     fill(connect(&old, "/"), "q", &numbered(5));
