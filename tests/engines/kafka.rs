@@ -276,7 +276,9 @@ fn deleted_topic_is_unknown_until_it_is_created_again() {
     engine.create(topic, 1).unwrap();
     send(&*engine, topic, "old").unwrap();
     block_on(admin().delete_topics(&[topic], &AdminOptions::new())).unwrap().remove(0).unwrap();
-    let error = wait_until("a refused send", || send(&*engine, topic, "old").err());
+    // librdkafka may close its connection when it learns of the deletion, which interrupts a send.
+    let is_final = |error: &EngineError| !matches!(error, EngineError::Unavailable(_));
+    let error = wait_until("a refused send", || send(&*engine, topic, "old").err().filter(is_final));
     assert_eq!(error, EngineError::UnknownTopic(topic.to_owned()));
 
     engine.create(topic, 1).unwrap();
