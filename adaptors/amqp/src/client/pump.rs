@@ -14,8 +14,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use super::connection::{Closed, Connection, Input};
 use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
 use super::original::adapt;
-use super::probe;
 use super::window::{Message, Window};
+use super::{place, probe};
 use crate::codec::{Method, Short, properties_bytes_max};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -125,6 +125,8 @@ struct Pump {
     source: End,
     target: End,
     may_inspect_target: bool,
+    /// Whether a URL hides that both ends are in one vhost.
+    is_loopback: bool,
     queue: SourceState,
     window: Window,
     stored: Stored,
@@ -150,6 +152,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         source: End::default(),
         target: End::default(),
         may_inspect_target: false,
+        is_loopback: false,
         queue: SourceState::default(),
         window: Window::default(),
         stored: Stored::Nothing,
@@ -288,6 +291,7 @@ impl Pump {
     /// Drops the target if the new connection of either end reveals a cycle.
     fn locate(&mut self) {
         let places = [&self.source, &self.target].map(|end| end.connection.as_ref()?.place.clone());
+        self.is_loopback = place::is_loopback(&self.relay, &places).unwrap_or(self.is_loopback);
         if let Err(reason) = (self.relay.locate)(places) {
             self.lose_target(reason.into());
         }
@@ -400,6 +404,9 @@ impl Pump {
             && connection.unsent_bytes() < OUTPUT_BYTES_MAX
             && let Some(message) = self.window.send()
         {
+            if self.is_loopback && place::would_return(message, target) {
+                return self.lose_target(place::CYCLE.to_owned().into());
+            }
             let adapted = adapt(&message.properties, connection.user.as_deref());
             let properties = adapted.as_deref().unwrap_or(&message.properties);
             if properties.len() > properties_bytes_max(connection.frame_max) {

@@ -5,19 +5,21 @@
 
 mod dead_letters;
 mod targets;
+mod warnings;
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use framegate_broker::InternalQueue;
 use framegate_broker::routes::RemoteUrl;
 use framegate_broker::routes::relay::{self, RelayPlugin};
+use framegate_broker::{InternalQueue, QueueType};
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use self::dead_letters::Comparison;
+use self::warnings::{hold_back_shovels, warn_about_delays, warn_about_routing};
 use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
@@ -35,6 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// RabbitMQ updates its consumers, and the counts of quorum queues and streams, every 5 seconds.
 const COUNT_LAG: Duration = Duration::from_secs(6);
+/// The delivery limit of a quorum queue in RabbitMQ 4 that has none of its own.
+const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 const TARGET_IS_GONE: &str = "framegate's queue was deleted, has expired or ended with a restart";
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
@@ -71,12 +75,14 @@ struct Queue {
     /// Whether RabbitMQ's counts of this queue may be some seconds old.
     is_count_late: bool,
     is_durable: bool,
-    is_quorum: bool,
+    kind: QueueType,
     arguments: Value,
     /// The message TTL in RabbitMQ, or `u64::MAX`.
     message_ttl_ms: u64,
     /// The time after which RabbitMQ deletes the unused queue, or `u64::MAX`.
     expires_ms: u64,
+    /// The delivery limit in RabbitMQ, or `u64::MAX`.
+    delivery_limit: u64,
     /// Whether these limits include those of policies, which not every server lists.
     is_policy_known: bool,
     /// The dead-letter exchange and routing key in RabbitMQ, from an argument or a policy.
@@ -123,7 +129,8 @@ pub(crate) fn import(
     let vhost = selected_vhost(target.vhost.as_deref());
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
-    let file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
+    let mut file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
+    hold_back_shovels(&mut file, vhost.as_deref(), args.move_messages);
     let list = |with_policies| list_queues(&rabbit, scope.as_deref().unwrap_or_default(), with_policies);
     let mut moves = None;
     if args.move_messages {
@@ -206,44 +213,12 @@ pub(crate) fn import(
     match incomplete.count() {
         count if count == 0 || dry_run => Ok(Exit::Success),
         count => Err(FatalError::failed(format!(
-            "the move is incomplete for {}, with {} left in RabbitMQ; unfinished routes keep trying, and the \
-             command can be repeated",
+            "the move is incomplete for {}, with {}{} left in RabbitMQ; any unfinished route keeps trying, and \
+             the command can be repeated",
             counted(count as u64, "queue"),
+            if queues.iter().any(|queue| queue.left.is_none()) { "at least " } else { "" },
             counted(queues.iter().filter_map(|queue| queue.left).sum(), "message")
         ))),
-    }
-}
-
-/// Names the exchanges that hold messages outside any queue, where no count shows them.
-fn warn_about_delays(file: &Value, vhost: Option<&str>) {
-    for exchange in items(&file["exchanges"]).iter().filter(|entry| entry["type"] == "x-delayed-message") {
-        terminal::warn(format_args!(
-            "exchange {} in vhost {:?}: its delayed messages cannot be moved yet; repeat the command once they are due",
-            exchange["name"],
-            exchange["vhost"].as_str().or(vhost).unwrap_or_default()
-        ));
-    }
-}
-
-/// Names the exchanges and queues whose messages may be routed differently than in RabbitMQ.
-fn warn_about_routing(file: &Value, vhost: Option<&str>, queues: &[Queue]) {
-    for exchange in items(&file["exchanges"]).iter().filter(|entry| entry["type"] == "x-consistent-hash") {
-        terminal::warn(format_args!(
-            "exchange {} in vhost {:?}: keys map to other queues than in RabbitMQ; to keep their order, consume \
-             the old messages before publishing new ones",
-            exchange["name"],
-            exchange["vhost"].as_str().or(vhost).unwrap_or_default()
-        ));
-    }
-    let is_affected = |queue: &&Queue| {
-        queue.dead_letters_by_own_keys && !queue.is_skipped && (queue.left != Some(0) || queue.is_count_late)
-    };
-    for queue in queues.iter().filter(is_affected) {
-        terminal::warn(format_args!(
-            "queue {:?} in vhost {:?}: RabbitMQ hides BCC keys, so moved messages are not dead-lettered by them; \
-             if publishers use BCC, let the queue drain in RabbitMQ",
-            queue.name, queue.vhost
-        ));
     }
 }
 
@@ -415,11 +390,12 @@ impl Queue {
             let declared = listed["arguments"][format!("x-{key}")].as_str();
             declared.or(listed["effective_policy_definition"][key].as_str()).map(str::to_owned)
         });
-        let limit = |key: &str| {
-            let values =
-                [&listed["arguments"][format!("x-{key}")], &listed["effective_policy_definition"][key]];
-            values.into_iter().filter_map(Value::as_u64).min().unwrap_or(u64::MAX)
+        let values = |key: &str| {
+            [&listed["arguments"][format!("x-{key}")], &listed["effective_policy_definition"][key]]
         };
+        let limit = |key| values(key).into_iter().filter_map(Value::as_u64).min().unwrap_or(u64::MAX);
+        let kind = listed["type"].as_str().and_then(QueueType::parse).unwrap_or_default();
+        let has_default_limit = kind == QueueType::Quorum && values("delivery-limit") == [&Value::Null; 2];
         Self {
             vhost,
             name,
@@ -427,10 +403,11 @@ impl Queue {
             left,
             is_count_late: listed["type"] == "quorum" || left.is_none(),
             is_durable: listed["durable"] == true,
-            is_quorum: listed["type"] == "quorum",
+            kind,
             arguments: listed["arguments"].clone(),
             message_ttl_ms: limit("message-ttl"),
             expires_ms: limit("expires"),
+            delivery_limit: if has_default_limit { DEFAULT_DELIVERY_LIMIT } else { limit("delivery-limit") },
             is_policy_known: !listed["effective_policy_definition"].is_null(),
             has_single_active_consumer: listed["arguments"]["x-single-active-consumer"] == true,
             is_consumed: listed["messages_unacknowledged"].as_u64().is_some_and(|count| count > 0),

@@ -73,7 +73,7 @@ pub(super) struct Findings {
     pub(super) errors: Messages,
     /// Entries that are skipped, kept as they are, or not enforced.
     pub(super) warnings: Messages,
-    /// The entries that are kept with other settings. Unlike `warnings`, this list is complete.
+    /// The entries that are kept with other settings, or whose policies tie. Unlike `warnings`, this list is complete.
     #[serde(default)]
     pub(super) kept: Vec<String>,
 }
@@ -87,7 +87,7 @@ pub(super) struct VhostEntries {
     pub(super) max_queues: Option<i64>,
     pub(super) policies: Vec<Value>,
     pub(super) operator_policies: Vec<Value>,
-    /// Whether existing policies are kept, and new ones are refused while the vhost has messages.
+    /// Whether existing policies are kept, and new ones are refused if they tie or the vhost has messages.
     #[serde(default)]
     pub(super) keep_policies: bool,
     pub(super) exchanges: Vec<Value>,

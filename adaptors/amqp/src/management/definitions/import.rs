@@ -31,7 +31,7 @@ pub(super) struct Report {
     counts: Map<String, Value>,
     /// The entries that are skipped, kept as they are, or not enforced.
     warnings: Vec<String>,
-    /// With `keep_policies`, all entries that are kept with other settings.
+    /// With `keep_policies`, all entries that are kept with other settings, or whose policies tie.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     kept: Vec<String>,
 }

@@ -12,6 +12,7 @@ mod import;
 mod pause;
 mod retries;
 mod shovels;
+mod ties;
 mod topology;
 
 use axum::http::StatusCode;

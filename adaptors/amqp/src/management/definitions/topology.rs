@@ -13,10 +13,12 @@ use framegate_broker::{
 use framegate_management::{Error, Management};
 use futures_util::future::{join_all, try_join_all};
 use serde_json::Value;
+use tokio::task::coop::consume_budget;
 
 use super::document::{Findings, VhostEntries};
 use super::export::{DEFAULT_AGE, DEFAULT_BYTES};
 use super::files::origin;
+use super::ties::Ties;
 use super::{Objects, RESERVED_PREFIX, dialect, retries, unrestricted};
 use crate::client::SESSION_QUEUES;
 use crate::management::bindings::{destination, parse_binding};
@@ -86,7 +88,7 @@ impl Plan {
         if entries.keep_policies {
             let store = shard.broker().policies(&planner.plan.vhost);
             planner.kept_policies =
-                [PolicyKind::Regular, PolicyKind::Operator].map(|kind| store.list(kind)).concat();
+                Some([PolicyKind::Regular, PolicyKind::Operator].map(|kind| store.list(kind)).concat());
             planner.refuses_new_policies = shard.broker().has_messages(&planner.plan.vhost).await?;
         }
         planner.check("policy", &entries.policies, |p, entry| p.add_policy(PolicyKind::Regular, entry));
@@ -97,6 +99,7 @@ impl Plan {
         planner.check("queue", &entries.queues, Planner::add_queue);
         planner.check("binding", &entries.bindings, Planner::add_binding);
         planner.check_limits(shard, &current);
+        planner.check_ties().await;
         for (name, declared) in planner.queues {
             if matches!(declared, Declared::Stream(_)) && !planner.implicit_topics.contains(&name) {
                 planner.plan.streams.insert(name);
@@ -170,9 +173,10 @@ impl Declared {
 struct Planner<'a> {
     plan: Plan,
     default_type: QueueType,
-    /// The existing policies that must not be overwritten.
-    kept_policies: Vec<Policy>,
+    /// The existing policies, if they must not be overwritten.
+    kept_policies: Option<Vec<Policy>>,
     refuses_new_policies: bool,
+    ties: Ties,
     exchanges: HashMap<Name, ExchangeSpec>,
     queues: HashMap<Name, Declared>,
     /// The topics that were created on first use. They do not keep a queue from having their name.
@@ -232,8 +236,9 @@ impl<'a> Planner<'a> {
             invalid: HashSet::new(),
             plan,
             default_type: QueueType::default(),
-            kept_policies: Vec::new(),
+            kept_policies: None,
             refuses_new_policies: false,
+            ties: Ties::default(),
             findings,
             notes: Vec::new(),
         }
@@ -278,7 +283,10 @@ impl<'a> Planner<'a> {
         let policy = if entry.flag(LENIENT)? == Some(true) { policy } else { policy.strict() };
         self.notes
             .extend(policy.ignored_keys().into_iter().map(|key| format!("the key {key} is not enforced")));
-        match self.kept_policies.iter().find(|kept| kept.kind() == kind && kept.name() == policy.name()) {
+        let existing = self.kept_policies.as_deref().unwrap_or_default();
+        let kept = existing.iter().find(|kept| kept.kind() == kind && kept.name() == policy.name());
+        self.ties.add(&policy, self.kept_policies.is_some() && kept.is_none());
+        match kept {
             Some(kept) => self.note_if_different(
                 kept.is_lenient() == policy.is_lenient() && kept.clone().strict() == policy.strict(),
             ),
@@ -441,6 +449,23 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         Err(format!("{kind} '{missing}' does not exist, and the file does not define it"))
+    }
+
+    async fn check_ties(&mut self) {
+        for name in self.exchanges.keys() {
+            self.ties.check(&self.plan.vhost, name, None, self.findings);
+            consume_budget().await;
+        }
+        for (name, declared) in &self.queues {
+            let queue_type = match declared {
+                Declared::Queue(spec) if spec.properties.is_quorum() => QueueType::Quorum,
+                Declared::Queue(_) => QueueType::Classic,
+                Declared::Stream(_) if self.implicit_topics.contains(name) => continue,
+                Declared::Stream(_) => QueueType::Stream,
+            };
+            self.ties.check(&self.plan.vhost, name, Some(queue_type), self.findings);
+            consume_budget().await;
+        }
     }
 
     fn check_limits(&mut self, shard: &Management, current: &Objects) {

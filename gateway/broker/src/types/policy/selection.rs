@@ -26,6 +26,16 @@ impl ObjectClass {
     pub(super) const ALL: [Self; 5] =
         [Self::ClassicQueue, Self::QuorumQueue, Self::Stream, Self::Topic, Self::Exchange];
 
+    /// Returns the class of a queue of this type, or of an exchange for `None`.
+    fn of(queue_type: Option<QueueType>) -> Self {
+        match queue_type {
+            Some(QueueType::Classic) => Self::ClassicQueue,
+            Some(QueueType::Quorum) => Self::QuorumQueue,
+            Some(QueueType::Stream) => Self::Stream,
+            None => Self::Exchange,
+        }
+    }
+
     pub(super) fn queue_type(self) -> Option<QueueType> {
         match self {
             Self::ClassicQueue => Some(QueueType::Classic),
@@ -63,6 +73,50 @@ impl PolicySet {
             }
         }
         (selection.regular.is_some() || selection.operator.is_some()).then_some(selection)
+    }
+}
+
+impl Policy {
+    /// Returns whether the policy matches a queue of this type, or an exchange for `None`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn matches(&self, name: &str, queue_type: Option<QueueType>) -> bool {
+        self.covers(ObjectClass::of(queue_type)) && self.matches_name(name)
+    }
+
+    /// Returns two policies of one kind that [match](Self::matches) an object with the highest priority, and that
+    /// would affect it differently.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn find_tie<'a>(
+        policies: &'a [Self],
+        name: &str,
+        queue_type: Option<QueueType>,
+    ) -> Option<[&'a Self; 2]> {
+        let class = ObjectClass::of(queue_type);
+        for kind in [PolicyKind::Regular, PolicyKind::Operator] {
+            let (mut best, mut rival) = (None::<&Self>, None);
+            for policy in policies {
+                let is_outranked = best.is_some_and(|best| best.priority() > policy.priority());
+                if policy.kind() != kind || is_outranked || !policy.matches(name, queue_type) {
+                    continue;
+                }
+                match best {
+                    Some(best) if best.priority() == policy.priority() => {
+                        for key in PolicyKey::ALL {
+                            if best.value(key, class) != policy.value(key, class) {
+                                rival = Some(policy);
+                            }
+                        }
+                    }
+                    _ => (best, rival) = (Some(policy), None),
+                }
+            }
+            if let (Some(best), Some(rival)) = (best, rival) {
+                return Some([best, rival]);
+            }
+        }
+        None
     }
 }
 

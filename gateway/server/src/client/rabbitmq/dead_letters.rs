@@ -2,7 +2,8 @@
 //!
 //! Any difference counts, because too many settings can lose a dead letter to list the harmful ones.
 
-use framegate_broker::policy::{Applied, Policy, PolicyKind};
+use framegate_broker::QueueType;
+use framegate_broker::policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
 
 use super::Queue;
@@ -19,7 +20,7 @@ pub(super) struct Comparison<'a> {
     pub(super) is_scoped: bool,
     /// RabbitMQ's bindings. Unlike `file`, they include those of exclusive queues.
     pub(super) bindings: &'a [Value],
-    /// The entries that the import has kept, because they have other settings in framegate.
+    /// The entries that the import has kept, because they have other settings in framegate, or whose policies tie.
     pub(super) kept: &'a [Value],
 }
 
@@ -34,8 +35,8 @@ impl Comparison<'_> {
                     && let Some(fault) = blamed[node("queue", &queue.name)].as_str()
                 {
                     queue.refusal = Some(format!(
-                        "its dead letters depend on {fault}, which is not moved or has other settings, bindings \
-                         or policies in framegate; make it equal or unbind it in both servers, and repeat"
+                        "its dead letters depend on {fault}; make both servers equal and repeat or, if the \
+                         difference is harmless, move the queue with `framegate routes add --until-empty`"
                     ));
                 }
             }
@@ -47,9 +48,17 @@ impl Comparison<'_> {
         let vhost = queues[0].vhost.as_str();
         let is_own = |entry: &&Value| self.is_scoped || entry["vhost"] == vhost;
         let differing = self.differing_policies(vhost);
-        let differs = |kind: &str, name: &str| {
-            self.is_kept(kind, name, vhost)
-                || !Applied::for_queue(&differing, name, false).definition.is_empty()
+        let compare = |graph: &mut Graph, name: &str, queue_type: Option<QueueType>| {
+            let kind = if queue_type.is_some() { "queue" } else { "exchange" };
+            if self.is_kept(kind, name, vhost) {
+                graph.mark(node(kind, name), "has other settings in framegate, or policies that tie");
+            }
+            for policy in &differing {
+                if policy.matches(name, queue_type) {
+                    let reason = format!("matches the policy {:?} that differs", policy.name().as_str());
+                    graph.mark(node(kind, name), &reason);
+                }
+            }
         };
         let mut graph = Graph::default();
         // No export has the built-in exchanges.
@@ -63,7 +72,8 @@ impl Comparison<'_> {
         // An import removes no binding, so framegate may route where RabbitMQ no longer does.
         for binding in items(&self.existing["bindings"]) {
             if binding["vhost"] == vhost && known[binding_id(binding)].is_null() {
-                graph.faults.push(node("exchange", text(binding, "source")));
+                let reason = format!("is bound to {:?} only in framegate", text(binding, "destination"));
+                graph.mark(node("exchange", text(binding, "source")), &reason);
             }
         }
         for exchange in items(&self.file["exchanges"]).iter().filter(is_own) {
@@ -73,19 +83,18 @@ impl Comparison<'_> {
             }
         }
         for policy in items(&self.file["policies"]).iter().filter(is_own) {
-            if let Some(alternate) = policy["definition"]["alternate-exchange"].as_str() {
-                let matcher = matcher(policy, 0);
+            if let Some(alternate) = policy["definition"]["alternate-exchange"].as_str()
+                && let Some(matcher) = matcher(policy, policy)
+            {
                 for name in &exchanges {
-                    if !Applied::for_queue(matcher.as_slice(), name, false).definition.is_empty() {
+                    if matcher.matches(name, None) {
                         graph.link(node("exchange", name), node("exchange", alternate));
                     }
                 }
             }
         }
         for name in &exchanges {
-            if differs("exchange", name) {
-                graph.faults.push(node("exchange", name));
-            }
+            compare(&mut graph, name, None);
         }
         for queue in queues {
             let name = node("queue", &queue.name);
@@ -95,9 +104,10 @@ impl Comparison<'_> {
                 [Some(exchange), _] => graph.link(name.clone(), node("exchange", exchange)),
                 [None, _] => {}
             }
-            if queue.is_unfit || differs("queue", &queue.name) {
-                graph.faults.push(name);
+            if queue.is_unfit {
+                graph.mark(name, "is not moved");
             }
+            compare(&mut graph, &queue.name, Some(queue.kind));
         }
         graph
     }
@@ -114,19 +124,20 @@ impl Comparison<'_> {
             let noun = if kind == PolicyKind::Operator { "operator policy" } else { "policy" };
             let namesake = imported.iter().find(|other| other.0 == kind && other.1["name"] == entry["name"]);
             if namesake.is_none() || self.is_kept(noun, text(entry, "name"), vhost) {
-                matchers.extend(matcher(body, matchers.len()));
-                matchers.extend(namesake.and_then(|other| matcher(other.2, matchers.len())));
+                matchers.extend(matcher(entry, body));
+                matchers.extend(namesake.and_then(|other| matcher(entry, other.2)));
             }
         }
         matchers
     }
 }
 
-/// Returns a policy that applies to each name that the pattern of `body` matches, or to all if that is not understood.
-fn matcher(body: &Value, number: usize) -> Option<Policy> {
+/// Returns a policy that matches what `body` can match, whatever its keys. A pattern that is not understood matches
+/// every name.
+fn matcher(entry: &Value, body: &Value) -> Option<Policy> {
     let parse = |pattern: &str| {
-        let body = json!({"pattern": pattern, "definition": {"max-length": 0}});
-        Policy::from_json(PolicyKind::Regular, &number.to_string(), &body).ok()
+        let body = json!({"pattern": pattern, "apply-to": body["apply-to"], "definition": {"max-length": 0}});
+        Policy::from_json(PolicyKind::Regular, text(entry, "name"), &body).ok()
     };
     parse(text(body, "pattern")).or_else(|| parse(""))
 }
@@ -152,6 +163,8 @@ struct Graph {
     sources: Value,
     /// The nodes that would lose messages.
     faults: Vec<String>,
+    /// An object with the description of each fault.
+    reasons: Value,
 }
 
 impl Graph {
@@ -162,14 +175,21 @@ impl Graph {
         }
     }
 
-    /// Returns an object that maps each node to a fault that it leads to.
+    fn mark(&mut self, node: String, reason: &str) {
+        if self.reasons[&node].is_null() {
+            self.reasons[&node] = format!("{node}, which {reason}").into();
+            self.faults.push(node);
+        }
+    }
+
+    /// Returns an object that maps each node to the description of a fault that it leads to.
     fn blame(&self) -> Value {
         let mut blamed = Value::Null;
         for fault in &self.faults {
             let mut pending = vec![fault.as_str()];
             while let Some(node) = pending.pop() {
                 if blamed[node].is_null() {
-                    blamed[node] = fault.as_str().into();
+                    blamed[node] = self.reasons[fault].clone();
                     pending.extend(items(&self.sources[node]).iter().filter_map(Value::as_str));
                 }
             }

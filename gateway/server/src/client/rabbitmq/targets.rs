@@ -1,5 +1,6 @@
 //! Checks whether framegate's queue would lose messages that RabbitMQ's keeps.
 
+use framegate_broker::QueueType;
 use framegate_broker::policy::{Applied, Policy, PolicyError, PolicyKind};
 use serde_json::{Value, json};
 
@@ -89,7 +90,7 @@ impl Queue {
     /// Returns what [`Self::flaw_of`] needs of the queue that the import creates.
     fn as_imported(&self) -> Value {
         json!({
-            "arguments": {"x-queue-type": self.is_quorum.then_some("quorum")},
+            "arguments": {"x-queue-type": (self.kind == QueueType::Quorum).then_some("quorum")},
             "declared_arguments": self.arguments,
             "expires_ms": self.arguments["x-expires"],
             "dead_letter_exchange": self.arguments["x-dead-letter-exchange"],
@@ -110,6 +111,11 @@ impl Queue {
                     "a policy gives framegate's queue a shorter {key} of {ms} ms; change it and repeat"
                 ));
             }
+        }
+        if let Some(limit) = policy["delivery-limit"].as_u64().filter(|limit| *limit < self.delivery_limit) {
+            return Some(format!(
+                "a policy gives framegate's queue a lower delivery-limit of {limit}; change it and repeat"
+            ));
         }
         let exchange = target["dead_letter_exchange"].as_str().or(policy["dead-letter-exchange"].as_str());
         let key = target["dead_letter_key"].as_str().or(policy["dead-letter-routing-key"].as_str());
@@ -136,13 +142,15 @@ impl Queue {
             Some("declared with a shorter x-message-ttl")
         } else if is_below("expires_ms", self.expires_ms) {
             Some("declared with a shorter x-expires")
+        } else if is_below("delivery_limit", self.delivery_limit) {
+            Some("declared with a lower x-delivery-limit")
         } else if self.is_durable && target["durable"] == false {
             Some("transient")
         } else if self.dead_letters_at_least_once && strategy != Some("at-least-once") {
             Some("not set to dead-letter at least once")
         } else {
             // Only a quorum queue stores transient messages.
-            (self.is_quorum && target["arguments"]["x-queue-type"] != "quorum")
+            (self.kind == QueueType::Quorum && target["arguments"]["x-queue-type"] != "quorum")
                 .then_some("not a quorum queue")
         };
         if let Some(flaw) = flaw {
@@ -170,7 +178,8 @@ impl Queue {
         (self.left != Some(0)).then(|| {
             format!(
                 "a policy's message-ttl of {ms} ms would expire messages that are older than the policy; let \
-                 the queue drain in RabbitMQ, or remove the key in both servers, and repeat"
+                 the queue drain in RabbitMQ or, unless its messages must expire, remove the key in both servers, \
+                 and repeat"
             )
         })
     }

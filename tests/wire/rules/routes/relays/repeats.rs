@@ -196,6 +196,91 @@ fn dead_letter_check_finds_stale_bindings_lenient_policies_and_differences_beyon
 }
 
 #[test]
+fn policies_that_tie_are_refused_by_a_move_and_named_by_an_import() {
+    let policy = |name: &str, pattern: &str, apply_to: &str, priority: i64, definition: Value| json!({"vhost": "/", "name": name, "pattern": pattern, "apply-to": apply_to, "priority": priority, "definition": definition});
+    let length = |max: u64| json!({"max-length": max});
+    let alternate = json!({"alternate-exchange": "amq.fanout"});
+    let retry = json!({"x-dead-letter-exchange": "x"});
+    let binding = json!({"vhost": "/", "source": "x", "destination": "q", "destination_type": "queue"});
+    for (others, tied) in [
+        (vec![policy("b", "^q$", "queues", 0, length(9))], Some("queue 'q'")),
+        (vec![policy("b", "^x$", "exchanges", 0, alternate)], Some("exchange 'x'")),
+        (vec![policy("b", "^q$", "queues", 1, length(9))], None),
+        (vec![policy("b", "^q$", "queues", 0, length(5))], None),
+        (vec![policy("b", "^q$", "quorum_queues", 0, length(9))], None),
+        (vec![policy("b", "^x$", "exchanges", 0, length(9))], None),
+        (vec![policy("b", "^q$", "all", 0, length(9)), policy("c", "^q$", "all", 1, length(7))], None),
+    ] {
+        let (old, gateway) = (old_server(), Gateway::start());
+        let definitions = json!({
+            "policies": ([vec![policy("a", "", "all", 0, length(5))], others].concat()),
+            "exchanges": [{"vhost": "/", "name": "x", "type": "fanout"}],
+            "queues": [{"vhost": "/", "name": "q"}, {"vhost": "/", "name": "retry", "arguments": retry}],
+            "bindings": [binding],
+        });
+        let warnings = admin(&old, "POST /definitions", definitions.clone())["warnings"].to_string();
+        let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
+        let Some(object) = tied else {
+            assert!(code == Some(0) && !warnings.contains("both match"), "{warnings} {out} {error}");
+            continue;
+        };
+        let message = format!("{object} in vhost '/': the policies 'a' and 'b' both match with priority 0");
+        assert!(warnings.contains(&message), "{warnings}");
+        assert!(code == Some(1) && error.contains(&message), "{error}");
+        assert_eq!(get(&gateway, "/definitions")["policies"], json!([]));
+
+        admin(&gateway, "POST /definitions", definitions);
+        let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
+        assert!(
+            code == Some(1) && error.contains(&message) && out.contains("policies that tie"),
+            "{out} {error}"
+        );
+    }
+}
+
+#[test]
+fn a_policy_that_differs_stops_only_the_dead_letters_that_it_applies_to() {
+    let old = old_server();
+    let queue = json!({"vhost": "/", "name": "q", "arguments": {"x-dead-letter-exchange": "amq.fanout"}});
+    admin(&old, "POST /definitions", json!({"queues": [queue]}));
+    for (apply_to, is_refused) in
+        [("topics", false), ("quorum_queues", false), ("queues", true), ("exchanges", true)]
+    {
+        let gateway = Gateway::start();
+        let policy = json!({"pattern": "", "apply-to": apply_to, "definition": {"max-length": 9}});
+        admin(&gateway, "PUT /policies/cap", policy);
+        let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
+        let is_named = out.contains("matches the policy \"cap\" that differs");
+        assert_eq!((code, is_named), (Some(is_refused.into()), is_refused), "{apply_to}: {out} {error}");
+    }
+}
+
+#[test]
+fn a_queue_is_not_moved_into_one_with_a_lower_delivery_limit() {
+    let (old, gateway) = (old_server(), Gateway::start());
+    let queue = |name: &str, limit: Option<i64>| {
+        let mut queue = json!({"vhost": "/", "name": name, "arguments": {"x-queue-type": "quorum"}});
+        if let Some(limit) = limit {
+            queue["arguments"]["x-delivery-limit"] = limit.into();
+        }
+        queue
+    };
+    let sources =
+        [queue("lower", None), queue("unlimited", Some(-1)), queue("default", None), queue("ruled", None)];
+    admin(&old, "POST /definitions", json!({"queues": sources}));
+    let targets = [queue("lower", Some(19)), queue("unlimited", Some(20)), queue("default", Some(20))];
+    admin(&gateway, "POST /definitions", json!({"queues": targets}));
+    admin(&gateway, "PUT /policies/p", json!({"pattern": "ruled", "definition": {"delivery-limit": 3}}));
+    let (_, out, error) = import(&old, &gateway, &["--move-messages", "--json"]);
+    let report: Value = serde_json::from_str(&out).expect(&error);
+    for row in report["queues"].as_array().expect("rows") {
+        let result = row["result"].as_str().unwrap_or_default();
+        assert_eq!(result.contains("delivery-limit"), row["queue"] != "default", "{row}");
+    }
+    assert_eq!(report["queues"].as_array().map(Vec::len), Some(4));
+}
+
+#[test]
 fn a_running_move_stops_when_its_target_becomes_unfit() {
     let (old, gateway) = (old_server(), Gateway::start());
     fill(connect(&old, "/"), "q", &numbered(5));

@@ -1,5 +1,7 @@
 //! An imported shovel starts, overflows and finishes as RabbitMQ's does.
 
+use harness::gateway::run;
+use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
@@ -145,6 +147,35 @@ fn a_shovel_does_not_gain_the_permissions_of_the_importer() {
 }
 
 #[test]
+fn a_shovel_whose_url_leads_back_through_a_binding_is_blocked() {
+    for (end, key, is_cycle) in
+        [("dest-uri", None, true), ("src-uri", Some("in"), true), ("dest-uri", Some("out"), false)]
+    {
+        let gateway = Gateway::start();
+        let queues = ["in", "out"].map(|name| json!({"vhost": "/", "name": name}));
+        let bindings = ["in", "out"].map(|name| {
+            json!({"vhost": "/", "source": "amq.direct", "destination": name, "destination_type": "queue", "routing_key": name})
+        });
+        admin(&gateway, "POST /definitions", json!({"queues": queues, "bindings": bindings}));
+        publish(connect(&gateway, "/"), "amq.direct", "in", &numbered(3));
+        let mut bridge = shovel("r", "in", "amq.direct", "never");
+        bridge["value"][end] = url(&gateway).into();
+        if let Some(key) = key {
+            bridge["value"]["dest-exchange-key"] = key.into();
+        }
+        assert_eq!(import(&gateway, &[bridge]), json!([]));
+        if is_cycle {
+            wait_for_error(&gateway, "its target exchange routes to its source queue");
+            assert_eq!(get(&gateway, "/routes")["routes"][0]["forwarded"], 0);
+            admin(&gateway, "DELETE /routes/r", Value::Null);
+        }
+        let holder = if is_cycle { "in" } else { "out" };
+        wait_for_ready(&gateway, holder, 3);
+        assert_eq!(contents(connect(&gateway, "/"), holder), numbered(3));
+    }
+}
+
+#[test]
 fn shovels_that_form_a_cycle_through_a_url_of_this_server_are_blocked() {
     for back in [None, Some(shovel("back", "b", "a", "never"))] {
         let gateway = Gateway::start();
@@ -196,5 +227,41 @@ fn relay_connections_have_distinct_names() {
     });
     for row in &rows {
         assert_eq!(rows.iter().filter(|other| other["name"] == row["name"]).count(), 1, "{row}");
+    }
+}
+
+#[test]
+fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
+    let (upstream, gateway) = (Gateway::start(), Gateway::start());
+    let mut shovels = ["local", "pull", "listed", "push"].map(|name| shovel(name, name, "q", "never"));
+    shovels[0]["value"]["src-uri"] = "amqp://?heartbeat=5".into();
+    shovels[1]["value"]["src-uri"] = url(&upstream).into();
+    shovels[2]["value"]["src-uri"] = json!([url(&upstream)]);
+    shovels[3]["value"]["dest-uri"] = url(&upstream).into();
+    let rabbit = Receiver::with(move |request| {
+        let body =
+            if request.path == "/api/definitions" { json!({"parameters": shovels}) } else { json!([]) };
+        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
+    });
+    let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+    for (flags, expected, advice) in [
+        (&[][..], &["local", "push"][..], "skipped until --move-messages"),
+        (
+            &["--move-messages", "--broker-url", &url(&upstream)],
+            &["listed", "local", "pull", "push"],
+            "it runs in both",
+        ),
+    ] {
+        let args = [&["import", "rabbitmq", "--from", &from, "--url", &to], flags].concat();
+        let (code, _, error) = run(&args, &[], gateway.home());
+        assert_eq!(code, Some(0), "{error}");
+        assert!(error.contains(&format!("shovel \"pull\" in vhost \"/\": {advice}")), "{error}");
+        assert!(error.contains("shovel \"push\"") && !error.contains("shovel \"local\""), "{error}");
+        let routes = get(&gateway, "/routes")["routes"].take();
+        let mut names = Vec::from_iter(
+            routes.as_array().expect("a list").iter().filter_map(|route| route["name"].as_str()),
+        );
+        names.sort_unstable();
+        assert_eq!(names, expected);
     }
 }
