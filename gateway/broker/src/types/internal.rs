@@ -81,6 +81,9 @@ impl InternalQueue {
 /// Clients cannot create queues or exchanges whose names have this prefix.
 pub(crate) const RESERVED_PREFIX: &str = "amq.";
 
+/// The prefix of the queues behind direct reply-to, which clients do not regard as queues.
+pub(crate) const DIRECT_REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
+
 /// The hidden queue in each vhost that holds messages for delayed exchanges until they are due.
 pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
 

@@ -1,7 +1,8 @@
 //! Policies that are set over the admin API, as AMQP and HTTP clients see them.
 
 use harness::amqp_spec::{
-    BASIC_ACK, BASIC_NACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, DURABLE, PERSISTENT, QUEUE_DECLARE_OK,
+    BASIC_ACK, BASIC_CONSUME, BASIC_CONSUME_OK, BASIC_NACK, CONFIRM_SELECT, CONFIRM_SELECT_OK, DURABLE,
+    NO_ACK, PERSISTENT, QUEUE_DECLARE_OK,
 };
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::{Gateway, http, wait_until};
@@ -123,4 +124,23 @@ fn the_retention_of_a_topic_changes_by_policy_and_in_place() {
         Some(get(&gateway, "topics/t")).filter(|topic| topic["first_offset"] == 2)
     });
     assert_eq!((&topic["age_ms_max"], &topic["bytes_max"]), (&json!(172_800_000), &json!(1_000_000)));
+}
+
+#[test]
+fn only_operator_policies_apply_to_direct_replies() {
+    let gateway = Gateway::start();
+    put_policy(&gateway, "policies/early", "", json!({ "max-length": 1 }));
+    let mut caller = connect(&gateway);
+    caller.send_method(
+        1,
+        BASIC_CONSUME,
+        args().short(0).text("amq.rabbitmq.reply-to").text("").octet(NO_ACK).table(&[]),
+    );
+    caller.expect_method(BASIC_CONSUME_OK);
+    let name = get(&gateway, "queues")["queues"][0]["name"].as_str().expect("a reply queue").to_owned();
+    let limits = || get(&gateway, &format!("queues/{name}"))["effective_policy"].take();
+    assert_eq!(limits()["max-length"], Value::Null);
+    put_policy(&gateway, "policies/early", "", json!({ "message-ttl": 1 }));
+    put_policy(&gateway, "operator-policies/cap", "", json!({ "max-length": 9 }));
+    assert_eq!(limits(), json!({ "max-length": 9 }));
 }

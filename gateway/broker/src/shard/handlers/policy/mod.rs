@@ -20,7 +20,7 @@ use crate::types::arguments::POLICY_EXEMPT;
 use crate::types::definition::TopicSpec;
 use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, TopicId};
-use crate::types::internal::{is_internal, is_local_relay_queue, is_remote_relay_queue};
+use crate::types::internal::{DIRECT_REPLY_PREFIX, is_internal, is_local_relay_queue, is_remote_relay_queue};
 use crate::types::name::Name;
 use crate::types::policy::{ObjectClass, Selection};
 use crate::types::properties::QueueProperties;
@@ -125,8 +125,9 @@ fn install(
 ) {
     store::save_outcomes(shard, vhost, subject);
     let (kind, name) = &subject.object;
-    // A relay's queue is the backlog of a route, which only the operator's caps limit.
+    // These queues are the backlog of a route or of a caller, which only the operator's caps limit.
     let is_backlog = matches!(target, Target::Queue(id) if is_local_relay_queue(name)
+        || name.starts_with(DIRECT_REPLY_PREFIX)
         || (is_remote_relay_queue(name) && restrictions::applies(shard, *id, POLICY_EXEMPT)));
     let selection = if is_backlog { selection.and_then(Selection::without_regular) } else { selection };
     if !shard.ctx.shared.policies.select(vhost, *kind, name, selection.as_ref()) {
