@@ -172,7 +172,7 @@ fn delay(value: &Value<'_>, state: &ServerState) -> u64 {
 }
 
 /// Parses a TTL given as decimal milliseconds.
-fn expiration(short: Short<'_>) -> Result<u64, InvalidMessage> {
+pub(crate) fn expiration(short: Short<'_>) -> Result<u64, InvalidMessage> {
     let value = String::from_utf8_lossy(short.0).into_owned();
     let reject = |value: String, reason: String| Err(InvalidMessage::Expiration { value, reason });
     match value.parse::<i128>() {

@@ -5,7 +5,7 @@ use framegate_broker::InternalQueue;
 
 use crate::adaptor::REPLY_TO;
 use crate::codec::{Entry, Properties, Table, TableWriter};
-use crate::incoming::is_key_list;
+use crate::incoming::{expiration, is_key_list};
 
 /// Moves what the target would refuse or act on to `x-original-` headers. `user` is the login at a remote
 /// broker. Returns `None` if the properties need no change.
@@ -17,12 +17,18 @@ pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
             || str::from_utf8(id.0).is_ok_and(InternalQueue::exists)
     });
     let reply_to = properties.reply_to.take_if(|address| address.0 == REPLY_TO);
+    // RabbitMQ derives a longer one than it accepts from the expiry of an MQTT message.
+    let ttl = properties.expiration.take_if(|ttl| expiration(*ttl).is_err());
     let new_name = |entry: &Entry<'_>| match entry.key {
         b"CC" if user.is_some() || !is_key_list(&entry.value) => Some("x-original-cc"),
         b"BCC" => Some("x-original-bcc"),
         _ => None,
     };
-    let moved = [("x-original-user-id", other_user), ("x-original-reply-to", reply_to)];
+    let moved = [
+        ("x-original-user-id", other_user),
+        ("x-original-reply-to", reply_to),
+        ("x-original-expiration", ttl),
+    ];
     let mut added: Vec<&str> = headers.iter().filter_map(|entry| new_name(&entry)).collect();
     added.extend(moved.iter().filter_map(|(name, value)| value.map(|_| *name)));
     if added.is_empty() {
@@ -48,4 +54,25 @@ pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
     let (headers, mut out) = (Table::parse(table.get(4..)?).ok(), BytesMut::new());
     Properties { headers, ..properties }.put(&mut out);
     Some(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{Short, Value};
+
+    #[test]
+    fn an_expiration_above_ten_years_becomes_a_header() {
+        let adapt = |ttl| {
+            let mut encoded = BytesMut::new();
+            Properties { expiration: Some(Short::text(ttl)), ..Properties::default() }.put(&mut encoded);
+            adapt(&encoded, None)
+        };
+        assert_eq!(adapt("315360000000"), None);
+        let adapted = adapt("315360000001").unwrap();
+        let properties = Properties::parse(&adapted).unwrap();
+        assert!(properties.expiration.is_none());
+        let header = properties.headers.unwrap().get("x-original-expiration");
+        assert_eq!(header, Some(Value::Str(b"315360000001")));
+    }
 }

@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use self::dead_letters::Comparison;
-use self::warnings::{hold_back_shovels, warn_about_delays, warn_about_routing};
 use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
@@ -130,7 +129,7 @@ pub(crate) fn import(
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let mut file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
-    hold_back_shovels(&mut file, vhost.as_deref(), args.move_messages);
+    warnings::hold_back_shovels(&mut file, vhost.as_deref(), args.move_messages);
     let list = |with_policies| list_queues(&rabbit, scope.as_deref().unwrap_or_default(), with_policies);
     let mut moves = None;
     if args.move_messages {
@@ -145,7 +144,8 @@ pub(crate) fn import(
         };
         if queues.iter().any(is_timed) {
             wait_for_counts();
-            queues = list(true)?;
+            let earlier = std::mem::replace(&mut queues, list(true)?);
+            warnings::vanished(&earlier, &queues);
             // Without statistics, the request fails, and only unacknowledged messages reveal a consumer.
             let consumers =
                 read(&format!("consumers{}", scope.as_deref().unwrap_or_default())).unwrap_or_default();
@@ -156,10 +156,12 @@ pub(crate) fn import(
             }
         }
         moves = Some((url, queues));
-        warn_about_delays(&file, vhost.as_deref());
+        warnings::delays(&file, vhost.as_deref());
+    } else {
+        warnings::expiry(&file);
     }
-
-    warn_about_routing(&file, vhost.as_deref(), moves.as_ref().map_or(&[][..], |(_, queues)| queues));
+    warnings::streams(&file);
+    warnings::routing(&file, vhost.as_deref(), moves.as_ref().map_or(&[][..], |(_, queues)| queues));
 
     // The first imported user ends anonymous access, so the command goes on as RabbitMQ's user.
     let admin = Admin::for_vhost(target)?.or_login(login);
@@ -181,7 +183,13 @@ pub(crate) fn import(
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
     let admin = admin.or_login(login);
-    let existing = server.or_login(login).get("definitions")?;
+    let existing = server.or_login(login).get("definitions").map_err(|mut error| {
+        if !dry_run {
+            error.message +=
+                "; the definitions were imported, and RabbitMQ's passwords now apply to its users";
+        }
+        error
+    })?;
     targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
     if queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
         let bindings = read(&format!("bindings{}", scope.as_deref().unwrap_or_default()))?;

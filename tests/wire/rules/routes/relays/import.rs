@@ -1,5 +1,7 @@
 //! Imported shovels, and `framegate import rabbitmq --from`. A framegate serves RabbitMQ's management API.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use harness::amqp_spec::{AUTO_DELETE, DURABLE, EXCLUSIVE, QUEUE_DECLARE_OK};
 use harness::gateway::run;
 use harness::receiver::{Reaction, Receiver};
@@ -299,6 +301,29 @@ fn policies_are_compared_although_the_list_of_queues_omits_them() {
         let row = report["queues"].as_array().into_iter().flatten().find(|row| row["queue"] == queue);
         assert!(row.is_some_and(|row| row["result"].to_string().contains(result)), "{queue}: {out}");
     }
+}
+
+#[test]
+fn a_queue_that_expires_while_the_command_waits_is_named() {
+    let gateway = Gateway::start();
+    let is_first = AtomicBool::new(true);
+    let rabbit = Receiver::with(move |request| {
+        let body = match request.path.split('?').next().unwrap_or_default() {
+            "/api/queues" if is_first.swap(false, Ordering::Relaxed) => {
+                json!([{"vhost": "/", "name": "q", "messages": 5, "arguments": {"x-expires": 5000}}])
+            }
+            "/api/queues" => json!([]),
+            _ => json!({"queues": []}),
+        };
+        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
+    });
+    let [from, unused] =
+        ["http", "amqp"].map(|scheme| format!("{scheme}://guest:guest@{}", rabbit.address()));
+    let to = gateway.address("http");
+    let args =
+        ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &unused];
+    let (_, _, error) = run(&args, &[], gateway.home());
+    assert!(error.contains(r#"queue "q" in vhost "/": it has expired"#), "{error}");
 }
 
 #[test]
