@@ -224,10 +224,11 @@ fn an_import_names_the_exchanges_that_hash_differently() {
 fn an_import_warns_of_queues_that_expire_and_of_streams() {
     let queue = |arguments: Value| json!({"queues": [{"vhost": "/", "name": "n", "arguments": arguments}]});
     let policy = json!({"vhost": "/", "name": "n", "pattern": "", "definition": {"expires": 600_000}});
+    let cap = json!({"vhost": "/", "name": "n", "component": "operator_policy", "value": policy});
     for (definitions, warning) in [
         (queue(json!({"x-expires": 600_000})), r#"queue "n": unused queues expire"#),
         (json!({"policies": [policy]}), r#"policy "n": unused queues expire"#),
-        (json!({"operator_policies": [policy]}), r#"operator policy "n": unused queues expire"#),
+        (json!({"parameters": [cap]}), r#"operator policy "n": unused queues expire"#),
         (queue(json!({"x-queue-type": "stream"})), r#"queue "n": streams are topics here"#),
     ] {
         let (gateway, old) = (Gateway::start(), start_old());
