@@ -4,6 +4,7 @@
 //! fixed names, so they outlive this command, and a second run takes them over.
 
 mod dead_letters;
+mod shovels;
 mod targets;
 mod warnings;
 
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use self::dead_letters::Comparison;
+use self::shovels::Shovel;
 use super::admin::{Admin, path, without_nulls};
 use super::api::{Api, segment};
 use super::output::Format::{Left, Right};
@@ -95,7 +97,7 @@ struct Queue {
     is_skipped: bool,
     /// Whether framegate's queue would lose the dead letters of other queues.
     is_unfit: bool,
-    /// Why its own dead letters forbid the move.
+    /// Why its own dead letters, or a shovel that reads from it, forbid the move.
     refusal: Option<String>,
     moved: u64,
     /// The route's counter at the last poll. It starts again when the server does.
@@ -129,7 +131,11 @@ pub(crate) fn import(
     let scope = vhost.as_deref().map(|vhost| format!("/{}", segment(vhost)));
     let read = |path: &str| read(&rabbit, &format!("/api/{path}"));
     let mut file = read(&format!("definitions{}", scope.as_deref().unwrap_or_default()))?;
-    warnings::hold_back_shovels(&mut file, vhost.as_deref(), args.move_messages);
+    let shovels = Shovel::list(&file, vhost.as_deref());
+    // A dry run starts nothing, and so can check them at once.
+    if !(dry_run && args.move_messages) {
+        Shovel::hold_back(&mut file);
+    }
     let list = |with_policies| list_queues(&rabbit, scope.as_deref().unwrap_or_default(), with_policies);
     let mut moves = None;
     if args.move_messages {
@@ -180,6 +186,7 @@ pub(crate) fn import(
         _ => send(&admin, &file)?,
     };
     let Some((url, mut queues)) = moves else {
+        shovels::select(&shovels, None);
         return admin.show(&report, |report| definitions::format_report(report, dry_run));
     };
     let admin = admin.or_login(login);
@@ -191,11 +198,16 @@ pub(crate) fn import(
         error
     })?;
     targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
-    if queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
+    if !shovels.is_empty() || queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
         let bindings = read(&format!("bindings{}", scope.as_deref().unwrap_or_default()))?;
         let (bindings, kept) = (items(&bindings), items(&report["kept"]));
-        Comparison { existing: &existing, file: &file, is_scoped: vhost.is_some(), bindings, kept }
-            .check(&mut queues);
+        let blamed =
+            Comparison { existing: &existing, file: &file, is_scoped: vhost.is_some(), bindings, kept }
+                .check(&mut queues, &shovels);
+        let due = shovels::select(&shovels, Some(&blamed));
+        if !dry_run && !due.is_empty() {
+            send(&admin, &json!({"parameters": due}))?;
+        }
     }
     if dry_run {
         for queue in queues.iter_mut().filter(|queue| queue.result.is_none()) {

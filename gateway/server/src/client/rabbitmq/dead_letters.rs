@@ -1,4 +1,4 @@
-//! Holds back the queues whose dead letters could take another course in framegate.
+//! Holds back the queues whose dead letters or shovelled messages could take another course in framegate.
 //!
 //! Any difference counts, because too many settings can lose a dead letter to list the harmful ones.
 
@@ -7,6 +7,7 @@ use framegate_broker::policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
 
 use super::Queue;
+use super::shovels::Shovel;
 use super::targets::policy_entries;
 use crate::client::output::items;
 
@@ -25,27 +26,44 @@ pub(super) struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Refuses each queue that dead-letters, if it or anything that its dead letters can reach differs or is unfit.
-    /// Routing keys are ignored, because those of the messages are unknown.
-    pub(super) fn check(&self, queues: &mut [Queue]) {
+    /// Refuses each queue that dead-letters or that a shovel reads from, if it or anything that its messages can reach
+    /// differs or is unfit. Routing keys are ignored, because those of the messages are unknown.
+    ///
+    /// Returns an object that maps each such [`node`] to its fault.
+    pub(super) fn check(&self, queues: &mut [Queue], shovels: &[Shovel]) -> Value {
+        let mut graph = Graph::default();
         for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
-            let blamed = self.graph(queues).blame();
-            for queue in queues {
-                if queue.dead_letter_target[0].is_some()
-                    && let Some(fault) = blamed[node("queue", &queue.name)].as_str()
-                {
-                    queue.refusal = Some(format!(
-                        "its dead letters depend on {fault}; make both servers equal and repeat or, if the \
-                         difference is harmless, move the queue with `framegate routes add --until-empty`"
-                    ));
-                }
+            self.add_vhost(&mut graph, queues);
+        }
+        let mut shovelled = Value::Null;
+        for shovel in shovels {
+            if let (Some(source), Some(target)) = (&shovel.source, &shovel.target) {
+                graph.link(source.clone(), target.clone());
+                shovelled[source] = true.into();
             }
         }
+        let blamed = graph.blame();
+        for queue in queues {
+            let name = node(&queue.vhost, "queue", &queue.name);
+            let messages = match (&queue.dead_letter_target[0], shovelled[&name].is_null()) {
+                (Some(_), _) => "dead letters",
+                (None, false) => "shovelled messages",
+                (None, true) => continue,
+            };
+            queue.refusal = blamed[name].as_str().map(|fault| {
+                format!(
+                    "its {messages} depend on {fault}; make both servers equal and repeat or, if the difference \
+                     is harmless, move the queue with `framegate routes add --until-empty`"
+                )
+            });
+        }
+        blamed
     }
 
-    /// Returns the graph of the vhost that has these queues.
-    fn graph(&self, queues: &[Queue]) -> Graph {
+    /// Adds the vhost that has these queues.
+    fn add_vhost(&self, graph: &mut Graph, queues: &[Queue]) {
         let vhost = queues[0].vhost.as_str();
+        let node = |kind: &str, name: &str| node(vhost, kind, name);
         let is_own = |entry: &&Value| self.is_scoped || entry["vhost"] == vhost;
         let differing = self.differing_policies(vhost);
         let compare = |graph: &mut Graph, name: &str, queue_type: Option<QueueType>| {
@@ -60,7 +78,6 @@ impl Comparison<'_> {
                 }
             }
         };
-        let mut graph = Graph::default();
         // No export has the built-in exchanges.
         let mut exchanges = vec!["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
         let mut known = Value::Null;
@@ -94,7 +111,7 @@ impl Comparison<'_> {
             }
         }
         for name in &exchanges {
-            compare(&mut graph, name, None);
+            compare(graph, name, None);
         }
         for queue in queues {
             let name = node("queue", &queue.name);
@@ -107,9 +124,8 @@ impl Comparison<'_> {
             if queue.is_unfit {
                 graph.mark(name, "is not moved");
             }
-            compare(&mut graph, &queue.name, Some(queue.kind));
+            compare(graph, &queue.name, Some(queue.kind));
         }
-        graph
     }
 
     fn is_kept(&self, kind: &str, name: &str, vhost: &str) -> bool {
@@ -143,7 +159,7 @@ fn matcher(entry: &Value, body: &Value) -> Option<Policy> {
 }
 
 fn binding_id(binding: &Value) -> String {
-    let destination = node(text(binding, "destination_type"), text(binding, "destination"));
+    let destination = node("", text(binding, "destination_type"), text(binding, "destination"));
     format!("{} {destination} {}", binding["source"], binding["routing_key"])
 }
 
@@ -152,11 +168,11 @@ fn text<'a>(entry: &'a Value, key: &str) -> &'a str {
 }
 
 /// Names an exchange or a queue, for the graph and for the user.
-fn node(kind: &str, name: &str) -> String {
-    format!("{kind} {name:?}")
+pub(super) fn node(vhost: &str, kind: &str, name: &str) -> String {
+    format!("{kind} {name:?} in vhost {vhost:?}")
 }
 
-/// The paths that messages can take in one vhost.
+/// The paths that messages can take.
 #[derive(Default)]
 struct Graph {
     /// An object with the array of each node's sources.

@@ -80,34 +80,3 @@ pub(super) fn vanished(earlier: &[Queue], later: &[Queue]) {
         }
     }
 }
-
-/// Names the shovels that connect to a host. Before the cutover, it removes those that read from one: their copies
-/// would take messages from RabbitMQ's shovels, into queues that nothing consumes yet.
-pub(super) fn hold_back_shovels(file: &mut Value, vhost: Option<&str>, is_cutover: bool) {
-    let Some(parameters) = file.get_mut("parameters").and_then(Value::as_array_mut) else { return };
-    for parameter in std::mem::take(parameters) {
-        let [has_remote_source, has_remote_target] = ["src-uri", "dest-uri"]
-            .map(|key| parameter["component"] == "shovel" && has_host(&parameter["value"][key]));
-        let is_skipped = has_remote_source && !is_cutover;
-        if has_remote_source || has_remote_target {
-            let advice = if is_skipped {
-                "skipped until --move-messages, because it would take messages from RabbitMQ's shovel"
-            } else {
-                "it runs in both servers; delete RabbitMQ's after the cutover, and framegate's route if it connects \
-                 the two"
-            };
-            let vhost = parameter["vhost"].as_str().or(vhost).unwrap_or_default();
-            terminal::warn(format_args!("shovel {} in vhost {vhost:?}: {advice}", parameter["name"]));
-        }
-        if !is_skipped {
-            parameters.push(parameter);
-        }
-    }
-}
-
-/// Returns whether a shovel's URI, or the first of a list, leaves its own server.
-fn has_host(uris: &Value) -> bool {
-    let uri = uris.as_str().or(uris[0].as_str()).unwrap_or_default();
-    let authority = uri.split(['/', '?']).nth(2).unwrap_or_default();
-    !authority.is_empty() && !authority.ends_with('@')
-}

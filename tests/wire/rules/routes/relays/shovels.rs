@@ -265,3 +265,47 @@ fn a_shovel_that_reads_from_a_host_is_copied_only_at_the_cutover() {
         assert_eq!(names, expected);
     }
 }
+
+#[test]
+fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
+    let (upstream, gateway) = (Gateway::start(), Gateway::start());
+    let short = json!({"vhost": "a/b", "name": "out", "arguments": {"x-message-ttl": 1}});
+    admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "a/b"}], "queues": [short]}));
+    let mut shovels = [("due", "out"), ("refused", "out"), ("safe", "good")]
+        .map(|(from, to)| shovel(from, from, to, "never"));
+    for shovel in &mut shovels[..2] {
+        shovel["value"]["dest-uri"] = "amqp:///a%2Fb".into();
+    }
+    for shovel in &mut shovels[1..] {
+        shovel["value"]["src-uri"] = url(&upstream).into();
+    }
+    let retry = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "due"});
+    let queues = [("/", "due", json!({})), ("/", "retry", retry), ("a/b", "out", json!({}))]
+        .map(|(vhost, name, arguments)| json!({"vhost": vhost, "name": name, "arguments": arguments, "messages": 0}));
+    let rabbit = Receiver::with(move |request| {
+        let body = match request.path.split('?').next().unwrap_or_default() {
+            "/api/definitions" => json!({"queues": queues, "parameters": shovels}),
+            "/api/queues" => json!(queues),
+            _ => json!([]),
+        };
+        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
+    });
+    let (from, to, broker) =
+        (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"), url(&upstream));
+    let args =
+        ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &broker];
+    let (code, out, error) = run(&args, &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    let fault = r#"depend on queue "out" in vhost "a/b""#;
+    assert!(
+        out.contains(&format!("dead letters {fault}"))
+            && out.contains(&format!("shovelled messages {fault}")),
+        "{out}"
+    );
+    assert!(
+        error.contains(&format!(r#""refused" in vhost "/": skipped, because its messages {fault}"#)),
+        "{error}"
+    );
+    let routes = get(&gateway, "/routes").to_string();
+    assert!(routes.contains("safe") && !routes.contains("refused"), "{routes}");
+}
