@@ -8,6 +8,8 @@ use framegate_adaptor_api::CREDENTIAL_BYTES_MAX;
 pub(crate) const CHANNELS_MAX: u16 = 2047;
 /// The default `frame_max`.
 pub(crate) const FRAME_BYTES_MAX: u32 = 131_072;
+/// The largest `frame_max` that can be configured.
+pub(crate) const FRAME_BYTES_CEILING: u32 = 16 * 1024 * 1024;
 /// The frame limit before tuning: the longest token, and the protocol's minimum for the client properties.
 pub(crate) const INITIAL_FRAME_BYTES_MAX: usize = CREDENTIAL_BYTES_MAX + 4096;
 /// The default heartbeat interval in seconds.

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::codec::FRAME_MIN_BYTES;
 use crate::limits::{
-    ACK_TIMEOUT, ACK_TIMEOUT_MS_MAX, CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S, LOGIN_REFUSAL_DELAY,
+    ACK_TIMEOUT, ACK_TIMEOUT_MS_MAX, CHANNELS_MAX, FRAME_BYTES_CEILING, FRAME_BYTES_MAX, HEARTBEAT_S,
+    LOGIN_REFUSAL_DELAY,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +45,8 @@ impl Settings {
             match setting.key {
                 "channel_max" => settings.channel_max = setting.number(1, 65_535)? as u16,
                 "frame_bytes_max" => {
-                    settings.frame_max = setting.number(FRAME_MIN_BYTES.into(), 16 * 1024 * 1024)? as u32;
+                    settings.frame_max =
+                        setting.number(FRAME_MIN_BYTES.into(), FRAME_BYTES_CEILING.into())? as u32;
                 }
                 "heartbeat_s" => settings.heartbeat_s = setting.number(0, 65_535)? as u16,
                 "login_refusal_delay_ms" => {

@@ -17,8 +17,10 @@ use crate::codec::{
     BASIC, ContentHeader, FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameType, HEARTBEAT, Long, Method,
     PROTOCOL_HEADER, ParsedFrame, Short, Table, TableWriter, next_frame, put_frame, put_method,
 };
-use crate::limits::FRAME_BYTES_MAX;
+use crate::limits::{FRAME_BYTES_CEILING, FRAME_BYTES_MAX};
 
+/// The largest body or frame that is read, which is the most that RabbitMQ can be configured to accept.
+pub(super) const BODY_BYTES_MAX: u64 = 512 * 1024 * 1024;
 const CHANNEL: u16 = 1;
 const READ_BYTES: usize = 64 * 1024;
 /// A peer that is silent for this many heartbeat intervals is dead.
@@ -143,8 +145,8 @@ impl Connection {
         let Ok(Method::ConnectionTune { frame_max, .. }) = Method::decode(&self.reply().await?) else {
             return Err("the broker did not accept the login".to_owned().into());
         };
-        let frame_max = if frame_max == 0 { FRAME_BYTES_MAX } else { frame_max };
-        let frame_max = frame_max.clamp(FRAME_MIN_BYTES, FRAME_BYTES_MAX);
+        let frame_max = if frame_max == 0 { FRAME_BYTES_CEILING } else { frame_max };
+        let frame_max = frame_max.clamp(FRAME_MIN_BYTES, FRAME_BYTES_CEILING);
         self.frame_max = frame_max as usize;
         let tune = Method::ConnectionTuneOk { channel_max: CHANNEL, frame_max, heartbeat: login.heartbeat_s };
         put_method(&mut self.output, 0, &tune);
@@ -282,7 +284,8 @@ impl Connection {
     pub(super) fn next(&mut self) -> Result<Option<Input<'_>>, Closed> {
         let (kind, bytes) = loop {
             self.input.advance(std::mem::take(&mut self.returned));
-            let (kind, payload, bytes) = match next_frame(&self.input, self.frame_max) {
+            // RabbitMQ exceeds `frame_max` if it has added headers, and reconnecting would use up its delivery limit.
+            let (kind, payload, bytes) = match next_frame(&self.input, BODY_BYTES_MAX as usize) {
                 ParsedFrame::Complete { kind, payload, bytes, .. } => (kind, payload, bytes),
                 ParsedFrame::Partial { .. } => return Ok(None),
                 ParsedFrame::Invalid(_) => {

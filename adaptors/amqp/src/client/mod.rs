@@ -1,11 +1,12 @@
 //! The AMQP client with which routes reach exchanges, other vhosts and other brokers.
 //!
-//! `url` and `tls` open a stream, `connection` speaks the protocol on it, and `endpoints` prepares a source
-//! or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
+//! `url` and `tls` open a stream, `connection` speaks the protocol on it, `end` renews it, and `endpoints` prepares
+//! a source or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
 //! `probe` tests a target that has refused a message, `original` renames what it would refuse, and `place`
 //! recognizes a vhost behind different URLs.
 
 mod connection;
+mod end;
 mod endpoints;
 mod original;
 pub(crate) mod place;

@@ -4,24 +4,22 @@
 //! acknowledgements overlap, up to the route's prefetch.
 
 use std::future::poll_fn;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::Name;
 use framegate_broker::routes::relay::{AS_PUBLISHED, Location, NO_PROBE, Relay, Task};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use super::connection::{Closed, Connection, Input};
+use super::connection::{BODY_BYTES_MAX, Closed, Connection, Input};
+use super::end::End;
 use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
 use super::original::adapt;
 use super::window::{Message, Window};
 use super::{place, probe};
 use crate::codec::{Method, Short, properties_bytes_max};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The longest delay before a refused message is retried. Each attempt can leave a copy in a remote
 /// dead-letter queue, or in a topic engine.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(30);
@@ -37,52 +35,6 @@ const SHARED_SOURCE_WAIT: Duration = Duration::from_secs(35);
 const WITHHELD_WAIT: Duration = Duration::from_secs(5);
 /// Publishing pauses while this much output is unwritten.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
-/// The largest body that is read, which is the most that RabbitMQ can be configured to accept.
-const BODY_BYTES_MAX: u64 = 512 * 1024 * 1024;
-
-/// The connection to the source or the target.
-#[derive(Default)]
-struct End {
-    connection: Option<Connection>,
-    connecting: Option<Task<Result<(Connection, bool), Closed>>>,
-    retry_delay: Duration,
-    /// Why this end does not work.
-    error: Option<String>,
-}
-
-impl End {
-    fn connect(&mut self, open: impl FnOnce() -> Task<Result<(Connection, bool), Closed>>) {
-        if self.connection.is_none() && self.connecting.is_none() {
-            let (delay, open) = (self.retry_delay, open());
-            self.retry_delay = (delay * 2).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
-            self.connecting = Some(Box::pin(async move {
-                sleep(delay).await;
-                let timed_out = |_| Err("the broker did not answer in time".to_owned().into());
-                timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(timed_out)
-            }));
-        }
-    }
-
-    /// Makes progress with connecting or with I/O. A new connection comes with the flag of its opener.
-    fn poll(&mut self, cx: &mut Context<'_>, reads: bool) -> Poll<Result<Option<bool>, Closed>> {
-        if let Some(connection) = &mut self.connection {
-            return connection.poll_io(cx, reads).map_ok(|()| None);
-        }
-        let Some(connecting) = &mut self.connecting else { return Poll::Pending };
-        let result = ready!(connecting.as_mut().poll(cx));
-        self.connecting = None;
-        let (connection, flag) = result?;
-        self.connection = Some(connection);
-        Poll::Ready(Ok(Some(flag)))
-    }
-
-    fn fail(&mut self, reason: String) {
-        self.error = Some(reason);
-        if let Some(connection) = self.connection.take() {
-            connection.abandon();
-        }
-    }
-}
 
 /// What is known about the source's queue, on one connection.
 #[derive(Default)]
@@ -92,6 +44,7 @@ struct SourceState {
     /// The prefetch of the consumer, or 0 until it is requested.
     prefetch: u16,
     is_consuming: bool,
+    has_acknowledged: bool,
     may_inspect: bool,
     is_inspecting: bool,
     inspected: Option<Instant>,
@@ -131,7 +84,7 @@ struct Pump {
     window: Window,
     stored: Stored,
     /// How many messages to take one at a time, because they returned to the source while the route was
-    /// blocked. Another interruption then counts against the delivery limit of only one.
+    /// blocked, or before it had forwarded any. Another interruption then counts against the delivery limit of only one.
     cautious: usize,
     /// The returns whose confirms are still to come.
     returned: u64,
@@ -270,7 +223,7 @@ impl Pump {
             self.queue.prefetch = self.relay.prefetch;
         }
         source.send(&Method::BasicAck { delivery_tag, multiple: true });
-        self.source.retry_delay = Duration::ZERO;
+        (self.source.retry_delay, self.queue.has_acknowledged) = (Duration::ZERO, true);
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> bool {
@@ -300,6 +253,13 @@ impl Pump {
     fn lose_source(&mut self, closed: Closed) {
         self.source.fail(source_error(closed, &self.relay.source.queue));
         let returned = self.window.leased();
+        // One message may end every connection, and must not use up the delivery limit of those that follow it.
+        if self.queue.is_consuming
+            && !self.queue.has_acknowledged
+            && (returned > 0 || self.queue.ready > 0 || self.queue.partial.is_some())
+        {
+            self.cautious = self.relay.prefetch.into();
+        }
         self.queue = SourceState {
             ready: self.queue.ready + returned as u64,
             remaining_before: self.queue.remaining.unwrap_or(self.queue.remaining_before),
@@ -410,7 +370,10 @@ impl Pump {
             let adapted = adapt(&message.properties, connection.user.as_deref());
             let properties = adapted.as_deref().unwrap_or(&message.properties);
             if properties.len() > properties_bytes_max(connection.frame_max) {
-                let reason = format!("{} bytes of properties do not fit a frame", properties.len());
+                let reason = format!(
+                    "{} bytes of properties do not fit a frame; raise its frame limit",
+                    properties.len()
+                );
                 return self.lose_target(reason.into());
             }
             // With `immediate`, this server puts the message into the declared queue, and keeps its address.

@@ -544,6 +544,16 @@ impl Queue {
         if self.is_count_late {
             self.found = self.found.max(self.moved + self.left.unwrap_or(0));
         }
+        let missing =
+            self.found.saturating_sub(self.moved.max(self.messages.unwrap_or(0)) + self.left.unwrap_or(0));
+        if missing > 0 && self.is_started && self.left.is_some() {
+            terminal::warn(format_args!(
+                "queue {:?} in vhost {:?}: {} may have been consumed, expired or dropped in RabbitMQ during the move",
+                self.name,
+                self.vhost,
+                counted(missing, "message")
+            ));
+        }
         let reason = match self.left {
             Some(0) => return,
             Some(_) => {

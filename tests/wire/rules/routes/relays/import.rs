@@ -327,6 +327,27 @@ fn a_queue_that_expires_while_the_command_waits_is_named() {
 }
 
 #[test]
+fn messages_that_are_neither_moved_nor_left_are_reported() {
+    let (source, gateway) = (Gateway::start(), Gateway::start());
+    fill(connect(&source, "/"), "q", &numbered(2));
+    let is_first = AtomicBool::new(true);
+    let rabbit = Receiver::with(move |request| {
+        let body = if request.path.starts_with("/api/queues?") {
+            json!([{"vhost": "/", "name": "q", "messages": if is_first.swap(false, Ordering::Relaxed) { 5 } else { 0 }}])
+        } else {
+            json!({"queues": [{"vhost": "/", "name": "q"}]})
+        };
+        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
+    });
+    let (from, to, broker) =
+        (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"), url(&source));
+    let args =
+        ["import", "rabbitmq", "--from", &from, "--url", &to, "--move-messages", "--broker-url", &broker];
+    let (_, _, error) = run(&args, &[], gateway.home());
+    assert!(error.contains("3 messages may have been consumed, expired or dropped"), "{error}");
+}
+
+#[test]
 fn a_dry_run_predicts_refused_moves() {
     let gateway = Gateway::start();
     let old = Gateway::start_with(Options::default().config("[listeners.amqp-http]\naddr = '127.0.0.1:0'\n"));

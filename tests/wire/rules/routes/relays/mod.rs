@@ -8,6 +8,7 @@ mod failures;
 mod flow;
 mod import;
 mod losses;
+mod poison;
 mod queues;
 mod repeats;
 mod shovels;
