@@ -15,8 +15,20 @@ use crate::types::name::Name;
 
 /// Whether `queue` has dead-lettered the message before, and no consumer has rejected it since. `deaths` are
 /// newest first.
+///
+/// An undeliverable message may return from a retry queue, which would otherwise discard it. When it is undeliverable
+/// again, the next lap is the cycle, and the message stays where it is.
 pub(crate) fn is_cycle(queue: &Name, deaths: &[Death]) -> bool {
-    deaths.iter().take_while(|death| death.reason != DeathReason::Rejected).any(|death| death.queue == *queue)
+    let Some((last, earlier)) = deaths.split_first() else { return false };
+    if last.reason == DeathReason::Undeliverable && last.count > 1 {
+        // A full history may have forgotten the queue.
+        return deaths.len() >= DEATHS_MAX || deaths.iter().any(|death| death.queue == *queue);
+    }
+    let ends_cycle =
+        |death: &Death| matches!(death.reason, DeathReason::Rejected | DeathReason::Undeliverable);
+    last.reason != DeathReason::Rejected
+        && (last.queue == *queue
+            || earlier.iter().take_while(|death| !ends_cycle(death)).any(|death| death.queue == *queue))
 }
 
 /// Whether the broker sets this header on dead letters, replacing the publisher's value.

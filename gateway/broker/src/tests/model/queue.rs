@@ -456,11 +456,14 @@ pub(super) fn dead_letter_envelope(
 }
 
 /// Returns whether a dead letter may enter a queue. Re-entering without a rejection or a move in between is a
-/// cycle.
+/// cycle, except for one lap of an undeliverable message.
 pub(super) fn can_dead_letter_to(envelope: &Envelope, queue: &Name) -> bool {
+    let deaths = &envelope.deaths;
     let rejected = |d: &Death| d.reason == DeathReason::Rejected;
-    match envelope.deaths.iter().position(|d| d.queue == *queue) {
-        Some(index) => envelope.deaths[..=index].iter().any(rejected),
+    let undeliverable = |d: &Death| d.reason == DeathReason::Undeliverable;
+    match deaths.iter().position(|d| d.queue == *queue) {
+        Some(_) if undeliverable(&deaths[0]) && deaths[0].count > 1 => false,
+        Some(index) => deaths[..=index].iter().any(rejected) || deaths[1..=index].iter().any(undeliverable),
         None => true,
     }
 }

@@ -136,6 +136,22 @@ fn each_removal_is_counted_under_its_reason() {
 }
 
 #[test]
+fn undeliverable_message_returns_from_a_retry_queue_and_then_stays() {
+    let mut scenario = Scenario::new(dead_letter_to("retry"));
+    scenario.call(queue("retry", QueueProperties { message_ttl_ms: Some(5), ..dead_letter_to("q") }));
+    scenario.put("q", &["large"]);
+    scenario.call(Request::Consume(consumer(1, "q", Some(1))));
+    for _ in 0..4 {
+        while let Some(delivery) = scenario.peer.deliveries().pop() {
+            scenario.settle(&delivery, Outcome::Undeliverable);
+        }
+        scenario.wait(10);
+    }
+    assert_eq!(scenario.removed(), [("dead_lettered", 2)]);
+    assert_eq!(scenario.drain("q"), ["large"]);
+}
+
+#[test]
 fn undeliverable_message_keeps_its_place_when_no_target_accepts_it() {
     let prioritized = QueueProperties { priority: PriorityMode::Full, ..Default::default() };
     let limited = QueueProperties { delivery_limit: Some(0), ..Default::default() };
