@@ -254,10 +254,9 @@ impl Pump {
         self.source.fail(source_error(closed, &self.relay.source.queue));
         let returned = self.window.leased();
         // One message may end every connection, and must not use up the delivery limit of those that follow it.
-        if self.queue.is_consuming
-            && !self.queue.has_acknowledged
-            && (returned > 0 || self.queue.ready > 0 || self.queue.partial.is_some())
-        {
+        // RabbitMQ may fail before it has sent anything. A lasting route that made progress keeps its speed.
+        let may_have_held = self.queue.prefetch > 0 && self.queue.empty_since.is_none();
+        if may_have_held && (self.relay.until_empty || !self.queue.has_acknowledged) {
             self.cautious = self.relay.prefetch.into();
         }
         self.queue = SourceState {

@@ -13,13 +13,18 @@ use super::{
     add, admin, connect, contents, get, numbered, publish, wait_for, wait_for_error, wait_for_ready,
 };
 
+const METHOD: u8 = 1;
 const HEADER: u8 = 2;
+const CONSUME_OK: [u8; 4] = [0, 60, 0, 21];
+const DELIVER: [u8; 4] = [0, 60, 0, 60];
 const POISON: &[u8] = b"poison";
 /// The class, weight and body size that precede the properties.
 const FIXED_BYTES: usize = 12;
 
 /// Copies the source's frames. `replace` returns the properties for the poison message, or ends the connection.
 fn copy_frames(mut from: TcpStream, mut to: &TcpStream, replace: fn() -> Option<Vec<u8>>) -> Option<()> {
+    // RabbitMQ writes in batches, so a failure can also take the frames before it.
+    let mut batch = Vec::new();
     loop {
         let mut head = [0; 7];
         from.read_exact(&mut head).ok()?;
@@ -29,16 +34,21 @@ fn copy_frames(mut from: TcpStream, mut to: &TcpStream, replace: fn() -> Option<
             rest = [&rest[..FIXED_BYTES], &replace()?, &[0xce]].concat();
             head[3..].copy_from_slice(&(rest.len() as u32 - 1).to_be_bytes());
         }
-        to.write_all(&[&head[..], &rest].concat()).ok()?;
+        batch.extend([&head[..], &rest].concat());
+        let starts_delivery =
+            head[0] == METHOD && [CONSUME_OK, DELIVER].iter().any(|id| rest.starts_with(id));
+        if !starts_delivery {
+            to.write_all(&std::mem::take(&mut batch)).ok()?;
+        }
     }
 }
 
-/// Relays ten messages, of which the fourth is the poison, from a queue with a delivery limit. Returns the source.
-fn relay(gateway: &Gateway, replace: fn() -> Option<Vec<u8>>) -> Gateway {
+/// Relays ten messages, with the poison at `position`, from a queue with a delivery limit. Returns the source.
+fn relay(gateway: &Gateway, position: usize, replace: fn() -> Option<Vec<u8>>) -> Gateway {
     let source = Gateway::start();
     admin(&source, "POST /queues", json!({"name": "from", "delivery_limit": 5}));
     let mut messages = numbered(10);
-    messages[3].body = POISON.to_vec();
+    messages[position].body = POISON.to_vec();
     publish(connect(&source, "/"), "", "from", &messages);
     let (proxy, address) = (TcpListener::bind("127.0.0.1:0").expect("bind failed"), source.address("amqp"));
     let from_url = format!("amqp://{}", proxy.local_addr().expect("an address"));
@@ -66,7 +76,7 @@ fn large_properties() -> Option<Vec<u8>> {
 #[test]
 fn properties_above_the_frame_limit_block_the_relay_and_stay_in_the_source() {
     let gateway = Gateway::start();
-    let source = relay(&gateway, large_properties);
+    let source = relay(&gateway, 3, large_properties);
     wait_for_error(&gateway, "bytes of properties do not fit a frame");
     wait_for(&gateway, "forwarded", 3);
     admin(&gateway, "DELETE /routes/r", json!(null));
@@ -77,24 +87,28 @@ fn properties_above_the_frame_limit_block_the_relay_and_stay_in_the_source() {
 fn a_higher_frame_limit_lets_larger_properties_pass() {
     let gateway =
         Gateway::start_with(Options::default().config("[protocols.amqp]\nframe_bytes_max = '256KiB'\n"));
-    let _source = relay(&gateway, large_properties);
+    let _source = relay(&gateway, 3, large_properties);
     wait_for(&gateway, "forwarded", 10);
     wait_for_ready(&gateway, "to", 10);
 }
 
 #[test]
 fn a_message_that_ends_every_connection_takes_no_other_with_it() {
-    let gateway = Gateway::start();
-    let source = relay(&gateway, || None);
-    let mut bodies = Vec::new();
-    wait_until("the last message", || {
-        if get(&gateway, "/routes/r")["forwarded"] != 0 {
-            bodies.extend(contents(connect(&gateway, "/"), "to").into_iter().map(|message| message.body));
-        }
-        bodies.contains(&b"9".to_vec()).then_some(())
-    });
-    bodies.sort_unstable();
-    bodies.dedup();
-    assert_eq!(bodies, ["0", "1", "2", "4", "5", "6", "7", "8", "9"].map(str::as_bytes));
-    wait_for_ready(&source, "from", 0);
+    for position in [0, 3] {
+        let gateway = Gateway::start();
+        let source = relay(&gateway, position, || None);
+        let mut bodies = Vec::new();
+        wait_until("the last message", || {
+            if get(&gateway, "/routes/r")["forwarded"] != 0 {
+                bodies.extend(contents(connect(&gateway, "/"), "to").into_iter().map(|message| message.body));
+            }
+            bodies.contains(&b"9".to_vec()).then_some(())
+        });
+        bodies.sort_unstable();
+        bodies.dedup();
+        let mut expected = Vec::from_iter(numbered(10).into_iter().map(|message| message.body));
+        expected.remove(position);
+        assert_eq!(bodies, expected);
+        wait_for_ready(&source, "from", 0);
+    }
 }
