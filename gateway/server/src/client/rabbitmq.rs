@@ -206,7 +206,7 @@ pub(crate) fn import(
                 .check(&mut queues, &shovels);
         let due = shovels::select(&shovels, Some(&blamed));
         if !dry_run && !due.is_empty() {
-            send(&admin, &json!({"parameters": due}))?;
+            definitions::send(&admin, &json!({"parameters": due}), false, false)?;
         }
     }
     if dry_run {

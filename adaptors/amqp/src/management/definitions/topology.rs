@@ -95,6 +95,7 @@ impl Plan {
         planner.check("operator policy", &entries.operator_policies, |p, entry| {
             p.add_policy(PolicyKind::Operator, entry)
         });
+        planner.note_other_policies(entries);
         planner.check("exchange", &entries.exchanges, Planner::add_exchange);
         planner.check("queue", &entries.queues, Planner::add_queue);
         planner.check("binding", &entries.bindings, Planner::add_binding);
@@ -300,6 +301,22 @@ impl<'a> Planner<'a> {
             None => self.plan.policies.push(policy),
         }
         Ok(())
+    }
+
+    /// Warns of the kept policies that the file lacks, because they may take the place of its own.
+    fn note_other_policies(&mut self, entries: &VhostEntries) {
+        for policy in self.kept_policies.as_deref().unwrap_or_default() {
+            let (noun, imported) = match policy.kind() {
+                PolicyKind::Regular => ("policy", &entries.policies),
+                _ => ("operator policy", &entries.operator_policies),
+            };
+            let (name, vhost) = (policy.name(), &self.plan.vhost);
+            if !imported.iter().any(|entry| entry["name"] == name.as_str()) {
+                self.findings.warnings.push(format_args!(
+                    "{noun} '{name}' in vhost '{vhost}': only framegate has it, and it may take the place of others"
+                ));
+            }
+        }
     }
 
     /// Reads the name of an exchange or a queue. Returns `None` for a reserved one.

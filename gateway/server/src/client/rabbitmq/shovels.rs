@@ -14,6 +14,8 @@ pub(super) struct Shovel {
     /// Its entry in the definitions.
     entry: Value,
     label: String,
+    /// Whether it delivers into another vhost of its server, which the command does not import.
+    leaves_scope: bool,
     /// The [`node`] that it reads from, or `None` if its URI has a host.
     pub(super) source: Option<String>,
     /// The same for its destination.
@@ -37,10 +39,13 @@ impl Shovel {
             };
             let locate =
                 |key: &str, (kind, name)| Some(node(&local_vhost(&entry["value"][key])?, kind, name));
+            let leaves_scope = vhost.is_some()
+                && local_vhost(&entry["value"]["dest-uri"]).is_some_and(|to| vhost != Some(&to));
             let vhost = entry["vhost"].as_str().or(vhost).unwrap_or_default();
             shovels.push(Self {
                 entry: entry.clone(),
                 label: format!("shovel {} in vhost {vhost:?}", entry["name"]),
+                leaves_scope,
                 source: locate("src-uri", source),
                 target: locate("dest-uri", target),
             });
@@ -61,7 +66,12 @@ impl Shovel {
 /// `blamed` maps nodes to their faults, and is `None` before the cutover.
 pub(super) fn select(shovels: &[Shovel], blamed: Option<&Value>) -> Vec<Value> {
     let mut due = Vec::new();
-    for Shovel { entry, label, source, target } in shovels {
+    for Shovel { entry, label, leaves_scope, source, target } in shovels {
+        if *leaves_scope {
+            terminal::warn(format_args!(
+                "{label}: it delivers into framegate's copy of another vhost; move both together"
+            ));
+        }
         let fault = blamed.zip(target.as_ref()).and_then(|(blamed, target)| blamed[target].as_str());
         let advice = match (source, fault) {
             (Some(_), _) if target.is_some() => continue,
@@ -76,8 +86,8 @@ pub(super) fn select(shovels: &[Shovel], blamed: Option<&Value>) -> Vec<Value> {
                 if source.is_none() {
                     due.push(entry.clone());
                 }
-                "it runs in both servers; delete RabbitMQ's after the cutover, and framegate's route if it connects \
-                 the two"
+                "it runs in both servers, with the same URIs; delete RabbitMQ's after the cutover, and replace \
+                 framegate's route if a URI names either server"
             }
         };
         terminal::warn(format_args!("{label}: {advice}"));

@@ -250,6 +250,7 @@ fn a_policy_that_differs_stops_only_the_dead_letters_that_it_applies_to() {
         let policy = json!({"pattern": "", "apply-to": apply_to, "definition": {"max-length": 9}});
         admin(&gateway, "PUT /policies/cap", policy);
         let (code, out, error) = import(&old, &gateway, &["--move-messages"]);
+        assert!(error.contains("policy 'cap' in vhost '/': only framegate has it"), "{error}");
         let is_named = out.contains("matches the policy \"cap\" that differs");
         assert_eq!((code, is_named), (Some(is_refused.into()), is_refused), "{apply_to}: {out} {error}");
     }

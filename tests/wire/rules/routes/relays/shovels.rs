@@ -285,6 +285,7 @@ fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
     let rabbit = Receiver::with(move |request| {
         let body = match request.path.split('?').next().unwrap_or_default() {
             "/api/definitions" => json!({"queues": queues, "parameters": shovels}),
+            "/api/definitions/%2F" => json!({"parameters": shovels}),
             "/api/queues" => json!(queues),
             _ => json!([]),
         };
@@ -304,6 +305,11 @@ fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
     );
     assert!(
         error.contains(&format!(r#""refused" in vhost "/": skipped, because its messages {fault}"#)),
+        "{error}"
+    );
+    let (_, _, error) = run(&[&args[..6], &["--vhost", "/", "--dry-run"]].concat(), &[], gateway.home());
+    assert!(
+        error.contains(r#""due" in vhost "/": it delivers into framegate's copy of another vhost"#),
         "{error}"
     );
     let routes = get(&gateway, "/routes").to_string();
