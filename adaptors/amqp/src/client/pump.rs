@@ -253,10 +253,11 @@ impl Pump {
     fn lose_source(&mut self, closed: Closed) {
         self.source.fail(source_error(closed, &self.relay.source.queue));
         let returned = self.window.leased();
+        let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::Probe(id));
         // One message may end every connection, and must not use up the delivery limit of those that follow it.
-        // RabbitMQ may fail before it has sent anything. A lasting route that made progress keeps its speed.
+        // The source may have sent more than was read. A lasting route that made progress keeps its speed.
         let may_have_held = self.queue.prefetch > 0 && self.queue.empty_since.is_none();
-        if may_have_held && (self.relay.until_empty || !self.queue.has_acknowledged) {
+        if may_have_held && (self.relay.until_empty || is_blocked || !self.queue.has_acknowledged) {
             self.cautious = self.relay.prefetch.into();
         }
         self.queue = SourceState {
@@ -264,7 +265,6 @@ impl Pump {
             remaining_before: self.queue.remaining.unwrap_or(self.queue.remaining_before),
             ..SourceState::default()
         };
-        let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::Probe(id));
         self.window.lose_source(is_blocked);
         if let Some((id, _)) = self.window.first() {
             (self.stored, self.cautious) = (Stored::Probe(id), self.cautious.max(returned));

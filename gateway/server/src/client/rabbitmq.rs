@@ -461,7 +461,7 @@ impl Queue {
     fn start(&mut self, admin: &Admin, url: &str, earlier: Option<&Value>) -> Result<Value, FatalError> {
         let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
         let (name, endpoint) = (self.route_name(), format!("queue:{}", self.name));
-        let route = json!({
+        let mut route = json!({
             "name": name,
             "from": endpoint,
             "from_url": format!("{}/{}{query}", base.trim_end_matches('/'), segment(&self.vhost)),
@@ -470,6 +470,10 @@ impl Queue {
             // The relay would declare the queue without its type, arguments and bindings.
             "to_predeclared": true,
         });
+        // RabbitMQ drops whatever a lost connection held, and ends one that a blocked relay has stopped reading.
+        if self.delivery_limit == 0 {
+            route["prefetch"] = 1.into();
+        }
         if let Some(earlier) = earlier {
             let [forwarded, pending] = ["forwarded", "pending"].map(|key| earlier[key].as_u64().unwrap_or(0));
             let has_lost_source = earlier["error"].as_str().is_some_and(|error| error.starts_with("source:"));
