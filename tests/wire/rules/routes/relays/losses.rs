@@ -82,7 +82,7 @@ fn a_full_drop_head_queue_stops_a_move_and_the_next_run_takes_the_relay_over() {
     let broker_url = url(&old);
     let route = json!({
         "name": "import:a", "from": "queue:a", "from_url": format!("{broker_url}/%2F"), "to": "queue:a",
-        "until_empty": true, "to_predeclared": true,
+        "until_empty": true, "to_predeclared": true, "prefetch": 1,
     });
     admin(&gateway, "POST /routes", route);
     let route = wait_until("the relay to be blocked", || {
