@@ -211,8 +211,9 @@ fn oversized_message_closes_with_1009() {
 #[test]
 fn standard_binding_publishes_and_consumes_events() {
     let gateway = Gateway::start();
-    let mut client =
-        Ws::try_connect(&gateway.address("http"), "?topic=pure", "cloudevents.json").expect("connect");
+    // The publish can overtake the start of the subscription.
+    let query = "?topic=pure&from=earliest";
+    let mut client = Ws::try_connect(&gateway.address("http"), query, "cloudevents.json").expect("connect");
     let sent = event("1", &json!({"a": 1}));
     client.send_text(&sent.to_string());
     let received = client.message();

@@ -42,8 +42,8 @@ fn readers_receive_only_public_topics_and_create_none() {
     let gateway = start(&config("['public.#', 'offers@shop']"));
     let (mut all, mut one) = (stream(&gateway, "topic=%23"), stream(&gateway, "topic=public.a"));
     let mut ws = subscriber(&gateway, "#");
-    let mut binding =
-        Ws::try_connect(&gateway.address("http"), "?topic=public.a", "cloudevents.json").expect("a socket");
+    let query = "?topic=public.a&from=earliest";
+    let mut binding = Ws::try_connect(&gateway.address("http"), query, "cloudevents.json").expect("a socket");
     assert_eq!(status(&gateway, "GET /admin/v1/topics/public.a", &[ADMIN]), 404);
     publish(&gateway, "private");
     publish(&gateway, "public.a");
