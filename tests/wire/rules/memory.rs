@@ -358,7 +358,8 @@ fn replay_of_a_large_event_waits_while_unread_events_fill_the_budget() {
 
 #[test]
 fn uploads_that_fill_the_budget_together_still_finish() {
-    let gateway = with_budget(4 * MIB);
+    // An upload may finish only within 1.5 times the budget, and the first reads of 24 connections take up to 3 MiB.
+    let gateway = with_budget(12 * MIB);
     std::thread::scope(|scope| {
         for _ in 0..24 {
             scope.spawn(|| {
