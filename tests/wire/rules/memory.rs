@@ -358,12 +358,28 @@ fn replay_of_a_large_event_waits_while_unread_events_fill_the_budget() {
 
 #[test]
 fn uploads_that_fill_the_budget_together_still_finish() {
-    // An upload may finish only within 1.5 times the budget, and the first reads of 24 connections take up to 3 MiB.
-    let gateway = with_budget(12 * MIB);
+    let gateway = with_budget(4 * MIB);
     std::thread::scope(|scope| {
         for _ in 0..24 {
             scope.spawn(|| {
                 Stomp::connect(&gateway).call("SEND", &[("destination", "/queue/q")], &vec![7; 900 * KIB]);
+            });
+        }
+    });
+    wait_for_metric(&gateway, "framegate_unfinished_bytes", 0..1);
+}
+
+#[test]
+fn uploads_of_several_frames_finish_although_their_first_reads_exceed_the_budget() {
+    let gateway = with_budget(2 * MIB);
+    amqp(&gateway).declare("q");
+    let clients: Vec<_> = (0..80).map(|_| amqp(&gateway)).collect();
+    std::thread::scope(|scope| {
+        for mut client in clients {
+            scope.spawn(move || {
+                call(&mut client, CONFIRM_SELECT, args().octet(0));
+                client.publish(1, "", "q", 0, NO_PROPERTIES, &vec![7; 500 * KIB]);
+                client.expect_method(BASIC_ACK);
             });
         }
     });

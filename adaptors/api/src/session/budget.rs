@@ -4,19 +4,24 @@
 //! the budget is exhausted. Memory that only its client can release, such as an open transaction, takes a
 //! [`Hold`], which is refused instead.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
+use framegate_broker::lock::LockExt as _;
 use framegate_broker::{BrokerError, LimitRefusals};
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
+use tokio::task;
 
 /// Default size of the budget in bytes.
 pub const UNFINISHED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// A connection or request of at most this size is served even while the budget is exhausted.
 pub(crate) const SMALL_BYTES_MAX: usize = 32 * 1024;
+
+/// What a connection or request may have reserved by the time that it first waits for the budget.
+pub(crate) const FIRST_READS_BYTES: usize = 128 * 1024;
 
 /// The memory budget for client input, shared by a server's connections. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -27,9 +32,13 @@ pub struct UnfinishedBudget {
 #[derive(Debug)]
 struct Inner {
     used: AtomicUsize,
+    /// The part of `used` beyond the first reads of each reservation.
+    used_beyond_first_reads: AtomicUsize,
     held: AtomicUsize,
     /// Whether a reservation is exceeding the budget to finish its message.
     is_overdrawn: AtomicBool,
+    /// The task of that reservation. A byte stream over a WebSocket has two, which must not wait for each other.
+    overdrawing_task: Mutex<Option<task::Id>>,
     max: usize,
     released: Notify,
     refusals: LimitRefusals,
@@ -43,8 +52,10 @@ impl UnfinishedBudget {
         Self {
             inner: Arc::new(Inner {
                 used: 0.into(),
+                used_beyond_first_reads: 0.into(),
                 held: 0.into(),
                 is_overdrawn: false.into(),
+                overdrawing_task: Mutex::default(),
                 max,
                 released,
                 refusals,
@@ -89,7 +100,7 @@ impl UnfinishedBudget {
     /// Returns whether connections with an incomplete message may keep reading.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.load() < self.max()
+        self.used() + self.counted_holds() < self.max()
     }
 
     /// Waits until usage is below the limit.
@@ -98,12 +109,14 @@ impl UnfinishedBudget {
     }
 
     /// Holds count only up to their share, so that they alone never stop input.
-    fn load(&self) -> usize {
-        self.used() + self.held().min(self.max() / 2)
+    fn counted_holds(&self) -> usize {
+        self.held().min(self.max() / 2)
     }
 
+    /// First reads do not count. Nothing delays them, so enough connections could otherwise use up the overdraft.
     fn allows_overdraft(&self) -> bool {
-        self.load() < self.max().saturating_add(self.max() / 2)
+        let used = self.inner.used_beyond_first_reads.load(Ordering::Relaxed);
+        used + self.counted_holds() < self.max().saturating_add(self.max() / 2)
     }
 
     async fn until(&self, condition: fn(&Self) -> bool) {
@@ -134,11 +147,19 @@ pub struct Reservation {
 impl Reservation {
     /// Resizes the reservation. This never fails, so usage can exceed the limit by one read per connection.
     pub fn set(&mut self, bytes: usize) {
+        let (before, after) = (self.bytes.max(FIRST_READS_BYTES), bytes.max(FIRST_READS_BYTES));
+        if after != before {
+            let change = after.wrapping_sub(before);
+            self.budget.inner.used_beyond_first_reads.fetch_add(change, Ordering::Relaxed);
+        }
         if bytes > self.bytes {
             self.budget.inner.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);
         } else if bytes < self.bytes {
             self.budget.inner.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
-            self.end_overdraft();
+            // A buffer also shrinks between the frames of a message, which must still finish before another.
+            if bytes <= FIRST_READS_BYTES {
+                self.end_overdraft();
+            }
             self.budget.inner.released.notify_waiters();
         }
         self.bytes = bytes;
@@ -157,9 +178,13 @@ impl Reservation {
             let future = wait.get_or_insert_with(|| {
                 let (budget, max) = (self.budget.clone(), self.budget.max() as u64);
                 budget.refusals().record("bytes of unfinished messages", max);
-                let may_continue = |budget: &UnfinishedBudget| {
-                    let is_free = !budget.inner.is_overdrawn.load(Ordering::Relaxed);
-                    budget.has_room() || (is_free && budget.allows_overdraft())
+                let may_continue: fn(&UnfinishedBudget) -> bool = if self.shares_overdraft() {
+                    UnfinishedBudget::allows_overdraft
+                } else {
+                    |budget| {
+                        let is_free = !budget.inner.is_overdrawn.load(Ordering::Relaxed);
+                        budget.has_room() || (is_free && budget.allows_overdraft())
+                    }
                 };
                 Box::pin(async move { budget.until(may_continue).await })
             });
@@ -170,18 +195,27 @@ impl Reservation {
         Poll::Ready(())
     }
 
+    /// At the limit, the holder keeps its turn. Otherwise, several incomplete messages could use up the overdraft.
     fn take_overdraft(&mut self) -> bool {
         if !self.budget.allows_overdraft() {
-            self.end_overdraft();
-        } else if !self.has_overdraft {
-            self.has_overdraft = !self.budget.inner.is_overdrawn.swap(true, Ordering::Relaxed);
+            return false;
         }
-        self.has_overdraft
+        if !self.budget.inner.is_overdrawn.swap(true, Ordering::Acquire) {
+            self.has_overdraft = true;
+            *self.budget.inner.overdrawing_task.locked() = task::try_id();
+        }
+        self.shares_overdraft()
+    }
+
+    fn shares_overdraft(&self) -> bool {
+        let holder = *self.budget.inner.overdrawing_task.locked();
+        self.has_overdraft || (holder.is_some() && holder == task::try_id())
     }
 
     fn end_overdraft(&mut self) {
         if std::mem::take(&mut self.has_overdraft) {
-            self.budget.inner.is_overdrawn.store(false, Ordering::Relaxed);
+            *self.budget.inner.overdrawing_task.locked() = None;
+            self.budget.inner.is_overdrawn.store(false, Ordering::Release);
             self.budget.inner.released.notify_waiters();
         }
     }
@@ -248,5 +282,40 @@ fn charge(bytes: usize) -> usize {
 impl Drop for Hold {
     fn drop(&mut self) {
         self.release(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn overdraft_lasts_until_its_message_is_finished() {
+        let budget = UnfinishedBudget::new(MIB);
+        let (mut first, mut second) = (budget.reservation(), budget.reservation());
+        second.set(MIB);
+        assert!(first.take_overdraft());
+        first.set(400_000);
+        first.set(300_000);
+        assert!(!second.take_overdraft());
+        second.set(2 * MIB);
+        assert!(!first.take_overdraft());
+        second.set(MIB);
+        assert!(!second.take_overdraft() && first.take_overdraft());
+        first.set(1000);
+        assert!(second.take_overdraft());
+    }
+
+    #[tokio::test]
+    async fn only_the_reservations_of_one_task_share_the_overdraft() {
+        let budget = UnfinishedBudget::new(MIB);
+        let [mut stream, mut socket, mut other] = [(); 3].map(|()| budget.reservation());
+        let connection = tokio::spawn(async move {
+            assert!(stream.take_overdraft() && socket.take_overdraft());
+            assert!(!tokio::spawn(async move { other.take_overdraft() }).await.unwrap());
+        });
+        connection.await.unwrap();
     }
 }

@@ -41,7 +41,11 @@ use crate::config::HttpSection;
 use crate::listeners::{AcceptedStream, ConnectionSlot};
 use crate::shutdown::{signalled, until_signalled};
 
-pub(super) const HTTP2_STREAMS_MAX: u32 = 256;
+const HTTP2_STREAMS_MAX: u32 = 256;
+/// The unread data that is buffered for one HTTP/2 stream.
+pub(super) const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
+/// Covers all streams, so that those which are not being read cannot block the others.
+pub(super) const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * HTTP2_STREAMS_MAX;
 
 /// The kind of peer that a server accepts, and the shards that serve its requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,6 +97,8 @@ impl Server {
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT_MAX)
             .max_concurrent_streams(HTTP2_STREAMS_MAX)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_header_list_size(u32::try_from(section.head_bytes_max).unwrap_or(u32::MAX));
         let routes = routes.into();
         Self(Arc::new(Shared { name, routes, role, http1, http2, head_timeout, idle_timeout, stopping }))

@@ -245,6 +245,30 @@ const WINDOWS: &[u8] = b"\0\0\x06\x04\0\0\0\0\0\0\x04\x01\0\0\0\0\0\x04\x08\0\0\
 const DATA: u8 = 0;
 const PING: u8 = 6;
 
+#[tokio::test]
+async fn paused_http2_uploads_do_not_block_another_on_their_connection() {
+    let pause = async |body: Body| {
+        std::future::pending::<()>().await;
+        drop(body);
+    };
+    let read = async |body: axum::body::Bytes| body.len().to_string();
+    let router = Router::new().route("/paused", post(pause)).route("/read", post(read));
+    let server = start(router, HttpSection::default()).await;
+    let socket = TcpStream::connect(server.addr).await.expect("connect failed");
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket));
+    let (mut client, connection) = handshake.await.expect("a handshake");
+    tokio::spawn(connection);
+    let data = axum::body::Bytes::from(vec![7; 300_000]);
+    let mut upload = |path: &str| {
+        let request = axum::http::Request::post(format!("http://a/{path}")).body(Body::from(data.clone()));
+        client.send_request(request.expect("a request"))
+    };
+    let _paused: Vec<_> = (1..HTTP2_STREAMS_MAX).map(|_| upload("paused")).collect();
+    let response =
+        tokio::time::timeout(Duration::from_secs(60), upload("read")).await.expect("a stalled upload");
+    assert_eq!(response.expect("a response").collect().await.expect("a body").to_bytes(), "300000");
+}
+
 /// Requests `LARGE` bytes of events with automatic acks over HTTP/2.
 async fn start_http2_consumer() -> (TestServer, TcpStream) {
     let events = || async {

@@ -28,15 +28,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use super::connection::HTTP2_STREAMS_MAX;
+use super::connection::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use super::drain::PendingWork;
 use super::half_close::HalfClose;
 use crate::link::{Client, Link, LinkEnd, Purpose, tunnel};
 use crate::node::{LocalShard, Node, Upstream, connect};
 use crate::shutdown::until_signalled;
 
-/// The response data that a link buffers for one HTTP/2 stream.
-const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 /// Attempts to send a request over links that close first. A request that was written is never repeated.
 const ATTEMPTS_MAX: usize = 3;
 /// Carries [`AcksOnWrite`] over a link.
@@ -248,8 +246,7 @@ impl Forwarder {
             let (sender, connection) = http2::Builder::new(LinkExecutor)
                 .max_header_list_size(u32::try_from(section.head_bytes_max * 2).unwrap_or(u32::MAX))
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                // Streams that the client does not read must not block the others.
-                .initial_connection_window_size(STREAM_WINDOW_BYTES * HTTP2_STREAMS_MAX)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                 .handshake(io)
                 .await?;
             LinkExecutor.execute(async move { (connection.await, running) });

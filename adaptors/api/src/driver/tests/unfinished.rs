@@ -10,6 +10,7 @@ use super::{FakeSession, Fixture, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
 use crate::driver::stream::StreamTransport;
+use crate::session::budget::FIRST_READS_BYTES;
 use crate::{Outbound, Progress, Session, SessionError, UnfinishedBudget, Welcome};
 
 #[tokio::test(start_paused = true)]
@@ -31,7 +32,7 @@ async fn exhausted_budget_stops_unfinished_messages_only() {
     fixture.expect("up\n").await;
     let mut other = fixture.budget.reservation();
     // One message may exceed the budget by half.
-    other.set(150_000);
+    other.set(FIRST_READS_BYTES + 150_000);
     fixture.send("echo whole\n").await;
     fixture.expect("whole\n").await;
     fixture.send("big 50000\n").await;
@@ -46,6 +47,16 @@ async fn exhausted_budget_stops_unfinished_messages_only() {
     other.set(0);
     fixture.client.write_all(&body[offset..]).await.unwrap();
     fixture.expect("50000\n").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_finishes_although_the_first_reads_of_others_exceed_the_budget() {
+    let mut fixture = Fixture::new(1024, 1 << 20, FakeSession::default());
+    let mut others: Vec<_> = (0..100).map(|_| fixture.budget.reservation()).collect();
+    others.iter_mut().for_each(|other| other.set(60_000));
+    fixture.send("big 200000\n").await;
+    fixture.client.write_all(&vec![b'b'; 200_000]).await.unwrap();
+    fixture.expect("200000\n").await;
 }
 
 #[tokio::test(start_paused = true)]
