@@ -402,3 +402,17 @@ fn a_consumer_is_listed_once_with_its_deliveries_and_can_be_closed() {
     assert!(http::request(&owner.address("http"), "DELETE", &path, &[], b"").status < 300);
     assert_eq!(wait_until("the requeued message", || client.get("q"))["body"], "held");
 }
+
+#[test]
+fn publish_through_a_standby_follows_the_subscription_before_it() {
+    let nats = Nats::single();
+    let [_owner, standby] = start(&nats, "");
+    let mut socket = connect(&standby);
+    let subscribe = json!({"op": "subscribe", "sub": "s", "topic": "t"});
+    socket.send_text(&json!([subscribe, publish_op("t", "a")]).to_string());
+    assert_eq!(socket.message()["event"]["id"], "a");
+    let mut binding =
+        Ws::try_connect(&standby.address("http"), "?topic=u", "cloudevents.json").expect("a WebSocket");
+    binding.send_text(&event("b").to_string());
+    assert_eq!(binding.message()["id"], "b");
+}

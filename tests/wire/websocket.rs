@@ -61,6 +61,22 @@ fn publish_subscribe_unsubscribe_and_ping() {
 }
 
 #[test]
+fn subscription_receives_the_publishes_that_are_pipelined_behind_it() {
+    let gateway = Gateway::start();
+    let mut client = connect(&gateway);
+    let [a, b, c] = ["a", "b", "c"].map(|id| event(id, &json!(id)));
+    for (topic, member, events, ids) in
+        [("t", "event", a, &["a"][..]), ("u", "events", json!([b, c]), &["b", "c"])]
+    {
+        let subscribe = json!({"op": "subscribe", "sub": topic, "topic": topic});
+        client.send_text(&json!([subscribe, {"op": "publish", "topic": topic, member: events}]).to_string());
+        for id in ids {
+            assert_eq!(client.message()["event"]["id"], *id);
+        }
+    }
+}
+
+#[test]
 fn filtered_events_consume_no_credit() {
     let gateway = Gateway::start();
     let mut client = connect(&gateway);
@@ -211,9 +227,8 @@ fn oversized_message_closes_with_1009() {
 #[test]
 fn standard_binding_publishes_and_consumes_events() {
     let gateway = Gateway::start();
-    // The publish can overtake the start of the subscription.
-    let query = "?topic=pure&from=earliest";
-    let mut client = Ws::try_connect(&gateway.address("http"), query, "cloudevents.json").expect("connect");
+    let mut client =
+        Ws::try_connect(&gateway.address("http"), "?topic=pure", "cloudevents.json").expect("connect");
     let sent = event("1", &json!({"a": 1}));
     client.send_text(&sent.to_string());
     let received = client.message();

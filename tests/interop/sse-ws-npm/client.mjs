@@ -149,7 +149,7 @@ await check("ws resumes from a cursor", async () => {
 });
 
 await check("cloudevents.json: a peer that knows nothing but events", async () => {
-  const { ws, inbox } = await socket("?topic=pure&from=earliest", ["cloudevents.json"]);
+  const { ws, inbox } = await socket("?topic=pure", ["cloudevents.json"]);
   assert.equal(ws.protocol, "cloudevents.json");
   ws.send(JSON.stringify(event("pure-1", "hello")));
   const got = await inbox.next();

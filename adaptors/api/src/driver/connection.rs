@@ -410,7 +410,7 @@ where
     }
 
     fn poll_feeds(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        if !self.is_live() || !self.accepts_replies() {
+        if !self.is_live() || !self.may_start_feeds() {
             return false;
         }
         let (mut busy, is_blocked) = (false, self.transport.unwritten() > 0);
@@ -552,14 +552,7 @@ where
         if !self.transport.has_peer_closed() {
             self.uplink.hold_acks(acks);
         }
-        let mut before_login = self.out.request_count() > 0 && !self.queue_requests();
-        if let Some(auto_ack) = &self.uplink.auto_ack {
-            self.out.has_acked_deliveries = auto_ack.stage != Stage::Flushed;
-            self.transport.set_auto_ack(!auto_ack.acks_after_write || self.uplink.has_broker_acks());
-            if self.ending.is_none() && std::mem::take(&mut self.out.wants_delivery_flush) && self.is_live() {
-                self.begin_ending(Cause::Session, now);
-            }
-        }
+        let mut before_login = false;
         for (consumer, request) in std::mem::take(&mut self.out.subscribe) {
             match self.uplink.principal() {
                 Some((principal, vhost)) => {
@@ -567,6 +560,14 @@ where
                     self.feeds.start(self.uplink.port(), principal, vhost, consumer, request, max);
                 }
                 None => before_login = true,
+            }
+        }
+        before_login |= self.out.request_count() > 0 && !self.queue_requests();
+        if let Some(auto_ack) = &self.uplink.auto_ack {
+            self.out.has_acked_deliveries = auto_ack.stage != Stage::Flushed;
+            self.transport.set_auto_ack(!auto_ack.acks_after_write || self.uplink.has_broker_acks());
+            if self.ending.is_none() && std::mem::take(&mut self.out.wants_delivery_flush) && self.is_live() {
+                self.begin_ending(Cause::Session, now);
             }
         }
         if let Some(login) = self.out.login.take() {

@@ -14,6 +14,7 @@ use framegate_broker::{
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::watch;
 
 use super::limits::FEED_ITEMS_MAX;
 use super::port::{Feed, Port};
@@ -119,6 +120,8 @@ struct Pending {
     patterns: Box<[Name]>,
     /// The principal of a renewal that followed the request.
     renewed: Option<Principal>,
+    /// Holds back later requests until it is dropped.
+    guard: Option<watch::Receiver<bool>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -180,9 +183,27 @@ impl<F: Feed + 'static> Feeds<F> {
         self.serial += 1;
         let serial = self.serial;
         let patterns = request.patterns.as_slice().into();
-        self.pending.push(Pending { consumer, serial, patterns, renewed: None });
+        self.pending.push(Pending { consumer, serial, patterns, renewed: None, guard: None });
         let started = port.subscribe(principal.clone(), vhost.clone(), request);
         self.starting.push(started.map(move |result| (consumer, serial, result)).boxed());
+    }
+
+    /// Returns a future that completes once the starting subscriptions have started, failed or been cancelled. It
+    /// omits those that an earlier such future covers.
+    pub(super) fn until_started(&mut self) -> BoxFuture<'static, Result<(), BrokerError>> {
+        let (sender, guard) = watch::channel(false);
+        for entry in &mut self.pending {
+            entry.guard.get_or_insert(guard.clone());
+        }
+        Box::pin(async move {
+            sender.closed().await;
+            Ok(())
+        })
+    }
+
+    /// Returns whether requests wait for a subscription to start.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.pending.iter().any(|entry| entry.guard.is_some())
     }
 
     /// Cancels an active or starting subscription. Returns whether it existed.

@@ -1,4 +1,4 @@
-//! Orders a session's commits, reads and claims with its other requests.
+//! Orders a session's commits, reads, claims and waits with its other requests.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -18,6 +18,7 @@ pub(super) enum Step {
     Requests(Vec<(RequestId, Request)>),
     Commits(Vec<(RequestId, StoreBatch)>),
     Store(RequestId, StoreRequest),
+    Wait(BoxFuture<'static, Result<(), BrokerError>>),
 }
 
 impl Step {
@@ -29,7 +30,7 @@ impl Step {
         match self {
             Self::Requests(requests) => requests.len(),
             Self::Commits(commits) => commits.len(),
-            Self::Store(..) => 1,
+            Self::Store(..) | Self::Wait(_) => 1,
         }
     }
 }
@@ -57,12 +58,8 @@ impl StoreQueue {
         id: RequestId,
         request: StoreRequest,
     ) {
-        let steps = self.0.get_or_insert_default();
-        steps.len += earlier.len() + 1;
+        let steps = self.reserve_after(earlier);
         steps.has_session |= matches!(request, StoreRequest::Session(SessionRequest::Open(_)));
-        if !earlier.is_empty() {
-            steps.queued.push_back(Step::Requests(mem::take(earlier)));
-        }
         match (request, steps.queued.back_mut()) {
             (StoreRequest::Commit(batch), Some(Step::Commits(commits)))
                 if commits.len() < COMMITS_PER_STEP =>
@@ -72,6 +69,25 @@ impl StoreQueue {
             (StoreRequest::Commit(batch), _) => steps.queued.push_back(Step::Commits(vec![(id, batch)])),
             (request, _) => steps.queued.push_back(Step::Store(id, request)),
         }
+    }
+
+    /// Like `push`, for a future that holds back all later requests.
+    pub(super) fn push_wait(
+        &mut self,
+        earlier: &mut Vec<(RequestId, Request)>,
+        wait: BoxFuture<'static, Result<(), BrokerError>>,
+    ) {
+        self.reserve_after(earlier).queued.push_back(Step::Wait(wait));
+    }
+
+    /// Queues `earlier`, and counts the entry that follows it.
+    fn reserve_after(&mut self, earlier: &mut Vec<(RequestId, Request)>) -> &mut Steps {
+        let steps = self.0.get_or_insert_default();
+        steps.len += earlier.len() + 1;
+        if !earlier.is_empty() {
+            steps.queued.push_back(Step::Requests(mem::take(earlier)));
+        }
+        steps
     }
 
     pub(super) fn len(&self) -> usize {
@@ -125,6 +141,7 @@ impl StoreQueue {
         Some(match step {
             Step::Requests(requests) => connection.submit(requests),
             Step::Commits(commits) => connection.submit_commits(registration.protocol(), commits),
+            Step::Wait(wait) => wait,
             Step::Store(id, request) => {
                 if is_read {
                     steps.unanswered_read = Some(id);

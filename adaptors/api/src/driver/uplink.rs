@@ -232,6 +232,11 @@ impl<P: Port> Uplink<P> {
         true
     }
 
+    /// Makes the requests that are pushed later wait for a future.
+    pub(super) fn push_wait(&mut self, wait: BoxFuture<'static, Result<(), BrokerError>>) {
+        self.store.push_wait(&mut self.queued, wait);
+    }
+
     /// Returns whether every request has reached the broker.
     fn is_flushed(&self) -> bool {
         self.submitting.is_none() && self.queued.is_empty() && self.store.is_empty()

@@ -58,6 +58,8 @@ struct Extras {
     unanswered_pulls: Vec<ConsumerId>,
     store_requests: StoreRequests,
     acks_after_write: Vec<(RequestId, Request)>,
+    /// The index of the first request that waits for the starting subscriptions.
+    first_waiting_request: Option<usize>,
 }
 
 /// The output and requested actions of a session. The driver drains it after each call.
@@ -176,6 +178,17 @@ impl Outbound {
     /// Adds a request.
     pub fn request(&mut self, id: RequestId, request: Request) {
         self.requests.push((id, request));
+    }
+
+    /// Makes the following requests wait until the requested subscriptions have started or failed. It is for a session
+    /// of WebSocket messages, which cannot leave input unconsumed, and must not be combined with store requests.
+    #[doc(hidden)]
+    pub fn await_subscriptions(&mut self) {
+        self.extras.get_or_insert_default().first_waiting_request.get_or_insert(self.requests.len());
+    }
+
+    pub(crate) fn take_first_waiting_request(&mut self) -> Option<usize> {
+        self.extras.as_mut()?.first_waiting_request.take()
     }
 
     /// Adds the acknowledgement of an auto-ack delivery that is in the output. The driver submits it once the

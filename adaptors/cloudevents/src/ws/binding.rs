@@ -42,6 +42,8 @@ pub(crate) struct BindingSession {
     welcome: Option<Welcome>,
     /// The outstanding query for the consumer group.
     lookup: Option<RequestId>,
+    /// Whether the topic subscription has yet to start.
+    is_subscribing: bool,
     next_request: u64,
 }
 
@@ -86,6 +88,7 @@ impl BindingSession {
             publishes,
             welcome: None,
             lookup: None,
+            is_subscribing: false,
             next_request: 0,
         })
     }
@@ -156,6 +159,9 @@ impl Session for BindingSession {
         match self.publisher.read(self.topic.as_deref(), &text, true, &welcome.vhost, &welcome.user) {
             Ok(publishes) => {
                 for prepared in publishes {
+                    if self.is_subscribing {
+                        out.await_subscriptions();
+                    }
                     self.submit(Request::Publish(prepared.publish), out);
                 }
             }
@@ -185,6 +191,7 @@ impl Session for BindingSession {
         match self.source.clone() {
             Source::Topics(patterns, from, _) => {
                 out.subscribe.push((CONSUMER, Subscribe { patterns, from }));
+                self.is_subscribing = true;
             }
             Source::Leased(Leased::Group(membership)) => {
                 self.lookup = Some(self.submit(membership.lookup(), out));
@@ -243,6 +250,7 @@ impl Session for BindingSession {
         result: Result<framegate_adaptor_api::Subscribed, framegate_broker::BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
+        self.is_subscribing = false;
         if let (Ok(_), Source::Topics(_, _, slow)) = (&result, &self.source) {
             out.slow.push((CONSUMER, *slow));
         }

@@ -161,6 +161,10 @@ impl Pipeline {
     }
 
     pub(super) fn submit(&mut self, request: Request, pending: Pending, out: &mut Outbound) {
+        // A subscription must receive the events that its client publishes after it.
+        if !self.pending_feeds.is_empty() && matches!(request, Request::Publish(_) | Request::Atomic(_)) {
+            out.await_subscriptions();
+        }
         self.submit_untracked(request, out);
         self.pending.insert(RequestId(self.last_request), pending);
     }

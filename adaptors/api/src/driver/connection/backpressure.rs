@@ -63,4 +63,9 @@ where
     pub(super) fn accepts_replies(&self) -> bool {
         self.transport.unwritten() == 0 || (self.transport.has_deferred_input() && self.replies.has_room())
     }
+
+    /// Like `accepts_replies`, for the start of a subscription. Input also waits for one that holds back requests.
+    pub(super) fn may_start_feeds(&self) -> bool {
+        self.accepts_replies() || (self.feeds.is_awaited() && self.replies.has_room())
+    }
 }

@@ -13,6 +13,12 @@ where
     /// Queues requests and store requests in the order in which the session made them. Returns `false` before
     /// login.
     pub(super) fn queue_requests(&mut self) -> bool {
+        if let Some(index) = self.out.take_first_waiting_request() {
+            let later = self.out.requests.split_off(index.min(self.out.requests.len()));
+            if self.uplink.push(mem::replace(&mut self.out.requests, later)) {
+                self.uplink.push_wait(self.feeds.until_started());
+            }
+        }
         let (requests, store_requests) = (mem::take(&mut self.out.requests), self.out.take_store_requests());
         if store_requests.is_empty() {
             return self.uplink.push(requests);
@@ -35,6 +41,7 @@ where
 
     pub(super) fn discard_requests(&mut self) {
         self.out.requests.clear();
+        self.out.take_first_waiting_request();
         self.out.take_store_requests();
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use framegate_broker::{
     BrokerError, ConnectionId, ConsumerId, Cursor, Delivery, Effect, Envelope, FeedEvent, FeedItem, Name,
@@ -15,6 +16,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::driver::port::{BrokerConnection, Effects, Feed, Port};
 use crate::session::{Credentials, LoginError};
+
+/// How long a subscription to the topic `slow` takes to start.
+pub(super) const SLOW_START: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(super) struct FakeBroker {
@@ -169,6 +173,9 @@ impl Port for FakeBroker {
         Box::pin(async move {
             let mut blocked = broker.blocked.subscribe();
             blocked.wait_for(|blocked| !blocked).await.map_err(|_| BrokerError::Stopping)?;
+            if request.patterns.iter().any(|p| p == "slow") {
+                tokio::time::sleep(SLOW_START).await;
+            }
             if request.patterns.iter().any(|p| p == "secret") {
                 return Err(BrokerError::NotSupported { what: "secrets" });
             }

@@ -106,6 +106,7 @@ impl FakeSession {
                 };
                 out.subscribe.push((ConsumerId(u32::try_from(self.next).unwrap()), request));
             }
+            ("await", _) => out.await_subscriptions(),
             ("unsub", id) => out.unsubscribe.push(ConsumerId(id.parse().unwrap())),
             ("pause", _) => self.pause_feeds = true,
             ("resume", id) => {

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use tokio::io::AsyncReadExt as _;
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, timeout};
 
-use super::fake_broker::delivery;
+use super::fake_broker::{SLOW_START, delivery};
 use super::{FakeSession, Fixture};
 
 async fn assert_no_output(fixture: &mut Fixture) {
@@ -216,4 +216,24 @@ async fn subscriber_that_does_not_read_is_closed() {
     fixture.broker.publish(0, &"y".repeat(2000));
     fixture.task.await.unwrap();
     assert_eq!(fixture.metrics.slow_closed_total.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_request_waits_for_a_subscription_even_behind_unread_output() {
+    for output in ["", "flood 100\n"] {
+        let (mut fixture, started) = (Fixture::start(), Instant::now());
+        fixture.send(&format!("{output}ask\nsub slow\nawait\nask\n")).await;
+        assert_eq!((fixture.broker.batch().await, started.elapsed()), (vec![1], Duration::ZERO));
+        assert_eq!((fixture.broker.batch().await, started.elapsed()), (vec![3], SLOW_START));
+        assert!(fixture.broker.feed_is_live(0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_request_is_submitted_if_the_subscription_never_starts() {
+    for (topic, end) in [("secret", ""), ("slow", "unsub 1\n"), ("slow", "quit\n")] {
+        let (mut fixture, started) = (Fixture::start(), Instant::now());
+        fixture.send(&format!("sub {topic}\nawait\nask\n{end}")).await;
+        assert_eq!((fixture.broker.batch().await, started.elapsed()), (vec![2], Duration::ZERO), "{end}");
+    }
 }

@@ -40,7 +40,7 @@ fn step_consumes(step: &Step) -> bool {
     match step {
         Step::Requests(requests) => requests.iter().any(|(_, request)| consumes(request)),
         Step::Store(_, request) => store_consumes(request),
-        Step::Commits(_) => false,
+        Step::Commits(_) | Step::Wait(_) => false,
     }
 }
 
