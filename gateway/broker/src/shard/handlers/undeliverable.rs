@@ -34,8 +34,16 @@ pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &Se
     let dead_letters =
         is_group(id) || shard.log.properties(id).is_some_and(|p| p.dead_letter_exchange.is_some());
     let (mut retried, mut refused) = (SeqSet::default(), SeqSet::default());
+    // A retry must not exceed the delivery limit, because that discards a message which no target accepts.
+    let state = shard.log.queue(id).filter(|_| !is_group(id));
     for seq in seqs.iter() {
-        if dead_letters && queue.retry_undeliverable(seq.0) {
+        let mut is_last_attempt = false;
+        if let Some(state) = state
+            && let (Some(limit), Some(slot)) = (state.properties().delivery_limit, state.slots.get(seq.0))
+        {
+            is_last_attempt = u32::from(slot.attempts) >= limit;
+        }
+        if dead_letters && queue.retry_undeliverable(seq.0, is_last_attempt) {
             retried.push(seq);
         } else {
             refused.push(seq);

@@ -487,10 +487,10 @@ impl Queue {
     }
 
     /// Counts an undeliverable attempt. Returns whether the message should be offered again.
-    pub(crate) fn retry_undeliverable(&mut self, seq: u64) -> bool {
+    pub(crate) fn retry_undeliverable(&mut self, seq: u64, is_last_attempt: bool) -> bool {
         let attempts = self.undeliverable.entry(seq).or_default();
         *attempts += 1;
-        let retry = *attempts < UNDELIVERABLE_MAX;
+        let retry = *attempts < UNDELIVERABLE_MAX && !is_last_attempt;
         if !retry {
             self.undeliverable.remove(&seq);
         }

@@ -112,6 +112,7 @@ impl Model {
         let (mut dead, mut failed, mut delay) = (Vec::new(), Vec::new(), 0);
         let Some(queue) = self.queue_mut(name) else { return };
         let has_dead_letter_exchange = queue.spec.properties.dead_letter_exchange.is_some();
+        let limit = queue.spec.properties.delivery_limit.unwrap_or(u32::MAX);
         let selected = |uid: u64| uids.contains(&uid);
         for message in queue.messages.iter_mut().filter(|m| selected(m.uid)) {
             match outcome {
@@ -124,7 +125,8 @@ impl Model {
                 Outcome::Undeliverable if !has_dead_letter_exchange => dead.push(message.uid),
                 Outcome::Undeliverable => {
                     message.undeliverable = (message.undeliverable + 1) % UNDELIVERABLE_MAX;
-                    if message.undeliverable == 0 {
+                    if message.undeliverable == 0 || message.attempts >= limit {
+                        message.undeliverable = 0;
                         dead.push(message.uid);
                     } else {
                         failed.push(message.uid);

@@ -152,6 +152,25 @@ fn undeliverable_message_returns_from_a_retry_queue_and_then_stays() {
 }
 
 #[test]
+fn undeliverable_attempts_never_exceed_the_delivery_limit() {
+    for limit in [0, 1, 5] {
+        let mut scenario =
+            Scenario::new(QueueProperties { delivery_limit: Some(limit), ..dead_letter_to("retry") });
+        scenario.call(queue("retry", QueueProperties { message_ttl_ms: Some(5), ..dead_letter_to("q") }));
+        scenario.put("q", &["large"]);
+        for id in 1..=8 {
+            scenario.call(Request::Consume(consumer(id, "q", Some(1))));
+            while let Some(delivery) = scenario.peer.deliveries().pop() {
+                scenario.settle(&delivery, Outcome::Undeliverable);
+            }
+            scenario.wait(10);
+        }
+        assert_eq!(scenario.removed(), [("dead_lettered", 2)], "limit {limit}");
+        assert_eq!(scenario.drain("q"), ["large"]);
+    }
+}
+
+#[test]
 fn undeliverable_message_keeps_its_place_when_no_target_accepts_it() {
     let prioritized = QueueProperties { priority: PriorityMode::Full, ..Default::default() };
     let limited = QueueProperties { delivery_limit: Some(0), ..Default::default() };
