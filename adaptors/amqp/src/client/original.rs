@@ -4,12 +4,24 @@ use bytes::BytesMut;
 use framegate_broker::InternalQueue;
 
 use crate::adaptor::REPLY_TO;
-use crate::codec::{Entry, Properties, Table, TableWriter};
+use crate::codec::{Entry, Properties, Short, Table, TableWriter};
 use crate::incoming::{expiration, is_key_list};
+
+/// Replaces the bytes of a name that are not UTF-8 with `?`, which keeps its length and its words. Returns `None` if
+/// there are none.
+pub(super) fn repair_name(name: &[u8]) -> Option<Vec<u8>> {
+    str::from_utf8(name).err()?;
+    let mut repaired = Vec::new();
+    for chunk in name.utf8_chunks() {
+        repaired.extend_from_slice(chunk.valid().as_bytes());
+        repaired.resize(repaired.len() + chunk.invalid().len(), b'?');
+    }
+    Some(repaired)
+}
 
 /// Moves what the target would refuse or act on to `x-original-` headers. `user` is the login at a remote
 /// broker. Returns `None` if the properties need no change.
-pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
+pub(super) fn adapt(encoded: &[u8], user: Option<&str>, replaced_key: Option<&[u8]>) -> Option<BytesMut> {
     let mut properties = Properties::parse(encoded).ok()?;
     let headers = properties.headers.unwrap_or_default();
     let other_user = properties.user_id.take_if(|id| {
@@ -28,6 +40,7 @@ pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
         ("x-original-user-id", other_user),
         ("x-original-reply-to", reply_to),
         ("x-original-expiration", ttl),
+        ("x-original-routing-key", replaced_key.map(Short)),
     ];
     let mut added: Vec<&str> = headers.iter().filter_map(|entry| new_name(&entry)).collect();
     added.extend(moved.iter().filter_map(|(name, value)| value.map(|_| *name)));
@@ -59,14 +72,24 @@ pub(super) fn adapt(encoded: &[u8], user: Option<&str>) -> Option<BytesMut> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{Short, Value};
+    use crate::codec::Value;
+
+    #[test]
+    fn a_key_that_is_not_utf8_keeps_its_words_and_becomes_a_header() {
+        let key = b"order.k\xf6ln.\xe2\x82";
+        assert_eq!(repair_name("order.köln".as_bytes()), None);
+        assert_eq!(repair_name(key).unwrap(), b"order.k?ln.??");
+        let adapted = adapt(&[0, 0], None, Some(key)).unwrap();
+        let headers = Properties::parse(&adapted).unwrap().headers.unwrap();
+        assert_eq!(headers.get("x-original-routing-key"), Some(Value::Str(key)));
+    }
 
     #[test]
     fn an_expiration_above_ten_years_becomes_a_header() {
         let adapt = |ttl| {
             let mut encoded = BytesMut::new();
             Properties { expiration: Some(Short::text(ttl)), ..Properties::default() }.put(&mut encoded);
-            adapt(&encoded, None)
+            adapt(&encoded, None, None)
         };
         assert_eq!(adapt("315360000000"), None);
         let adapted = adapt("315360000001").unwrap();

@@ -7,14 +7,13 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use framegate_broker::Name;
 use framegate_broker::routes::relay::{AS_PUBLISHED, Location, NO_PROBE, Relay, Task};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::connection::{BODY_BYTES_MAX, Closed, Connection, Input};
 use super::end::End;
 use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
-use super::original::adapt;
+use super::original::{adapt, repair_name};
 use super::window::{Message, Window};
 use super::{place, probe};
 use crate::codec::{Method, Short, properties_bytes_max};
@@ -357,29 +356,34 @@ impl Pump {
     }
 
     fn publish(&mut self) {
-        let is_local_queue = self.has_local_queue();
+        // With `immediate`, this server puts the message into the declared queue, and keeps its address.
+        let immediate = self.has_local_queue();
         let (Some(connection), target) = (&mut self.target.connection, &self.relay.target) else { return };
         while !connection.is_flow_stopped
             && connection.unsent_bytes() < OUTPUT_BYTES_MAX
             && let Some(message) = self.window.send()
         {
             if self.is_loopback && place::would_return(message, target) {
-                return self.lose_target(place::CYCLE.to_owned().into());
+                return self.block(place::CYCLE.to_owned());
             }
-            let adapted = adapt(&message.properties, connection.user.as_deref());
+            let keeps_address = immediate && !target.has_own_key;
+            // Dead letters are routed by the key, so it must still match the wildcards that it did.
+            let (new_exchange, new_key) = (repair_name(&message.exchange), repair_name(&message.key));
+            let replaced_key = (keeps_address && new_key.is_some()).then_some(&message.key[..]);
+            let adapted = adapt(&message.properties, connection.user.as_deref(), replaced_key);
             let properties = adapted.as_deref().unwrap_or(&message.properties);
             if properties.len() > properties_bytes_max(connection.frame_max) {
                 let reason = format!(
                     "{} bytes of properties do not fit a frame; raise its frame limit",
                     properties.len()
                 );
-                return self.lose_target(reason.into());
+                return self.block(reason);
             }
-            // With `immediate`, this server puts the message into the declared queue, and keeps its address.
-            let has_address = is_name(&message.exchange) && is_name(&message.key);
-            let immediate = is_local_queue && (has_address || target.has_own_key);
-            let (exchange, routing_key) = if immediate && !target.has_own_key {
-                (Short(&message.exchange), Short(&message.key))
+            let (exchange, routing_key) = if keeps_address {
+                (
+                    Short(new_exchange.as_deref().unwrap_or(&message.exchange)),
+                    Short(new_key.as_deref().unwrap_or(&message.key)),
+                )
             } else {
                 (
                     Short::text(if immediate { AS_PUBLISHED } else { target.exchange.as_str() }),
@@ -394,6 +398,15 @@ impl Pump {
                 immediate,
             });
             connection.send_content(properties, &message.body);
+        }
+    }
+
+    /// Blocks the route at a message that cannot be published. Earlier ones are confirmed first, or they would be
+    /// repeated.
+    fn block(&mut self, reason: String) {
+        self.window.undo_send();
+        if !self.window.awaits_confirms() {
+            self.lose_target(reason.into());
         }
     }
 
@@ -541,8 +554,4 @@ impl Pump {
             progress.is_unbound &= self.source.connection.is_none();
         });
     }
-}
-
-fn is_name(bytes: &[u8]) -> bool {
-    std::str::from_utf8(bytes).is_ok_and(|text| Name::new(text).is_ok())
 }

@@ -117,6 +117,14 @@ impl Window {
         Some(message)
     }
 
+    /// Takes back the `send` that has just returned a message.
+    pub(super) fn undo_send(&mut self) {
+        if let (Some(_), Some((_, state))) = (self.in_flight.pop_back(), self.messages.get_mut(self.cursor)) {
+            *state = State::Unsent;
+            self.published -= 1;
+        }
+    }
+
     /// Retries unroutable messages for a while, because bindings are declared after their exchange. No publish
     /// may be unanswered.
     pub(super) fn expect_bindings(&mut self) {

@@ -470,8 +470,9 @@ impl Queue {
             // The relay would declare the queue without its type, arguments and bindings.
             "to_predeclared": true,
         });
-        // RabbitMQ drops whatever a lost connection held, and ends one that a blocked relay has stopped reading.
-        if self.delivery_limit == 0 {
+        // RabbitMQ ends a connection that a blocked relay has stopped reading. It then drops what that held, or lets a
+        // quorum queue expire, which only a consumer renews.
+        if self.delivery_limit == 0 || (self.kind == QueueType::Quorum && self.expires_ms < u64::MAX) {
             route["prefetch"] = 1.into();
         }
         if let Some(earlier) = earlier {

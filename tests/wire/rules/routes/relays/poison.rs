@@ -76,11 +76,12 @@ fn large_properties() -> Option<Vec<u8>> {
 #[test]
 fn properties_above_the_frame_limit_block_the_relay_and_stay_in_the_source() {
     let gateway = Gateway::start();
-    let source = relay(&gateway, 3, large_properties);
+    let source = relay(&gateway, 5, large_properties);
     wait_for_error(&gateway, "bytes of properties do not fit a frame");
-    wait_for(&gateway, "forwarded", 3);
+    wait_for(&gateway, "forwarded", 5);
     admin(&gateway, "DELETE /routes/r", json!(null));
-    wait_for_ready(&source, "from", 7);
+    wait_for_ready(&source, "from", 5);
+    assert_eq!(get(&gateway, "/queues/to")["ready"], 5);
 }
 
 #[test]

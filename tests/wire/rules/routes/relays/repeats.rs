@@ -282,23 +282,25 @@ fn a_queue_is_not_moved_into_one_with_a_lower_delivery_limit() {
 }
 
 #[test]
-fn a_queue_with_a_delivery_limit_of_zero_is_moved_one_message_at_a_time() {
-    let (old, gateway) = (old_server(), Gateway::start());
-    let arguments = json!({"x-queue-type": "quorum", "x-delivery-limit": 0});
-    admin(
-        &old,
-        "POST /definitions",
-        json!({"queues": [{"vhost": "/", "name": "q", "arguments": arguments}]}),
-    );
-    publish(connect(&old, "/"), "", "q", &numbered(5));
-    limit(&gateway, "policies", 1);
-    let (code, out, error) = interrupt_move(&old, &gateway, || {
-        wait_until("one held message", || (get(&old, "/queues/q")["unacked"] == 1).then_some(()));
-        assert_eq!(get(&gateway, "/routes")["routes"][0]["prefetch"], 1);
-        admin(&gateway, "DELETE /policies/p", Value::Null);
-    });
-    assert_eq!(code, Some(0), "{out} {error}");
-    assert_eq!(contents(connect(&gateway, "/"), "q").len(), 5);
+fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
+    for (argument, value) in [("x-delivery-limit", 0), ("x-expires", 600_000)] {
+        let (old, gateway) = (old_server(), Gateway::start());
+        let arguments = json!({"x-queue-type": "quorum", argument: value});
+        admin(
+            &old,
+            "POST /definitions",
+            json!({"queues": [{"vhost": "/", "name": "q", "arguments": arguments}]}),
+        );
+        publish(connect(&old, "/"), "", "q", &numbered(5));
+        limit(&gateway, "policies", 1);
+        let (code, out, error) = interrupt_move(&old, &gateway, || {
+            wait_until("one held message", || (get(&old, "/queues/q")["unacked"] == 1).then_some(()));
+            assert_eq!(get(&gateway, "/routes")["routes"][0]["prefetch"], 1);
+            admin(&gateway, "DELETE /policies/p", Value::Null);
+        });
+        assert_eq!(code, Some(0), "{out} {error}");
+        assert_eq!(contents(connect(&gateway, "/"), "q").len(), 5);
+    }
 }
 
 #[test]
