@@ -387,6 +387,17 @@ fn uploads_of_several_frames_finish_although_their_first_reads_exceed_the_budget
 }
 
 #[test]
+fn upload_that_is_larger_than_the_budget_finishes() {
+    let gateway = with_budget(MIB);
+    let mut client = amqp(&gateway);
+    client.declare("q");
+    call(&mut client, CONFIRM_SELECT, args().octet(0));
+    client.publish(1, "", "q", 0, NO_PROPERTIES, &vec![7; 4 * MIB]);
+    client.expect_method(BASIC_ACK);
+    wait_for_metric(&gateway, "framegate_unfinished_bytes", 0..1);
+}
+
+#[test]
 fn unfinished_websocket_message_is_charged() {
     let gateway = Gateway::start();
     let address = gateway.address("http");

@@ -21,7 +21,9 @@ pub const UNFINISHED_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(crate) const SMALL_BYTES_MAX: usize = 32 * 1024;
 
 /// What a connection or request may have reserved by the time that it first waits for the budget.
-pub(crate) const FIRST_READS_BYTES: usize = 128 * 1024;
+const FIRST_READS_BYTES: usize = 128 * 1024;
+/// The smallest overdraft, so that a message of the default maximum size can finish under any budget.
+const OVERDRAFT_BYTES_MIN: usize = UNFINISHED_BYTES_MAX / 2;
 
 /// The memory budget for client input, shared by a server's connections. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -116,7 +118,7 @@ impl UnfinishedBudget {
     /// First reads do not count. Nothing delays them, so enough connections could otherwise use up the overdraft.
     fn allows_overdraft(&self) -> bool {
         let used = self.inner.used_beyond_first_reads.load(Ordering::Relaxed);
-        used + self.counted_holds() < self.max().saturating_add(self.max() / 2)
+        used + self.counted_holds() < self.max().saturating_add(OVERDRAFT_BYTES_MIN.max(self.max() / 2))
     }
 
     async fn until(&self, condition: fn(&Self) -> bool) {
@@ -168,7 +170,7 @@ impl Reservation {
     /// Polls until more input may be read, keeping the future in `wait`.
     ///
     /// Incomplete messages that fill the budget would wait for each other forever, so one reservation at a
-    /// time may exceed it by half.
+    /// time may exceed it by half, and at least by [`OVERDRAFT_BYTES_MIN`].
     pub(crate) fn poll_room(
         &mut self,
         wait: &mut Option<BoxFuture<'static, ()>>,
@@ -300,7 +302,7 @@ mod tests {
         first.set(400_000);
         first.set(300_000);
         assert!(!second.take_overdraft());
-        second.set(2 * MIB);
+        second.set(130 * MIB);
         assert!(!first.take_overdraft());
         second.set(MIB);
         assert!(!second.take_overdraft() && first.take_overdraft());

@@ -10,7 +10,6 @@ use super::{FakeSession, Fixture, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
 use crate::driver::stream::StreamTransport;
-use crate::session::budget::FIRST_READS_BYTES;
 use crate::{Outbound, Progress, Session, SessionError, UnfinishedBudget, Welcome};
 
 #[tokio::test(start_paused = true)]
@@ -31,8 +30,9 @@ async fn exhausted_budget_stops_unfinished_messages_only() {
     fixture.send("echo up\n").await;
     fixture.expect("up\n").await;
     let mut other = fixture.budget.reservation();
-    // One message may exceed the budget by half.
-    other.set(FIRST_READS_BYTES + 150_000);
+    other.set(150_000);
+    // One message may exceed the budget, and this makes it the other one.
+    std::future::poll_fn(|cx| other.poll_room(&mut None, cx)).await;
     fixture.send("echo whole\n").await;
     fixture.expect("whole\n").await;
     fixture.send("big 50000\n").await;
@@ -52,7 +52,7 @@ async fn exhausted_budget_stops_unfinished_messages_only() {
 #[tokio::test(start_paused = true)]
 async fn message_finishes_although_the_first_reads_of_others_exceed_the_budget() {
     let mut fixture = Fixture::new(1024, 1 << 20, FakeSession::default());
-    let mut others: Vec<_> = (0..100).map(|_| fixture.budget.reservation()).collect();
+    let mut others: Vec<_> = (0..3000).map(|_| fixture.budget.reservation()).collect();
     others.iter_mut().for_each(|other| other.set(60_000));
     fixture.send("big 200000\n").await;
     fixture.client.write_all(&vec![b'b'; 200_000]).await.unwrap();
