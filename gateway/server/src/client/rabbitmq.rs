@@ -198,6 +198,7 @@ pub(crate) fn import(
         error
     })?;
     targets::check(&admin, &existing, &file, vhost.as_deref(), &mut queues, dry_run);
+    shovels::skip_diverted(&admin, items(&existing["vhosts"]), &shovels, items(&report["kept"]), &mut queues);
     if !shovels.is_empty() || queues.iter().any(|queue| queue.dead_letter_target[0].is_some()) {
         let bindings = read(&format!("bindings{}", scope.as_deref().unwrap_or_default()))?;
         let (bindings, kept) = (items(&bindings), items(&report["kept"]));

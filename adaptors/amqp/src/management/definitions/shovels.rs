@@ -92,7 +92,10 @@ pub(super) async fn import(
             check_streams(&spec, streams)?;
             match existing.iter().find(|route| route.name == spec.name) {
                 Some(route) if *route == spec => {}
-                Some(_) => return Err("a route of that name exists with other settings".to_owned()),
+                Some(_) => {
+                    findings.kept.push(format!("shovel '{name}' in vhost '{vhost}'"));
+                    return Err("a route of that name exists with other settings".to_owned());
+                }
                 None if existing.len() >= ROUTES_MAX => {
                     return Err(format!("a vhost has at most {ROUTES_MAX} routes"));
                 }

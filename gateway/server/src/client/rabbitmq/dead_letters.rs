@@ -37,6 +37,9 @@ impl Comparison<'_> {
         }
         let mut shovelled = Value::Null;
         for shovel in shovels {
+            if let (true, Some(target)) = (shovel.leaves_scope, &shovel.target) {
+                graph.mark(target.clone(), "can be checked only without --vhost");
+            }
             if let (Some(source), Some(target)) = (&shovel.source, &shovel.target) {
                 graph.link(source.clone(), target.clone());
                 shovelled[source] = true.into();

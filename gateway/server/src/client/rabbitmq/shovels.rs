@@ -5,7 +5,9 @@
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+use super::Queue;
 use super::dead_letters::node;
+use crate::client::admin::Admin;
 use crate::client::output::items;
 use crate::terminal;
 
@@ -15,7 +17,7 @@ pub(super) struct Shovel {
     entry: Value,
     label: String,
     /// Whether it delivers into another vhost of its server, which the command does not import.
-    leaves_scope: bool,
+    pub(super) leaves_scope: bool,
     /// The [`node`] that it reads from, or `None` if its URI has a host.
     pub(super) source: Option<String>,
     /// The same for its destination.
@@ -93,6 +95,47 @@ pub(super) fn select(shovels: &[Shovel], blamed: Option<&Value>) -> Vec<Value> {
         terminal::warn(format_args!("{label}: {advice}"));
     }
     due
+}
+
+/// Skips each queue that a route of framegate reads from, unless that equals one of `shovels`. The checks know only
+/// RabbitMQ's paths, but the copy of a deleted or changed shovel would still take the messages.
+pub(super) fn skip_diverted(
+    admin: &Admin,
+    vhosts: &[Value],
+    shovels: &[Shovel],
+    kept: &[Value],
+    queues: &mut [Queue],
+) {
+    for vhost in vhosts {
+        let vhost = vhost["name"].as_str().unwrap_or_default();
+        // The user may lack permissions on a vhost that it does not move.
+        let Ok(listed) = admin.in_vhost(vhost).get("routes") else { continue };
+        for route in items(&listed["routes"]) {
+            let Some(("queue" | "jobs", from)) = route["from"].as_str().unwrap_or_default().split_once(':')
+            else {
+                continue;
+            };
+            let (name, from_vhost) = (&route["name"], route["from_vhost"].as_str().unwrap_or(vhost));
+            let label = format!("shovel {name} in vhost {vhost:?}");
+            let source = Some(node(from_vhost, "queue", from));
+            let changed = format!("shovel '{}' in vhost '{vhost}'", name.as_str().unwrap_or_default());
+            let is_copy = shovels.iter().any(|shovel| shovel.label == label && shovel.source == source)
+                && !kept.contains(&changed.into());
+            if is_copy || !route["from_url"].is_null() || route["state"] == "finished" {
+                continue;
+            }
+            for queue in &mut *queues {
+                if queue.vhost == from_vhost && queue.name == from {
+                    (queue.is_skipped, queue.is_unfit) = (true, true);
+                    queue.result = Some(Ok(format!(
+                        "skipped: the route {name} in vhost {vhost:?} would take its messages, and equals no \
+                         imported shovel; delete the route and repeat, or move the queue with \
+                         `framegate routes add --until-empty`"
+                    )));
+                }
+            }
+        }
+    }
 }
 
 /// Returns the vhost of a shovel's URI, or of the first of a list, unless that has a host.

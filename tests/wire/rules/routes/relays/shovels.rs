@@ -315,3 +315,37 @@ fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
     let routes = get(&gateway, "/routes").to_string();
     assert!(routes.contains("safe") && !routes.contains("refused"), "{routes}");
 }
+
+#[test]
+fn a_queue_is_not_moved_into_a_route_that_the_checks_cannot_follow() {
+    let (upstream, gateway) = (Gateway::start(), Gateway::start());
+    admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "other"}]}));
+    let names = ["deleted", "changed", "away", "equal"];
+    let mut shovels = names.map(|name| shovel(name, name, "out", "never"));
+    shovels[2]["value"]["dest-uri"] = "amqp:///other".into();
+    import(&gateway, &shovels);
+    shovels[1]["value"]["dest-queue"] = "new".into();
+    let queues = names.map(|name| {
+        fill(connect(&upstream, "/"), name, &numbered(1));
+        json!({"vhost": "/", "name": name, "arguments": {}, "messages": 1})
+    });
+    let rabbit = Receiver::with(move |request| {
+        let body = match request.path.split('?').next().unwrap_or_default() {
+            "/api/definitions/%2F" => json!({"parameters": shovels[1..]}),
+            "/api/queues/%2F" => json!(queues),
+            _ => json!([]),
+        };
+        Reaction::Respond(200, String::new(), body.to_string().into_bytes())
+    });
+    let (from, to) = (format!("http://guest:guest@{}", rabbit.address()), gateway.address("http"));
+    let args = format!(
+        "import rabbitmq --from {from} --url {to} --vhost / --move-messages --broker-url {}",
+        url(&upstream)
+    );
+    let (code, out, error) = run(&Vec::from_iter(args.split(' ')), &[], gateway.home());
+    assert_eq!(code, Some(1), "{out} {error}");
+    for reason in ["the route \"deleted\"", "the route \"changed\"", "only without --vhost"] {
+        assert!(out.contains(reason), "{out}");
+    }
+    assert_eq!(names.map(|name| get(&upstream, &format!("/queues/{name}"))["ready"].take()), [1, 1, 1, 0]);
+}
