@@ -349,8 +349,7 @@ where
         }
         if due(self.unfinished_deadline()) {
             DriverMetrics::add(&self.metrics.stalled_closed_total, 1);
-            let close = Close { code: 1008, reason: "message not finished in time".to_owned() };
-            let reason = CloseReason::Unfinished { bytes: self.unfinished_bytes() };
+            let (reason, close) = self.stall_reason();
             self.begin_ending(Cause::Input(reason, close), now);
             return true;
         }

@@ -46,6 +46,8 @@ pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;
 
 /// How long an incomplete message may stall.
 pub(super) const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a connection that has used up the overdraft of the budget, and so holds up all large messages.
+pub(super) const OVERDRAFT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write may stall.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A peer may have given up on a request that took this long to reach the broker.

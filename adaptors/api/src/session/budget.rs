@@ -209,6 +209,11 @@ impl Reservation {
         self.shares_overdraft()
     }
 
+    /// Returns whether this reservation has the overdraft, and has used it up.
+    pub(crate) fn has_exhausted_overdraft(&self) -> bool {
+        self.has_overdraft && !self.budget.allows_overdraft()
+    }
+
     fn shares_overdraft(&self) -> bool {
         let holder = *self.budget.inner.overdrawing_task.locked();
         self.has_overdraft || (holder.is_some() && holder == task::try_id())

@@ -6,7 +6,9 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::driver::lifecycle::CloseReason;
-use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES, UNFINISHED_TIMEOUT};
+use crate::driver::limits::{
+    OVERDRAFT_TIMEOUT, UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES, UNFINISHED_TIMEOUT,
+};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
 use crate::session::budget::SMALL_BYTES_MAX;
@@ -23,7 +25,23 @@ where
     /// Returns when an incomplete message times out, unless the server is causing the delay.
     pub(super) fn unfinished_deadline(&self) -> Option<Instant> {
         let since = self.unfinished_since.filter(|_| !self.paused && !self.has_deferred_input());
-        since.map(|since| since + UNFINISHED_TIMEOUT)
+        let timeout =
+            if self.reservation.has_exhausted_overdraft() { OVERDRAFT_TIMEOUT } else { UNFINISHED_TIMEOUT };
+        since.map(|since| since + timeout)
+    }
+
+    /// Returns why the connection closes at that deadline.
+    pub(super) fn stall_reason(&self) -> (CloseReason, Close) {
+        let (bytes, max) = (self.unfinished_bytes(), self.budget.max());
+        if self.reservation.has_exhausted_overdraft() {
+            let reason =
+                format!("{bytes} bytes of incomplete messages do not fit unfinished_bytes_max of {max}");
+            return (CloseReason::ProtocolError(reason.clone()), Close { code: 1009, reason });
+        }
+        (
+            CloseReason::Unfinished { bytes },
+            Close { code: 1008, reason: "message not finished in time".to_owned() },
+        )
     }
 
     /// Returns whether the session has left input unconsumed while it waits for a reply or for its own work.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Duration, Instant, timeout};
 
 use super::{FakeSession, Fixture, context};
@@ -57,6 +57,18 @@ async fn message_finishes_although_the_first_reads_of_others_exceed_the_budget()
     fixture.send("big 200000\n").await;
     fixture.client.write_all(&vec![b'b'; 200_000]).await.unwrap();
     fixture.expect("200000\n").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_that_uses_up_the_overdraft_closes_before_those_that_wait_for_it() {
+    let mut fixture = Fixture::start();
+    let mut other = fixture.budget.reservation();
+    other.set(129 << 20);
+    fixture.send("big 2000000\n").await;
+    let (started, body) = (Instant::now(), vec![b'b'; 2_000_000]);
+    assert!(timeout(Duration::from_secs(1), fixture.client.write_all(&body)).await.is_err());
+    assert_eq!(fixture.client.read(&mut [0]).await.unwrap(), 0);
+    assert_eq!((started.elapsed().as_secs(), fixture.budget.used()), (5, other.bytes()));
 }
 
 #[tokio::test(start_paused = true)]
