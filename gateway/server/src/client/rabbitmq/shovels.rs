@@ -97,8 +97,10 @@ pub(super) fn select(shovels: &[Shovel], blamed: Option<&Value>) -> Vec<Value> {
     due
 }
 
-/// Skips each queue that a route of framegate reads from, unless that equals one of `shovels`. The checks know only
-/// RabbitMQ's paths, but the copy of a deleted or changed shovel would still take the messages.
+/// Skips each queue that a route of framegate reads from, unless that equals one of `shovels` and leads to a queue.
+///
+/// The checks know only RabbitMQ's paths, but the copy of a deleted or changed shovel would still take the messages.
+/// A shovel to an exchange has a backlog only if it is stuck, and its copy discards what no binding matches.
 pub(super) fn skip_diverted(
     admin: &Admin,
     vhosts: &[Value],
@@ -121,15 +123,20 @@ pub(super) fn skip_diverted(
             let changed = format!("shovel '{}' in vhost '{vhost}'", name.as_str().unwrap_or_default());
             let is_copy = shovels.iter().any(|shovel| shovel.label == label && shovel.source == source)
                 && !kept.contains(&changed.into());
-            if is_copy || !route["from_url"].is_null() || route["state"] == "finished" {
+            let flaw = match route["to"].as_str() {
+                _ if !is_copy => "equals no imported shovel",
+                Some(to) if to.starts_with("queue:") => continue,
+                _ => "discards those that match no binding",
+            };
+            if !route["from_url"].is_null() || route["state"] == "finished" {
                 continue;
             }
             for queue in &mut *queues {
                 if queue.vhost == from_vhost && queue.name == from {
-                    (queue.is_skipped, queue.is_unfit) = (true, true);
+                    (queue.is_skipped, queue.is_unfit) = (true, queue.is_unfit || !is_copy);
                     queue.result = Some(Ok(format!(
-                        "skipped: the route {name} in vhost {vhost:?} would take its messages, and equals no \
-                         imported shovel; delete the route and repeat, or move the queue with \
+                        "skipped: the route {name} in vhost {vhost:?} would take its messages, and {flaw}; delete \
+                         the route and any shovel and repeat, or move the queue with \
                          `framegate routes add --until-empty`"
                     )));
                 }

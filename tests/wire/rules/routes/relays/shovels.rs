@@ -320,9 +320,10 @@ fn nothing_is_shovelled_into_a_queue_that_the_move_refuses() {
 fn a_queue_is_not_moved_into_a_route_that_the_checks_cannot_follow() {
     let (upstream, gateway) = (Gateway::start(), Gateway::start());
     admin(&gateway, "POST /definitions", json!({"vhosts": [{"name": "other"}]}));
-    let names = ["deleted", "changed", "away", "equal"];
+    let names = ["deleted", "changed", "away", "routed", "equal"];
     let mut shovels = names.map(|name| shovel(name, name, "out", "never"));
     shovels[2]["value"]["dest-uri"] = "amqp:///other".into();
+    shovels[3] = shovel("routed", "routed", "amq.direct", "never");
     import(&gateway, &shovels);
     shovels[1]["value"]["dest-queue"] = "new".into();
     let queues = names.map(|name| {
@@ -344,8 +345,10 @@ fn a_queue_is_not_moved_into_a_route_that_the_checks_cannot_follow() {
     );
     let (code, out, error) = run(&Vec::from_iter(args.split(' ')), &[], gateway.home());
     assert_eq!(code, Some(1), "{out} {error}");
-    for reason in ["the route \"deleted\"", "the route \"changed\"", "only without --vhost"] {
+    for reason in
+        ["the route \"deleted\"", "the route \"changed\"", "only without --vhost", "match no binding"]
+    {
         assert!(out.contains(reason), "{out}");
     }
-    assert_eq!(names.map(|name| get(&upstream, &format!("/queues/{name}"))["ready"].take()), [1, 1, 1, 0]);
+    assert_eq!(names.map(|name| get(&upstream, &format!("/queues/{name}"))["ready"].take()), [1, 1, 1, 1, 0]);
 }
