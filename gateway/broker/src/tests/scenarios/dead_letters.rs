@@ -37,7 +37,10 @@ fn settle_repeatedly(rig: &mut Rig, peer: &mut Peer, times: usize, outcome: Outc
 
 #[test]
 fn exceeding_the_delivery_limit_dead_letters_the_message() {
-    for outcome in [Outcome::Requeue { delay_ms: 0 }, Outcome::Undeliverable] {
+    for (outcome, reason) in [
+        (Outcome::Requeue { delay_ms: 0 }, DeathReason::DeliveryLimit),
+        (Outcome::Undeliverable, DeathReason::Undeliverable),
+    ] {
         let mut rig = Rig::new();
         let mut peer = rig.connect();
         rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declare failed");
@@ -45,7 +48,7 @@ fn exceeding_the_delivery_limit_dead_letters_the_message() {
         rig.call(&mut peer, queue("q", properties)).expect("declare failed");
         rig.put(&mut peer, message("q", "a"));
         assert_eq!(settle_repeatedly(&mut rig, &mut peer, 9, outcome), 2, "one failure is allowed");
-        let expected = [("a".to_owned(), DeathReason::DeliveryLimit, 1)];
+        let expected = [("a".to_owned(), reason, 1)];
         assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), expected);
         rig.assert_log_matches_state();
     }
