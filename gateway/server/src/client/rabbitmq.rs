@@ -40,6 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const COUNT_LAG: Duration = Duration::from_secs(6);
 /// The delivery limit of a quorum queue in RabbitMQ 4 that has none of its own.
 const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+/// The cutover and a few interruptions can use up a lower limit, because each counts as a delivery.
+const SAFE_DELIVERY_LIMIT: u64 = 5;
 const TARGET_IS_GONE: &str = "framegate's queue was deleted, has expired or ended with a restart";
 const COLUMNS: &Columns = &[
     ("vhost", "vhost", Left),
@@ -161,6 +163,7 @@ pub(crate) fn import(
                 queue.is_consumed |= items(&consumers).iter().any(|consumer| is_own(&consumer["queue"]));
             }
         }
+        warnings::delivery_limits(&queues);
         moves = Some((url, queues));
         warnings::delays(&file, vhost.as_deref());
     } else {
@@ -471,9 +474,11 @@ impl Queue {
             // The relay would declare the queue without its type, arguments and bindings.
             "to_predeclared": true,
         });
-        // RabbitMQ ends a connection that a blocked relay has stopped reading. It then drops what that held, or lets a
-        // quorum queue expire, which only a consumer renews.
-        if self.delivery_limit == 0 || (self.kind == QueueType::Quorum && self.expires_ms < u64::MAX) {
+        // A lost connection counts against the limit of all that it held. RabbitMQ also ends one that a blocked relay
+        // has stopped reading, which lets a quorum queue expire.
+        if self.delivery_limit < SAFE_DELIVERY_LIMIT
+            || (self.kind == QueueType::Quorum && self.expires_ms < u64::MAX)
+        {
             route["prefetch"] = 1.into();
         }
         if let Some(earlier) = earlier {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Queue;
+use super::{Queue, SAFE_DELIVERY_LIMIT};
 use crate::client::output::items;
 use crate::terminal;
 
@@ -36,6 +36,19 @@ pub(super) fn routing(file: &Value, vhost: Option<&str>, queues: &[Queue]) {
              if publishers use BCC, let the queue drain in RabbitMQ",
             queue.name, queue.vhost
         ));
+    }
+}
+
+/// Names the queues whose delivery limit an interrupted move can use up.
+pub(super) fn delivery_limits(queues: &[Queue]) {
+    for queue in queues {
+        if !queue.is_skipped && queue.delivery_limit < SAFE_DELIVERY_LIMIT {
+            terminal::warn(format_args!(
+                "queue {:?} in vhost {:?}: an interruption counts against its delivery limit of {}, so it is moved \
+                 one message at a time, and RabbitMQ may drop or dead-letter that message",
+                queue.name, queue.vhost, queue.delivery_limit
+            ));
+        }
     }
 }
 

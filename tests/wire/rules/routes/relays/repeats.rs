@@ -283,7 +283,13 @@ fn a_queue_is_not_moved_into_one_with_a_lower_delivery_limit() {
 
 #[test]
 fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
-    for (argument, value) in [("x-delivery-limit", 0), ("x-expires", 600_000)] {
+    let limit_key = "x-delivery-limit";
+    for (argument, value, prefetch) in [
+        (limit_key, 0, Some(1)),
+        (limit_key, 4, Some(1)),
+        (limit_key, 5, None),
+        ("x-expires", 600_000, Some(1)),
+    ] {
         let (old, gateway) = (old_server(), Gateway::start());
         let arguments = json!({"x-queue-type": "quorum", argument: value});
         admin(
@@ -294,11 +300,14 @@ fn a_queue_that_a_lost_connection_would_harm_is_moved_one_message_at_a_time() {
         publish(connect(&old, "/"), "", "q", &numbered(5));
         limit(&gateway, "policies", 1);
         let (code, out, error) = interrupt_move(&old, &gateway, || {
-            wait_until("one held message", || (get(&old, "/queues/q")["unacked"] == 1).then_some(()));
-            assert_eq!(get(&gateway, "/routes")["routes"][0]["prefetch"], 1);
+            if prefetch.is_some() {
+                wait_until("one held message", || (get(&old, "/queues/q")["unacked"] == 1).then_some(()));
+            }
+            assert_eq!(get(&gateway, "/routes")["routes"][0]["prefetch"].as_u64(), prefetch);
             admin(&gateway, "DELETE /policies/p", Value::Null);
         });
         assert_eq!(code, Some(0), "{out} {error}");
+        assert_eq!(error.contains(&format!("its delivery limit of {value}")), value < 5, "{error}");
         assert_eq!(contents(connect(&gateway, "/"), "q").len(), 5);
     }
 }
