@@ -260,6 +260,11 @@ fn accepts_tokens_in_subprotocol_query_or_hello() {
         }
     };
     assert_eq!(code, 4401);
+    let mut twice = Ws::try_connect(&address, "", "framegate.v1.json").expect("connect");
+    twice.send_text(r#"[{"op":"hello","id":1,"token":"tok"},{"op":"hello","id":2,"token":"no"}]"#);
+    let [first, second] = [(); 2].map(|()| twice.message());
+    assert_eq!((&first["op"], &first["id"]), (&json!("welcome"), &json!(1)));
+    assert_eq!((&second["status"], &second["id"]), (&json!(401), &json!(2)));
 }
 
 #[test]

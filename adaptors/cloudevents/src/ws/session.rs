@@ -375,12 +375,9 @@ impl Session for JsonSession {
     ) -> Result<(), SessionError> {
         match result.map(|login| mem::replace(&mut self.state, State::Authenticated(login))) {
             Ok(State::LoggingIn(mut queued)) => {
-                // The login has used the token of the queued `hello`. Remove it, so that it does not also
-                // trigger a refresh.
-                for command in &mut queued {
-                    if let Ok(Op::Hello { token, .. }) = &mut command.op {
-                        *token = None;
-                    }
+                // The first `hello` belongs to the login. The token of a later one triggers a refresh.
+                if let Some(Command { op: Ok(Op::Hello { token, .. }), .. }) = queued.first_mut() {
+                    *token = None;
                 }
                 self.execute_all(queued, out);
             }
