@@ -64,6 +64,26 @@ fn suback_precedes_the_retained_messages_and_a_resumed_session_gets_none() {
 }
 
 #[test]
+fn a_subscription_that_is_pipelined_behind_a_publish_gets_its_retained_message() {
+    let gateway = start("");
+    let subscribe = |id, filter| framed(0x82, &[&[0, id], &string(filter), &[1]]);
+    for qos in [0, 1] {
+        let mut publisher = v5("").open(&gateway);
+        publisher.publish(&message("config", "x").retained().with_qos(qos));
+        publisher.subscribe("config", 1);
+        assert_eq!(publisher.bodies(), ["x"]);
+        for connect in [v3(""), v3(&format!("c{qos}")).stored()] {
+            let mut client = connect.open(&gateway);
+            let status = message("status", "online").retained().with_qos(0).encode(false);
+            client.write(&[subscribe(1, "other"), status, subscribe(2, "config")].concat());
+            client.expect(SUBACK);
+            client.expect(SUBACK);
+            assert_eq!(client.bodies(), ["x"], "QoS {qos}");
+        }
+    }
+}
+
+#[test]
 fn other_protocols_neither_set_nor_receive_retained_messages() {
     let gateway = start("");
     v5("").open(&gateway).publish(&message("t", "retained").retained());

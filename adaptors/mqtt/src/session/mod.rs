@@ -53,10 +53,12 @@ mod request {
     pub(super) const IGNORED: RequestId = RequestId(0);
     /// A request whose failure closes the connection.
     pub(super) const ESSENTIAL: RequestId = RequestId(1);
-    pub(super) const QOS_0: RequestId = RequestId(2);
-    pub(super) const HANDSHAKE: RequestId = RequestId(3);
-    pub(super) const CHANGE: RequestId = RequestId(4);
-    pub(super) const FIRST_NUMBERED: u64 = 5;
+    /// Unlike other publishes with QoS 0, a retained one is answered even if it succeeds.
+    pub(super) const RETAINED_QOS_0: RequestId = RequestId(2);
+    pub(super) const QOS_0: RequestId = RequestId(3);
+    pub(super) const HANDSHAKE: RequestId = RequestId(4);
+    pub(super) const CHANGE: RequestId = RequestId(5);
+    pub(super) const FIRST_NUMBERED: u64 = 6;
 }
 
 enum State {
@@ -157,6 +159,10 @@ impl MqttSession {
             || self.blocked.as_ref().is_some_and(|blocked| blocked.is_paused)
     }
 
+    fn awaits_replies(&self) -> bool {
+        !self.acks.is_empty() || self.publishing.unanswered_retained > 0
+    }
+
     /// Handles the complete packets at the start of the input.
     fn read_packets(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, Fault> {
         let mut consumed = 0;
@@ -174,7 +180,7 @@ impl MqttSession {
                 return Ok(Progress { consumed, need: header.packet_len });
             };
             // A reply that waits for the log would hold back that of the change, but not its messages.
-            if header.changes_subscriptions() && !self.acks.is_empty() {
+            if header.changes_subscriptions() && self.awaits_replies() {
                 break;
             }
             if header.is_disconnect() && self.awaits_refusal(&input[..consumed], out) {
@@ -274,6 +280,10 @@ impl MqttSession {
     ) -> Result<(), Fault> {
         match (id, result) {
             (request::IGNORED, _) => Ok(()),
+            (request::RETAINED_QOS_0, result) => {
+                self.publishing.unanswered_retained = self.publishing.unanswered_retained.saturating_sub(1);
+                self.handle_reply(request::QOS_0, result, out)
+            }
             // The client that asked for this reply has gone.
             (request::QOS_0, Err(BrokerError::NotFound { .. })) => Ok(()),
             (request::ESSENTIAL | request::QOS_0, result) => Ok(result.map(drop)?),
@@ -401,7 +411,7 @@ impl Session for MqttSession {
             State::Connecting(_) | State::Closed => Ok(Duration::MAX),
             State::Connected | State::Changing(_) | State::Draining => {
                 // A large packet arrives without calls to `read`. The driver times it out if it stalls.
-                if self.is_paused() || !self.acks.is_empty() || self.has_partial_packet {
+                if self.is_paused() || self.awaits_replies() || self.has_partial_packet {
                     self.keep_alive.record_activity();
                 }
                 self.keep_alive.tick(now)

@@ -32,6 +32,8 @@ pub(super) struct Publishing {
     inherited: BTreeMap<u16, [u8; 8]>,
     /// Whether the broker knows which refusals close the connection.
     has_reported_refusals: bool,
+    /// The retained publishes with QoS 0 whose replies are still to come.
+    pub(super) unanswered_retained: u32,
 }
 
 impl Publishing {
@@ -152,7 +154,12 @@ impl MqttSession {
                 batch.put(&self.stored_key(Stored::Received, packet.id), &value);
             }
             batch.push_retained(publish, retain_of(packet));
-            out.commit(if packet.qos == 0 { request::QOS_0 } else { self.acks.push(Some(ack)) }, batch);
+            if packet.qos == 0 {
+                self.publishing.unanswered_retained += 1;
+                out.commit(request::RETAINED_QOS_0, batch);
+            } else {
+                out.commit(self.acks.push(Some(ack)), batch);
+            }
         } else if packet.qos == 0 {
             out.request(request::QOS_0, Request::Publish(publish));
         } else {
