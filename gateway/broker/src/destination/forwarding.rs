@@ -94,20 +94,38 @@ impl Forwarding<'_> {
         match target {
             Endpoint::Queue(name) | Endpoint::Jobs(name) => self.follow_queue(keys, name),
             Endpoint::Topic(name) => self.check_fixed_key(Some(&Name::from_static(AMQ_TOPIC)), name),
-            Endpoint::Exchange(name) => self.follow_exchange(keys, name),
+            Endpoint::Exchange(name) => match key {
+                Some(key) => self.check_fixed_key(Some(name), key),
+                None => self.follow_exchange(keys, name),
+            },
         }
     }
 
-    /// Checks a new queue's dead-letter key, or a binding to a queue that forwards keys.
+    /// Checks a new queue's dead-letter key, or a new way into a queue or exchange. Dead letters and stored messages
+    /// take that way too, with keys that were checked before it existed.
     pub(super) fn check_define(&self, define: &Define) -> Result<(), BrokerError> {
         match define {
-            Define::Queue(spec) => match &spec.properties.dead_letter_key {
-                Some(key) => self.check_fixed_key(spec.properties.dead_letter_exchange.as_ref(), key),
+            Define::Queue(spec) => {
+                let exchange = spec.properties.dead_letter_exchange.as_ref();
+                match &spec.properties.dead_letter_key {
+                    Some(key) => self.check_fixed_key(exchange, key),
+                    // The default exchange binds the queue by its name.
+                    None if exchange.is_some() && !spec.name.is_empty() => {
+                        self.check_fixed_key(exchange, &spec.name)
+                    }
+                    None => Ok(()),
+                }
+            }
+            Define::Exchange(spec) => match &spec.alternate {
+                Some(alternate) => self.follow_exchange(KeySet::Any { source: Some(&spec.name) }, alternate),
                 None => Ok(()),
             },
             Define::Bind(binding) => match &binding.target {
                 BindTarget::Queue(queue) => self.check_entry(queue, Some(&binding.exchange)),
-                BindTarget::Topic(_) | BindTarget::Exchange(_) => Ok(()),
+                BindTarget::Exchange(target) => {
+                    self.follow_exchange(KeySet::Any { source: Some(&binding.exchange) }, target)
+                }
+                BindTarget::Topic(_) => Ok(()),
             },
             _ => Ok(()),
         }
@@ -152,12 +170,26 @@ impl Forwarding<'_> {
         exchanges.iter().try_for_each(|exchange| self.follow_exchange(KeySet::Any { source: None }, exchange))
     }
 
+    /// Checks a key that stays in use, also where a policy would lead it from a queue or exchange that is declared later.
     fn check_fixed_key(&self, exchange: Option<&Name>, key: &Name) -> Result<(), BrokerError> {
-        match exchange {
-            Some(exchange) => self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange),
-            // Arguments and policies combine, so the other of the two may name the exchange.
-            None => self.check_key(AMQ_TOPIC, Some(key)),
+        // Arguments and policies combine, so the other of the two may name the exchange.
+        let Some(exchange) = exchange else { return self.check_key(AMQ_TOPIC, Some(key)) };
+        if !self.principal.has_key_rules(self.vhost) {
+            return Ok(());
         }
+        let follow = |exchange: &Name| self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange);
+        follow(exchange)?;
+        if exchange.is_empty() {
+            return self.policy_exchange(key).as_ref().map_or(Ok(()), follow);
+        }
+        for policy in self.shared.policies.set(self.vhost).unwrap_or_default().policies.values() {
+            if let Some(Ok(alternate)) =
+                policy.definition().get("alternate-exchange").and_then(|name| name.as_str()).map(Name::new)
+            {
+                follow(&alternate)?;
+            }
+        }
+        Ok(())
     }
 
     fn follow_queue(&self, keys: KeySet<'_>, name: &Name) -> Result<(), BrokerError> {

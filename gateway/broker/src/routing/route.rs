@@ -231,7 +231,8 @@ impl<'t> Traversal<'t, '_> {
         reached || !matches.entries.is_empty()
     }
 
-    /// Collects the possible targets of one exchange, and returns whether a message is certain to have one.
+    /// Collects the possible targets of one exchange. Returns `false`, because its bindings may be removed before the
+    /// message arrives, which then takes the alternate exchange.
     fn visit_possible(&mut self, exchange: &'t Exchange, has_keys: bool) -> bool {
         let mut matches = Matches::default();
         match &exchange.table {
@@ -239,7 +240,10 @@ impl<'t> Traversal<'t, '_> {
             Table::ConsistentHash(consistent_hash) => consistent_hash.find_all(&mut matches),
             Table::Direct(direct) if !has_keys => direct.find_all(&mut matches),
             Table::Topic(trie) | Table::AmqTopic(trie) if !has_keys => trie.find_all(&mut matches),
-            _ => return self.visit(exchange),
+            _ => {
+                self.visit(exchange);
+                return false;
+            }
         }
         self.out.via_amq_topic |= matches!(exchange.table, Table::AmqTopic(_));
         self.collect(&matches);

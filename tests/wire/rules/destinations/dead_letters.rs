@@ -152,3 +152,70 @@ fn a_delayed_publish_is_checked_like_an_immediate_one() {
         assert_eq!(["pay.x", "news.x"].map(is_refused), [true, false], "{name}");
     }
 }
+
+fn may_declare(server: &Server, queue: &str, exchange: &'static str, key: Option<&'static str>) -> bool {
+    let mut arguments = vec![("x-dead-letter-exchange", Field::Text(exchange))];
+    arguments.extend(key.map(|key| ("x-dead-letter-routing-key", Field::Text(key))));
+    !server
+        .amqp("ann", |client| client.send_declare(1, queue, DURABLE, &arguments))
+        .contains("ACCESS_REFUSED")
+}
+
+#[test]
+fn a_checked_dead_letter_key_gets_no_later_way_into_the_exchange() {
+    let server = start("amq.topic");
+    bind_new_queue(&server, "work");
+    server.admin("POST /exchanges", json!({"name": "own", "kind": "fanout"}));
+    assert!(may_declare(&server, "first", "own", Some("pay.x")));
+    let bind = |source: &str, target: &str| {
+        let binding = json!({"exchange": source, "to_exchange": target, "key": "news.x"});
+        server.status("ann", "POST /admin/v1/bindings", binding)
+    };
+    assert_eq!(
+        [bind("own", "amq.fanout"), bind("own", "amq.direct"), bind("amq.topic", "amq.fanout")],
+        [403, 201, 201]
+    );
+    let may_alternate = |alternate: &'static str| {
+        let table = [("alternate-exchange", Field::Text(alternate))];
+        let declare = args().short(0).text("late").text("direct").octet(0).table(&table);
+        !server
+            .amqp("ann", |client| client.send_method(1, EXCHANGE_DECLARE, declare))
+            .contains("ACCESS_REFUSED")
+    };
+    assert_eq!(["amq.fanout", "amq.direct"].map(may_alternate), [false, true]);
+
+    // The default exchange leads to a queue as soon as that is declared.
+    assert!(may_declare(&server, "second", "", Some("pay.late")));
+    assert_eq!(
+        ["pay.late", "news.late"].map(|queue| may_declare(&server, queue, "amq.fanout", None)),
+        [false, true]
+    );
+    assert_eq!(
+        ["pay.work", "news.work"].map(|key| may_declare(&server, "third", "", Some(key))),
+        [false, true]
+    );
+}
+
+#[test]
+fn a_dead_letter_key_is_checked_against_alternate_exchanges_that_it_may_take_later() {
+    let server = start("amq.topic");
+    let table = [("alternate-exchange", Field::Text("amq.topic"))];
+    let declare = args().short(0).text("bound").text("fanout").octet(0).table(&table);
+    server.amqp("root", |client| client.send_method(1, EXCHANGE_DECLARE, declare));
+    server.admin("POST /queues", json!({"name": "q"}));
+    server.admin("POST /bindings", json!({"exchange": "bound", "queue": "q"}));
+    assert_eq!(
+        ["pay.x", "news.x"].map(|key| may_declare(&server, "first", "bound", Some(key))),
+        [false, true]
+    );
+
+    assert!(may_declare(&server, "second", "late", Some("pay.x")));
+    server.admin(
+        "PUT /policies/a",
+        json!({"pattern": "^late$", "definition": {"alternate-exchange": "amq.topic"}}),
+    );
+    assert_eq!(
+        ["pay.x", "news.x"].map(|key| may_declare(&server, "third", "late", Some(key))),
+        [false, true]
+    );
+}
