@@ -228,6 +228,18 @@ fn live_messages_do_not_displace_the_retained_set() {
     assert_eq!((retained, last_live.as_str()), (topics, "29"));
 }
 
+#[test]
+fn retained_copies_leave_the_rest_of_the_queue_to_live_messages() {
+    let gateway = start("protocols.mqtt.queued_messages_max = 32");
+    let topics = retain_many(&gateway);
+    let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+    let mut publisher = v5("").open(&gateway);
+    // The replay has 16 places, and the copies for the first four live messages take another four.
+    topics[28..].iter().for_each(|topic| publisher.publish(&message(topic, "new")));
+    let bodies: Vec<_> = (0..topics.len() + 12).map(|_| client.take().body()).collect();
+    assert_eq!(bodies.iter().filter(|body| *body == "new").count(), 12);
+}
+
 /// Receives until each of the topics has had a retained message.
 fn take_retained(client: &mut Mqtt, topics: &[String]) {
     let mut missing: BTreeSet<_> = topics.iter().collect();

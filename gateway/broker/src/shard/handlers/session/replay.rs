@@ -43,8 +43,12 @@ pub(super) fn store_position(shard: &mut Shard, queue: QueueId, pattern: &str, a
 }
 
 /// Queues a key's retained message ahead of a live one, if a replay has yet to reach it. Otherwise the older
-/// value would arrive last, or the newer one twice.
+/// value would arrive last, or the newer one twice. A queue that is three quarters full gives up that order, because the
+/// copies would displace live messages.
 pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
+    let length_max = shard.log.queue(queue).and_then(|state| state.spec.properties.length_max);
+    let is_nearly_full =
+        length_max.is_some_and(|max| shard.queues.ready_count(queue, &shard.log) >= max - max / 4);
     let Some(vhost) = shard.sessions.get(queue).map(|session| session.key.vhost.clone()) else { return };
     let (prefix, now_ms) = (scoped(&vhost, format!("{key}\0")), shard.ctx.now.wall_ms);
     let is_ahead = |replay: &&Replay| session_matches(&replay.pattern, key) && replay.is_before(key);
@@ -54,7 +58,8 @@ pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
     for pattern in patterns {
         // An unwritten message cannot be queued yet. The replay must not skip its key, because a full queue may
         // drop the live messages too.
-        if shard.log.logged().kv.range(&range).any(|value| value.body.block.0 == OPEN_BLOCK) {
+        if shard.log.logged().kv.range(&range).any(|value| is_nearly_full || value.body.block.0 == OPEN_BLOCK)
+        {
             return;
         }
         let has_room =
