@@ -33,6 +33,12 @@ enum KeySet<'a> {
 /// A vhost, and the name of an exchange in it.
 type Exchange = (Name, Name);
 
+fn add(exchanges: &mut Vec<Exchange>, exchange: Exchange) {
+    if !exchanges.contains(&exchange) {
+        exchanges.push(exchange);
+    }
+}
+
 /// The checks of one user in one vhost.
 #[derive(Clone, Copy)]
 pub(crate) struct Forwarding<'a> {
@@ -106,14 +112,16 @@ impl Forwarding<'_> {
     pub(super) fn check_define(&self, define: &Define) -> Result<(), BrokerError> {
         match define {
             Define::Queue(spec) => {
-                let exchange = spec.properties.dead_letter_exchange.as_ref();
-                match &spec.properties.dead_letter_key {
-                    Some(key) => self.check_fixed_key(exchange, key),
-                    // The default exchange binds the queue by its name.
-                    None if exchange.is_some() && !spec.name.is_empty() => {
-                        self.check_fixed_key(exchange, &spec.name)
+                match (spec.properties.dead_letter_exchange.as_ref(), &spec.properties.dead_letter_key) {
+                    (exchange, Some(key)) => self.check_fixed_key(exchange, key),
+                    (Some(exchange), None) if self.is_restricted_route_target(&spec.name) => {
+                        self.follow_exchange(KeySet::Any { source: None }, exchange)
                     }
-                    None => Ok(()),
+                    // The default exchange binds the queue by its name.
+                    (Some(exchange), None) if !spec.name.is_empty() => {
+                        self.check_fixed_key(Some(exchange), &spec.name)
+                    }
+                    (_, None) => Ok(()),
                 }
             }
             Define::Exchange(spec) => match &spec.alternate {
@@ -170,26 +178,14 @@ impl Forwarding<'_> {
         exchanges.iter().try_for_each(|exchange| self.follow_exchange(KeySet::Any { source: None }, exchange))
     }
 
-    /// Checks a key that stays in use, also where a policy would lead it from a queue or exchange that is declared later.
     fn check_fixed_key(&self, exchange: Option<&Name>, key: &Name) -> Result<(), BrokerError> {
         // Arguments and policies combine, so the other of the two may name the exchange.
         let Some(exchange) = exchange else { return self.check_key(AMQ_TOPIC, Some(key)) };
-        if !self.principal.has_key_rules(self.vhost) {
-            return Ok(());
+        let mut exchanges = vec![(self.vhost.clone(), exchange.clone())];
+        if exchange.is_empty() && self.principal.has_key_rules(self.vhost) {
+            self.add_policy_exchanges(key, &mut exchanges);
         }
-        let follow = |exchange: &Name| self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange);
-        follow(exchange)?;
-        if exchange.is_empty() {
-            return self.policy_exchange(key).as_ref().map_or(Ok(()), follow);
-        }
-        for policy in self.shared.policies.set(self.vhost).unwrap_or_default().policies.values() {
-            if let Some(Ok(alternate)) =
-                policy.definition().get("alternate-exchange").and_then(|name| name.as_str()).map(Name::new)
-            {
-                follow(&alternate)?;
-            }
-        }
-        Ok(())
+        self.follow(KeySet::Known(slice::from_ref(key)), exchanges)
     }
 
     fn follow_queue(&self, keys: KeySet<'_>, name: &Name) -> Result<(), BrokerError> {
@@ -199,27 +195,50 @@ impl Forwarding<'_> {
         let mut exchanges = Vec::new();
         match self.topology.queue(self.vhost, name) {
             Some(queue) => self.add_exchanges(&[queue], &mut exchanges),
-            None => {
-                exchanges.extend(self.policy_exchange(name).map(|exchange| (self.vhost.clone(), exchange)));
-            }
+            None => self.add_policy_exchanges(name, &mut exchanges),
         }
         self.follow(keys, exchanges)
     }
 
-    /// Returns the exchange to which a queue will forward keys once its first use has created it.
-    fn policy_exchange(&self, queue: &Name) -> Option<Name> {
+    fn is_restricted_route_target(&self, queue: &Name) -> bool {
+        self.principal.has_key_rules(self.vhost) && self.shared.route_targets.contains(self.vhost, queue)
+    }
+
+    /// Adds the exchanges to which a new queue of this name would forward keys.
+    fn add_policy_exchanges(&self, queue: &Name, exchanges: &mut Vec<Exchange>) {
         let forwards = |policy: &Policy| {
             let has = |key: &str| policy.definition().contains_key(key);
             has("dead-letter-exchange") && !has("dead-letter-routing-key")
         };
-        let set = self.shared.policies.set(self.vhost).filter(|set| set.policies.values().any(forwards))?;
+        let Some(set) =
+            self.shared.policies.set(self.vhost).filter(|set| set.policies.values().any(forwards))
+        else {
+            return;
+        };
         // A backtracking pattern is too slow for a client's task, so the stricter result is assumed.
         let mut is_match = |policy: &Policy| {
             if policy.may_backtrack() { forwards(policy) } else { policy.matches_name(queue) }
         };
-        let selection = set.select_with(ObjectClass::ClassicQueue, &mut is_match)?;
-        let properties = selection.queue_properties(&QueueProperties::default());
-        properties.dead_letter_exchange.filter(|_| properties.dead_letter_key.is_none())
+        for class in [ObjectClass::ClassicQueue, ObjectClass::QuorumQueue] {
+            let Some(selection) = set.select_with(class, &mut is_match) else { continue };
+            let properties = selection.queue_properties(&QueueProperties::default());
+            if let (Some(exchange), None) = (properties.dead_letter_exchange, properties.dead_letter_key) {
+                add(exchanges, (self.vhost.clone(), exchange));
+            }
+        }
+    }
+
+    /// Adds the alternate exchanges that policies may give a new exchange of this name.
+    fn add_policy_alternates(&self, exchange: &Name, exchanges: &mut Vec<Exchange>) {
+        let Some(set) = self.shared.policies.set(self.vhost) else { return };
+        for policy in set.policies.values() {
+            let alternate = policy.definition().get("alternate-exchange").and_then(|name| name.as_str());
+            if let Some(Ok(alternate)) = alternate.map(Name::new)
+                && (policy.may_backtrack() || policy.matches_name(exchange))
+            {
+                add(exchanges, (self.vhost.clone(), alternate));
+            }
+        }
     }
 
     fn follow_exchange(&self, keys: KeySet<'_>, exchange: &Name) -> Result<(), BrokerError> {
@@ -244,7 +263,7 @@ impl Forwarding<'_> {
                 continue;
             }
             let there = Forwarding { vhost, ..*self };
-            let targets = topology.possible_targets(vhost, exchange, known);
+            let (targets, alternates) = topology.possible_targets(vhost, exchange, known);
             let is_topic =
                 |key: &Name| topology.queue(vhost, key).is_none() && topology.topic(vhost, key).is_some();
             let check = |key: Option<&Name>| {
@@ -262,6 +281,9 @@ impl Forwarding<'_> {
                 None => check(None)?,
             }
             there.add_exchanges(&targets.queues, &mut exchanges);
+            for name in alternates.iter().chain([exchange]).filter(|name| !name.is_empty()) {
+                there.add_policy_alternates(name, &mut exchanges);
+            }
         }
         Ok(())
     }
@@ -273,9 +295,11 @@ impl Forwarding<'_> {
             |(vhost, queue)| Some((vhost.clone(), self.topology.forwarding_exchange(vhost, queue)?.clone())),
         );
         for exchange in forwarding.chain(routed.exchanges) {
-            if !exchanges.contains(&exchange) {
-                exchanges.push(exchange);
-            }
+            add(exchanges, exchange);
+        }
+        // A route finds its target by name, also after that was deleted and declared with other arguments.
+        for (vhost, queue) in &routed.queue_names {
+            Forwarding { vhost, ..*self }.add_policy_exchanges(queue, exchanges);
         }
     }
 

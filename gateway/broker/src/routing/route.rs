@@ -69,9 +69,15 @@ impl Topology {
     }
 
     /// Returns the targets that a message with `keys`, or with any key, can reach for some headers and
-    /// properties. Without keys, the queues and topics that a key would name are left out.
-    pub(crate) fn possible_targets(&self, vhost: &str, exchange: &str, keys: Option<&[Name]>) -> Targets {
-        let mut targets = Targets::default();
+    /// properties. Without keys, the queues and topics that a key would name are left out. Also returns the
+    /// names of the alternate exchanges on the way, which need not exist.
+    pub(crate) fn possible_targets(
+        &self,
+        vhost: &str,
+        exchange: &str,
+        keys: Option<&[Name]>,
+    ) -> (Targets, Vec<Name>) {
+        let (mut targets, mut alternates) = (Targets::default(), Vec::new());
         if let Ok(EntryExchange { vhost, first, .. }) = self.entry_exchange(vhost, exchange) {
             let input = &RoutingInput {
                 keys: keys.unwrap_or_default(),
@@ -81,11 +87,14 @@ impl Topology {
                 from_engine: false,
             };
             let (pending, visited) = (SmallVec::new(), VisitedSet::default());
-            Traversal { vhost, input, out: &mut targets, pending, visited }
-                .run(first, |traversal, exchange| traversal.visit_possible(exchange, keys.is_some()));
+            let mut traversal = Traversal { vhost, input, out: &mut targets, pending, visited };
+            traversal.run(first, |traversal, exchange| traversal.visit_possible(exchange, keys.is_some()));
+            for exchange in &traversal.pending {
+                alternates.extend(exchange.alternate().cloned());
+            }
         }
         targets.dedup();
-        targets
+        (targets, alternates)
     }
 
     /// Looks up the exchange that a message is published to.

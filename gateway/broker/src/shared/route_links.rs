@@ -26,6 +26,8 @@ type LinksByOwner = BTreeMap<Name, Vec<Arc<RouteLink>>>;
 #[derive(Default)]
 pub(crate) struct Downstream {
     pub(crate) queues: Vec<(Name, QueueId)>,
+    /// The names of those queues, and of the targets that are missing.
+    pub(crate) queue_names: Vec<(Name, Name)>,
     pub(crate) exchanges: Vec<(Name, Name)>,
 }
 
@@ -74,6 +76,7 @@ impl RouteLinks {
                     Endpoint::Queue(name) | Endpoint::Jobs(name) => {
                         let to = topology.queue(&link.to_vhost, name).map(|id| (link.to_vhost.clone(), id));
                         found.queues.extend(to.clone());
+                        found.queue_names.push((link.to_vhost.clone(), name.clone()));
                         pending.extend(to);
                     }
                     Endpoint::Exchange(name) => found.exchanges.push((link.to_vhost.clone(), name.clone())),
@@ -137,6 +140,10 @@ impl RouteTargets {
         } else {
             by_owner.insert(owner.clone(), targets);
         }
+    }
+
+    pub(crate) fn contains(&self, vhost: &Name, queue: &Name) -> bool {
+        self.0.locked().values().flatten().any(|(to_vhost, name)| to_vhost == vhost && name == queue)
     }
 
     /// Returns the targets that exist in `vhost`.

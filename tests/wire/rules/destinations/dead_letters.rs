@@ -219,3 +219,28 @@ fn a_dead_letter_key_is_checked_against_alternate_exchanges_that_it_may_take_lat
         [false, true]
     );
 }
+
+#[test]
+fn a_published_key_is_checked_against_the_alternate_that_a_policy_gives_a_missing_exchange() {
+    let server = start("late");
+    bind_new_queue(&server, "work");
+    assert_eq!(publish_statuses(&server), [202, 202]);
+    for (pattern, status) in [("^unrelated$", 202), ("^late$", 403)] {
+        let definition = json!({"alternate-exchange": "amq.topic"});
+        server.admin("PUT /policies/a", json!({"pattern": pattern, "definition": definition}));
+        assert_eq!(publish_statuses(&server), [status, 202], "{pattern}");
+    }
+}
+
+#[test]
+fn the_target_of_a_route_is_checked_as_it_could_be_declared_again() {
+    let server = start("amq.topic");
+    bind_new_queue(&server, "first");
+    assert!(may_declare(&server, "work", "amq.topic", Some("news.dead")));
+    assert_eq!(add_route(&server, "root", "queue:first", "queue:work"), 201);
+    assert_eq!(publish_statuses(&server), [403, 202]);
+
+    assert!(may_declare(&server, "news.target", "amq.fanout", None));
+    assert_eq!(add_route(&server, "root", "queue:second", "queue:news.target"), 201);
+    assert!(!may_declare(&server, "news.target", "amq.fanout", None));
+}
