@@ -278,7 +278,8 @@ fn counter(server: &Server, name: &str) -> u64 {
 /// Returns a consumer of the queue `q` that has not read its backlog, and the publisher.
 async fn lagging_consumer(server: &Server) -> (Client, Client) {
     let (mut consumer, mut publisher) = (server.log_in("ann").await, server.log_in("bob").await);
-    let spec = QueueSpec { name: Name::from_static("q"), ..QueueSpec::default() };
+    // The broker delivers nothing before its first write is durable, and only a durable declaration waits for that.
+    let spec = QueueSpec { name: Name::from_static("q"), durable: true, ..QueueSpec::default() };
     server.call(Request::Define(Define::Queue(spec))).await.expect("a queue");
     assert_eq!(consumer.call("TAKE q").await, "OK");
     publish_backlog(&mut publisher, "SEND q").await;
