@@ -56,7 +56,7 @@ impl Forwarding<'_> {
             return Ok(());
         }
         let mut exchanges = Vec::new();
-        self.add_exchanges(queues, &mut exchanges);
+        self.add_exchanges(queues, &[], &mut exchanges);
         self.follow(KeySet::Known(keys), exchanges)
     }
 
@@ -98,7 +98,11 @@ impl Forwarding<'_> {
     ) -> Result<(), BrokerError> {
         let keys = key.map_or(KeySet::Any { source }, |key| KeySet::Known(slice::from_ref(key)));
         match target {
-            Endpoint::Queue(name) | Endpoint::Jobs(name) => self.follow_queue(keys, name),
+            Endpoint::Queue(name) | Endpoint::Jobs(name) => {
+                let (queue, mut exchanges) = (self.topology.queue(self.vhost, name), Vec::new());
+                self.add_exchanges(queue.as_slice(), slice::from_ref(name), &mut exchanges);
+                self.follow(keys, exchanges)
+            }
             Endpoint::Topic(name) => self.check_fixed_key(Some(&Name::from_static(AMQ_TOPIC)), name),
             Endpoint::Exchange(name) => match key {
                 Some(key) => self.check_fixed_key(Some(name), key),
@@ -181,11 +185,7 @@ impl Forwarding<'_> {
     fn check_fixed_key(&self, exchange: Option<&Name>, key: &Name) -> Result<(), BrokerError> {
         // Arguments and policies combine, so the other of the two may name the exchange.
         let Some(exchange) = exchange else { return self.check_key(AMQ_TOPIC, Some(key)) };
-        let mut exchanges = vec![(self.vhost.clone(), exchange.clone())];
-        if exchange.is_empty() && self.principal.has_key_rules(self.vhost) {
-            self.add_policy_exchanges(key, &mut exchanges);
-        }
-        self.follow(KeySet::Known(slice::from_ref(key)), exchanges)
+        self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange)
     }
 
     fn follow_queue(&self, keys: KeySet<'_>, name: &Name) -> Result<(), BrokerError> {
@@ -194,8 +194,8 @@ impl Forwarding<'_> {
         }
         let mut exchanges = Vec::new();
         match self.topology.queue(self.vhost, name) {
-            Some(queue) => self.add_exchanges(&[queue], &mut exchanges),
-            None => self.add_policy_exchanges(name, &mut exchanges),
+            Some(queue) => self.add_exchanges(&[queue], &[], &mut exchanges),
+            None => self.add_exchanges(&[], slice::from_ref(name), &mut exchanges),
         }
         self.follow(keys, exchanges)
     }
@@ -269,7 +269,8 @@ impl Forwarding<'_> {
             let check = |key: Option<&Name>| {
                 there.check_key(exchange, key)?;
                 let reaches_topic = match exchange.is_empty() {
-                    true => key.is_none_or(is_topic),
+                    // A queue that is declared later is checked with its name, which covers only a single key.
+                    true => key.is_none_or(is_topic) || known.is_some_and(|keys| keys.len() > 1),
                     false => {
                         source != Some(AMQ_TOPIC) && (targets.via_amq_topic || !targets.external.is_empty())
                     }
@@ -280,7 +281,8 @@ impl Forwarding<'_> {
                 Some(keys) => keys.iter().map(Some).try_for_each(check)?,
                 None => check(None)?,
             }
-            there.add_exchanges(&targets.queues, &mut exchanges);
+            let names = known.filter(|_| exchange.is_empty()).unwrap_or_default();
+            there.add_exchanges(&targets.queues, names, &mut exchanges);
             for name in alternates.iter().chain([exchange]).filter(|name| !name.is_empty()) {
                 there.add_policy_alternates(name, &mut exchanges);
             }
@@ -288,8 +290,12 @@ impl Forwarding<'_> {
         Ok(())
     }
 
-    fn add_exchanges(&self, queues: &[QueueId], exchanges: &mut Vec<Exchange>) {
-        let routed = self.shared.route_links.downstream(self.topology, self.vhost, queues);
+    /// Adds the exchanges to which `queues` forward keys, and those to which new queues called `names` would.
+    fn add_exchanges(&self, queues: &[QueueId], names: &[Name], exchanges: &mut Vec<Exchange>) {
+        let routed = self.shared.route_links.downstream(self.topology, self.vhost, queues, names);
+        for name in names {
+            self.add_policy_exchanges(name, exchanges);
+        }
         let own = queues.iter().map(|queue| (self.vhost, *queue));
         let forwarding = own.chain(routed.queues.iter().map(|(vhost, queue)| (vhost, *queue))).filter_map(
             |(vhost, queue)| Some((vhost.clone(), self.topology.forwarding_exchange(vhost, queue)?.clone())),

@@ -22,6 +22,13 @@ pub(crate) struct RouteLink {
 /// The links that leave one vhost, by the vhost that defines their routes.
 type LinksByOwner = BTreeMap<Name, Vec<Arc<RouteLink>>>;
 
+/// A queue on a message's way. A missing one counts, because its route declares it again.
+#[derive(PartialEq)]
+enum Source {
+    Existing(QueueId),
+    Missing(Name),
+}
+
 /// The places that messages reach with their own keys, each with its vhost.
 #[derive(Default)]
 pub(crate) struct Downstream {
@@ -55,29 +62,47 @@ impl RouteLinks {
         self.0.locked().get(vhost).cloned()
     }
 
-    /// Returns where routes move the messages of `sources` with their keys, whatever the filters.
-    pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, sources: &[QueueId]) -> Downstream {
+    /// Returns where routes move the messages of `sources`, and of the queues `names`, with their keys and whatever
+    /// the filters.
+    pub(crate) fn downstream(
+        &self,
+        topology: &Topology,
+        vhost: &Name,
+        sources: &[QueueId],
+        names: &[Name],
+    ) -> Downstream {
         let mut found = Downstream::default();
-        if sources.is_empty() || self.leaving(vhost).is_none() {
+        if (sources.is_empty() && names.is_empty()) || self.leaving(vhost).is_none() {
             return found;
         }
+        let find = |vhost: &Name, name: &Name| match topology.queue(vhost, name) {
+            Some(queue) => (vhost.clone(), Source::Existing(queue)),
+            None => (vhost.clone(), Source::Missing(name.clone())),
+        };
         let (mut entered, mut unused) = (Vec::new(), Vec::new());
-        let mut pending: Vec<_> = sources.iter().map(|queue| (vhost.clone(), *queue)).collect();
-        while let Some((vhost, queue)) = pending.pop() {
-            if !entered.contains(&vhost) {
-                let by_owner = self.leaving(&vhost).unwrap_or_default();
+        let mut pending: Vec<_> =
+            sources.iter().map(|queue| (vhost.clone(), Source::Existing(*queue))).collect();
+        for name in names {
+            pending.push(find(vhost, name));
+        }
+        while let Some(source) = pending.pop() {
+            let vhost = &source.0;
+            if !entered.contains(vhost) {
+                let by_owner = self.leaving(vhost).unwrap_or_default();
                 for link in by_owner.values().flatten().filter(|link| !link.has_own_key) {
-                    unused.extend(topology.queue(&vhost, &link.from).map(|from| (from, Arc::clone(link))));
+                    unused.push((find(vhost, &link.from), Arc::clone(link)));
                 }
-                entered.push(vhost);
+                entered.push(vhost.clone());
             }
-            for (_, link) in unused.extract_if(.., |(from, _)| *from == queue) {
+            for (_, link) in unused.extract_if(.., |(from, _)| *from == source) {
                 match &link.to {
                     Endpoint::Queue(name) | Endpoint::Jobs(name) => {
-                        let to = topology.queue(&link.to_vhost, name).map(|id| (link.to_vhost.clone(), id));
-                        found.queues.extend(to.clone());
+                        let to = find(&link.to_vhost, name);
+                        if let Source::Existing(queue) = to.1 {
+                            found.queues.push((link.to_vhost.clone(), queue));
+                        }
                         found.queue_names.push((link.to_vhost.clone(), name.clone()));
-                        pending.extend(to);
+                        pending.push(to);
                     }
                     Endpoint::Exchange(name) => found.exchanges.push((link.to_vhost.clone(), name.clone())),
                     // The topic's name replaces the keys.

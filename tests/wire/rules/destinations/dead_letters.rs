@@ -237,10 +237,51 @@ fn the_target_of_a_route_is_checked_as_it_could_be_declared_again() {
     let server = start("amq.topic");
     bind_new_queue(&server, "first");
     assert!(may_declare(&server, "work", "amq.topic", Some("news.dead")));
+    assert_eq!(add_route(&server, "ann", "queue:first", "queue:work"), 403);
     assert_eq!(add_route(&server, "root", "queue:first", "queue:work"), 201);
     assert_eq!(publish_statuses(&server), [403, 202]);
 
     assert!(may_declare(&server, "news.target", "amq.fanout", None));
     assert_eq!(add_route(&server, "root", "queue:second", "queue:news.target"), 201);
     assert!(!may_declare(&server, "news.target", "amq.fanout", None));
+}
+
+#[test]
+fn routes_are_followed_through_a_missing_queue() {
+    let server = start("amq.topic");
+    bind_new_queue(&server, "first");
+    for queue in ["second", "work"] {
+        server.admin("POST /queues", json!({"name": queue}));
+    }
+    assert_eq!(add_route(&server, "root", "queue:first", "queue:second"), 201);
+    assert_eq!(add_route(&server, "root", "queue:second", "queue:work"), 201);
+    // The limit keeps the routes from declaring the queue again.
+    server.admin("PUT /limits", json!({"queues_max": 2}));
+    server.admin("DELETE /queues/second", Value::Null);
+    assert_eq!(publish_statuses(&server), [403, 202]);
+    assert!(!may_declare(&server, "third", "", Some("second")));
+}
+
+#[test]
+fn a_key_that_is_forwarded_to_the_default_exchange_is_checked_against_a_missing_queue() {
+    let server = start("amq.topic");
+    server
+        .admin("PUT /policies/d", json!({"pattern": "^first$", "definition": {"dead-letter-exchange": ""}}));
+    bind_new_queue(&server, "first");
+    let publish =
+        |key| server.status("ann", &format!("POST /v1/exchanges/amq.fanout/events?key={key}"), json!(1));
+    assert_eq!(["pay.work", "news.work", "pay.other"].map(publish), [403, 202, 202]);
+}
+
+#[test]
+fn several_keys_that_are_forwarded_to_the_default_exchange_must_all_be_allowed() {
+    let server = start("");
+    bind_new_queue(&server, "work");
+    let is_refused = |copies: &'static [&'static str]| {
+        let headers = [("CC", Field::List(copies))];
+        let properties = args().short(property::HEADERS).table(&headers).0;
+        let publish = |client: &mut Amqp| client.publish(1, "amq.fanout", "news.late", 0, &properties, b"");
+        server.amqp("ann", publish).contains("ACCESS_REFUSED")
+    };
+    assert_eq!([is_refused(&["pay.x"]), is_refused(&["news.x"])], [true, false]);
 }
