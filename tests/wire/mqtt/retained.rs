@@ -229,15 +229,23 @@ fn live_messages_do_not_displace_the_retained_set() {
 }
 
 #[test]
-fn retained_copies_leave_the_rest_of_the_queue_to_live_messages() {
-    let gateway = start("protocols.mqtt.queued_messages_max = 32");
-    let topics = retain_many(&gateway);
-    let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
-    let mut publisher = v5("").open(&gateway);
-    // The replay has 16 places, and the copies for the first four live messages take another four.
-    topics[28..].iter().for_each(|topic| publisher.publish(&message(topic, "new")));
-    let bodies: Vec<_> = (0..topics.len() + 12).map(|_| client.take().body()).collect();
-    assert_eq!(bodies.iter().filter(|body| *body == "new").count(), 12);
+fn retained_copies_leave_half_of_the_queue_to_live_messages() {
+    for more_filters in [&[][..], &["t/#", "+/+"]] {
+        let gateway = start("protocols.mqtt.queued_messages_max = 32");
+        let topics = retain_many(&gateway);
+        let mut client = subscriber(&gateway, &v5("").with_number(RECEIVE_MAX, 1), "t/+", 1);
+        more_filters.iter().for_each(|filter| client.subscribe(filter, 1));
+        let mut publisher = v5("").open(&gateway);
+        topics[24..].iter().for_each(|topic| publisher.publish(&message(topic, "new")));
+        let (mut missing, mut live) = (topics.len() * (more_filters.len() + 1), 0);
+        while missing > 0 {
+            match client.take().retain {
+                true => missing -= 1,
+                false => live += 1,
+            }
+        }
+        assert_eq!(live + client.bodies().len(), 16, "{more_filters:?}");
+    }
 }
 
 /// Receives until each of the topics has had a retained message.

@@ -43,12 +43,10 @@ pub(super) fn store_position(shard: &mut Shard, queue: QueueId, pattern: &str, a
 }
 
 /// Queues a key's retained message ahead of a live one, if a replay has yet to reach it. Otherwise the older
-/// value would arrive last, or the newer one twice. A queue that is three quarters full gives up that order, because the
-/// copies would displace live messages.
+/// value would arrive last, or the newer one twice. A queue that is half full gives up that order, so that the
+/// other half is always left for live messages.
 pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
     let length_max = shard.log.queue(queue).and_then(|state| state.spec.properties.length_max);
-    let is_nearly_full =
-        length_max.is_some_and(|max| shard.queues.ready_count(queue, &shard.log) >= max - max / 4);
     let Some(vhost) = shard.sessions.get(queue).map(|session| session.key.vhost.clone()) else { return };
     let (prefix, now_ms) = (scoped(&vhost, format!("{key}\0")), shard.ctx.now.wall_ms);
     let is_ahead = |replay: &&Replay| session_matches(&replay.pattern, key) && replay.is_before(key);
@@ -56,10 +54,11 @@ pub(super) fn overtake(shard: &mut Shard, queue: QueueId, key: &Name) {
         shard.sessions.replays(queue).filter(is_ahead).map(|replay| replay.pattern.clone()).collect();
     let range = KeyRange::Prefix { prefix, after: None };
     for pattern in patterns {
+        let is_half_full =
+            length_max.is_some_and(|max| shard.queues.ready_count(queue, &shard.log) >= max.div_ceil(2));
         // An unwritten message cannot be queued yet. The replay must not skip its key, because a full queue may
         // drop the live messages too.
-        if shard.log.logged().kv.range(&range).any(|value| is_nearly_full || value.body.block.0 == OPEN_BLOCK)
-        {
+        if shard.log.logged().kv.range(&range).any(|value| is_half_full || value.body.block.0 == OPEN_BLOCK) {
             return;
         }
         let has_room =
@@ -97,7 +96,8 @@ pub(crate) fn continue_replays(shard: &mut Shard) {
 fn replay(shard: &mut Shard, queue: QueueId, replays: &mut VecDeque<Replay>, budget: &mut usize) -> bool {
     let Some(state) = shard.log.queue(queue) else { return true };
     let (vhost, now_ms) = (state.vhost.clone(), shard.ctx.now.wall_ms);
-    let ready_max = READY_MAX.min(state.spec.properties.length_max.unwrap_or(READY_MAX).div_ceil(2));
+    // Retained messages get half of the queue, and `overtake` needs a part of that.
+    let ready_max = state.spec.properties.length_max.map_or(READY_MAX, |max| max.div_ceil(4).min(READY_MAX));
     let mut room = ready_max.saturating_sub(shard.queues.ready_count(queue, &shard.log));
     while let Some(Replay { pattern, after, started_at }) = replays.front_mut().filter(|_| *budget > 0) {
         *budget -= 1;

@@ -32,8 +32,8 @@ impl Queue {
         (last > state.delivered).then_some(Seq(last))
     }
 
-    /// Like `take_excess`, for the queue of a session. Retained messages may keep half of it, which is what a
-    /// replay queues at once. Sent messages use up that half too, so a retained one that nothing would send again
+    /// Like `take_excess`, for the queue of a session. Retained messages may keep half of it, which is the most that
+    /// replays queue. Sent messages use up that half too, so a retained one that nothing would send again
     /// may exceed it by the session's window.
     pub(crate) fn take_unsent_excess(
         &mut self,
