@@ -45,7 +45,7 @@ fn absent_clients_leave_room_in_the_index() {
     let mut publisher = v5("").open(&gateway);
     // Without a limit, the copies would take twice the index.
     (0..700).for_each(|_| publisher.publish(&message("t", "x")));
-    assert!(gateway.log().contains("dropping messages"));
+    assert!(gateway.log().contains("their half of limits.index_bytes_max; dropping messages"));
 
     let mut client = subscriber(&gateway, &v5("present").stored(), "t", 1);
     publisher.publish(&message("t", "live"));

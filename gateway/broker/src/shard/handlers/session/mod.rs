@@ -436,7 +436,15 @@ pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
     if shard.ctx.should_warn("session_full") {
         let (vhost, max) = (&state.vhost, state.spec.properties.length_max);
         let session = shard.sessions.get(queue).map_or("(shared)", |session| &*session.key.key);
-        tracing::warn!(?vhost, ?session, max, "a session's queue is full; dropping messages");
+        if shard.sessions.crowded_length.is_some() && max.is_none_or(|max| state.count < max) {
+            tracing::warn!(
+                ?vhost,
+                ?session,
+                "sessions fill their half of limits.index_bytes_max; dropping messages"
+            );
+        } else {
+            tracing::warn!(?vhost, ?session, max, "a session's queue is full; dropping messages");
+        }
     }
 }
 
