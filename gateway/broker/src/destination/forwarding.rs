@@ -7,9 +7,11 @@
 use std::collections::BTreeSet;
 use std::slice;
 
+use smallvec::SmallVec;
+
 use crate::AMQ_TOPIC;
-use crate::routing::Topology;
-use crate::shared::Shared;
+use crate::routing::{Targets, Topology};
+use crate::shared::{Place, Shared};
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError};
 use crate::types::ids::QueueId;
@@ -39,6 +41,15 @@ fn add(exchanges: &mut Vec<Exchange>, exchange: Exchange) {
     }
 }
 
+fn name_in(policy: &Policy, key: &str) -> Option<Name> {
+    Name::new(policy.definition().get(key)?.as_str()?).ok()
+}
+
+/// A backtracking pattern is too slow for a client's task, so it is assumed to match.
+fn may_match(policy: &Policy, name: &Name) -> bool {
+    policy.may_backtrack() || policy.matches_name(name)
+}
+
 /// The checks of one user in one vhost.
 #[derive(Clone, Copy)]
 pub(crate) struct Forwarding<'a> {
@@ -49,15 +60,18 @@ pub(crate) struct Forwarding<'a> {
 }
 
 impl Forwarding<'_> {
-    /// Checks the keys of a publish against the exchanges to which its queues forward them.
+    /// Checks the keys of a publish against the exchanges to which its targets forward them.
     #[inline]
-    pub(crate) fn check_publish(&self, keys: &[Name], queues: &[QueueId]) -> Result<(), BrokerError> {
+    pub(crate) fn check_targets(&self, keys: &[Name], targets: &Targets) -> Result<(), BrokerError> {
         if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }
-        let mut exchanges = Vec::new();
-        self.add_exchanges(queues, &[], &mut exchanges);
-        self.follow(KeySet::Known(keys), exchanges)
+        self.follow_places(KeySet::Known(keys), &self.places(keys, targets))
+    }
+
+    /// Like `check_targets`, for one queue.
+    pub(crate) fn check_queue(&self, keys: &[Name], queue: Option<QueueId>) -> Result<(), BrokerError> {
+        self.follow_places(KeySet::Known(keys), queue.map(Place::Queue).as_slice())
     }
 
     /// Checks the keys of a publish against what the delayed exchanges that hold it are bound to now.
@@ -66,7 +80,7 @@ impl Forwarding<'_> {
         exchanges.iter().try_for_each(|exchange| self.follow_exchange(KeySet::Known(keys), exchange))
     }
 
-    /// Like `check_publish`, for a queue that may not exist yet.
+    /// Like `check_targets`, for a queue that may not exist yet.
     pub(super) fn check_named(&self, queue: &Name, keys: &[Name]) -> Result<(), BrokerError> {
         self.follow_queue(KeySet::Known(keys), queue)
     }
@@ -99,9 +113,7 @@ impl Forwarding<'_> {
         let keys = key.map_or(KeySet::Any { source }, |key| KeySet::Known(slice::from_ref(key)));
         match target {
             Endpoint::Queue(name) | Endpoint::Jobs(name) => {
-                let (queue, mut exchanges) = (self.topology.queue(self.vhost, name), Vec::new());
-                self.add_exchanges(queue.as_slice(), slice::from_ref(name), &mut exchanges);
-                self.follow(keys, exchanges)
+                self.follow_places(keys, &[Place::Named(name.clone())])
             }
             Endpoint::Topic(name) => self.check_fixed_key(Some(&Name::from_static(AMQ_TOPIC)), name),
             Endpoint::Exchange(name) => match key {
@@ -116,16 +128,10 @@ impl Forwarding<'_> {
     pub(super) fn check_define(&self, define: &Define) -> Result<(), BrokerError> {
         match define {
             Define::Queue(spec) => {
-                match (spec.properties.dead_letter_exchange.as_ref(), &spec.properties.dead_letter_key) {
-                    (exchange, Some(key)) => self.check_fixed_key(exchange, key),
-                    (Some(exchange), None) if self.is_restricted_route_target(&spec.name) => {
-                        self.follow_exchange(KeySet::Any { source: None }, exchange)
-                    }
-                    // The default exchange binds the queue by its name.
-                    (Some(exchange), None) if !spec.name.is_empty() => {
-                        self.check_fixed_key(Some(exchange), &spec.name)
-                    }
-                    (_, None) => Ok(()),
+                match (&spec.properties.dead_letter_exchange, &spec.properties.dead_letter_key) {
+                    (exchange, Some(key)) => self.check_fixed_key(exchange.as_ref(), key),
+                    (Some(exchange), None) => self.check_keyless_queue(&spec.name, exchange),
+                    (None, None) => Ok(()),
                 }
             }
             Define::Exchange(spec) => match &spec.alternate {
@@ -137,7 +143,10 @@ impl Forwarding<'_> {
                 BindTarget::Exchange(target) => {
                     self.follow_exchange(KeySet::Any { source: Some(&binding.exchange) }, target)
                 }
-                BindTarget::Topic(_) => Ok(()),
+                BindTarget::Topic(topic) => self.follow_places(
+                    KeySet::Any { source: Some(&binding.exchange) },
+                    &[Place::Topic(topic.clone())],
+                ),
             },
             _ => Ok(()),
         }
@@ -151,7 +160,7 @@ impl Forwarding<'_> {
 
     /// Checks the dead-letter and alternate exchanges of a policy.
     pub(crate) fn check_policy(&self, policy: &Policy) -> Result<(), BrokerError> {
-        let name = |key: &str| Name::new(policy.definition().get(key)?.as_str()?).ok();
+        let name = |key: &str| name_in(policy, key);
         if let Some(alternate) = name("alternate-exchange") {
             self.follow_exchange(KeySet::Any { source: None }, &alternate)?;
         }
@@ -188,20 +197,54 @@ impl Forwarding<'_> {
         self.follow_exchange(KeySet::Known(slice::from_ref(key)), exchange)
     }
 
+    /// Checks a queue whose arguments have a dead-letter exchange but no key.
+    fn check_keyless_queue(&self, queue: &Name, exchange: &Name) -> Result<(), BrokerError> {
+        if !self.principal.has_key_rules(self.vhost) {
+            return Ok(());
+        }
+        if self.shared.route_targets.contains(self.vhost, queue) {
+            return self.follow_exchange(KeySet::Any { source: None }, exchange);
+        }
+        // A policy may supply the key. The name of a server-named queue is not known yet.
+        for policy in self.shared.policies.set(self.vhost).unwrap_or_default().policies.values() {
+            if let Some(key) = name_in(policy, "dead-letter-routing-key")
+                && (queue.is_empty() || may_match(policy, queue))
+            {
+                self.check_fixed_key(Some(exchange), &key)?;
+            }
+        }
+        // The default exchange binds the queue by its name.
+        if queue.is_empty() { Ok(()) } else { self.check_fixed_key(Some(exchange), queue) }
+    }
+
     fn follow_queue(&self, keys: KeySet<'_>, name: &Name) -> Result<(), BrokerError> {
+        let queue = self.topology.queue(self.vhost, name);
+        self.follow_places(keys, &[queue.map_or_else(|| Place::Named(name.clone()), Place::Queue)])
+    }
+
+    fn follow_places(&self, keys: KeySet<'_>, places: &[Place]) -> Result<(), BrokerError> {
         if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }
         let mut exchanges = Vec::new();
-        match self.topology.queue(self.vhost, name) {
-            Some(queue) => self.add_exchanges(&[queue], &[], &mut exchanges),
-            None => self.add_exchanges(&[], slice::from_ref(name), &mut exchanges),
-        }
+        self.add_exchanges(places, &mut exchanges);
         self.follow(keys, exchanges)
     }
 
-    fn is_restricted_route_target(&self, queue: &Name) -> bool {
-        self.principal.has_key_rules(self.vhost) && self.shared.route_targets.contains(self.vhost, queue)
+    /// Returns the targets that keep a message's keys. `keys` is empty if they are not known.
+    fn places(&self, keys: &[Name], targets: &Targets) -> SmallVec<[Place; 4]> {
+        let mut places = SmallVec::new();
+        for queue in &targets.queues {
+            places.push(Place::Queue(*queue));
+        }
+        // Keys that pass through `amq.topic` are checked there.
+        for topic in targets.topics.iter().filter(|_| !targets.via_amq_topic) {
+            let by_key = || keys.iter().find(|key| self.topology.topic(self.vhost, key) == Some(*topic));
+            if let Some(name) = self.topology.topic_name(self.vhost, *topic).or_else(by_key) {
+                places.push(Place::Topic(name.clone()));
+            }
+        }
+        places
     }
 
     /// Adds the exchanges to which a new queue of this name would forward keys.
@@ -232,9 +275,8 @@ impl Forwarding<'_> {
     fn add_policy_alternates(&self, exchange: &Name, exchanges: &mut Vec<Exchange>) {
         let Some(set) = self.shared.policies.set(self.vhost) else { return };
         for policy in set.policies.values() {
-            let alternate = policy.definition().get("alternate-exchange").and_then(|name| name.as_str());
-            if let Some(Ok(alternate)) = alternate.map(Name::new)
-                && (policy.may_backtrack() || policy.matches_name(exchange))
+            if let Some(alternate) = name_in(policy, "alternate-exchange")
+                && may_match(policy, exchange)
             {
                 add(exchanges, (self.vhost.clone(), alternate));
             }
@@ -281,31 +323,46 @@ impl Forwarding<'_> {
                 Some(keys) => keys.iter().map(Some).try_for_each(check)?,
                 None => check(None)?,
             }
-            let names = known.filter(|_| exchange.is_empty()).unwrap_or_default();
-            there.add_exchanges(&targets.queues, names, &mut exchanges);
-            for name in alternates.iter().chain([exchange]).filter(|name| !name.is_empty()) {
-                there.add_policy_alternates(name, &mut exchanges);
+            let keys = known.unwrap_or_default();
+            let mut places = there.places(keys, &targets);
+            for key in keys.iter().filter(|_| exchange.is_empty()) {
+                places.push(Place::Named(key.clone()));
             }
+            for name in alternates.iter().chain([exchange]).filter(|name| !name.is_empty()) {
+                places.push(Place::Exchange(name.clone()));
+            }
+            there.add_exchanges(&places, &mut exchanges);
         }
         Ok(())
     }
 
-    /// Adds the exchanges to which `queues` forward keys, and those to which new queues called `names` would.
-    fn add_exchanges(&self, queues: &[QueueId], names: &[Name], exchanges: &mut Vec<Exchange>) {
-        let routed = self.shared.route_links.downstream(self.topology, self.vhost, queues, names);
-        for name in names {
-            self.add_policy_exchanges(name, exchanges);
+    /// Adds the exchanges to which `places` forward keys, directly or through routes.
+    fn add_exchanges(&self, places: &[Place], exchanges: &mut Vec<Exchange>) {
+        for place in places {
+            self.add_next_exchanges(place, exchanges);
         }
-        let own = queues.iter().map(|queue| (self.vhost, *queue));
-        let forwarding = own.chain(routed.queues.iter().map(|(vhost, queue)| (vhost, *queue))).filter_map(
-            |(vhost, queue)| Some((vhost.clone(), self.topology.forwarding_exchange(vhost, queue)?.clone())),
-        );
-        for exchange in forwarding.chain(routed.exchanges) {
+        let routed = self.shared.route_links.downstream(self.topology, self.vhost, places);
+        for (vhost, queue) in routed.queues {
+            Forwarding { vhost: &vhost, ..*self }.add_next_exchanges(&Place::Named(queue), exchanges);
+        }
+        for exchange in routed.exchanges {
             add(exchanges, exchange);
         }
-        // A route finds its target by name, also after that was deleted and declared with other arguments.
-        for (vhost, queue) in &routed.queue_names {
-            Forwarding { vhost, ..*self }.add_policy_exchanges(queue, exchanges);
+    }
+
+    /// What is found by name may be deleted, and declared again without the arguments that override its policy.
+    fn add_next_exchanges(&self, place: &Place, exchanges: &mut Vec<Exchange>) {
+        let queue = match place {
+            Place::Queue(queue) => Some(*queue),
+            Place::Named(name) => {
+                self.add_policy_exchanges(name, exchanges);
+                self.topology.queue(self.vhost, name)
+            }
+            Place::Exchange(name) => return self.add_policy_alternates(name, exchanges),
+            Place::Topic(_) => None,
+        };
+        if let Some(exchange) = queue.and_then(|queue| self.topology.forwarding_exchange(self.vhost, queue)) {
+            add(exchanges, (self.vhost.clone(), exchange.clone()));
         }
     }
 

@@ -119,7 +119,7 @@ pub(crate) fn check_kept_route(
     let topology = shared.topology.load();
     check_reached_topics(&topology, principal, vhost, publish, targets)?;
     let forwarding = Forwarding { shared, topology: &topology, principal, vhost };
-    forwarding.check_publish(&publish.keys, &targets.queues)?;
+    forwarding.check_targets(&publish.keys, targets)?;
     forwarding.check_delayed(&publish.keys, &targets.delayed_exchanges)
 }
 
@@ -244,7 +244,7 @@ fn find_targets(
     }
     check_reached_topics(&topology, principal, vhost, publish, targets)?;
     let forwarding = Forwarding { shared, topology: &topology, principal, vhost };
-    forwarding.check_publish(&publish.keys, &targets.queues)?;
+    forwarding.check_targets(&publish.keys, targets)?;
     if !targets.delayed_exchanges.is_empty() {
         forwarding.check_delayed(&publish.keys, &targets.delayed_exchanges)?;
     }
@@ -268,7 +268,7 @@ fn find_targets(
         && let Some(queue) = reply_queue(&topology, principal, vhost, publish)
         && !targets.queues.contains(&queue)
         && !shared.route_links.lead_to(&topology, vhost, &targets.queues, &publish.keys[0])
-        && forwarding.check_publish(&publish.keys, &[queue]).is_ok()
+        && forwarding.check_queue(&publish.keys, Some(queue)).is_ok()
     {
         targets.queues.push(queue);
         targets.has_reply_candidate = names_topic(principal, publish);

@@ -102,7 +102,7 @@ impl End<'_> {
     }
 
     /// Returns the exchange and key of an end that is not a queue. A topic is a key of `amq.topic`.
-    fn exchange(&self) -> Option<(&str, Option<&str>)> {
+    pub(super) fn exchange(&self) -> Option<(&str, Option<&str>)> {
         match self.endpoint {
             Endpoint::Topic(name) => Some((AMQ_TOPIC, Some(name.as_str()))),
             Endpoint::Exchange(name) => Some((name.as_str(), self.key)),

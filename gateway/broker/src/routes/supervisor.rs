@@ -531,6 +531,7 @@ fn link_of(route: &StoredRoute) -> Option<RouteLink> {
     Some(RouteLink {
         from_vhost: Name::new(source.vhost).ok()?,
         from: route.bound_queue.as_deref().map_or_else(|| Ok(route.queue()), Name::new).ok()?,
+        from_exchange: source.exchange().and_then(|(name, _)| Name::new(name).ok()),
         to_vhost: Name::new(target.vhost).ok()?,
         to: target.endpoint.clone(),
         has_own_key: target.key.is_some(),

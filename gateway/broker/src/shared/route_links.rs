@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use crate::AMQ_TOPIC;
 use crate::lock::LockExt as _;
 use crate::routing::Topology;
 use crate::types::ids::QueueId;
@@ -13,28 +14,49 @@ use crate::types::route::Endpoint;
 pub(crate) struct RouteLink {
     pub(crate) from_vhost: Name,
     pub(crate) from: Name,
+    /// The exchange to which the route binds that queue, also after the exchange was declared again.
+    pub(crate) from_exchange: Option<Name>,
     pub(crate) to_vhost: Name,
     pub(crate) to: Endpoint,
     /// Whether the route replaces the keys of its messages.
     pub(crate) has_own_key: bool,
 }
 
+impl RouteLink {
+    /// `from` is the id of the route's queue, if that exists.
+    fn takes_from(&self, topology: &Topology, from: Option<QueueId>, place: &Place) -> bool {
+        let copies_topic = |name: &Name| {
+            self.from_exchange.as_deref() == Some(AMQ_TOPIC)
+                && topology.bound_queues(&self.from_vhost, name).any(|queue| Some(queue) == from)
+        };
+        match place {
+            Place::Queue(queue) => from == Some(*queue),
+            Place::Named(name) => self.from == *name || copies_topic(name),
+            Place::Topic(name) => copies_topic(name),
+            // Nobody can delete `amq.topic`, so its bindings are known.
+            Place::Exchange(name) => *name != AMQ_TOPIC && self.from_exchange.as_ref() == Some(name),
+        }
+    }
+}
+
+/// A place on a message's way. Those with a name need not exist, because they may be declared later.
+#[derive(Clone)]
+pub(crate) enum Place {
+    Queue(QueueId),
+    /// Any queue or stream of this name.
+    Named(Name),
+    /// A topic that the message reaches as a stream, with keys other than its name.
+    Topic(Name),
+    Exchange(Name),
+}
+
 /// The links that leave one vhost, by the vhost that defines their routes.
 type LinksByOwner = BTreeMap<Name, Vec<Arc<RouteLink>>>;
 
-/// A queue on a message's way. A missing one counts, because its route declares it again.
-#[derive(PartialEq)]
-enum Source {
-    Existing(QueueId),
-    Missing(Name),
-}
-
-/// The places that messages reach with their own keys, each with its vhost.
+/// The targets that messages reach with their own keys, each with its vhost. They need not exist.
 #[derive(Default)]
 pub(crate) struct Downstream {
-    pub(crate) queues: Vec<(Name, QueueId)>,
-    /// The names of those queues, and of the targets that are missing.
-    pub(crate) queue_names: Vec<(Name, Name)>,
+    pub(crate) queues: Vec<(Name, Name)>,
     pub(crate) exchanges: Vec<(Name, Name)>,
 }
 
@@ -62,47 +84,30 @@ impl RouteLinks {
         self.0.locked().get(vhost).cloned()
     }
 
-    /// Returns where routes move the messages of `sources`, and of the queues `names`, with their keys and whatever
-    /// the filters.
-    pub(crate) fn downstream(
-        &self,
-        topology: &Topology,
-        vhost: &Name,
-        sources: &[QueueId],
-        names: &[Name],
-    ) -> Downstream {
+    /// Returns where routes move the messages of `places` with their keys, whatever the filters.
+    pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, places: &[Place]) -> Downstream {
         let mut found = Downstream::default();
-        if (sources.is_empty() && names.is_empty()) || self.leaving(vhost).is_none() {
+        if places.is_empty() || self.leaving(vhost).is_none() {
             return found;
         }
-        let find = |vhost: &Name, name: &Name| match topology.queue(vhost, name) {
-            Some(queue) => (vhost.clone(), Source::Existing(queue)),
-            None => (vhost.clone(), Source::Missing(name.clone())),
-        };
         let (mut entered, mut unused) = (Vec::new(), Vec::new());
-        let mut pending: Vec<_> =
-            sources.iter().map(|queue| (vhost.clone(), Source::Existing(*queue))).collect();
-        for name in names {
-            pending.push(find(vhost, name));
-        }
-        while let Some(source) = pending.pop() {
-            let vhost = &source.0;
-            if !entered.contains(vhost) {
-                let by_owner = self.leaving(vhost).unwrap_or_default();
+        let mut pending: Vec<_> = places.iter().map(|place| (vhost.clone(), place.clone())).collect();
+        while let Some((vhost, place)) = pending.pop() {
+            if !entered.contains(&vhost) {
+                let by_owner = self.leaving(&vhost).unwrap_or_default();
                 for link in by_owner.values().flatten().filter(|link| !link.has_own_key) {
-                    unused.push((find(vhost, &link.from), Arc::clone(link)));
+                    unused.push((topology.queue(&vhost, &link.from), Arc::clone(link)));
                 }
                 entered.push(vhost.clone());
             }
-            for (_, link) in unused.extract_if(.., |(from, _)| *from == source) {
+            let leaves = |(from, link): &mut (Option<QueueId>, Arc<RouteLink>)| {
+                link.from_vhost == vhost && link.takes_from(topology, *from, &place)
+            };
+            for (_, link) in unused.extract_if(.., leaves) {
                 match &link.to {
                     Endpoint::Queue(name) | Endpoint::Jobs(name) => {
-                        let to = find(&link.to_vhost, name);
-                        if let Source::Existing(queue) = to.1 {
-                            found.queues.push((link.to_vhost.clone(), queue));
-                        }
-                        found.queue_names.push((link.to_vhost.clone(), name.clone()));
-                        pending.push(to);
+                        found.queues.push((link.to_vhost.clone(), name.clone()));
+                        pending.push((link.to_vhost.clone(), Place::Named(name.clone())));
                     }
                     Endpoint::Exchange(name) => found.exchanges.push((link.to_vhost.clone(), name.clone())),
                     // The topic's name replaces the keys.

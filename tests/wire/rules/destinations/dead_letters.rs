@@ -285,3 +285,43 @@ fn several_keys_that_are_forwarded_to_the_default_exchange_must_all_be_allowed()
     };
     assert_eq!([is_refused(&["pay.x"]), is_refused(&["news.x"])], [true, false]);
 }
+
+#[test]
+fn routes_are_followed_from_a_stream() {
+    let server = start("amq.topic");
+    server.admin("POST /topics", json!({"name": "news.stream"}));
+    server.admin("POST /bindings", json!({"exchange": "amq.fanout", "queue": "news.stream"}));
+    let bind = || {
+        let binding = args().short(0).text("news.stream").text("amq.direct").text("k").octet(0).table(&[]);
+        !server.amqp("ann", |client| client.send_method(1, QUEUE_BIND, binding)).contains("ACCESS_REFUSED")
+    };
+    let publish_with_copy = || {
+        let properties = args().short(property::HEADERS).table(&[("CC", Field::List(&["pay.x"]))]).0;
+        let publish = |client: &mut Amqp| client.publish(1, "", "news.stream", 0, &properties, b"");
+        !server.amqp("ann", publish).contains("ACCESS_REFUSED")
+    };
+    assert_eq!((publish_statuses(&server), bind(), publish_with_copy()), ([202, 202], true, true));
+    assert_eq!(add_route(&server, "root", "topic:news.#", "queue:work"), 201);
+    assert_eq!((publish_statuses(&server), bind(), publish_with_copy()), ([403, 202], false, false));
+}
+
+#[test]
+fn a_relay_is_followed_while_its_source_exchange_is_missing() {
+    let server = start("amq.topic");
+    server.admin("POST /exchanges", json!({"name": "own", "kind": "fanout"}));
+    assert_eq!(add_route(&server, "root", "exchange:own", "exchange:amq.topic"), 201);
+    server.admin("DELETE /exchanges/own", Value::Null);
+    assert_eq!(["pay.x", "news.x"].map(|key| may_declare(&server, "first", "own", Some(key))), [false, true]);
+}
+
+#[test]
+fn a_dead_letter_exchange_is_checked_with_the_key_of_a_policy() {
+    let server = start("amq.topic");
+    bind_new_queue(&server, "work");
+    let definition = json!({"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "pay.x"});
+    server.admin("PUT /policies/k", json!({"pattern": "^news.keyed$", "definition": definition}));
+    assert_eq!(
+        ["news.keyed", "news.other"].map(|queue| may_declare(&server, queue, "amq.fanout", None)),
+        [false, true]
+    );
+}

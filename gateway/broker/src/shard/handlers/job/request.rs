@@ -222,7 +222,7 @@ fn authorize_new_data(
     {
         check_publisher(principal, envelope.publisher.as_ref())?;
         Forwarding { shared: &shard.ctx.shared, topology, principal, vhost }
-            .check_publish(&envelope.keys, topology.queue(vhost, home).as_slice())?;
+            .check_queue(&envelope.keys, topology.queue(vhost, home))?;
     }
     Ok(())
 }

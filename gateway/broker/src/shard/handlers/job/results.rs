@@ -68,7 +68,7 @@ fn try_send_reply(
     };
     let mut targets = publish::route(shard, vhost, &envelope, &frame).unwrap_or_default();
     Forwarding { shared: &shard.ctx.shared, topology, principal: worker, vhost }
-        .check_publish(&envelope.keys, &targets.queues)
+        .check_targets(&envelope.keys, &targets)
         .map_err(|error| error.to_string())?;
     if targets.is_empty() && worker.may_send_to_sessions(&to.address, vhost) {
         topology.route_reply_to_sessions(vhost, &to.address, &mut targets);
