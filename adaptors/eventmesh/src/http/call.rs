@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::event;
 use super::response::{HttpError, HttpResult, json_response, with_content_type};
 use super::state::HttpState;
+use crate::subscriptions::replies::Caller;
 
 const PREFIX: &str = "eventmesh.reply.";
 
@@ -36,7 +37,7 @@ pub(crate) async fn send(
     let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|supplied| !supplied.is_empty());
     let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::now_v7()), str::to_owned);
     let queue = call.reply_to().clone();
-    state.replies.put(&correlation, queue.clone(), Instant::now());
+    state.replies.put(&correlation, queue.clone(), Caller::User(client.principal.name()), Instant::now());
     let reply = call
         .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
         .await;
@@ -91,7 +92,7 @@ pub(crate) async fn route_reply(
     inbound: Inbound,
 ) -> Result<bool, HttpError> {
     let reply_to = reply_to.or_else(|| inbound.frame.attr(names::REPLYTO)).filter(|name| !name.is_empty());
-    let queue = state.replies.take(correlation, reply_to).map_err(|_| {
+    let queue = state.replies.get(correlation, reply_to).map_err(|_| {
         let error = format!("ambiguous correlation id {correlation:?}: copy the request's replyto");
         HttpError::new(StatusCode::CONFLICT, error)
     })?;
@@ -99,7 +100,10 @@ pub(crate) async fn route_reply(
     let overrides = [(names::EMCORRELATIONID, Some(correlation)), (names::REPLYTO, None)];
     let frame = inbound.frame.with_attributes(&overrides, &Limits::GATEWAY.public());
     let frame = frame.map_err(|error| HttpError::bad_request(error.to_string()))?;
-    Ok(client.publish(Publish::new(Name::default(), queue, frame)).await?.routed)
+    let published = client.publish(Publish::new(Name::default(), queue.clone(), frame)).await?;
+    // A refused reply keeps the route, or any user could cancel another's request.
+    state.replies.remove(correlation, &queue);
+    Ok(published.routed)
 }
 
 /// Handles `POST /events/reply`.

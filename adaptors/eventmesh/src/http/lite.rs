@@ -85,7 +85,7 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
                     let bytes = converter.encode_binary(frame).ok()?;
                     Some([format!("\"{}\"", STANDARD.encode(bytes)).into(), Bytes::new()])
                 } else if frame.kind() == FrameKind::Event {
-                    replies.track(frame);
+                    replies.track(delivery);
                     converter.encode_split(delivery).ok()
                 } else {
                     Some([converter.encode_stream_frame(frame).ok()?, Bytes::new()])

@@ -1,14 +1,73 @@
 //! Remembers where the replies of HTTP clients must go.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::BuildHasher as _;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use framegate_broker::Name;
 use framegate_broker::lock::LockExt as _;
-use framegate_frame::{Frame, names};
+use framegate_broker::{Delivery, Name};
+use framegate_frame::names;
 
 use crate::limits::{REPLY_ROUTE_STALE, REPLY_ROUTES_MAX};
+
+/// Who has made a request.
+#[derive(Clone, Copy, Hash)]
+pub(crate) enum Caller<'a> {
+    User(&'a str),
+    /// An unidentified publisher to this topic.
+    Topic(&'a str),
+}
+
+/// The recent use of a correlation ID.
+struct Usage {
+    /// The hash of the first caller.
+    caller: u64,
+    last_request: Instant,
+    is_shared: bool,
+}
+
+/// Remembers the callers of correlation IDs beyond their requests, because a late or repeated reply would
+/// otherwise reach another caller. It stores hashes, so that its size is fixed.
+#[derive(Default)]
+struct Usages {
+    by_id: HashMap<u64, Usage>,
+    /// The IDs, oldest first.
+    order: VecDeque<u64>,
+}
+
+impl Usages {
+    /// `caller` is `None` for a request that is known already.
+    fn record(&mut self, correlation: &str, caller: Option<Caller<'_>>, now: Instant) {
+        let id = self.by_id.hasher().hash_one(correlation);
+        let hash = self.by_id.hasher().hash_one(caller);
+        let new = Usage { caller: hash, last_request: now, is_shared: false };
+        match self.by_id.get_mut(&id) {
+            Some(usage)
+                if caller.is_some() && now.duration_since(usage.last_request) >= REPLY_ROUTE_STALE =>
+            {
+                *usage = new;
+            }
+            Some(usage) => {
+                usage.is_shared |= caller.is_some() && hash != usage.caller;
+                usage.last_request = now;
+            }
+            None => {
+                if self.order.len() >= REPLY_ROUTES_MAX
+                    && let Some(oldest) = self.order.pop_front()
+                {
+                    self.by_id.remove(&oldest);
+                }
+                self.order.push_back(id);
+                self.by_id.insert(id, new);
+            }
+        }
+    }
+
+    fn is_shared(&self, correlation: &str) -> bool {
+        self.by_id.get(&self.by_id.hasher().hash_one(correlation)).is_some_and(|usage| usage.is_shared)
+    }
+}
 
 #[derive(Default)]
 struct Routes {
@@ -16,6 +75,7 @@ struct Routes {
     queues: HashMap<String, Vec<(Name, Instant)>>,
     /// Correlation IDs and reply queues, oldest first.
     order: VecDeque<(String, Name)>,
+    usages: Usages,
 }
 
 impl Routes {
@@ -36,7 +96,7 @@ impl Routes {
     }
 }
 
-/// Several callers use the correlation ID of a reply that names no reply queue.
+/// Several callers have used the correlation ID of a reply that names no reply queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AmbiguousReply;
 
@@ -48,17 +108,20 @@ pub(crate) struct ReplyRoutes(Mutex<Routes>);
 
 impl ReplyRoutes {
     /// Records the reply queue of a message, if it has one.
-    pub(crate) fn track(&self, frame: &Frame) {
+    pub(crate) fn track(&self, Delivery { frame, origin, .. }: &Delivery) {
         if let (Some(correlation), Some(queue)) =
             (frame.attr(names::EMCORRELATIONID), frame.attr(names::REPLYTO))
             && let Ok(queue) = Name::declared(queue)
         {
-            self.put(correlation, queue, Instant::now());
+            let caller = frame.attr(names::FRAMEGATEUSER).map_or(Caller::Topic(&origin.name), Caller::User);
+            self.put(correlation, queue, caller, Instant::now());
         }
     }
 
-    pub(crate) fn put(&self, correlation: &str, queue: Name, now: Instant) {
+    pub(crate) fn put(&self, correlation: &str, queue: Name, caller: Caller<'_>, now: Instant) {
         let mut routes = self.0.locked();
+        let is_new = routes.find(correlation).iter().all(|(name, _)| *name != queue);
+        routes.usages.record(correlation, is_new.then_some(caller), now);
         routes.remove(correlation, &queue);
         while let Some((oldest, since)) = routes.find(correlation).first().cloned()
             && now.duration_since(since) >= REPLY_ROUTE_STALE
@@ -78,50 +141,75 @@ impl ReplyRoutes {
         self.0.locked().remove(correlation, queue);
     }
 
-    /// Takes the only route that matches a reply.
-    pub(crate) fn take(
+    /// Returns the only route that matches a reply.
+    pub(crate) fn get(
         &self,
         correlation: &str,
         reply_to: Option<&str>,
     ) -> Result<Option<Name>, AmbiguousReply> {
-        let mut routes = self.0.locked();
+        let routes = self.0.locked();
         let mut matches = routes
             .find(correlation)
             .iter()
             .filter(|(queue, _)| reply_to.is_none_or(|name| name == queue.as_str()));
         let Some((queue, _)) = matches.next().cloned() else { return Ok(None) };
-        if matches.next().is_some() {
+        if matches.next().is_some() || (reply_to.is_none() && routes.usages.is_shared(correlation)) {
             return Err(AmbiguousReply);
         }
-        routes.remove(correlation, &queue);
         Ok(Some(queue))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
+    const ANN: Caller<'_> = Caller::User("ann");
+
     #[test]
-    fn routes_are_single_use_and_bounded() {
+    fn routes_are_removable_and_bounded() {
         let replies = ReplyRoutes::default();
         for n in 0..=REPLY_ROUTES_MAX {
-            replies.put(&n.to_string(), Name::from_static("q"), Instant::now());
+            replies.put(&n.to_string(), Name::from_static("q"), ANN, Instant::now());
         }
-        assert_eq!(replies.take("0", None), Ok(None));
-        assert_eq!(replies.take("1", None), Ok(Some(Name::from_static("q"))));
-        assert_eq!(replies.take("1", None), Ok(None));
+        assert_eq!(replies.get("0", None), Ok(None));
+        assert_eq!(replies.0.locked().usages.by_id.len(), REPLY_ROUTES_MAX);
+        assert_eq!(replies.get("1", None), Ok(Some(Name::from_static("q"))));
+        replies.remove("1", &Name::from_static("q"));
+        assert_eq!(replies.get("1", None), Ok(None));
     }
 
     #[test]
     fn stale_and_redelivered_requests_are_not_ambiguous() {
         let (replies, start) = (ReplyRoutes::default(), Instant::now());
-        replies.put("1", Name::from_static("old"), start);
-        replies.put("1", Name::from_static("new"), start);
-        assert_eq!(replies.take("1", None), Err(AmbiguousReply));
+        replies.put("1", Name::from_static("old"), ANN, start);
+        replies.put("1", Name::from_static("new"), ANN, start);
+        assert_eq!(replies.get("1", None), Err(AmbiguousReply));
         for _ in 0..2 {
-            replies.put("1", Name::from_static("new"), start + REPLY_ROUTE_STALE);
+            replies.put("1", Name::from_static("new"), ANN, start + REPLY_ROUTE_STALE);
         }
-        assert_eq!(replies.take("1", None), Ok(Some(Name::from_static("new"))));
+        assert_eq!(replies.get("1", None), Ok(Some(Name::from_static("new"))));
+    }
+
+    #[test]
+    fn a_finished_request_makes_the_id_ambiguous_for_other_callers_until_it_is_stale() {
+        let (old, new) = (Name::from_static("old"), Name::from_static("new"));
+        for (caller, delay, is_ambiguous) in [
+            (ANN, Duration::ZERO, false),
+            (Caller::User("bob"), Duration::ZERO, true),
+            (Caller::Topic("ann"), Duration::ZERO, true),
+            (Caller::User("bob"), REPLY_ROUTE_STALE, false),
+        ] {
+            let (replies, start) = (ReplyRoutes::default(), Instant::now());
+            replies.put("1", old.clone(), ANN, start);
+            replies.remove("1", &old);
+            replies.put("1", new.clone(), caller, start + delay);
+            // The delivery of a request need not identify its caller.
+            replies.put("1", new.clone(), Caller::Topic("t"), start + delay);
+            assert_eq!(replies.get("1", None).is_err(), is_ambiguous);
+            assert_eq!(replies.get("1", Some("new")), Ok(Some(new.clone())));
+        }
     }
 }

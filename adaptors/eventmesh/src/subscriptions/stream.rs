@@ -56,7 +56,7 @@ impl DeliveryEncoder {
         delivery: &Delivery,
     ) -> Option<EncodedDelivery> {
         let [head, tail] = self.converter.encode_split(delivery).ok()?;
-        self.replies.track(&delivery.frame);
+        self.replies.track(delivery);
         self.counters.dispatched.add(1);
         self.counters.redelivered.add(u64::from(delivery.attempt > 1));
         let id = mailbox.delivery_id(token);

@@ -172,7 +172,7 @@ impl Handler for Encoder {
             BodyFormat::Event { .. } => self.event(delivery),
             BodyFormat::Form => self.form(delivery),
         }?;
-        self.replies.track(&delivery.frame);
+        self.replies.track(delivery);
         let event = self.converter.payloads.unwrap_event(&delivery.frame);
         if let Some(trace) = TraceContext::from_frame(&event, &self.converter.headers) {
             trace.write_http(&mut payload.headers);

@@ -198,3 +198,46 @@ async fn a_dead_letter_reaches_an_engine_without_its_marker() {
     let deaths: Vec<_> = messages[0].envelope.deaths.iter().map(|d| (d.queue.as_str(), d.reason)).collect();
     assert_eq!(deaths, [("pay", DeathReason::Expired)]);
 }
+
+fn mesh_event(data: &str) -> Value {
+    json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "emcorrelationid": "c", "data": data})
+}
+
+/// Makes a request with the id `c` as `caller`. Each responder is a user, and whether it copies `replyto`.
+/// Returns the statuses of their replies, and the caller's result.
+fn mesh_call(server: &Server, caller: &str, responders: &[(&str, bool)]) -> (Vec<u16>, Value) {
+    let call = |user: &str, route: &str, body: Value| server.request(user, "eventmesh-http", route, body);
+    let subscription = json!({"clientId": "w", "topic": "t", "mode": "LOAD_BALANCE"});
+    assert_eq!(call("root", "POST /events/subscribe", subscription).status, 200);
+    std::thread::scope(|scope| {
+        let waiting =
+            scope.spawn(|| call(caller, "POST /events/request?topic=t&timeoutMs=30000", mesh_event("")));
+        let polled = call("root", "GET /events/poll?clientId=w&timeoutMs=30000", Value::Null).json();
+        call("root", "POST /events/ack", json!({"deliveryId": polled[0]["deliveryId"]}));
+        let reply = |&(user, has_reply_to): &(&str, bool)| {
+            let mut event = mesh_event(user);
+            if has_reply_to {
+                event["replyto"] = polled[0]["event"]["replyto"].clone();
+            }
+            call(user, "POST /events/reply", json!({"correlationId": "c", "event": event})).status
+        };
+        (responders.iter().map(reply).collect(), waiting.join().expect("the caller").json()["data"].take())
+    })
+}
+
+#[test]
+fn a_refused_eventmesh_reply_leaves_the_request_waiting() {
+    let server =
+        Server::start("", &[("reader", "permissions = [{ configure = '', write = '', read = '.*' }]")]);
+    let responders = [("reader", false), ("root", false), ("root", false)];
+    assert_eq!(mesh_call(&server, "root", &responders), (vec![403, 200, 404], json!("root")));
+}
+
+#[test]
+fn a_repeated_eventmesh_reply_does_not_reach_the_next_user_of_its_id() {
+    let server = Server::start("", &[("ann", ALL)]);
+    for _ in 0..2 {
+        assert_eq!(mesh_call(&server, "root", &[("root", false)]), (vec![200], json!("root")));
+    }
+    assert_eq!(mesh_call(&server, "ann", &[("root", false), ("ann", true)]), (vec![409, 200], json!("ann")));
+}
