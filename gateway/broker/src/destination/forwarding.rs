@@ -81,7 +81,7 @@ impl Forwarding<'_> {
     }
 
     /// Like `check_targets`, for a queue that may not exist yet.
-    pub(super) fn check_named(&self, queue: &Name, keys: &[Name]) -> Result<(), BrokerError> {
+    pub(crate) fn check_named(&self, queue: &Name, keys: &[Name]) -> Result<(), BrokerError> {
         self.follow_queue(KeySet::Known(keys), queue)
     }
 

@@ -5,6 +5,7 @@ use crate::destination::Forwarding;
 use crate::shard::command::Command;
 use crate::shared::{ObjectKind, PolicyTable};
 use crate::types::definition::TopicSpec;
+use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::policy::{Applied, Policy, PolicyChange, PolicyError, PolicyKind, invalid};
 use crate::types::principal::Principal;
@@ -39,6 +40,23 @@ impl Broker {
     #[must_use]
     pub fn policies(&self, vhost: &Name) -> Policies {
         Policies { broker: self.clone(), vhost: vhost.clone() }
+    }
+
+    /// Checks a user's topic permissions against the places to which a queue forwards its messages. Call it before
+    /// publishing to the queue on that user's behalf.
+    ///
+    /// # Errors
+    /// `Forbidden` if one of them does not allow the queue's name as a key.
+    #[doc(hidden)]
+    pub fn check_forwarding(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        queue: &Name,
+    ) -> Result<(), BrokerError> {
+        let shared = self.shared();
+        Forwarding { shared, topology: &shared.topology.load(), principal, vhost }
+            .check_named(queue, std::slice::from_ref(queue))
     }
 }
 

@@ -325,3 +325,21 @@ fn a_dead_letter_exchange_is_checked_with_the_key_of_a_policy() {
         [false, true]
     );
 }
+
+#[test]
+fn a_call_to_an_agent_is_checked_with_the_name_of_its_queue() {
+    let server = start("amq.topic");
+    let card = json!({"name": "x", "description": "x"});
+    assert!(server.status("root", "PUT /a2a/agents/x/card?via=queue", card) < 300);
+    let call = |user: &str| {
+        let message = json!({"messageId": "m", "role": "ROLE_USER", "parts": [{"text": "x"}]});
+        let body = json!({"message": message, "configuration": {"returnImmediately": true}});
+        server.status(user, "POST /a2a/agents/x/message:send", body)
+    };
+    assert_eq!(call("ann"), 200);
+    server.admin(
+        "PUT /policies/a",
+        json!({"pattern": "^a2a/", "definition": {"dead-letter-exchange": "amq.topic"}}),
+    );
+    assert_eq!(["ann", "root"].map(call), [403, 200]);
+}
