@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use framegate_adaptor_api::rate_limit::RateLimiter;
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
+use framegate_broker::{Access, Kind, Name, Principal};
 use framegate_frame::{Frame, names};
 use tokio::time::Instant;
 
@@ -37,7 +38,8 @@ impl Guard {
     /// Checks the events of one request. Fails with 401 for a bad signature, or 429 over the rate limit.
     pub(crate) fn check<'f>(
         &self,
-        topic: &str,
+        (principal, vhost): (&Principal, &Name),
+        topic: &Name,
         frames: impl ExactSizeIterator<Item = &'f Frame>,
     ) -> Result<(), HttpError> {
         let events = frames.len();
@@ -47,9 +49,10 @@ impl Guard {
             }
         }
         let mut limiters = self.limiters();
-        if limiters
-            .get_mut(topic)
-            .is_some_and(|limiter| !limiter.try_acquire(events as u64, self.started.elapsed()))
+        if let Some(limiter) = limiters.get_mut(topic.as_str())
+            // The broker refuses other users, who must not use up the rate.
+            && principal.check(Access::Write, Kind::Topic, topic, vhost).is_ok()
+            && !limiter.try_acquire(events as u64, self.started.elapsed())
         {
             self.counters.rate_limited.add(1);
             let error = format!("rate limited: topic '{topic}' exceeded its rate limit");
@@ -108,20 +111,26 @@ mod tests {
         Frame::build(FrameKind::Event, attributes, b"", &Limits::GATEWAY).unwrap()
     }
 
+    fn check(guard: &Guard, topic: &'static str, signature: &str) -> Result<(), HttpError> {
+        let user = Principal::unrestricted(Name::from_static("ann"));
+        guard.check(
+            (&user, &Name::from_static("/")),
+            &Name::from_static(topic),
+            [&frame(signature)].into_iter(),
+        )
+    }
+
     #[test]
     fn verifies_signatures_when_a_secret_is_set() {
         let settings = Settings { signature_secret: Some(Secret("key".to_owned())), ..Settings::default() };
         let guard = Guard::new(&settings, Arc::default());
         // printf '1|/s|t' | openssl dgst -sha256 -hmac key
         let valid = "88e9c61933d31c68a7d17efec5d7860ca00221950cd05c92344d38d18fa2b386";
-        assert_eq!(guard.check("t", [&frame(valid)].into_iter()), Ok(()));
+        assert_eq!(check(&guard, "t", valid), Ok(()));
         for invalid in ["", "é", "0", &valid[2..], &valid.replace('a', "b")] {
-            assert_eq!(guard.check("t", [&frame(invalid)].into_iter()).unwrap_err().status, 401, "{invalid}");
+            assert_eq!(check(&guard, "t", invalid).unwrap_err().status, 401, "{invalid}");
         }
-        assert_eq!(
-            Guard::new(&Settings::default(), Arc::default()).check("t", [&frame("")].into_iter()),
-            Ok(())
-        );
+        assert_eq!(check(&Guard::new(&Settings::default(), Arc::default()), "t", ""), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -130,7 +139,7 @@ mod tests {
             &Settings { rate_limits: vec![("t".to_owned(), 2)], ..Settings::default() },
             Arc::default(),
         );
-        let publish = |topic: &str| guard.check(topic, [&frame("")].into_iter()).is_ok();
+        let publish = |topic| check(&guard, topic, "").is_ok();
         assert!(publish("t") && publish("t") && !publish("t") && publish("other"));
         tokio::time::advance(std::time::Duration::from_millis(500)).await;
         assert!(publish("t") && !publish("t"));

@@ -69,7 +69,11 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
             };
             // Stream requests and chunks have no attributes to sign.
             if publish.frame.kind() == FrameKind::Event {
-                state.guard.check(&topic, [&publish.frame].into_iter())?;
+                state.guard.check(
+                    (&client.principal, &client.vhost),
+                    &topic,
+                    [&publish.frame].into_iter(),
+                )?;
             }
             client.publish(publish).await?;
             Ok(json_response(StatusCode::ACCEPTED, &json!({"status": "accepted"})))

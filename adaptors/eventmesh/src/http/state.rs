@@ -79,7 +79,11 @@ impl HttpState {
         events: Vec<Inbound>,
     ) -> Result<(), HttpError> {
         let count = events.len();
-        self.guard.check(topic, events.iter().map(|event| &event.frame))?;
+        self.guard.check(
+            (&client.principal, &client.vhost),
+            topic,
+            events.iter().map(|event| &event.frame),
+        )?;
         let publishes = events.into_iter().map(|event| event.into_topic_publish(topic.clone())).collect();
         // Skip the timeout for a topic in an engine, which has its own timeout and a more specific error.
         let is_external = self.context.state().get::<EngineTopics>().contains(&client.vhost, topic);

@@ -134,3 +134,13 @@ fn the_queue_limit_reclaims_only_undeclared_queues_that_the_user_may_delete() {
     assert_eq!(server.status("root", "POST /admin/v1/queues", json!({"name": "new"})), 201);
     assert_eq!(queues.map(status), [404, 200, 404]);
 }
+
+#[test]
+fn a_forbidden_eventmesh_publish_leaves_the_rate_limit_alone() {
+    let server = Server::start("[protocols.eventmesh.rate_limits]\nt = 0\n", &[READER]);
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t"});
+    for (route, refusal) in [("POST /events/publish?topic=t", 403), ("POST /events/request?topic=t", 504)] {
+        let status = |user| server.request(user, "eventmesh-http", route, event.clone()).status;
+        assert_eq!(["reader", "root"].map(status), [refusal, 429], "{route}");
+    }
+}

@@ -72,7 +72,7 @@ async fn dispatch(state: Arc<HttpState>, path: &[&str], request: RequestContext)
             let (client, head, body) = request.read(PUBLISH_BYTES_MAX).await?;
             let converter = &state.converter;
             let inbound = event::read(converter, &head.headers, &body)?;
-            state.guard.check(&topic, [&inbound.frame].into_iter())?;
+            state.guard.check((&client.principal, &client.vhost), &topic, [&inbound.frame].into_iter())?;
             call::request(&state, &client, topic, inbound, wait, accept).await
         }
         ["reply"] => {

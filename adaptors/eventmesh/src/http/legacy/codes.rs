@@ -205,7 +205,7 @@ impl FormRequest<'_> {
         extend_timeout(wait);
         self.state
             .guard
-            .check(&topic, [&event.frame].into_iter())
+            .check((&self.client.principal, &self.client.vhost), &topic, [&event.frame].into_iter())
             .map_err(|error| Failure::from_http(error, RetCode::PublishFailed))?;
         let result = call::send(self.state, self.client, topic, event, wait).await;
         let reply = result.map_err(|error| Failure(RetCode::NoReply, error))?;
