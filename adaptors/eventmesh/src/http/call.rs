@@ -9,7 +9,7 @@ use framegate_adaptor_api::http::SegmentedBody;
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Call, Client, Inbound};
-use framegate_broker::{Delivery, Name, Publish};
+use framegate_broker::{AMQ_TOPIC, Access, Delivery, Kind, Name, Publish};
 use framegate_frame::{Limits, names};
 use serde::Deserialize;
 use serde_json::json;
@@ -37,7 +37,13 @@ pub(crate) async fn send(
     let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|supplied| !supplied.is_empty());
     let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::now_v7()), str::to_owned);
     let queue = call.reply_to().clone();
-    state.replies.put(&correlation, queue.clone(), Caller::User(client.principal.name()), Instant::now());
+    state.replies.put(
+        &correlation,
+        queue.clone(),
+        &topic,
+        Caller::User(client.principal.name()),
+        Instant::now(),
+    );
     let reply = call
         .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
         .await;
@@ -92,7 +98,15 @@ pub(crate) async fn route_reply(
     inbound: Inbound,
 ) -> Result<bool, HttpError> {
     let reply_to = reply_to.or_else(|| inbound.frame.attr(names::REPLYTO)).filter(|name| !name.is_empty());
-    let queue = state.replies.get(correlation, reply_to).map_err(|_| {
+    let Client { principal, vhost, .. } = client;
+    let may_read = |topic: &Name| {
+        let may_bind = || {
+            principal.check(Access::Read, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
+            principal.check_key(Access::Read, AMQ_TOPIC, Some(topic), vhost)
+        };
+        principal.check(Access::Read, Kind::Topic, topic, vhost).is_ok() || may_bind().is_ok()
+    };
+    let queue = state.replies.get(correlation, reply_to, &may_read).map_err(|_| {
         let error = format!("ambiguous correlation id {correlation:?}: copy the request's replyto");
         HttpError::new(StatusCode::CONFLICT, error)
     })?;

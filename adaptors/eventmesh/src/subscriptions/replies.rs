@@ -9,7 +9,7 @@ use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Delivery, Name};
 use framegate_frame::names;
 
-use crate::limits::{REPLY_ROUTE_STALE, REPLY_ROUTES_MAX};
+use crate::limits::{REPLY_ROUTE_STALE, REPLY_ROUTES_MAX, REPLY_TOPICS_MAX};
 
 /// Who has made a request.
 #[derive(Clone, Copy, Hash)]
@@ -69,30 +69,38 @@ impl Usages {
     }
 }
 
+/// A request that waits for its reply.
+struct Route {
+    queue: Name,
+    /// The topics that have the request. A route may have copied it from one to others.
+    topics: Vec<Name>,
+    last_request: Instant,
+}
+
 #[derive(Default)]
 struct Routes {
-    /// Reply queues and their last request times, by correlation ID. Callers may choose the same ID.
-    queues: HashMap<String, Vec<(Name, Instant)>>,
+    /// The routes by correlation ID. Callers may choose the same ID.
+    queues: HashMap<String, Vec<Route>>,
     /// Correlation IDs and reply queues, oldest first.
     order: VecDeque<(String, Name)>,
     usages: Usages,
 }
 
 impl Routes {
-    fn find(&self, correlation: &str) -> &[(Name, Instant)] {
+    fn find(&self, correlation: &str) -> &[Route] {
         self.queues.get(correlation).map(Vec::as_slice).unwrap_or_default()
     }
 
-    fn remove(&mut self, correlation: &str, queue: &Name) {
-        let Some(queues) = self.queues.get_mut(correlation) else { return };
-        let Some(index) = queues.iter().position(|(name, _)| name == queue) else { return };
-        queues.remove(index);
+    fn remove(&mut self, correlation: &str, queue: &Name) -> Option<Route> {
+        let queues = self.queues.get_mut(correlation)?;
+        let route = queues.remove(queues.iter().position(|route| route.queue == *queue)?);
         if queues.is_empty() {
             self.queues.remove(correlation);
         }
         if let Some(index) = self.order.iter().position(|(id, name)| id == correlation && name == queue) {
             self.order.remove(index);
         }
+        Some(route)
     }
 }
 
@@ -114,18 +122,22 @@ impl ReplyRoutes {
             && let Ok(queue) = Name::declared(queue)
         {
             let caller = frame.attr(names::FRAMEGATEUSER).map_or(Caller::Topic(&origin.name), Caller::User);
-            self.put(correlation, queue, caller, Instant::now());
+            self.put(correlation, queue, &origin.name, caller, Instant::now());
         }
     }
 
-    pub(crate) fn put(&self, correlation: &str, queue: Name, caller: Caller<'_>, now: Instant) {
+    pub(crate) fn put(&self, correlation: &str, queue: Name, topic: &Name, caller: Caller<'_>, now: Instant) {
         let mut routes = self.0.locked();
-        let is_new = routes.find(correlation).iter().all(|(name, _)| *name != queue);
-        routes.usages.record(correlation, is_new.then_some(caller), now);
-        routes.remove(correlation, &queue);
-        while let Some((oldest, since)) = routes.find(correlation).first().cloned()
-            && now.duration_since(since) >= REPLY_ROUTE_STALE
+        let earlier = routes.remove(correlation, &queue);
+        routes.usages.record(correlation, earlier.is_none().then_some(caller), now);
+        let mut topics = earlier.map(|route| route.topics).unwrap_or_default();
+        if !topics.contains(topic) && topics.len() < REPLY_TOPICS_MAX {
+            topics.push(topic.clone());
+        }
+        while let Some(oldest) = routes.find(correlation).first()
+            && now.duration_since(oldest.last_request) >= REPLY_ROUTE_STALE
         {
+            let oldest = oldest.queue.clone();
             routes.remove(correlation, &oldest);
         }
         if routes.order.len() >= REPLY_ROUTES_MAX
@@ -133,7 +145,8 @@ impl ReplyRoutes {
         {
             routes.remove(&id, &oldest);
         }
-        routes.queues.entry(correlation.to_owned()).or_default().push((queue.clone(), now));
+        let route = Route { queue: queue.clone(), topics, last_request: now };
+        routes.queues.entry(correlation.to_owned()).or_default().push(route);
         routes.order.push_back((correlation.to_owned(), queue));
     }
 
@@ -141,22 +154,24 @@ impl ReplyRoutes {
         self.0.locked().remove(correlation, queue);
     }
 
-    /// Returns the only route that matches a reply.
+    /// Returns the only route that matches a reply. Without `reply_to`, a responder answers only requests in
+    /// topics that it `may_read`, because the request that it means may be unknown here, as after a restart.
     pub(crate) fn get(
         &self,
         correlation: &str,
         reply_to: Option<&str>,
+        may_read: &dyn Fn(&Name) -> bool,
     ) -> Result<Option<Name>, AmbiguousReply> {
         let routes = self.0.locked();
-        let mut matches = routes
-            .find(correlation)
-            .iter()
-            .filter(|(queue, _)| reply_to.is_none_or(|name| name == queue.as_str()));
-        let Some((queue, _)) = matches.next().cloned() else { return Ok(None) };
+        let mut matches = routes.find(correlation).iter().filter(|route| match reply_to {
+            Some(name) => name == route.queue.as_str(),
+            None => route.topics.iter().any(may_read),
+        });
+        let Some(route) = matches.next() else { return Ok(None) };
         if matches.next().is_some() || (reply_to.is_none() && routes.usages.is_shared(correlation)) {
             return Err(AmbiguousReply);
         }
-        Ok(Some(queue))
+        Ok(Some(route.queue.clone()))
     }
 }
 
@@ -168,29 +183,33 @@ mod tests {
 
     const ANN: Caller<'_> = Caller::User("ann");
 
+    fn topic() -> Name {
+        Name::from_static("t")
+    }
+
     #[test]
     fn routes_are_removable_and_bounded() {
         let replies = ReplyRoutes::default();
         for n in 0..=REPLY_ROUTES_MAX {
-            replies.put(&n.to_string(), Name::from_static("q"), ANN, Instant::now());
+            replies.put(&n.to_string(), Name::from_static("q"), &topic(), ANN, Instant::now());
         }
-        assert_eq!(replies.get("0", None), Ok(None));
+        assert_eq!(replies.get("0", None, &|_| true), Ok(None));
         assert_eq!(replies.0.locked().usages.by_id.len(), REPLY_ROUTES_MAX);
-        assert_eq!(replies.get("1", None), Ok(Some(Name::from_static("q"))));
+        assert_eq!(replies.get("1", None, &|_| true), Ok(Some(Name::from_static("q"))));
         replies.remove("1", &Name::from_static("q"));
-        assert_eq!(replies.get("1", None), Ok(None));
+        assert_eq!(replies.get("1", None, &|_| true), Ok(None));
     }
 
     #[test]
     fn stale_and_redelivered_requests_are_not_ambiguous() {
         let (replies, start) = (ReplyRoutes::default(), Instant::now());
-        replies.put("1", Name::from_static("old"), ANN, start);
-        replies.put("1", Name::from_static("new"), ANN, start);
-        assert_eq!(replies.get("1", None), Err(AmbiguousReply));
+        replies.put("1", Name::from_static("old"), &topic(), ANN, start);
+        replies.put("1", Name::from_static("new"), &topic(), ANN, start);
+        assert_eq!(replies.get("1", None, &|_| true), Err(AmbiguousReply));
         for _ in 0..2 {
-            replies.put("1", Name::from_static("new"), ANN, start + REPLY_ROUTE_STALE);
+            replies.put("1", Name::from_static("new"), &topic(), ANN, start + REPLY_ROUTE_STALE);
         }
-        assert_eq!(replies.get("1", None), Ok(Some(Name::from_static("new"))));
+        assert_eq!(replies.get("1", None, &|_| true), Ok(Some(Name::from_static("new"))));
     }
 
     #[test]
@@ -203,13 +222,25 @@ mod tests {
             (Caller::User("bob"), REPLY_ROUTE_STALE, false),
         ] {
             let (replies, start) = (ReplyRoutes::default(), Instant::now());
-            replies.put("1", old.clone(), ANN, start);
+            replies.put("1", old.clone(), &topic(), ANN, start);
             replies.remove("1", &old);
-            replies.put("1", new.clone(), caller, start + delay);
+            replies.put("1", new.clone(), &topic(), caller, start + delay);
             // The delivery of a request need not identify its caller.
-            replies.put("1", new.clone(), Caller::Topic("t"), start + delay);
-            assert_eq!(replies.get("1", None).is_err(), is_ambiguous);
-            assert_eq!(replies.get("1", Some("new")), Ok(Some(new.clone())));
+            replies.put("1", new.clone(), &topic(), Caller::Topic("t"), start + delay);
+            assert_eq!(replies.get("1", None, &|_| true).is_err(), is_ambiguous);
+            assert_eq!(replies.get("1", Some("new"), &|_| true), Ok(Some(new.clone())));
         }
+    }
+
+    #[test]
+    fn a_reader_of_any_topic_with_the_request_may_reply_by_id() {
+        let (replies, queue) = (ReplyRoutes::default(), Name::from_static("q"));
+        for topic in ["first", "copy"] {
+            replies.put("1", queue.clone(), &Name::from_static(topic), ANN, Instant::now());
+        }
+        let found = |readable: &str| {
+            replies.get("1", None, &|topic| topic.as_str() == readable) == Ok(Some(queue.clone()))
+        };
+        assert_eq!(["first", "copy", "other"].map(found), [true, true, false]);
     }
 }

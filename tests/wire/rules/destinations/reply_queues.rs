@@ -241,3 +241,14 @@ fn a_repeated_eventmesh_reply_does_not_reach_the_next_user_of_its_id() {
     }
     assert_eq!(mesh_call(&server, "ann", &[("root", false), ("ann", true)]), (vec![409, 200], json!("ann")));
 }
+
+#[test]
+fn an_eventmesh_reply_by_id_needs_the_right_to_read_the_request() {
+    let user = |read: &str| format!("permissions = [{{ configure = '', write = '.*', read = '{read}' }}]");
+    let (other, reader, binder) = (user("other"), user("t"), user("amq.topic"));
+    let server = Server::start("", &[("other", &other), ("reader", &reader), ("binder", &binder)]);
+    for responder in [("reader", false), ("binder", false), ("other", true)] {
+        let result = mesh_call(&server, "root", &[("other", false), responder]);
+        assert_eq!(result, (vec![404, 200], json!(responder.0)));
+    }
+}
