@@ -33,7 +33,7 @@ impl RouteLink {
             Place::Queue(queue) => from == Some(*queue),
             Place::Named(name) => self.from == *name || copies_topic(name),
             Place::Topic(name) => copies_topic(name),
-            // Nobody can delete `amq.topic`, so its bindings are known.
+            // `amq.topic` cannot be deleted, so routing already finds the queues that are bound to it.
             Place::Exchange(name) => *name != AMQ_TOPIC && self.from_exchange.as_ref() == Some(name),
         }
     }
