@@ -7,19 +7,55 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr};
 use std::num::NonZeroU64;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use std::{fmt, mem};
 
 use framegate_adaptor_api::sharding::report_peer_close;
 use futures_util::FutureExt as _;
+use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::shutdown::signalled;
 
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
 #[derive(Debug)]
-pub(crate) struct Tcp(State, Option<Box<Cutoff>>, Backlog);
+pub(crate) struct Tcp(State, Option<Box<Cutoff>>, Backlog, WriteRetry);
+
+/// Repeats a blocked write without a readiness event.
+///
+/// Linux reports a socket as writable only when a third of its send buffer is free, which can be over a
+/// megabyte. A slow reader needs minutes for that, so write timeouts would take it for a stalled one.
+#[derive(Debug, Default)]
+struct WriteRetry(Option<Pin<Box<Sleep>>>);
+
+impl WriteRetry {
+    /// Once the retry is due, every write is direct until one would block.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: impl Fn() -> io::Result<usize>,
+    ) -> Poll<io::Result<usize>> {
+        let timer = self.0.get_or_insert_with(|| Box::pin(sleep(WRITE_RETRY_INTERVAL)));
+        loop {
+            ready!(timer.as_mut().poll(cx));
+            match write() {
+                Err(error) if must_wait(&error) => {
+                    timer.as_mut().reset(Instant::now() + WRITE_RETRY_INTERVAL)
+                }
+                written => return Poll::Ready(written),
+            }
+        }
+    }
+}
+
+fn must_wait(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
+}
 
 /// Whether input may remain from before the socket was accepted.
 #[derive(Debug)]
@@ -64,7 +100,7 @@ fn failed() -> io::Error {
 
 impl From<TcpStream> for Tcp {
     fn from(stream: TcpStream) -> Self {
-        Self(State::Watched(stream), None, Backlog::Unread)
+        Self(State::Watched(stream), None, Backlog::Unread, WriteRetry::default())
     }
 }
 
@@ -134,9 +170,7 @@ impl Tcp {
     ) -> Option<io::Result<T>> {
         let State::Unwatched(stream) = &self.0 else { return None };
         match operation(stream) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-                None
-            }
+            Err(error) if must_wait(&error) => None,
             result => Some(result),
         }
     }
@@ -152,6 +186,26 @@ impl Tcp {
             }
             read => Some(read.map(drop)),
         }
+    }
+
+    /// Writes with `direct` if the socket is unwatched or a retry is due, and otherwise with `watched`.
+    fn write_with(
+        &mut self,
+        cx: &mut Context<'_>,
+        direct: impl Fn(&Socket) -> io::Result<usize>,
+        watched: impl FnOnce(Pin<&mut TcpStream>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        let mut written = match self.try_direct(|stream| direct(&SockRef::from(stream))) {
+            Some(written) => Poll::Ready(written),
+            None => watched(self.watched()?, cx),
+        };
+        match (&written, &self.0) {
+            (Poll::Pending, State::Watched(stream)) => {
+                written = self.3.poll(cx, || direct(&SockRef::from(stream)));
+            }
+            _ => self.3 = WriteRetry::default(),
+        }
+        self.unless_cut_off(cx, written, false)
     }
 
     fn watched(&mut self) -> io::Result<Pin<&mut TcpStream>> {
@@ -190,11 +244,7 @@ impl AsyncRead for Tcp {
 
 impl AsyncWrite for Tcp {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = match self.try_direct(|mut stream| stream.write(bytes)) {
-            Some(written) => Poll::Ready(written),
-            None => self.watched()?.poll_write(cx, bytes),
-        };
-        self.unless_cut_off(cx, written, false)
+        self.write_with(cx, |mut socket| socket.write(bytes), |stream, cx| stream.poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -202,11 +252,8 @@ impl AsyncWrite for Tcp {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = match self.try_direct(|mut stream| stream.write_vectored(slices)) {
-            Some(written) => Poll::Ready(written),
-            None => self.watched()?.poll_write_vectored(cx, slices),
-        };
-        self.unless_cut_off(cx, written, false)
+        let direct = |mut socket: &Socket| socket.write_vectored(slices);
+        self.write_with(cx, direct, |stream, cx| stream.poll_write_vectored(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -270,8 +317,31 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(std::time::Duration::from_secs(10), closed).await.expect("the close");
+        tokio::time::timeout(Duration::from_secs(10), closed).await.expect("the close");
         assert_eq!(read(&mut server), (Some(3), true));
+    }
+
+    #[tokio::test]
+    async fn a_blocked_write_continues_before_the_socket_is_reported_as_writable() {
+        let (mut server, mut client) = pair().await;
+        SockRef::from(&client).set_recv_buffer_size(16 << 10).expect("receive buffer");
+        SockRef::from(&*server.watched().expect("watched"))
+            .set_send_buffer_size(200 << 10)
+            .expect("send buffer");
+        let mut chunk = [0; 4096];
+        let limit = 2 * WRITE_RETRY_INTERVAL;
+        tokio::time::pause();
+        while let Ok(written) = tokio::time::timeout(limit, server.write(&chunk)).await {
+            written.expect("write");
+        }
+        loop {
+            client.read_exact(&mut chunk).await.expect("read");
+            if let Ok(written) = tokio::time::timeout(limit, server.write(&chunk)).await {
+                assert!(written.expect("write") > 0);
+                break;
+            }
+        }
+        assert!(server.watched().expect("watched").writable().now_or_never().is_none());
     }
 
     #[tokio::test]
