@@ -293,7 +293,9 @@ where
             match written.status {
                 Poll::Ready(Ok(())) => busy = true,
                 Poll::Ready(Err(error)) => return self.on_write_failed(error, now),
-                Poll::Pending if written.bytes > 0 => self.blocked_since = Some(now),
+                Poll::Pending if self.transport.take_progress() || written.bytes > 0 => {
+                    self.blocked_since = Some(now);
+                }
                 Poll::Pending => self.blocked_since = self.blocked_since.or(Some(now)),
             }
         }

@@ -27,6 +27,11 @@ pub(super) trait DirectWrite {
         false
     }
 
+    /// Returns whether any buffered output was written since the last call.
+    fn take_progress(&mut self) -> bool {
+        false
+    }
+
     /// Withholds the reply to the close frame that was just read until a close frame is sent, so that messages can
     /// precede it (RFC 6455 5.5.1). The socket must not be read meanwhile. Returns `false` if it cannot do so.
     fn hold_close_reply(&mut self) -> bool {

@@ -94,6 +94,12 @@ pub(super) trait Transport: Send {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written;
 
+    /// Returns whether the socket has accepted output since the last call, for a transport whose `poll_write`
+    /// counts a whole message when it is buffered.
+    fn take_progress(&mut self) -> bool {
+        false
+    }
+
     /// Performs the closing handshake after all output is written. The driver applies a timeout.
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()>;
 

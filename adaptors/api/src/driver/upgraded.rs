@@ -79,6 +79,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             reservation: budget.reservation(),
             budget_wait: None,
             output: BytesMut::new(),
+            has_written: false,
             control_bytes: 0,
             holds_close_reply: false,
             is_reading: false,
@@ -180,6 +181,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
         true
     }
 
+    fn take_progress(&mut self) -> bool {
+        std::mem::take(&mut self.socket.get_mut().has_written)
+    }
+
     /// tungstenite has only queued its reply, which it writes at its next read or flush.
     fn hold_close_reply(&mut self) -> bool {
         (self.is_closing, self.socket.get_mut().holds_close_reply) = (false, true);
@@ -274,6 +279,8 @@ struct BufferedIo<I> {
     budget_wait: Option<BoxFuture<'static, ()>>,
     /// Encoded data frames. They are written before any control frame from tungstenite.
     output: BytesMut,
+    /// Whether a part of `output` was written since the driver last asked.
+    has_written: bool,
     /// The unwritten bytes of tungstenite's control frames. Data frames wait for them, so that they split none.
     control_bytes: usize,
     /// Whether tungstenite may write only `control_bytes`, and not the close frame that follows them.
@@ -326,6 +333,7 @@ impl<I: AsyncWrite + Unpin> BufferedIo<I> {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.output.advance(written),
             }
+            self.has_written = true;
         }
         let mut buffer = std::mem::take(&mut self.output);
         // Unlike `capacity`, this includes the part of the allocation that has been written.

@@ -430,6 +430,10 @@ where
         Written { bytes: written, status: status.map_err(io::Error::other) }
     }
 
+    fn take_progress(&mut self) -> bool {
+        self.socket.take_progress()
+    }
+
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()> {
         if self.close_state != CloseState::Finished {
             ready!(self.poll_handshake(cx, close));

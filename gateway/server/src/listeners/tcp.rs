@@ -321,6 +321,7 @@ mod tests {
         assert_eq!(read(&mut server), (Some(3), true));
     }
 
+    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_blocked_write_continues_before_the_socket_is_reported_as_writable() {
         let (mut server, mut client) = pair().await;

@@ -2,17 +2,26 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use axum::extract::ws;
 use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
-use tokio::io::{BufWriter, DuplexStream};
+use tokio::io::{AsyncReadExt as _, BufWriter, DuplexStream};
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_tungstenite::WebSocketStream;
 use tungstenite::Message;
 use tungstenite::protocol::Role;
 
+use super::fake_broker::{FakeBroker, delivery};
+use super::fake_session::FakeSession;
+use super::{context, register};
+use crate::driver::connection::Connection;
+use crate::driver::drive;
 use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_WRITE_BYTES};
 use crate::driver::outgoing::DirectWrite as _;
 use crate::driver::upgraded::UpgradedSocket;
+use crate::driver::websocket::WebSocketTransport;
 use crate::session::MessageFormat;
 
 type Server = UpgradedSocket<BufWriter<DuplexStream>>;
@@ -165,4 +174,31 @@ async fn messages_after_a_ping_are_read_although_the_pong_cannot_be_written() {
         assert!(matches!(server.next().await, Some(Ok(ws::Message::Text(_)))));
         assert!(server.send(Message::text("reply")).await.is_err());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reader_of_one_large_message_is_closed_only_when_it_stops() {
+    let (server, mut client) = connect(64, 0, true).await;
+    let (broker, context) = (FakeBroker::default(), context(&crate::UnfinishedBudget::default()));
+    let (_stop, stopped) = watch::channel(false);
+    let connection = Connection::new(
+        Box::<FakeSession>::default(),
+        WebSocketTransport::<_, Message>::new(server, MessageFormat::Text),
+        broker.clone(),
+        &context,
+        stopped,
+        Arc::default(),
+        register(&context),
+    );
+    let task = tokio::spawn(async move { drive(Box::new(connection), &Default::default()).await });
+    client.send(Message::text("echo up\n")).await.unwrap();
+    assert_eq!(receive(&mut client, 1).await, [Message::text("up\n")]);
+    broker.emit(vec![delivery(&"x".repeat(5000))]);
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        client.get_mut().read_exact(&mut [0; 64]).await.unwrap();
+    }
+    let last_read = Instant::now();
+    task.await.unwrap();
+    assert_eq!(last_read.elapsed().as_secs(), 30);
 }
