@@ -45,7 +45,7 @@ impl WriteRetry {
             ready!(timer.as_mut().poll(cx));
             match write() {
                 Err(error) if must_wait(&error) => {
-                    timer.as_mut().reset(Instant::now() + WRITE_RETRY_INTERVAL)
+                    timer.as_mut().reset(Instant::now() + WRITE_RETRY_INTERVAL);
                 }
                 written => return Poll::Ready(written),
             }
