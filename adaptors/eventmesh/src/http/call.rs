@@ -37,13 +37,12 @@ pub(crate) async fn send(
     let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|supplied| !supplied.is_empty());
     let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::now_v7()), str::to_owned);
     let queue = call.reply_to().clone();
-    state.replies.put(
-        &correlation,
-        queue.clone(),
-        &topic,
-        Caller::User(client.principal.name()),
-        Instant::now(),
-    );
+    let Client { principal, vhost, .. } = client;
+    // The broker refuses other users, who must not make the ID ambiguous.
+    if principal.check(Access::Write, Kind::Topic, &topic, vhost).is_ok() {
+        let caller = Caller::User(principal.name());
+        state.replies.put(&correlation, queue.clone(), &topic, caller, Instant::now());
+    }
     let reply = call
         .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
         .await;

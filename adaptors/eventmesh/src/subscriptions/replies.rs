@@ -1,7 +1,7 @@
 //! Remembers where the replies of HTTP clients must go.
 
 use std::collections::{HashMap, VecDeque};
-use std::hash::BuildHasher as _;
+use std::hash::{BuildHasher as _, Hash};
 use std::sync::Mutex;
 use std::time::Instant;
 
@@ -19,67 +19,78 @@ pub(crate) enum Caller<'a> {
     Topic(&'a str),
 }
 
-/// The recent use of a correlation ID.
+/// One caller's use of a correlation ID in one topic.
 struct Usage {
-    /// The hash of the first caller.
     caller: u64,
+    topic: Name,
     last_request: Instant,
-    is_shared: bool,
 }
 
 /// Remembers the callers of correlation IDs beyond their requests, because a late or repeated reply would
-/// otherwise reach another caller. It stores hashes, so that its size is fixed.
+/// otherwise reach another caller. IDs and callers are hashed, so that an entry stays small.
 #[derive(Default)]
 struct Usages {
-    by_id: HashMap<u64, Usage>,
-    /// The IDs, oldest first.
+    /// The usages of each ID, oldest first.
+    by_id: HashMap<u64, Vec<Usage>>,
+    /// The ID of each usage, oldest first.
     order: VecDeque<u64>,
 }
 
 impl Usages {
-    /// `caller` is `None` for a request that is known already.
-    fn record(&mut self, correlation: &str, caller: Option<Caller<'_>>, now: Instant) {
-        let id = self.by_id.hasher().hash_one(correlation);
-        let hash = self.by_id.hasher().hash_one(caller);
-        let new = Usage { caller: hash, last_request: now, is_shared: false };
-        match self.by_id.get_mut(&id) {
-            Some(usage)
-                if caller.is_some() && now.duration_since(usage.last_request) >= REPLY_ROUTE_STALE =>
-            {
-                *usage = new;
-            }
-            Some(usage) => {
-                usage.is_shared |= caller.is_some() && hash != usage.caller;
-                usage.last_request = now;
-            }
-            None => {
-                if self.order.len() >= REPLY_ROUTES_MAX
-                    && let Some(oldest) = self.order.pop_front()
-                {
-                    self.by_id.remove(&oldest);
-                }
-                self.order.push_back(id);
-                self.by_id.insert(id, new);
+    fn hash(&self, value: impl Hash) -> u64 {
+        self.by_id.hasher().hash_one(value)
+    }
+
+    fn record(&mut self, correlation: &str, new: Usage) {
+        let id = self.hash(correlation);
+        let usages = self.by_id.entry(id).or_insert_with(|| Vec::with_capacity(1));
+        if let Some(old) = usages.iter_mut().find(|old| old.caller == new.caller && old.topic == new.topic) {
+            *old = new;
+            return;
+        }
+        usages.push(new);
+        self.order.push_back(id);
+        if self.order.len() > REPLY_ROUTES_MAX
+            && let Some(oldest) = self.order.pop_front()
+            && let Some(usages) = self.by_id.get_mut(&oldest)
+        {
+            usages.remove(0);
+            usages.shrink_to(usages.len() * 2);
+            if usages.is_empty() {
+                self.by_id.remove(&oldest);
             }
         }
     }
 
-    fn is_shared(&self, correlation: &str) -> bool {
-        self.by_id.get(&self.by_id.hasher().hash_one(correlation)).is_some_and(|usage| usage.is_shared)
+    /// Returns whether a responder could mean a recent request of another caller than that of `route`.
+    fn is_shared(&self, correlation: &str, route: &Route, may_read: &dyn Fn(&Name) -> bool) -> bool {
+        let usages = self.by_id.get(&self.hash(correlation)).map(Vec::as_slice).unwrap_or_default();
+        usages.iter().any(|usage| {
+            usage.caller != route.caller && !route.supersedes(usage.last_request) && may_read(&usage.topic)
+        })
     }
 }
 
 /// A request that waits for its reply.
 struct Route {
     queue: Name,
+    /// The hash of the [`Caller`].
+    caller: u64,
     /// The topics that have the request. A route may have copied it from one to others.
     topics: Vec<Name>,
     last_request: Instant,
 }
 
+impl Route {
+    /// Returns whether a request with the same ID is too much older to be confused with this one.
+    fn supersedes(&self, request: Instant) -> bool {
+        self.last_request.duration_since(request) >= REPLY_ROUTE_STALE
+    }
+}
+
 #[derive(Default)]
 struct Routes {
-    /// The routes by correlation ID. Callers may choose the same ID.
+    /// The routes by correlation ID, oldest first. Callers may choose the same ID.
     queues: HashMap<String, Vec<Route>>,
     /// Correlation IDs and reply queues, oldest first.
     order: VecDeque<(String, Name)>,
@@ -128,24 +139,20 @@ impl ReplyRoutes {
 
     pub(crate) fn put(&self, correlation: &str, queue: Name, topic: &Name, caller: Caller<'_>, now: Instant) {
         let mut routes = self.0.locked();
-        let earlier = routes.remove(correlation, &queue);
-        routes.usages.record(correlation, earlier.is_none().then_some(caller), now);
-        let mut topics = earlier.map(|route| route.topics).unwrap_or_default();
+        let (caller, mut topics) = match routes.remove(correlation, &queue) {
+            Some(earlier) => (earlier.caller, earlier.topics),
+            None => (routes.usages.hash(caller), Vec::new()),
+        };
+        routes.usages.record(correlation, Usage { caller, topic: topic.clone(), last_request: now });
         if !topics.contains(topic) && topics.len() < REPLY_TOPICS_MAX {
             topics.push(topic.clone());
-        }
-        while let Some(oldest) = routes.find(correlation).first()
-            && now.duration_since(oldest.last_request) >= REPLY_ROUTE_STALE
-        {
-            let oldest = oldest.queue.clone();
-            routes.remove(correlation, &oldest);
         }
         if routes.order.len() >= REPLY_ROUTES_MAX
             && let Some((id, oldest)) = routes.order.front().cloned()
         {
             routes.remove(&id, &oldest);
         }
-        let route = Route { queue: queue.clone(), topics, last_request: now };
+        let route = Route { queue: queue.clone(), caller, topics, last_request: now };
         routes.queues.entry(correlation.to_owned()).or_default().push(route);
         routes.order.push_back((correlation.to_owned(), queue));
     }
@@ -167,8 +174,10 @@ impl ReplyRoutes {
             Some(name) => name == route.queue.as_str(),
             None => route.topics.iter().any(may_read),
         });
-        let Some(route) = matches.next() else { return Ok(None) };
-        if matches.next().is_some() || (reply_to.is_none() && routes.usages.is_shared(correlation)) {
+        let Some(route) = matches.next_back() else { return Ok(None) };
+        if matches.next_back().is_some_and(|older| !route.supersedes(older.last_request))
+            || (reply_to.is_none() && routes.usages.is_shared(correlation, route, may_read))
+        {
             return Err(AmbiguousReply);
         }
         Ok(Some(route.queue.clone()))
@@ -229,6 +238,20 @@ mod tests {
             replies.put("1", new.clone(), &topic(), Caller::Topic("t"), start + delay);
             assert_eq!(replies.get("1", None, &|_| true).is_err(), is_ambiguous);
             assert_eq!(replies.get("1", Some("new"), &|_| true), Ok(Some(new.clone())));
+        }
+    }
+
+    #[test]
+    fn requests_that_a_responder_cannot_read_do_not_affect_its_replies() {
+        let (own, other) = (Name::from_static("own"), Name::from_static("other"));
+        for delay in [Duration::ZERO, REPLY_ROUTE_STALE] {
+            let (replies, start) = (ReplyRoutes::default(), Instant::now());
+            replies.put("1", own.clone(), &own, ANN, start);
+            replies.put("1", other.clone(), &other, Caller::User("bob"), start + delay);
+            assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));
+            replies.remove("1", &other);
+            assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));
+            assert_eq!(replies.get("1", None, &|_| true), Err(AmbiguousReply));
         }
     }
 

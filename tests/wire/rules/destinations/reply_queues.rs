@@ -252,3 +252,15 @@ fn an_eventmesh_reply_by_id_needs_the_right_to_read_the_request() {
         assert_eq!(result, (vec![404, 200], json!(responder.0)));
     }
 }
+
+#[test]
+fn another_tenants_eventmesh_request_does_not_block_replies_with_its_id() {
+    let ann = "permissions = [{ configure = '', write = 't|amq.default', read = 't' }]";
+    let bob = "permissions = [{ configure = '', write = 'other', read = 'other' }]";
+    let server = Server::start("", &[("ann", ann), ("bob", bob)]);
+    for topic in ["other", "t"] {
+        let route = format!("POST /events/request?topic={topic}&timeoutMs=1");
+        assert_eq!(server.request("bob", "eventmesh-http", &route, mesh_event("")).status, 504);
+        assert_eq!(mesh_call(&server, "ann", &[("ann", false)]), (vec![200], json!("ann")), "{topic}");
+    }
+}
