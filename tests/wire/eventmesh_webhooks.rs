@@ -205,6 +205,14 @@ fn webhook_subscriber_replies_to_a_request() {
         let stray =
             [("origtopic", "ask"), ("content", "no"), ("bizseqno", "7"), ("extFields", &other_caller)];
         assert_eq!(send(&gateway, "301", "", &stray)["retCode"], 16);
+        let only_id = fields.replace("replyto", "unused");
+        let stray =
+            [("origtopic", "ask"), ("content", &other_caller), ("bizseqno", "7"), ("extFields", &only_id)];
+        assert_eq!(
+            send(&gateway, "301", "cloudevents", &stray)["retCode"],
+            16,
+            "the event names another caller"
+        );
         let reply = [("origtopic", "ask"), ("content", "pong"), ("bizseqno", "7"), ("extFields", &fields)];
         assert_eq!(send(&gateway, "301", "", &reply)["retCode"], 0);
         let response = waiting.join().expect("the client thread");

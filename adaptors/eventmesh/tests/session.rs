@@ -358,6 +358,31 @@ fn request_reply_round_trips() {
 }
 
 #[test]
+fn response_does_not_reach_another_caller_with_its_correlation_id() {
+    let mut responder = listening(Generation::B, "SYNC");
+    for (topic, queue) in [("t", "ann"), ("t", "bob"), ("other", "eve")] {
+        let attributes = [("subject", topic), ("emcorrelationid", "1"), ("replyto", queue)];
+        responder.script.effect(Effect::Delivery(delivery(1, 1, topic, frame(&attributes, b"ping"))));
+    }
+    responder.received();
+    for (topic, properties, expected) in [
+        ("t", json!({"emcorrelationid": "1", "replyto": "bob"}), Some("bob")),
+        ("t", json!({"emcorrelationid": "1", "replyto": "bob"}), None),
+        ("t", json!({"replyto": "bob"}), None),
+        ("other", json!({"emcorrelationid": "1"}), Some("eve")),
+        ("replies", json!({"emcorrelationid": "1"}), Some("ann")),
+    ] {
+        let response = json!({"topic": topic, "properties": properties, "headers": {}, "body": "pong"});
+        responder.send("RESPONSE_TO_SERVER", "77", response);
+        if let Some(queue) = expected {
+            let (_, Request::Publish(reply)) = responder.request() else { panic!("no reply") };
+            assert_eq!(reply.keys[0].as_str(), queue);
+        }
+        assert!(responder.requests().is_empty(), "{properties}");
+    }
+}
+
+#[test]
 fn response_without_correlation_answers_the_oldest_call_of_its_topic() {
     let mut responder = listening(Generation::B, "SYNC");
     for correlation in ["c1", "c2"] {

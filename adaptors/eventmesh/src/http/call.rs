@@ -40,7 +40,11 @@ pub(crate) async fn send(
     let Client { principal, vhost, .. } = client;
     // The broker refuses other users, who must not make the ID ambiguous.
     if principal.check(Access::Write, Kind::Topic, &topic, vhost).is_ok() {
-        let caller = Caller::User(principal.name());
+        let caller = if principal.has_partial_rights() {
+            Caller::Topic(&topic, Some(principal.name()))
+        } else {
+            Caller::Account(principal.name(), principal.account())
+        };
         state.replies.put(&correlation, queue.clone(), &topic, caller, Instant::now());
     }
     let reply = call

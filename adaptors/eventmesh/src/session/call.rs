@@ -192,21 +192,23 @@ impl IncomingCalls {
         self.0.push_back(call);
     }
 
-    /// Addresses a reply to the call with its correlation ID or, without one, to the oldest call of its
-    /// topic. Callers may use the same ID, so a call whose `replyto` the reply repeats is preferred.
+    /// Addresses a reply to the oldest call that has its `replyto` and its correlation ID or, without an ID, its
+    /// topic. Callers may use the same ID, so a call in the reply's topic is preferred.
     pub(super) fn route_reply(&mut self, reply: &Inbound) -> Result<Publish, String> {
         let [correlation, reply_to, subject] =
             [names::EMCORRELATIONID, names::REPLYTO, names::SUBJECT].map(|name| reply.frame.attr(name));
-        let matches = |call: &IncomingCall| match (correlation, subject) {
-            (Some(_), _) => call.correlation.as_deref() == correlation,
-            (None, Some(topic)) => call.topic.as_str() == topic || call.subject.as_deref() == subject,
-            (None, None) => true,
+        let reply_to = reply_to.filter(|name| !name.is_empty());
+        let is_in_topic = |call: &IncomingCall| {
+            subject.is_none_or(|topic| call.topic.as_str() == topic || call.subject.as_deref() == subject)
         };
-        let addressed =
-            self.0.iter().position(|call| matches(call) && reply_to == Some(call.reply_to.as_str()));
-        // A reply without a correlation ID or subject must not go to an arbitrary caller.
-        let is_identified = correlation.or(subject).is_some() || (reply_to.is_none() && self.0.len() == 1);
-        let index = addressed.or_else(|| self.0.iter().position(matches).filter(|_| is_identified));
+        let matches = |call: &IncomingCall| {
+            reply_to.is_none_or(|name| call.reply_to.as_str() == name)
+                && correlation.map_or_else(|| is_in_topic(call), |id| call.correlation.as_deref() == Some(id))
+        };
+        // A reply that names nothing must not go to an arbitrary caller.
+        let is_identified = correlation.or(subject).or(reply_to).is_some() || self.0.len() == 1;
+        let in_topic = self.0.iter().position(|call| matches(call) && is_in_topic(call));
+        let index = in_topic.or_else(|| self.0.iter().position(matches)).filter(|_| is_identified);
         let call = index.and_then(|index| self.0.remove(index)).ok_or("it matches no pending request")?;
         let frame = with_reply_route(&reply.frame, call.correlation.as_deref(), None)
             .map_err(|error| error.to_string())?;

@@ -14,9 +14,10 @@ use crate::limits::{REPLY_ROUTE_STALE, REPLY_ROUTES_MAX, REPLY_TOPICS_MAX};
 /// Who has made a request.
 #[derive(Clone, Copy, Hash)]
 pub(crate) enum Caller<'a> {
-    User(&'a str),
-    /// An unidentified publisher to this topic.
-    Topic(&'a str),
+    /// A user or token, with its account ID.
+    Account(&'a str, u64),
+    /// A publisher to this topic, with its name if it has one. Logins with different rights can share a name.
+    Topic(&'a str, Option<&'a str>),
 }
 
 /// One caller's use of a correlation ID in one topic.
@@ -39,6 +40,10 @@ struct Usages {
 impl Usages {
     fn hash(&self, value: impl Hash) -> u64 {
         self.by_id.hasher().hash_one(value)
+    }
+
+    fn find(&self, correlation: &str) -> &[Usage] {
+        self.by_id.get(&self.hash(correlation)).map(Vec::as_slice).unwrap_or_default()
     }
 
     fn record(&mut self, correlation: &str, new: Usage) {
@@ -64,8 +69,7 @@ impl Usages {
 
     /// Returns whether a responder could mean a recent request of another caller than that of `route`.
     fn is_shared(&self, correlation: &str, route: &Route, may_read: &dyn Fn(&Name) -> bool) -> bool {
-        let usages = self.by_id.get(&self.hash(correlation)).map(Vec::as_slice).unwrap_or_default();
-        usages.iter().any(|usage| {
+        self.find(correlation).iter().any(|usage| {
             usage.caller != route.caller && !route.supersedes(usage.last_request) && may_read(&usage.topic)
         })
     }
@@ -132,7 +136,7 @@ impl ReplyRoutes {
             (frame.attr(names::EMCORRELATIONID), frame.attr(names::REPLYTO))
             && let Ok(queue) = Name::declared(queue)
         {
-            let caller = frame.attr(names::FRAMEGATEUSER).map_or(Caller::Topic(&origin.name), Caller::User);
+            let caller = Caller::Topic(&origin.name, frame.attr(names::FRAMEGATEUSER));
             self.put(correlation, queue, &origin.name, caller, Instant::now());
         }
     }
@@ -174,7 +178,11 @@ impl ReplyRoutes {
             Some(name) => name == route.queue.as_str(),
             None => route.topics.iter().any(may_read),
         });
-        let Some(route) = matches.next_back() else { return Ok(None) };
+        let Some(route) = matches.next_back() else {
+            // A restart or other callers' requests may have displaced the route, which `reply_to` replaces.
+            let is_forgotten = routes.usages.find(correlation).is_empty();
+            return Ok(reply_to.filter(|_| is_forgotten).and_then(|name| Name::declared(name).ok()));
+        };
         if matches.next_back().is_some_and(|older| !route.supersedes(older.last_request))
             || (reply_to.is_none() && routes.usages.is_shared(correlation, route, may_read))
         {
@@ -190,7 +198,7 @@ mod tests {
 
     use super::*;
 
-    const ANN: Caller<'_> = Caller::User("ann");
+    const ANN: Caller<'_> = Caller::Account("ann", 0);
 
     fn topic() -> Name {
         Name::from_static("t")
@@ -203,10 +211,12 @@ mod tests {
             replies.put(&n.to_string(), Name::from_static("q"), &topic(), ANN, Instant::now());
         }
         assert_eq!(replies.get("0", None, &|_| true), Ok(None));
+        assert_eq!(replies.get("0", Some("q"), &|_| true), Ok(Some(Name::from_static("q"))));
         assert_eq!(replies.0.locked().usages.by_id.len(), REPLY_ROUTES_MAX);
         assert_eq!(replies.get("1", None, &|_| true), Ok(Some(Name::from_static("q"))));
         replies.remove("1", &Name::from_static("q"));
         assert_eq!(replies.get("1", None, &|_| true), Ok(None));
+        assert_eq!(replies.get("1", Some("q"), &|_| true), Ok(None));
     }
 
     #[test]
@@ -226,16 +236,17 @@ mod tests {
         let (old, new) = (Name::from_static("old"), Name::from_static("new"));
         for (caller, delay, is_ambiguous) in [
             (ANN, Duration::ZERO, false),
-            (Caller::User("bob"), Duration::ZERO, true),
-            (Caller::Topic("ann"), Duration::ZERO, true),
-            (Caller::User("bob"), REPLY_ROUTE_STALE, false),
+            (Caller::Account("ann", 1), Duration::ZERO, true),
+            (Caller::Account("bob", 0), Duration::ZERO, true),
+            (Caller::Topic("ann", None), Duration::ZERO, true),
+            (Caller::Account("bob", 0), REPLY_ROUTE_STALE, false),
         ] {
             let (replies, start) = (ReplyRoutes::default(), Instant::now());
             replies.put("1", old.clone(), &topic(), ANN, start);
             replies.remove("1", &old);
             replies.put("1", new.clone(), &topic(), caller, start + delay);
             // The delivery of a request need not identify its caller.
-            replies.put("1", new.clone(), &topic(), Caller::Topic("t"), start + delay);
+            replies.put("1", new.clone(), &topic(), Caller::Topic("t", None), start + delay);
             assert_eq!(replies.get("1", None, &|_| true).is_err(), is_ambiguous);
             assert_eq!(replies.get("1", Some("new"), &|_| true), Ok(Some(new.clone())));
         }
@@ -247,7 +258,7 @@ mod tests {
         for delay in [Duration::ZERO, REPLY_ROUTE_STALE] {
             let (replies, start) = (ReplyRoutes::default(), Instant::now());
             replies.put("1", own.clone(), &own, ANN, start);
-            replies.put("1", other.clone(), &other, Caller::User("bob"), start + delay);
+            replies.put("1", other.clone(), &other, Caller::Account("bob", 0), start + delay);
             assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));
             replies.remove("1", &other);
             assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));

@@ -264,3 +264,17 @@ fn another_tenants_eventmesh_request_does_not_block_replies_with_its_id() {
         assert_eq!(mesh_call(&server, "ann", &[("ann", false)]), (vec![200], json!("ann")), "{topic}");
     }
 }
+
+#[test]
+fn a_late_eventmesh_reply_does_not_reach_a_namesake_of_its_caller() {
+    let token = |secret: &str| format!("[[auth.tokens]]\nname = 'shop'\ntoken = '{secret}'\n{ALL}\n");
+    let tokens = token("first") + &token("second");
+    // The user `root` and the token `root`, and two tokens of one name.
+    for (earlier, caller) in [("Basic cm9vdDpyb290", "root"), ("Bearer first", "second")] {
+        let server = Server::start(&tokens, &[]);
+        let (address, body) = (server.0.address("eventmesh-http"), mesh_event("").to_string());
+        let (path, headers) = ("/events/request?topic=other&timeoutMs=1", [("Authorization", earlier)]);
+        assert_eq!(http::request(&address, "POST", path, &headers, body.as_bytes()).status, 504);
+        assert_eq!(mesh_call(&server, caller, &[("root", false), ("root", true)]).0, [409, 200], "{caller}");
+    }
+}

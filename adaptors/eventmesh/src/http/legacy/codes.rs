@@ -224,12 +224,17 @@ impl FormRequest<'_> {
         let Some(correlation) = correlation.as_deref() else {
             return Err(Failure::body(format!("extFields: {} is missing", names::EMCORRELATIONID)));
         };
-        let message = json!({"topic": self.field("origtopic"), "body": self.require("content")?});
+        let content = self.require("content")?;
+        let message = json!({"topic": self.field("origtopic"), "body": content});
         let id = self.field("bizseqno").unwrap_or_default();
         let inbound = self.state.converter.decode(Format::Mesh, message.to_string().as_bytes(), id);
         let inbound = with_trace_context(inbound.map_err(Failure::body)?, self.headers);
-        let reply_to = string_member(fields.as_bytes(), names::REPLYTO)
+        let mut reply_to = string_member(fields.as_bytes(), names::REPLYTO)
             .map_err(|error| Failure::body(error.to_string()))?;
+        let format = Format::parse(Some(text(self.headers, "protocoltype")));
+        if reply_to.is_none() && matches!(format, Ok(Format::CloudEvents)) {
+            reply_to = string_member(content.as_bytes(), names::REPLYTO).ok().flatten();
+        }
         match call::route_reply(self.state, self.client, correlation, reply_to.as_deref(), inbound).await {
             Ok(true) => Ok("success".to_owned()),
             Ok(false) => Err(Failure(RetCode::ReplyFailed, "no caller is waiting for this reply".to_owned())),
