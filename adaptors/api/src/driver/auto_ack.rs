@@ -6,7 +6,7 @@ use framegate_broker::{Request, RequestId, SessionRequest, StoreRequest};
 use tokio::io::{AsyncRead, AsyncReadExt as _, copy, sink};
 use tokio::time::{Instant, timeout_at};
 
-use super::limits::{LINGER_TIMEOUT, LINGER_TIMEOUT_MAX};
+use super::limits::{ACTIVE_LINGER_TIMEOUT_MAX, LINGER_TIMEOUT, LINGER_TIMEOUT_MAX};
 
 /// The rate that [`Linger`] assumes for a silent peer. A lower one would let idle clients delay a stop, so the
 /// driver applies it only during a stop.
@@ -33,16 +33,17 @@ impl Linger {
 
     /// Accounts for output that the socket has accepted.
     pub fn add(&mut self, bytes: usize, now: Instant) {
-        let advance = |read_at: Instant, rate: u32| {
-            (read_at.max(now) + Duration::from_secs(bytes as u64) / rate).min(now + LINGER_TIMEOUT_MAX)
+        let advance = |read_at: Instant, rate: u32, limit: Duration| {
+            (read_at.max(now) + Duration::from_secs(bytes as u64) / rate).min(now + limit)
         };
-        self.read_at = advance(self.read_at, SILENT_BYTES_PER_SECOND);
-        self.active_read_at = advance(self.active_read_at, ACTIVE_BYTES_PER_SECOND);
+        self.read_at = advance(self.read_at, SILENT_BYTES_PER_SECOND, LINGER_TIMEOUT_MAX);
+        self.active_read_at =
+            advance(self.active_read_at, ACTIVE_BYTES_PER_SECOND, ACTIVE_LINGER_TIMEOUT_MAX);
     }
 
     /// Accounts for a write that the socket has refused. The peer is then behind, however slowly the output came.
-    pub(super) fn note_blocked(&mut self) {
-        self.read_at = self.active_read_at;
+    pub(super) fn note_blocked(&mut self, now: Instant) {
+        self.read_at = self.active_read_at.min(now + LINGER_TIMEOUT_MAX);
     }
 
     /// Returns when to stop waiting for a silent peer to close its side: after 1 to 128 s.
@@ -52,11 +53,12 @@ impl Linger {
     }
 
     /// Returns what replaces `deadline` if the peer has sent input during the wait, or may still do so.
-    pub(super) fn extend(&self, deadline: Instant) -> Instant {
+    #[must_use]
+    pub fn extend(&self, deadline: Instant) -> Instant {
         deadline.max(self.active_read_at)
     }
 
-    /// Discards `input` until the peer closes its side or has had the time to read, for at most 128 s.
+    /// Discards `input` until the peer closes its side or has had the time to read, for at most 1,024 s.
     pub async fn discard_input(self, input: &mut (impl AsyncRead + Unpin)) {
         let deadline = self.deadline(Instant::now());
         if matches!(timeout_at(deadline, input.read_u8()).await, Ok(Ok(_))) {
@@ -144,13 +146,15 @@ mod tests {
         let start = Instant::now();
         let mut linger = Linger::new(start);
         linger.add(64 * 1024, start);
-        linger.note_blocked();
+        linger.note_blocked(start);
         assert_eq!(linger.deadline(start), start + Duration::from_secs(64));
     }
 
     #[tokio::test(start_paused = true)]
     async fn input_extends_the_linger_up_to_a_limit() {
-        for (kib, input, seconds) in [(64, "", 2), (64, "\n", 64), (640, "\n", 128), (0, "\n", 1)] {
+        for (kib, input, seconds) in
+            [(64, "", 2), (64, "\n", 64), (640, "\n", 640), (8192, "\n", 1024), (0, "\n", 1)]
+        {
             let (_peer, socket) = tokio::io::duplex(1);
             let start = Instant::now();
             let mut linger = Linger::new(start);

@@ -287,7 +287,7 @@ where
             if let Some(auto_ack) = &mut self.uplink.auto_ack {
                 auto_ack.linger.add(written.bytes, now);
                 if written.status.is_pending() {
-                    auto_ack.linger.note_blocked();
+                    auto_ack.linger.note_blocked(now);
                 }
             }
             match written.status {

@@ -1,7 +1,7 @@
 //! The WebSocket transport. Each message is one `read`, and each output packet is one message.
 //!
 //! For a byte-stream session, messages are reassembled instead. The transport also sends pings, and closes
-//! the connection if pongs stop.
+//! the connection if the peer is silent.
 
 use std::collections::VecDeque;
 use std::error::Error as _;
@@ -303,6 +303,8 @@ where
                     continue;
                 }
             };
+            // A slow reader finds a ping only behind its backlog, so any message shows that it is alive.
+            self.missed_pongs = 0;
             *total.get_or_insert(0) += input.len();
             let result = match &mut self.stream {
                 Some(stream) => stream.push(input, session, out),
@@ -461,7 +463,8 @@ where
 
     fn expired(&mut self, now: Instant, polled_input: bool) -> Option<Close> {
         self.ping_at = now + self.ping_interval;
-        if !polled_input {
+        // While output is blocked, the write timeout tells a slow reader from a dead one.
+        if !polled_input || self.unwritten() > 0 {
             self.missed_pongs = 0;
         }
         if self.missed_pongs >= PONGS_MISSED_MAX {

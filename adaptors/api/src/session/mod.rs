@@ -359,7 +359,7 @@ pub trait Session: Send {
     /// Tells the client why the server is closing its connection, for example because its token expired.
     ///
     /// The session cannot delay the close: its leases are released, and the socket is closed within two
-    /// seconds, or seven after a takeover. A consumer with automatic acks has up to 128 s to read its last deliveries.
+    /// seconds, or seven after a takeover. A consumer with automatic acks has longer to read its last deliveries.
     /// Unless it calls [`Outbound::close`], a WebSocket closes with 1008 and the reason.
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         let _ = (disconnect, out);

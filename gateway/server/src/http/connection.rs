@@ -255,7 +255,7 @@ impl Shared {
         let mut connection = Box::pin(self.http2.serve_connection(TokioIo::new(&mut stream), service));
         let mut stopping = self.stopping.clone();
         let may_cut = || work.is_done() && !(has_consumer.load(Ordering::Relaxed) && *self.stopping.borrow());
-        let (mut silent, mut is_draining) = (pin!(peer_silent(&output)), false);
+        let (mut silent, mut is_draining) = (pin!(peer_silent(&output, &has_consumer)), false);
         let served = loop {
             tokio::select! {
                 served = connection.as_mut() => break served,

@@ -324,7 +324,7 @@ async fn window_updates_do_not_truncate_an_http2_consumer_at_shutdown() {
 
 #[tokio::test]
 async fn a_slow_http2_reader_has_time_to_reach_the_ping() {
-    const BYTES_PER_SECOND: u32 = 48 * 1024;
+    const BYTES_PER_SECOND: u32 = 12 * 1024;
     let (_server, mut client) = start_http2_consumer().await;
     let mut received = 0;
     while received < LARGE {

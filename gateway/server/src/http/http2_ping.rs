@@ -1,6 +1,7 @@
 //! Detects dead HTTP/2 peers. hyper sends the pings, but its fixed timeout would also close a slow reader, which
 //! finds a ping only behind the output in the socket buffers.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use framegate_adaptor_api::sharding::Linger;
@@ -15,8 +16,9 @@ pub(super) const PING_TIMEOUT_MAX: Duration = Duration::from_secs(15 * 60);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Completes if the peer has sent nothing, although it has had the time to read and answer a ping.
-pub(super) async fn peer_silent(output: &Output) {
+/// Completes if the peer has sent nothing, although it has had the time to read and answer a ping. A consumer with
+/// automatic acks gets the time of the slowest reader, because closing would discard acknowledged events.
+pub(super) async fn peer_silent(output: &Output, has_consumer: &AtomicBool) {
     let mut heard_at = Instant::now();
     let (mut unread, mut written, mut deadline) = (Linger::new(heard_at), 0, None);
     loop {
@@ -24,11 +26,13 @@ pub(super) async fn peer_silent(output: &Output) {
         let (now, total) = (Instant::now(), output.written());
         unread.add(usize::try_from(total - written).unwrap_or(usize::MAX), now);
         written = total;
+        let mut read_at = unread.deadline(now);
+        if has_consumer.load(Ordering::Relaxed) {
+            read_at = unread.extend(read_at);
+        }
         if output.take_has_input() {
             (heard_at, deadline) = (now, None);
-        } else if now >= heard_at + PING_INTERVAL
-            && now >= *deadline.get_or_insert(unread.deadline(now) + PING_TIMEOUT)
-        {
+        } else if now >= heard_at + PING_INTERVAL && now >= *deadline.get_or_insert(read_at + PING_TIMEOUT) {
             return;
         }
     }

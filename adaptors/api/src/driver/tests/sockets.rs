@@ -197,6 +197,16 @@ async fn peer_that_misses_two_pongs_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn peer_that_sends_messages_needs_no_pongs() {
+    let mut pair = pair(MessageFormat::Text);
+    for _ in 0..6 {
+        pair.text("echo up\n");
+        pair.expect_text("up\n").await;
+        assert_eq!(pair.next().await, Message::Ping(Bytes::new()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn pongs_are_not_missed_while_the_peer_is_not_read() {
     let mut pair = pair(MessageFormat::Text);
     pair.text("echo up\n");

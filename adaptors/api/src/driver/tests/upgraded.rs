@@ -193,6 +193,8 @@ async fn reader_of_one_large_message_is_closed_only_when_it_stops() {
     let task = tokio::spawn(async move { drive(Box::new(connection), &Default::default()).await });
     client.send(Message::text("echo up\n")).await.unwrap();
     assert_eq!(receive(&mut client, 1).await, [Message::text("up\n")]);
+    // Two pings remain unanswered, as they do behind a backlog.
+    tokio::time::sleep(Duration::from_secs(45)).await;
     broker.emit(vec![delivery(&"x".repeat(5000))]);
     for _ in 0..10 {
         tokio::time::sleep(Duration::from_secs(20)).await;
