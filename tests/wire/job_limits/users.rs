@@ -120,6 +120,18 @@ fn earlier_reference_to_another_users_job_id_grants_no_access() {
 }
 
 #[test]
+fn another_user_cannot_take_the_id_of_a_cancelled_dependency() {
+    let (_gateway, [mut user_a, mut user_b, _]) = start();
+    let child = |queue: &str| [("queue", Value::from(queue)), ("jobId", "child".into())];
+    user_a.ok("PUSH", child("a.q"));
+    user_a.ok("PUSH", [("queue", "a.p".into()), ("jobId", "p".into()), ("dependsOn", vec!["child"].into())]);
+    user_a.ok("Cancel", [("id", "child".into())]);
+    assert_forbidden(&user_b.fails("PUSH", child("b.q")));
+    complete(&mut user_a, "a.q", "child", 1.into());
+    assert_eq!(state(&mut user_a, "p"), "waiting");
+}
+
+#[test]
 fn a_schedule_cannot_be_replaced_by_another_user() {
     let (_gateway, [mut user_a, mut user_b, _]) = start();
     let cron =

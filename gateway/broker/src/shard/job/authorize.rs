@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::flows::links_of;
+use super::flows::{find_link, links_of};
 use super::workers::WorkerRegistry;
 use super::{messages, repeat};
 use crate::state::State;
@@ -42,6 +42,17 @@ pub(crate) fn authorize(
         }
         check_stored(access, queue)
     };
+    // A new job with the id of a removed one releases or fails the jobs that still wait for that id.
+    let check_dependents = |access, id: &JobId| -> Result<(), BrokerError> {
+        if state.jobs.find(vhost, id).is_none() {
+            for dependent in state.jobs.flows.dependents_of(&(vhost.clone(), JobId::clone(id))) {
+                if find_link(state, vhost, &dependent, id).is_some_and(|link| link.is_awaited) {
+                    check_job(access, &dependent)?;
+                }
+            }
+        }
+        Ok(())
+    };
     let check_schedule = |name: &Arc<str>| match state.schedules.get(&(vhost.clone(), Arc::clone(name))) {
         Some(schedule) => check_stored(Access::Write, &schedule.what.queue),
         None => Ok(()),
@@ -55,6 +66,9 @@ pub(crate) fn authorize(
                 check_queue(Access::Write, &job.queue)?;
                 links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
                 job.id.iter().chain(&links.parent).try_for_each(|id| check_job(Access::Write, id))?;
+                if let Some(id) = &job.id {
+                    check_dependents(Access::Write, id)?;
+                }
                 // A write-only producer may chain its own jobs. Reading or removing a child is checked on use.
                 let mut linked = links.needs.iter().chain(&links.children);
                 linked
@@ -117,6 +131,7 @@ pub(crate) fn authorize(
         JobRequest::Restore(jobs) => jobs.iter().try_for_each(|restored| {
             check_queue(Access::Configure, &restored.job.queue)?;
             check_job(Access::Configure, &restored.job.id)?;
+            check_dependents(Access::Configure, &restored.job.id)?;
             if let Some((parent, queue)) = &restored.parent {
                 check_job(Access::Configure, parent)?;
                 queue.iter().try_for_each(|queue| check_queue(Access::Configure, queue))?;
