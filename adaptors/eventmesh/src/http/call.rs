@@ -50,7 +50,7 @@ pub(crate) async fn send(
     let reply = call
         .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
         .await;
-    state.replies.remove(&correlation, &queue);
+    state.replies.remove(&correlation, &queue, Instant::now());
     reply.map_err(|error| error.to_string())
 }
 
@@ -119,7 +119,7 @@ pub(crate) async fn route_reply(
     let frame = frame.map_err(|error| HttpError::bad_request(error.to_string()))?;
     let published = client.publish(Publish::new(Name::default(), queue.clone(), frame)).await?;
     // A refused reply keeps the route, or any user could cancel another's request.
-    state.replies.remove(correlation, &queue);
+    state.replies.remove(correlation, &queue, Instant::now());
     Ok(published.routed)
 }
 

@@ -161,8 +161,13 @@ impl ReplyRoutes {
         routes.order.push_back((correlation.to_owned(), queue));
     }
 
-    pub(crate) fn remove(&self, correlation: &str, queue: &Name) {
-        self.0.locked().remove(correlation, queue);
+    /// Ends a request. Its usage restarts, because the reply to a request that has timed out is yet to come.
+    pub(crate) fn remove(&self, correlation: &str, queue: &Name, now: Instant) {
+        let mut routes = self.0.locked();
+        let Some(Route { caller, topics, .. }) = routes.remove(correlation, queue) else { return };
+        for topic in topics {
+            routes.usages.record(correlation, Usage { caller, topic, last_request: now });
+        }
     }
 
     /// Returns the only route that matches a reply. Without `reply_to`, a responder answers only requests in
@@ -214,7 +219,7 @@ mod tests {
         assert_eq!(replies.get("0", Some("q"), &|_| true), Ok(Some(Name::from_static("q"))));
         assert_eq!(replies.0.locked().usages.by_id.len(), REPLY_ROUTES_MAX);
         assert_eq!(replies.get("1", None, &|_| true), Ok(Some(Name::from_static("q"))));
-        replies.remove("1", &Name::from_static("q"));
+        replies.remove("1", &Name::from_static("q"), Instant::now());
         assert_eq!(replies.get("1", None, &|_| true), Ok(None));
         assert_eq!(replies.get("1", Some("q"), &|_| true), Ok(None));
     }
@@ -243,10 +248,11 @@ mod tests {
         ] {
             let (replies, start) = (ReplyRoutes::default(), Instant::now());
             replies.put("1", old.clone(), &topic(), ANN, start);
-            replies.remove("1", &old);
-            replies.put("1", new.clone(), &topic(), caller, start + delay);
+            let end = start + REPLY_ROUTE_STALE;
+            replies.remove("1", &old, end);
+            replies.put("1", new.clone(), &topic(), caller, end + delay);
             // The delivery of a request need not identify its caller.
-            replies.put("1", new.clone(), &topic(), Caller::Topic("t", None), start + delay);
+            replies.put("1", new.clone(), &topic(), Caller::Topic("t", None), end + delay);
             assert_eq!(replies.get("1", None, &|_| true).is_err(), is_ambiguous);
             assert_eq!(replies.get("1", Some("new"), &|_| true), Ok(Some(new.clone())));
         }
@@ -260,7 +266,7 @@ mod tests {
             replies.put("1", own.clone(), &own, ANN, start);
             replies.put("1", other.clone(), &other, Caller::Account("bob", 0), start + delay);
             assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));
-            replies.remove("1", &other);
+            replies.remove("1", &other, start + delay);
             assert_eq!(replies.get("1", None, &|topic| *topic == own), Ok(Some(own.clone())));
             assert_eq!(replies.get("1", None, &|_| true), Err(AmbiguousReply));
         }
