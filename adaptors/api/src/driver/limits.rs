@@ -65,11 +65,10 @@ pub(super) const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) const FORCED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the peer to close its side.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest such wait for a silent consumer with automatic acks, and the time in which one that was ordered to
-/// close must accept its output.
+/// The longest such wait for a silent consumer with automatic acks.
 pub(super) const LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(128);
-/// The longest wait for such a consumer that may still send input. A full send buffer has up to 4 MiB on Linux, and
-/// the slowest peer that the write timeout tolerates reads about 4 KiB/s.
+/// The longest wait for such a consumer that may still send input, or that was ordered to close and has unwritten
+/// output. A full send buffer has up to 4 MiB on Linux, and the write timeout tolerates readers from about 4 KiB/s.
 pub(super) const ACTIVE_LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(1024);
 /// Shortest time between two ticks of a session.
 pub(super) const TICK_MIN: Duration = Duration::from_millis(10);

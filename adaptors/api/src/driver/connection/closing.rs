@@ -13,8 +13,8 @@ use super::will::Will;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
-    CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT,
-    LINGER_TIMEOUT_MAX, WRITE_TIMEOUT,
+    ACTIVE_LINGER_TIMEOUT_MAX, CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT,
+    HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT, LINGER_TIMEOUT_MAX, WRITE_TIMEOUT,
 };
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
@@ -352,7 +352,7 @@ where
         if let Phase::Closing { until, .. } = &mut self.phase {
             *until = Some(now + flush_timeout);
         }
-        self.abort_at = Some(now + if is_output_acked { LINGER_TIMEOUT_MAX } else { close_timeout });
+        self.abort_at = Some(now + if is_output_acked { ACTIVE_LINGER_TIMEOUT_MAX } else { close_timeout });
     }
 
     /// Reports the first reason for closing to the broker, the log and the session. Returns whether the

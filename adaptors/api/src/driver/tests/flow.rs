@@ -240,6 +240,20 @@ async fn stalled_reader_with_automatic_acks_gets_the_waiting_deliveries_if_it_re
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_reader_with_automatic_acks_gets_its_output_after_a_forced_close() {
+    use crate::connections::{Disconnect, DisconnectCause};
+
+    let mut fixture = Fixture::new(64, 1 << 20, FakeSession::default());
+    fixture.send("mailbox\nflood 1\n").await;
+    fixture.broker.batch().await;
+    assert!(fixture.handle.close(Disconnect::new(DisconnectCause::Operator, "test")));
+    for _ in 0..16 {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        fixture.expect(&"x".repeat(64)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn ack_after_write_waits_for_the_output_without_an_auto_ack_consumer() {
     let mut fixture = Fixture::new(100, 1 << 20, FakeSession::default());
     fixture.send("flood 1\nack 77\nask\n").await;

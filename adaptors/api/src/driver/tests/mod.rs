@@ -24,7 +24,7 @@ use super::connection::Connection;
 use super::drive;
 use super::metrics::DriverMetrics;
 use super::stream::StreamTransport;
-use crate::connections::{Registration, Transport};
+use crate::connections::{ConnectionHandle, Registration, Transport};
 use crate::plugin::registry::Adaptors;
 use crate::session::SessionContext;
 use crate::session::budget::UnfinishedBudget;
@@ -36,6 +36,7 @@ struct Fixture {
     budget: UnfinishedBudget,
     stop: watch::Sender<bool>,
     metrics: Arc<DriverMetrics>,
+    handle: ConnectionHandle,
     task: JoinHandle<()>,
 }
 
@@ -68,6 +69,8 @@ impl Fixture {
         let metrics = Arc::<DriverMetrics>::default();
         let transport = StreamTransport::new(server);
         let (port, context, task_metrics) = (broker.clone(), context(&budget), Arc::clone(&metrics));
+        let registration = register(&context);
+        let handle = registration.handle();
         let connection = Connection::new(
             Box::new(session),
             transport,
@@ -75,11 +78,11 @@ impl Fixture {
             &context,
             stopped,
             task_metrics,
-            register(&context),
+            registration,
         );
         let task_metrics = Arc::clone(&metrics);
         let task = tokio::spawn(async move { drive(Box::new(connection), &task_metrics).await });
-        Self { client, broker, budget, stop, metrics, task }
+        Self { client, broker, budget, stop, metrics, handle, task }
     }
 
     fn start() -> Self {
