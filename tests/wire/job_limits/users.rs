@@ -132,6 +132,46 @@ fn another_user_cannot_take_the_id_of_a_cancelled_dependency() {
 }
 
 #[test]
+fn removing_children_spares_a_job_that_reuses_the_id_of_a_finished_child() {
+    let (_gateway, [mut user_a, mut user_b, _]) = start();
+    let job = |queue: &str, id: &str| [("queue", Value::from(queue)), ("jobId", id.into())];
+    let ids = ["own", "other", "open"];
+    for id in ids {
+        user_a.ok("PUSH", [("queue", "a.q".into()), ("jobId", id.into()), ("removeOnComplete", true.into())]);
+    }
+    user_a.ok("PUSH", [("queue", "a.p".into()), ("jobId", "p".into()), ("childrenIds", ids.to_vec().into())]);
+    for id in ["own", "other"] {
+        user_a.ok("PULL", [("queue", "a.q".into())]);
+        user_a.ok("ACK", [("id", id.into())]);
+    }
+    user_a.ok("PUSH", job("a.q", "own"));
+    user_b.ok("PUSH", job("b.q", "other"));
+    user_a.ok("RemoveUnprocessedChildren", [("id", "p".into())]);
+    assert_eq!(["own", "open"].map(|id| state(&mut user_a, id)), ["waiting", "unknown"]);
+    assert_eq!(state(&mut user_b, "other"), "waiting");
+}
+
+#[test]
+fn a_job_called_pending_is_not_the_parent_of_unlinked_children() {
+    let (_gateway, [mut user_a, mut user_b, _]) = start();
+    user_b.ok(
+        "PUSH",
+        [("queue", "b.q".into()), ("jobId", "pending".into()), ("childrenIds", vec!["c"].into())],
+    );
+    user_a.ok(
+        "PUSH",
+        [
+            ("queue", "a.q".into()),
+            ("jobId", "c".into()),
+            ("parentId", "pending".into()),
+            ("failParentOnFailure", true.into()),
+        ],
+    );
+    user_a.ok("Discard", [("id", "c".into())]);
+    assert_eq!(state(&mut user_b, "pending"), "waiting");
+}
+
+#[test]
 fn a_schedule_cannot_be_replaced_by_another_user() {
     let (_gateway, [mut user_a, mut user_b, _]) = start();
     let cron =

@@ -32,7 +32,7 @@ pub struct NewDependencies {
     /// The parent job.
     pub parent: Option<JobId>,
     /// The parent's queue. If set, the parent must exist and starts waiting for this job. Otherwise the
-    /// parent id is only recorded.
+    /// parent id is only recorded, and the id `pending` stands for a parent that adopts the job later.
     pub parent_queue: Option<Name>,
     /// The effect of this job's permanent failure on its parent.
     pub on_death: ChildFailurePolicy,

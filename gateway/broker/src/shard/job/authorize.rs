@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::flows::{find_link, links_of};
+use super::flows::{find_link, is_placeholder, links_of, removable_children};
 use super::workers::WorkerRegistry;
 use super::{messages, repeat};
 use crate::state::State;
@@ -65,7 +65,9 @@ pub(crate) fn authorize(
                 let links = &job.ties;
                 check_queue(Access::Write, &job.queue)?;
                 links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
-                job.id.iter().chain(&links.parent).try_for_each(|id| check_job(Access::Write, id))?;
+                let parent =
+                    links.parent.as_ref().filter(|id| !is_placeholder(id, links.parent_queue.as_ref()));
+                job.id.iter().chain(parent).try_for_each(|id| check_job(Access::Write, id))?;
                 if let Some(id) = &job.id {
                     check_dependents(Access::Write, id)?;
                 }
@@ -79,8 +81,7 @@ pub(crate) fn authorize(
             }),
         JobRequest::RemoveChildren(parent) => {
             check_job(Access::Write, parent)?;
-            let links = links_of(state, vhost, parent).into_iter().flat_map(|links| &links.dependencies);
-            links.filter(|(_, link)| link.is_child).try_for_each(|(id, _)| check_job(Access::Write, id))
+            removable_children(state, vhost, parent).iter().try_for_each(|id| check_job(Access::Write, id))
         }
         JobRequest::Disown(child) => {
             check_job(Access::Write, child)?;

@@ -115,10 +115,29 @@ pub(crate) fn find_link<'a>(
     links_of(state, vhost, from)?.dependencies.get(to)
 }
 
+/// Whether a parent id only marks a child that is adopted later. Any user may have a job with that id.
+pub(crate) fn is_placeholder(parent: &str, queue: Option<&Name>) -> bool {
+    parent == "pending" && queue.is_none()
+}
+
+/// Returns the children that a job can remove. An unrelated job may have reused the id of a finished child.
+pub(crate) fn removable_children(state: &State, vhost: &Name, parent: &JobId) -> Vec<JobId> {
+    let Some(links) = links_of(state, vhost, parent) else { return Vec::new() };
+    let mut children = links.ids(|link| link.is_child);
+    children.retain(|child| {
+        let named = links_of(state, vhost, child).and_then(|links| links.parent.as_ref());
+        named.is_some_and(|(id, _)| id == parent)
+            || links.dependencies.get(child).is_some_and(|link| !link.is_resolved)
+    });
+    children
+}
+
 /// Whether a job names a parent that has not been pushed yet.
 pub(crate) fn awaits_parent(state: &State, entry: &JobEntry) -> bool {
     let parent = links_of(state, &entry.vhost, &entry.job.id).and_then(|links| links.parent.as_ref());
-    parent.is_some_and(|(id, queue)| queue.is_none() && state.jobs.find(&entry.vhost, id).is_none())
+    parent.is_some_and(|(id, queue)| {
+        queue.is_none() && (is_placeholder(id, None) || state.jobs.find(&entry.vhost, id).is_none())
+    })
 }
 
 /// Returns a job's links as clients see them.

@@ -80,8 +80,7 @@ pub(super) fn detach_child(shard: &mut Shard, vhost: &Name, child_id: &JobId) ->
 
 /// Removes the children that are neither active nor finished.
 pub(super) fn remove_pending_children(shard: &mut Shard, vhost: &Name, parent: &JobId) -> Response {
-    let links = flows::links_of(shard.log.logged(), vhost, parent);
-    for id in links.map(|links| links.ids(|link| link.is_child)).unwrap_or_default() {
+    for id in flows::removable_children(shard.log.logged(), vhost, parent) {
         if let Some(child) = shard.log.logged().jobs.get(vhost, &id)
             && shard.jobs.attempts.is_pending(&child)
         {

@@ -165,10 +165,13 @@ fn pending_parent(shard: &Shard, child: &JobEntry, links: &JobLinks) -> Option<J
     let (id, named_queue) =
         links.parent.as_ref().filter(|_| links.failure_policy != ChildFailurePolicy::Unheard)?;
     let parent = state.jobs.get(&child.vhost, id).filter(|parent| shard.jobs.attempts.is_pending(parent))?;
+    let link = flows::find_link(state, &child.vhost, id, &child.job.id);
+    if flows::is_placeholder(id, named_queue.as_ref()) {
+        return link.is_some_and(|link| link.is_awaited).then_some(parent);
+    }
     // Another user may have taken the parent's id since the child was authorized.
     let authorized = [Some(&child.job.queue), named_queue.as_ref(), links.authorized_queue.as_ref()];
-    let is_listed = flows::find_link(state, &child.vhost, id, &child.job.id).is_some();
-    (is_listed || authorized.contains(&Some(&parent.job.queue))).then_some(parent)
+    (link.is_some() || authorized.contains(&Some(&parent.job.queue))).then_some(parent)
 }
 
 /// Marks all links of a parent as not awaited. Only the first call rewrites the list.

@@ -95,7 +95,13 @@ impl Model {
 
     /// Removes the children that are neither active nor finished.
     pub(super) fn remove_children(&mut self, parent: &JobId) -> JobResult {
-        for id in self.links_of(parent).ids(|link| link.is_child) {
+        let finished = self.links_of(parent).ids(|link| link.is_resolved);
+        let mut children = self.links_of(parent).ids(|link| link.is_child);
+        children.retain(|id| {
+            !finished.contains(id)
+                || self.links_of(id).parent.as_ref().is_some_and(|(named, _)| named == parent)
+        });
+        for id in children {
             let pending = self.state.jobs.all.get(&id).filter(|entry| entry.is_pending());
             if let Some(queue) = pending.map(|entry| entry.job.queue.clone()) {
                 self.remove_job(&id);
