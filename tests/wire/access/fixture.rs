@@ -177,7 +177,7 @@ impl Fixture {
         let mesh = |route, body| fixture.ok(owner, "eventmesh-http", route, body);
         mesh("POST /agent/register", json!({"agentId": "alice"}));
         mesh("POST /agent/ready", json!({"agentId": "alice"}));
-        let session = mesh("POST /session/open", json!({"clientId": "client"}));
+        let session = mesh("POST /session/open", json!({"clientId": "alice"}));
         mesh(
             "POST /eventmesh/subscribe",
             json!({"url": fixture.receiver.url(), "consumerGroup": "g", "topics": ["alice.quiet"]}),

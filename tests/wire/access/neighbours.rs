@@ -129,6 +129,17 @@ fn a_narrower_token_neither_lists_nor_deletes_the_objects_of_its_user() {
 }
 
 #[test]
+fn a_token_for_another_client_id_cannot_close_a_session_of_its_user() {
+    let fixture = Fixture::populated_by(&jwt("ann", &scopes_of("alice"), 3600.0));
+    let route = format!("POST /session/close/{}", id(&fixture, "$session"));
+    let statuses = ["other", "alice"].map(|client| {
+        let scopes = format!("write:topic:eventmesh.agents/* read:topic:eventmesh.clients/client.{client}");
+        fixture.open(&jwt("ann", &scopes, 3600.0), "eventmesh-http", &route, &json!({})).status
+    });
+    assert_eq!(statuses, [403, 200]);
+}
+
+#[test]
 fn the_task_list_merges_the_agents_that_the_token_may_call() {
     let (fixture, wide) = (Fixture::empty(), jwt("ann", "write:queue:a2a/*", 3600.0));
     for agent in ["a", "b", "c"] {

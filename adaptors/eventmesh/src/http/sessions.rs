@@ -142,6 +142,8 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             };
             if client.principal.has_partial_rights() {
                 check_agent_topic(client, Access::Write, &session.agent)?;
+                let replies = lite::topic(CLIENTS, &format!("client.{}", session.client_key.client))?;
+                client.principal.check(Access::Read, Kind::Topic, &replies, &client.vhost)?;
             }
             agents.close(id);
             Ok(status_response(true))
