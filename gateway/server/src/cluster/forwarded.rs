@@ -236,6 +236,7 @@ pub(super) fn watch_standby(
     let (mut draining, absence_max) = (shard.draining(), node.lease().max(ABSENCE_MIN));
     let (departed, absent) =
         (shard.standbys().departed(&standby), shard.standbys().absent(standby.clone(), absence_max));
+    let flush_timeout = FLUSH_TIMEOUT.max(Duration::from_millis(node.config.shutdown.grace_ms));
     let entry = ClientLink { standby, opened_at: Instant::now(), client_left: None };
     shard.standbys().client_links.open.locked().insert(link, entry);
     let (checked, connections) = (Arc::downgrade(shard), shard.state().get::<Connections>());
@@ -262,7 +263,7 @@ pub(super) fn watch_standby(
             absent.await;
             // The heartbeats end when either node stops, and the client may still be reading.
             if *stopping.borrow() {
-                sleep(FLUSH_TIMEOUT).await;
+                sleep(flush_timeout).await;
             }
             is_lost.store(true, Ordering::Relaxed);
             report_lost(&shard, link).await;

@@ -78,7 +78,8 @@ impl Standbys {
         let mut linked = self.linked.subscribe();
         async move {
             while linked.wait_for(|linked| !contains(linked, &name)).await.is_ok() {
-                if timeout(duration, linked.wait_for(|linked| contains(linked, &name))).await.is_err() {
+                let returned = timeout(duration, linked.wait_for(|linked| contains(linked, &name)));
+                if !matches!(returned.await, Ok(Ok(_))) {
                     return;
                 }
             }
@@ -191,4 +192,17 @@ async fn ready_owner(node: &Node, index: u16, earliest: Epoch) -> Result<(String
     let reason =
         node.shards.get(index).check_ready().err().unwrap_or_else(|| "it was not released".to_owned());
     Err(HandoverError::Unavailable(format!("shard {index} is unavailable: {reason}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_standby_is_absent_once_the_shard_is_dropped() {
+        let absent = Standbys::default().absent("standby".to_owned(), Duration::from_secs(60));
+        assert_eq!(absent.now_or_never(), Some(()));
+    }
 }
