@@ -123,6 +123,11 @@ impl Registration {
         Some(self.registry.timeout_check.get()?(self.entry.endpoint.link?, id))
     }
 
+    /// Returns whether the client is connected through another gateway.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.entry.endpoint.link.is_some()
+    }
+
     pub(crate) fn has_stalled(&self) -> bool {
         self.registry.has_stalled(self.entry.endpoint.link)
     }

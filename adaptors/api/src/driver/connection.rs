@@ -39,9 +39,7 @@ use self::will::Will;
 use super::auto_ack::Stage;
 use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
-use super::limits::{
-    OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE, WRITE_TIMEOUT,
-};
+use super::limits::{OUTPUT_BYTES_MAX, READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TIME_SLICE};
 use super::metrics::DriverMetrics;
 use super::port::Port;
 use super::timer::DeadlineTimer;
@@ -308,7 +306,7 @@ where
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let blocked = self.blocked_since.map(|since| since + WRITE_TIMEOUT);
+        let blocked = self.write_deadline();
         let phase = self.phase_deadline();
         let (mut tick, mut unfinished, mut transport) = (None, None, None);
         if self.is_live() {
@@ -328,7 +326,7 @@ where
             batching.expire(now);
         }
         let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        if due(self.blocked_since.map(|since| since + WRITE_TIMEOUT)) && !due(self.abort_at) {
+        if due(self.write_deadline()) && !due(self.abort_at) {
             self.begin_ending(Cause::SlowConsumer, now);
             return true;
         }

@@ -25,6 +25,7 @@ use framegate_adaptor_api::sharding::FailedLogin;
 use framegate_broker::Arrival;
 use framegate_storage::Owner;
 use serde::{Deserialize, Serialize};
+use socket2::SockRef;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -47,6 +48,9 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The management calls that a node may have open to other nodes. Further calls wait.
 const CALLS_MAX: usize = 256;
+/// The receive buffer of a client's link. Linux would grow it to megabytes and reopen its window in steps so large
+/// that the owner would take a slow reader for a stalled one.
+const CLIENT_RECEIVE_BYTES: usize = 128 * 1024;
 
 /// The first message of a link.
 #[derive(Serialize, Deserialize)]
@@ -260,7 +264,7 @@ impl Links {
         let id = if matches!(purpose, Purpose::Client(_)) { random_id() } else { None };
         let preamble = Preamble { shard, epoch: owner.epoch.0, purpose: purpose.clone(), id, fingerprint };
         let open = async {
-            let mut io = self.connect(address).await?;
+            let mut io = self.connect(address, purpose).await?;
             handshake::initiate(&mut io, &credentials.key, &preamble).await?;
             self.peers.mark_joined();
             let (io, end) = match id {
@@ -289,7 +293,7 @@ impl Links {
         timeout(HANDSHAKE_TIMEOUT, accept).await?.inspect_err(|error| self.count_refusal(error))
     }
 
-    async fn connect(&self, address: &str) -> Result<Box<dyn Io>, LinkError> {
+    async fn connect(&self, address: &str, purpose: &Purpose) -> Result<Box<dyn Io>, LinkError> {
         let credentials = self.credentials.load_full();
         let tls = credentials.tls.as_ref();
         let resolved: Vec<SocketAddr> = lookup_host(address).await?.collect();
@@ -300,6 +304,9 @@ impl Links {
         }
         let stream = TcpStream::connect(&resolved[..]).await?;
         set_options(&stream)?;
+        if matches!(purpose, Purpose::Client(_)) {
+            SockRef::from(&stream).set_recv_buffer_size(CLIENT_RECEIVE_BYTES)?;
+        }
         match tls {
             Some(tls) => Ok(Box::new(tls.connect(address, stream).await?)),
             None => Ok(Box::new(stream)),

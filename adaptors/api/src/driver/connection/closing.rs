@@ -258,7 +258,20 @@ where
         }
         self.begin_closing(&reason, close, now);
         self.blocked_since = None;
-        self.abort_at = Some(now + WRITE_TIMEOUT);
+        let limit = if self.is_flushing_to_gateway() { ACTIVE_LINGER_TIMEOUT_MAX } else { WRITE_TIMEOUT };
+        self.abort_at = Some(now + limit);
+    }
+
+    /// Returns when blocked output counts as stalled.
+    pub(super) fn write_deadline(&self) -> Option<Instant> {
+        let since = self.blocked_since?;
+        Some(since + if self.is_flushing_to_gateway() { LINGER_TIMEOUT_MAX } else { WRITE_TIMEOUT })
+    }
+
+    /// Returns whether the last output of a consumer with automatic acks passes through another gateway. That
+    /// gateway's buffers hide a slow reader's progress, and it has a write timeout of its own.
+    fn is_flushing_to_gateway(&self) -> bool {
+        !self.is_live() && self.uplink.auto_ack.is_some() && self.uplink.registration.is_forwarded()
     }
 
     /// Keeps a forwarded client's broker connection open while its gateway is checked.

@@ -254,6 +254,19 @@ async fn slow_reader_with_automatic_acks_gets_its_output_after_a_forced_close() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn forwarded_reader_with_automatic_acks_gets_its_output_although_its_link_stalls() {
+    for last in ["", "quit\n"] {
+        let mut fixture = Fixture::with_link(64, 1 << 20, FakeSession::default(), 1_u64.try_into().ok());
+        fixture.send(&format!("mailbox\nflood 1\n{last}")).await;
+        fixture.broker.batch().await;
+        for _ in 0..16 {
+            tokio::time::sleep(Duration::from_secs(50)).await;
+            fixture.expect(&"x".repeat(64)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn ack_after_write_waits_for_the_output_without_an_auto_ack_consumer() {
     let mut fixture = Fixture::new(100, 1 << 20, FakeSession::default());
     fixture.send("flood 1\nack 77\nask\n").await;

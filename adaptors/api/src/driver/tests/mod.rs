@@ -11,6 +11,7 @@ mod upgraded;
 mod wakes;
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use framegate_broker::Name;
@@ -62,6 +63,11 @@ fn register(context: &SessionContext) -> Registration {
 impl Fixture {
     /// `pipe` and `budget` are capacities in bytes.
     fn new(pipe: usize, budget: usize, session: FakeSession) -> Self {
+        Self::with_link(pipe, budget, session, None)
+    }
+
+    /// With a `link`, the client is connected through another gateway.
+    fn with_link(pipe: usize, budget: usize, session: FakeSession, link: Option<NonZeroU64>) -> Self {
         let (client, server) = tokio::io::duplex(pipe);
         let broker = FakeBroker::default();
         let budget = UnfinishedBudget::new(budget);
@@ -69,7 +75,9 @@ impl Fixture {
         let metrics = Arc::<DriverMetrics>::default();
         let transport = StreamTransport::new(server);
         let (port, context, task_metrics) = (broker.clone(), context(&budget), Arc::clone(&metrics));
-        let registration = register(&context);
+        let mut endpoint = super::endpoint_of(&context);
+        endpoint.link = link;
+        let registration = Registration::new(context.state(), endpoint, Transport::Tcp);
         let handle = registration.handle();
         let connection = Connection::new(
             Box::new(session),
