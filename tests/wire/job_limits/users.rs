@@ -7,7 +7,12 @@ use super::{complete, state};
 
 /// Users `a` and `b` have all rights on their own prefix; `producer` may only write to the queues of `a`.
 fn start() -> (Gateway, [Bunqueue; 3]) {
-    let users = [("a", "a[.].*", "a[.].*"), ("b", "b[.].*", "b[.].*"), ("producer", "a[.].*", "")];
+    start_with(("producer", "a[.].*", ""))
+}
+
+/// Like `start`, with another third user: its name, its `write` pattern and its other two patterns.
+fn start_with(third: (&str, &str, &str)) -> (Gateway, [Bunqueue; 3]) {
+    let users = [("a", "a[.].*", "a[.].*"), ("b", "b[.].*", "b[.].*"), third];
     let config = users.map(|(name, write, rest)| {
         format!(
             "[[auth.tokens]]\nname = '{name}'\ntoken = 'token-of-the-user-{name}'\n\
@@ -101,7 +106,8 @@ fn earlier_reference_to_another_users_job_id_grants_no_access() {
 
     assert_forbidden(user_b.reply(&wait).get("error").text());
     assert_eq!(user_b.ok("GetChildrenValues", id("p")).get("data").get("values"), &map([]));
-    assert_forbidden(&user_b.fails("RemoveUnprocessedChildren", id("p")));
+    user_b.ok("RemoveUnprocessedChildren", id("p"));
+    assert_eq!(state(&mut user_a, "open"), "waiting");
     assert_forbidden(&user_b.fails("RemoveChildDependency", id("p")));
     user_b.ok("Discard", id("p"));
     assert_eq!(state(&mut user_a, "open"), "waiting");
@@ -117,6 +123,35 @@ fn earlier_reference_to_another_users_job_id_grants_no_access() {
     );
     user_a.ok("Discard", id("c"));
     assert_eq!(state(&mut user_a, "open"), "failed");
+}
+
+#[test]
+fn a_shared_worker_reaches_no_job_of_another_user_through_a_listed_id() {
+    let (_gateway, [mut user_a, mut user_b, mut worker]) = start_with(("worker", ".*", ".*"));
+    let job = |queue: &str, id: &str| [("queue", Value::from(queue)), ("jobId", id.into())];
+    let ids = vec!["own-done", "own-open", "done", "open", "cancelled"];
+    user_a.ok("PUSH", job("a.q", "cancelled"));
+    user_a.ok("PUSH", [("queue", "a.p".into()), ("jobId", "p".into()), ("childrenIds", ids.into())]);
+    user_a.ok("Cancel", [("id", "cancelled".into())]);
+    complete(&mut user_a, "a.q", "own-done", "own".into());
+    user_a.ok("PUSH", job("a.q", "own-open"));
+    for id in ["done", "cancelled"] {
+        complete(&mut user_b, "b.q", id, "secret".into());
+    }
+    user_b.ok("PUSH", job("b.q", "open"));
+
+    let values = worker.ok("GetChildrenValues", [("id", "p".into())]);
+    assert_eq!(values.get("data").get("values"), &map([("a.q:own-done", "own".into())]));
+    worker.ok("RemoveUnprocessedChildren", [("id", "p".into())]);
+    assert_eq!(["own-open", "open"].map(|id| state(&mut worker, id)), ["unknown", "waiting"]);
+}
+
+#[test]
+fn removing_children_needs_write_on_their_queues() {
+    let (_gateway, [_, mut user_b, mut worker]) = start_with(("worker", ".*", ".*"));
+    worker.ok("PUSH", [("queue", "a.q".into()), ("jobId", "c".into())]);
+    worker.ok("PUSH", [("queue", "b.q".into()), ("jobId", "p".into()), ("childrenIds", vec!["c"].into())]);
+    assert_forbidden(&user_b.fails("RemoveUnprocessedChildren", [("id", "p".into())]));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Publishing, inspecting, taking and moving messages and jobs.
 
 use harness::amqp_spec::property;
+use harness::bunqueue::Bunqueue;
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::{Gateway, http};
 use serde_json::{Value, json};
@@ -114,4 +115,44 @@ fn job_is_added_paused_promoted_and_deleted() {
     assert_eq!(admin.get("/jobs/a")["state"], "active");
     admin.fails("DELETE /jobs/a", Value::Null, 409, "a");
     admin.fails("POST /job-queues/mali/pause", Value::Null, 404, "'mali' does not exist");
+}
+
+#[test]
+fn a_parent_does_not_quote_its_childs_error_across_a_move() {
+    const HIDDEN: &str = "see that job for its error";
+    for (source, target, quoted) in [
+        ("children", "other", HIDDEN),
+        ("parents", "other", HIDDEN),
+        ("children", "parents", "secret"),
+        ("other", "parents", "secret"),
+    ] {
+        let gateway = Gateway::start();
+        let admin = Admin::new(&gateway);
+        let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+        admin.ok("POST /queues", json!({"name": "other"}));
+        client.ok(
+            "PUSH",
+            [
+                ("queue", "children".into()),
+                ("jobId", "c".into()),
+                ("parentId", "p".into()),
+                ("maxAttempts", 1.into()),
+                ("priority", 1.into()),
+                ("failParentOnFailure", true.into()),
+            ],
+        );
+        client.ok(
+            "PUSH",
+            [("queue", "parents".into()), ("jobId", "p".into()), ("childrenIds", vec!["c"].into())],
+        );
+        admin.ok(&format!("POST /queues/{source}/move"), json!({"target": target}));
+        let [children, parents] =
+            ["children", "parents"].map(|name| if name == source { target } else { name });
+
+        client.ok("PULL", [("queue", children.into())]);
+        client.ok("FAIL", [("id", "c".into()), ("error", "secret".into())]);
+        let failed = format!("{:?}", client.ok("Dlq", [("queue", parents.into())]));
+        assert!(failed.contains(&format!("Child job c failed: {quoted}")), "{source} to {target}: {failed}");
+        assert_eq!(failed.contains("secret"), quoted == "secret", "{source} to {target}: {failed}");
+    }
 }

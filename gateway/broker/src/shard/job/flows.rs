@@ -7,7 +7,7 @@ use super::recent::RecentSet;
 use crate::limits::JOB_DEPENDENCIES_MAX;
 use crate::state::{Dependency, JobEntry, JobKey, JobLinks, State};
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::flow::{ChildEnd, ChildOutcome, JobDependencies, NewDependencies};
+use crate::types::flow::{ChildEnd, ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 use crate::types::job::{JobId, JobPhase};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -125,11 +125,41 @@ pub(crate) fn removable_children(state: &State, vhost: &Name, parent: &JobId) ->
     let Some(links) = links_of(state, vhost, parent) else { return Vec::new() };
     let mut children = links.ids(|link| link.is_child);
     children.retain(|child| {
-        let named = links_of(state, vhost, child).and_then(|links| links.parent.as_ref());
-        named.is_some_and(|(id, _)| id == parent)
+        names_parent(state, vhost, child, parent)
             || links.dependencies.get(child).is_some_and(|link| !link.is_resolved)
     });
     children
+}
+
+fn names_parent(state: &State, vhost: &Name, child: &JobId, parent: &JobId) -> bool {
+    let named = links_of(state, vhost, child).and_then(|links| links.parent.as_ref());
+    named.is_some_and(|(id, _)| id == parent)
+}
+
+/// Whether only its id connects a job with `parent`: it was pushed later, to another queue, and does not name it.
+fn is_unrelated(state: &State, parent: &JobEntry, child: &JobEntry) -> bool {
+    // A client can choose `created_ms`, but not the times of the timeline.
+    let pushed_ms = |entry: &JobEntry| entry.job.steps.first().map(|step| step.at_ms);
+    child.job.queue != parent.job.queue
+        && pushed_ms(child) >= pushed_ms(parent)
+        && !names_parent(state, &child.vhost, &child.job.id, &parent.job.id)
+}
+
+/// Whether a parent that fails with this child must not quote its error. Their link was authorized for the queues
+/// to which they were pushed, and a route or an operator has since moved one of them.
+pub(crate) fn hides_error(state: &State, child: &JobEntry, links: &JobLinks) -> bool {
+    let was_moved = |entry: &JobEntry| {
+        // A moved job keeps the name of its first queue as its routing key.
+        let (queue, seq) = entry.location;
+        let envelope = state.queue(queue).and_then(|queue| queue.envelope(seq));
+        envelope
+            .is_some_and(|envelope| envelope.exchange.is_empty() && !envelope.keys.contains(&entry.job.queue))
+    };
+    let (Some((id, _)), ChildFailurePolicy::FailsParent) = (&links.parent, links.failure_policy) else {
+        return false;
+    };
+    let Some(parent) = state.jobs.get(&child.vhost, id) else { return false };
+    parent.job.queue != child.job.queue && (was_moved(child) || was_moved(&parent))
 }
 
 /// Whether a job names a parent that has not been pushed yet.
@@ -163,6 +193,7 @@ pub(crate) fn child_outcomes(
     principal: &Principal,
 ) -> Vec<ChildEnd> {
     let Some(links) = links_of(state, vhost, id) else { return Vec::new() };
+    let parent = state.jobs.get(vhost, id).filter(|parent| parent.job.phase.is_unfinished());
     let outcome_of = |child: JobId| {
         let link = links.dependencies.get(&child)?;
         let (queue, outcome) = match &link.outcome {
@@ -172,6 +203,9 @@ pub(crate) fn child_outcomes(
                 // A finished parent drops its copies of the results, but the child may still exist.
                 let entry =
                     state.jobs.get(vhost, &child).filter(|entry| entry.job.phase == JobPhase::Completed)?;
+                if parent.as_ref().is_some_and(|parent| is_unrelated(state, parent, &entry)) {
+                    return None;
+                }
                 (entry.job.queue, ChildOutcome::Result(entry.job.result?))
             }
         };

@@ -12,7 +12,7 @@ use super::storage::{remove_job, requeue_job};
 use crate::invariant::Invariant as _;
 use crate::record::SeqSet;
 use crate::shard::handlers::{Shard, settle};
-use crate::shard::job::flows::job_key;
+use crate::shard::job::flows::{hides_error, job_key};
 use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{Attempt, Location, dlq, lifecycle};
 use crate::shard::timers::Timer;
@@ -27,6 +27,9 @@ use crate::types::request::{JobEventKind, JobFail, JobNotification, JobReply};
 
 /// A timer stays in memory after its attempt has ended, so a longer timeout uses several in turn.
 const TIMEOUT_TIMER_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+
+/// What a parent quotes instead of an error that its readers may not be allowed to see.
+const HIDDEN_ERROR: &str = "see that job for its error";
 
 /// Fails an attempt at its worker's request.
 pub(super) fn fail_job(
@@ -166,6 +169,7 @@ pub(super) fn fail_ancestors(shard: &mut Shard, mut next: Option<ParentFailure>)
 fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool) -> Option<ParentFailure> {
     // Removing the job also removes its links.
     let links = shard.log.logged().jobs.flows.get(&job_key(entry)).cloned();
+    let is_hidden = links.as_ref().is_some_and(|links| hides_error(shard.log.logged(), entry, links));
     job.phase = JobPhase::Failed;
     job.finished_ms = Some(shard.ctx.now.wall_ms);
     if remove {
@@ -178,5 +182,5 @@ fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool
     if let Some((parent, _)) = &links.parent {
         notify(shard, entry, JobNotification::ChildDied(JobId::clone(parent), error.clone()));
     }
-    on_child_failed(shard, entry, &links, error.as_deref())
+    on_child_failed(shard, entry, &links, if is_hidden { Some(HIDDEN_ERROR) } else { error.as_deref() })
 }

@@ -14,11 +14,12 @@ use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{flows, lifecycle};
 use crate::shard::log::ShardLog;
 use crate::state::{Dependency, JobEntry, JobKey, JobLinks};
-use crate::types::error::BrokerError;
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{Job, JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
-use crate::types::request::JobError;
+use crate::types::principal::Principal;
+use crate::types::request::{JobError, NewJob};
 
 /// A parent that has to fail because its child did.
 pub(super) struct ParentFailure {
@@ -46,6 +47,25 @@ fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce
     let mut link = existing.unwrap_or_else(|| shard.jobs.dependencies.resolve(state, vhost, to));
     update(&mut link);
     write_link(&mut shard.log, from.clone(), to, Some(link));
+}
+
+/// Keeps new jobs from becoming the children of jobs that listed their ids in advance, unless the producer may
+/// write to those jobs. `authorize` has already refused an id for which such a job waits.
+pub(super) fn end_foreign_links(shard: &mut Shard, vhost: &Name, jobs: &[NewJob], principal: &Principal) {
+    for job in jobs {
+        let state = shard.log.logged();
+        let Some(id) = &job.id else { continue };
+        if state.jobs.flows.is_empty() || state.jobs.find(vhost, id).is_some() {
+            continue;
+        }
+        for parent in state.jobs.flows.dependents_of(&(vhost.clone(), JobId::clone(id))) {
+            if let Some((_, queue)) = shard.log.logged().jobs.find(vhost, &parent)
+                && !principal.allows(Access::Write, Kind::Queue, queue, vhost)
+            {
+                update_link(shard, &(vhost.clone(), parent), id, |link| link.is_resolved = true);
+            }
+        }
+    }
 }
 
 /// Returns a job if it can accept another child.

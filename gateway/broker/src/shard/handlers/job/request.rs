@@ -14,6 +14,7 @@ use super::complete::{ack_jobs, wait_for_completion};
 use super::dedup::{key_holder, release_key, release_key_of};
 use super::events::set_watch;
 use super::fail::fail_job;
+use super::flows::end_foreign_links;
 use super::locks::renew_locks;
 use super::messages::convert_referenced;
 use super::pull::start_pull;
@@ -61,6 +62,9 @@ pub(crate) fn handle_request(
     convert_referenced(shard, vhost, &request);
     if let Err(error) = admit_request(shard, vhost, &request) {
         return send_error(shard, to, error);
+    }
+    if let JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) = &request {
+        end_foreign_links(shard, vhost, jobs, principal);
     }
     let state = shard.log.logged();
     let immediate = |reply| Ok(Response::immediate(reply));

@@ -15,13 +15,23 @@ impl Model {
         !self.links_of(id).dependencies.is_empty()
     }
 
+    /// Whether `child` was pushed after an unfinished parent, to another queue, and does not name it.
+    fn only_shares_id(&self, parent: &JobId, child: &JobId) -> bool {
+        let (parent, child) = (&self.state.jobs.all[parent].job, &self.state.jobs.all[child].job);
+        parent.phase.is_unfinished()
+            && child.queue != parent.queue
+            && child.steps.first().map(|step| step.at_ms) >= parent.steps.first().map(|step| step.at_ms)
+            && self.links_of(&child.id).parent.is_none_or(|(id, _)| id != parent.id)
+    }
+
     /// Checks the reported outcomes of a job's children, in any order.
     pub(super) fn children(&self, id: &JobId) -> JobResult {
         let child_outcome = |(child, link): &(JobId, Link)| {
             let is_result = |outcome: &ChildOutcome| matches!(outcome, ChildOutcome::Result(_));
             let stored = link.outcome.clone().filter(|(_, outcome)| link.is_child || !is_result(outcome));
-            let (queue, outcome) =
-                stored.or_else(|| self.resolve_link(child).outcome.filter(|_| link.is_child))?;
+            let (queue, outcome) = stored.or_else(|| {
+                self.resolve_link(child).outcome.filter(|_| link.is_child && !self.only_shares_id(id, child))
+            })?;
             Some(ChildEnd { id: JobId::clone(child), queue, outcome })
         };
         let mut outcomes: Vec<ChildEnd> =
