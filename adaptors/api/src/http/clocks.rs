@@ -65,6 +65,13 @@ impl Clocks {
         self.stopping.has_changed().unwrap_or(false) && *self.stopping.borrow_and_update()
     }
 
+    /// Returns whether the lifetime has ended. A stream with a backlog checks this, because it never waits in
+    /// [`Self::poll`].
+    #[must_use]
+    pub fn is_lifetime_over(&self) -> bool {
+        self.ends_at.is_some_and(|at| at <= Instant::now())
+    }
+
     /// Polls for the next event.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<Tick> {
         let armed = self.armed.as_ref().is_some_and(|waker| waker.will_wake(context.waker()));

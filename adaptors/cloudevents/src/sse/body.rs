@@ -92,9 +92,15 @@ impl<S: EventSource> StreamBody<S> {
                 return Poll::Ready(Some(warning));
             }
             let Some(source) = &mut self.source else { return Poll::Ready(None) };
-            if source.poll_written(context).is_ready() && self.clocks.stopping() {
-                self.stop();
-                continue;
+            if source.poll_written(context).is_ready() {
+                if self.clocks.stopping() {
+                    self.stop();
+                    continue;
+                }
+                if self.clocks.is_lifetime_over() {
+                    self.end_lifetime();
+                    continue;
+                }
             }
             match source.poll_step(context, &mut self.output) {
                 Poll::Ready(Step::Continue) => {}
@@ -105,9 +111,7 @@ impl<S: EventSource> StreamBody<S> {
                 Poll::Ready(Step::Stopped) => self.stop(),
                 Poll::Pending => match ready!(self.clocks.poll(context)) {
                     Tick::Stopping => self.stop(),
-                    Tick::LifetimeOver => {
-                        self.close(&CloseNotice::new("lifetime_over", "the stream has reached its lifetime"));
-                    }
+                    Tick::LifetimeOver => self.end_lifetime(),
                     Tick::Heartbeat => {
                         self.push_position();
                         return Poll::Ready(Some(Bytes::from_static(HEARTBEAT)));
@@ -143,6 +147,10 @@ impl<S: EventSource> StreamBody<S> {
             CloseNotice::storage_failure(broker).or_else(|| CloseNotice::lost_owner(broker))
         });
         self.close(&failure.unwrap_or_else(CloseNotice::draining));
+    }
+
+    fn end_lifetime(&mut self) {
+        self.close(&CloseNotice::new("lifetime_over", "the stream has reached its lifetime"));
     }
 
     fn close(&mut self, notice: &CloseNotice) {

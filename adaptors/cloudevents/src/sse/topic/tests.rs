@@ -176,6 +176,17 @@ async fn idle_stream_sends_heartbeats_until_its_lifetime_ends() {
     assert_eq!(stream.next().await, None);
 }
 
+#[tokio::test(start_paused = true)]
+async fn stream_with_a_backlog_ends_with_its_lifetime() {
+    let mut stream = open(None, Some(50));
+    stream.next().await;
+    stream.send(FeedItem::Event(event(1, b"1")));
+    tokio::time::advance(Duration::from_secs(50)).await;
+    let end = parse(&stream.text().await);
+    assert!(end[0].1.contains("lifetime_over"), "{end:?}");
+    assert_eq!(stream.next().await, None);
+}
+
 #[tokio::test]
 async fn shutdown_sends_a_closing_event() {
     let mut stream = open(None, None);
