@@ -245,6 +245,7 @@ where
 
     /// Closes a connection whose output has stalled. If the session has a last message or automatic acks, the
     /// socket alone stays open for another write timeout, so that a peer that resumes reading gets its output.
+    /// A consumer behind another gateway gets longer, because its progress is not visible here.
     pub(super) fn close_slow_consumer(&mut self, now: Instant) {
         DriverMetrics::add(&self.metrics.slow_closed_total, 1);
         let reason = CloseReason::SlowConsumer { unwritten: self.transport.unwritten() };
