@@ -4,7 +4,7 @@
 //! of parent and child jobs.
 
 use super::recent::RecentSet;
-use crate::limits::JOB_DEPENDENCIES_MAX;
+use crate::limits::{JOB_DEPENDENCIES_MAX, JOB_STEPS_MAX};
 use crate::state::{Dependency, JobEntry, JobKey, JobLinks, State};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::flow::{ChildEnd, ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
@@ -133,15 +133,15 @@ pub(crate) fn removable_children(state: &State, vhost: &Name, parent: &JobId) ->
 
 fn names_parent(state: &State, vhost: &Name, child: &JobId, parent: &JobId) -> bool {
     let named = links_of(state, vhost, child).and_then(|links| links.parent.as_ref());
-    named.is_some_and(|(id, _)| id == parent)
+    named.is_some_and(|(id, queue)| id == parent && !is_placeholder(id, queue.as_ref()))
 }
 
 /// Whether only its id connects a job with `parent`: it was pushed later, to another queue, and does not name it.
 fn is_unrelated(state: &State, parent: &JobEntry, child: &JobEntry) -> bool {
-    // A client can choose `created_ms`, but not the times of the timeline.
+    // A client can choose `created_ms`, but not the times of the timeline. A full one may have lost its start.
     let pushed_ms = |entry: &JobEntry| entry.job.steps.first().map(|step| step.at_ms);
     child.job.queue != parent.job.queue
-        && pushed_ms(child) >= pushed_ms(parent)
+        && (pushed_ms(child) > pushed_ms(parent) || parent.job.steps.len() >= JOB_STEPS_MAX)
         && !names_parent(state, &child.vhost, &child.job.id, &parent.job.id)
 }
 
@@ -193,7 +193,7 @@ pub(crate) fn child_outcomes(
     principal: &Principal,
 ) -> Vec<ChildEnd> {
     let Some(links) = links_of(state, vhost, id) else { return Vec::new() };
-    let parent = state.jobs.get(vhost, id).filter(|parent| parent.job.phase.is_unfinished());
+    let parent = state.jobs.get(vhost, id);
     let outcome_of = |child: JobId| {
         let link = links.dependencies.get(&child)?;
         let (queue, outcome) = match &link.outcome {

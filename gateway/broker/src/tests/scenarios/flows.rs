@@ -1,12 +1,13 @@
 //! Job flows: when parents become ready, the child failure policies, and atomicity across crashes.
 
 use bytes::Bytes;
+use uuid::Uuid;
 
 use super::jobs::{
     ack, assert_replay_matches, call, counts, fail, get, ids, new_job, options, pull, pull_with, push, setup,
     state,
 };
-use super::rig::{Peer, Rig, frame, name};
+use super::rig::{Peer, Rig, frame, message, name};
 use crate::shard::log::recovery::load_pages;
 use crate::state::Export;
 use crate::types::error::BrokerError;
@@ -394,4 +395,43 @@ fn snapshot_preserves_a_flow() {
     let state = rig.shard.logged();
     let loaded = load_pages(Export::new(state.freeze(), 0)).expect("invalid snapshot");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
+}
+
+/// Creates a job in another queue that lists children without waiting for them.
+fn listing_parent(id: &str, children: &[&str]) -> NewJob {
+    let ties = NewDependencies { children: job_ids(children), ..NewDependencies::default() };
+    NewJob { queue: name("parents"), ties, ..new_job(id) }
+}
+
+#[test]
+fn a_finished_parent_omits_the_result_of_a_later_job_with_its_childs_id() {
+    let (mut rig, mut peer) = setup();
+    let children = ["kept", "reused", "unlinked"];
+    push(&mut rig, &mut peer, children.map(new_job).into());
+    push(&mut rig, &mut peer, vec![listing_parent("pending", &children)]);
+    process_ready_jobs(&mut rig, &mut peer, &[]);
+    let discard = JobRequest::Change("pending".into(), None, JobChange::Discard);
+    call(&mut rig, &mut peer, discard).expect("discard failed");
+
+    rig.wait(1);
+    let ties = NewDependencies { parent: Some("pending".into()), ..NewDependencies::default() };
+    push(&mut rig, &mut peer, vec![new_job("reused"), NewJob { ties, ..new_job("unlinked") }]);
+    assert_eq!(process_ready_jobs(&mut rig, &mut peer, &[]), ["reused", "unlinked"]);
+    assert_eq!(outcomes(&mut rig, &mut peer, "pending"), [result("kept")]);
+}
+
+#[test]
+fn a_message_does_not_become_the_child_of_a_job_that_predicted_its_id() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("first")]);
+    process_ready_jobs(&mut rig, &mut peer, &[]);
+    rig.put(&mut peer, message("q", "sample"));
+    let sample = Uuid::try_parse(&process_ready_jobs(&mut rig, &mut peer, &[])[0]).expect("not a UUID");
+    let [listed, unlisted] = [1, 2].map(|step| Uuid::from_u128(sample.as_u128() + step).to_string());
+    push(&mut rig, &mut peer, vec![listing_parent("p", &[&listed])]);
+
+    rig.put(&mut peer, message("q", "listed"));
+    rig.put(&mut peer, message("q", "unlisted"));
+    assert_eq!(process_ready_jobs(&mut rig, &mut peer, &[])[1], unlisted, "the prediction is right");
+    assert_eq!(outcomes(&mut rig, &mut peer, "p"), []);
 }

@@ -19,7 +19,7 @@ use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{Job, JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobError, NewJob};
+use crate::types::request::{JobError, JobRequest};
 
 /// A parent that has to fail because its child did.
 pub(super) struct ParentFailure {
@@ -50,17 +50,31 @@ fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce
 }
 
 /// Keeps new jobs from becoming the children of jobs that listed their ids in advance, unless the producer may
-/// write to those jobs. `authorize` has already refused an id for which such a job waits.
-pub(super) fn end_foreign_links(shard: &mut Shard, vhost: &Name, jobs: &[NewJob], principal: &Principal) {
-    for job in jobs {
-        let state = shard.log.logged();
-        let Some(id) = &job.id else { continue };
-        if state.jobs.flows.is_empty() || state.jobs.find(vhost, id).is_some() {
+/// write to those jobs. `authorize` has already checked the jobs that wait for an id.
+pub(super) fn end_foreign_links(
+    shard: &mut Shard,
+    vhost: &Name,
+    request: &JobRequest,
+    principal: &Principal,
+) {
+    let ids: Vec<&JobId> = match request {
+        _ if shard.log.logged().jobs.flows.is_empty() => return,
+        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
+            jobs.iter().filter_map(|job| job.id.as_ref()).collect()
+        }
+        JobRequest::Restore(jobs) => jobs.iter().map(|restored| &restored.job.id).collect(),
+        _ => return,
+    };
+    for id in ids {
+        let jobs = &shard.log.logged().jobs;
+        if jobs.find(vhost, id).is_some() {
             continue;
         }
-        for parent in state.jobs.flows.dependents_of(&(vhost.clone(), JobId::clone(id))) {
-            if let Some((_, queue)) = shard.log.logged().jobs.find(vhost, &parent)
+        for parent in jobs.flows.dependents_of(&(vhost.clone(), JobId::clone(id))) {
+            let state = shard.log.logged();
+            if let Some((_, queue)) = state.jobs.find(vhost, &parent)
                 && !principal.allows(Access::Write, Kind::Queue, queue, vhost)
+                && flows::find_link(state, vhost, &parent, id).is_some_and(|link| !link.is_awaited)
             {
                 update_link(shard, &(vhost.clone(), parent), id, |link| link.is_resolved = true);
             }

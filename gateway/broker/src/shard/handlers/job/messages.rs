@@ -5,7 +5,7 @@ use framegate_frame::{Frame, Limits};
 use super::queues::enable_job_order;
 use super::storage::{insert_job, new_job_id};
 use crate::shard::handlers::Shard;
-use crate::shard::job::{Location, messages};
+use crate::shard::job::{Location, flows, messages};
 use crate::state::JobEntry;
 use crate::types::definition::HeaderValue;
 use crate::types::ids::{QueueId, Seq};
@@ -55,8 +55,10 @@ pub(crate) fn apply_headers(shard: &mut Shard, envelope: &mut Envelope, frame: &
 /// Stores a job entry for a plain message.
 pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<JobEntry> {
     let mut entry = messages::entry(shard.log.logged(), location)?;
-    // A client may have chosen the same id before the message arrived.
-    if shard.log.logged().jobs.find(&entry.vhost, &entry.job.id).is_some() {
+    // A client may have chosen the same id, or linked a job to it, before the message arrived.
+    let jobs = &shard.log.logged().jobs;
+    let is_linked = !jobs.flows.is_empty() && !jobs.flows.dependents_of(&flows::job_key(&entry)).is_empty();
+    if is_linked || jobs.find(&entry.vhost, &entry.job.id).is_some() {
         entry.job.id = new_job_id(&mut shard.ctx);
     }
     insert_job(&mut shard.log, &entry);

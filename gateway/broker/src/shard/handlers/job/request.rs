@@ -63,9 +63,7 @@ pub(crate) fn handle_request(
     if let Err(error) = admit_request(shard, vhost, &request) {
         return send_error(shard, to, error);
     }
-    if let JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) = &request {
-        end_foreign_links(shard, vhost, jobs, principal);
-    }
+    end_foreign_links(shard, vhost, &request, principal);
     let state = shard.log.logged();
     let immediate = |reply| Ok(Response::immediate(reply));
     let result = match request {

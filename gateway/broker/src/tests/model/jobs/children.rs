@@ -2,6 +2,7 @@
 
 use super::flows::Link;
 use super::{JobResult, Model};
+use crate::limits::JOB_STEPS_MAX;
 use crate::types::flow::{ChildEnd, ChildOutcome};
 use crate::types::job::{JobId, JobPhase};
 use crate::types::request::{JobEventKind, JobReply};
@@ -15,12 +16,12 @@ impl Model {
         !self.links_of(id).dependencies.is_empty()
     }
 
-    /// Whether `child` was pushed after an unfinished parent, to another queue, and does not name it.
+    /// Whether `child` was pushed after `parent`, to another queue, and does not name it.
     fn only_shares_id(&self, parent: &JobId, child: &JobId) -> bool {
         let (parent, child) = (&self.state.jobs.all[parent].job, &self.state.jobs.all[child].job);
-        parent.phase.is_unfinished()
-            && child.queue != parent.queue
-            && child.steps.first().map(|step| step.at_ms) >= parent.steps.first().map(|step| step.at_ms)
+        let [parent_ms, child_ms] = [parent, child].map(|job| job.steps.first().map(|step| step.at_ms));
+        child.queue != parent.queue
+            && (child_ms > parent_ms || parent.steps.len() == JOB_STEPS_MAX)
             && self.links_of(&child.id).parent.is_none_or(|(id, _)| id != parent.id)
     }
 
