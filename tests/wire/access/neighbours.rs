@@ -129,14 +129,16 @@ fn a_narrower_token_neither_lists_nor_deletes_the_objects_of_its_user() {
 }
 
 #[test]
-fn a_token_for_another_client_id_cannot_close_a_session_of_its_user() {
+fn a_token_for_another_client_id_cannot_open_or_close_a_session_of_its_user() {
     let fixture = Fixture::populated_by(&jwt("ann", &scopes_of("alice"), 3600.0));
     let route = format!("POST /session/close/{}", id(&fixture, "$session"));
     let statuses = ["other", "alice"].map(|client| {
         let scopes = format!("write:topic:eventmesh.agents/* read:topic:eventmesh.clients/client.{client}");
-        fixture.open(&jwt("ann", &scopes, 3600.0), "eventmesh-http", &route, &json!({})).status
+        let (token, body) = (jwt("ann", &scopes, 3600.0), json!({"clientId": "alice"}));
+        ["POST /session/open", &route]
+            .map(|route| fixture.open(&token, "eventmesh-http", route, &body).status)
     });
-    assert_eq!(statuses, [403, 200]);
+    assert_eq!(statuses, [[403; 2], [200; 2]]);
 }
 
 #[test]

@@ -101,6 +101,16 @@ fn check_agent_topic(client: &Client, access: Access, agent: &str) -> Result<(),
     client.principal.check(access, Kind::Topic, &lite::topic(AGENTS, &address(agent))?, &client.vhost)
 }
 
+/// Checks that the caller may read the replies to a client id.
+fn check_client_topic(client: &Client, id: &str) -> Result<(), BrokerError> {
+    client.principal.check(
+        Access::Read,
+        Kind::Topic,
+        &lite::topic(CLIENTS, &format!("client.{id}"))?,
+        &client.vhost,
+    )
+}
+
 /// The name of an agent's lite topic.
 fn address(agent: &str) -> String {
     format!("agent.{agent}")
@@ -132,6 +142,13 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             let no_agent =
                 || HttpError::new(StatusCode::TOO_MANY_REQUESTS, "no READY agent fits this session");
             let id = opened.ok_or_else(no_agent)?;
+            // Such a token could neither use nor close the session, which would occupy the agent.
+            if client.principal.has_partial_rights()
+                && let Err(error) = check_client_topic(&client, &client_id)
+            {
+                lock(&state.sessions.agents).close(&id);
+                return Err(error.into());
+            }
             let agent = id.rsplit_once(':').map(|(agent, _)| agent);
             Ok(ok(&json!({"sessionId": id, "agentId": agent, "instanceUrl": instance})))
         }
@@ -142,8 +159,7 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             };
             if client.principal.has_partial_rights() {
                 check_agent_topic(client, Access::Write, &session.agent)?;
-                let replies = lite::topic(CLIENTS, &format!("client.{}", session.client_key.client))?;
-                client.principal.check(Access::Read, Kind::Topic, &replies, &client.vhost)?;
+                check_client_topic(client, &session.client_key.client)?;
             }
             agents.close(id);
             Ok(status_response(true))
