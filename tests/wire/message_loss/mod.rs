@@ -10,6 +10,7 @@ mod group_attempts;
 mod lagging_consumers;
 mod layers;
 mod outages;
+mod stream_lifetime;
 mod stream_limits;
 mod transactions;
 mod undeliverable;

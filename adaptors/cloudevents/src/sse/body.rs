@@ -32,6 +32,10 @@ pub(super) enum Step {
 
 /// Produces the events of a stream. Dropping it releases its subscription or its leases.
 pub(super) trait EventSource: Send + Unpin + 'static {
+    /// Whether the lifetime also ends a stream that has a backlog. A slow reader sees that end late, which is
+    /// harmless only if it resumes from a cursor.
+    const ENDS_WITH_BACKLOG: bool = true;
+
     /// Acts on the fact that all output has been taken, before the stream may close.
     fn poll_written(&mut self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Ready(())
@@ -44,6 +48,9 @@ pub(super) trait EventSource: Send + Unpin + 'static {
     fn take_position(&mut self) -> Option<Cursor> {
         None
     }
+
+    /// Called before the source is dropped at the end of the stream's lifetime.
+    fn on_lifetime_over(&self) {}
 
     fn set_principal(&mut self, principal: &Principal);
 }
@@ -97,7 +104,7 @@ impl<S: EventSource> StreamBody<S> {
                     self.stop();
                     continue;
                 }
-                if self.clocks.is_lifetime_over() {
+                if S::ENDS_WITH_BACKLOG && self.clocks.is_lifetime_over() {
                     self.end_lifetime();
                     continue;
                 }
@@ -150,6 +157,9 @@ impl<S: EventSource> StreamBody<S> {
     }
 
     fn end_lifetime(&mut self) {
+        if let Some(source) = &self.source {
+            source.on_lifetime_over();
+        }
         self.close(&CloseNotice::new("lifetime_over", "the stream has reached its lifetime"));
     }
 

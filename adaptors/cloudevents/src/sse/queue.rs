@@ -171,6 +171,8 @@ impl Drop for QueueSource {
 }
 
 impl EventSource for QueueSource {
+    const ENDS_WITH_BACKLOG: bool = false;
+
     fn poll_step(&mut self, context: &mut Context<'_>, output: &mut Output) -> Poll<Step> {
         if ready!(self.poll_settled(context)).is_err() {
             return Poll::Ready(Step::Stopped);
@@ -191,6 +193,11 @@ impl EventSource for QueueSource {
 
     fn poll_written(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.poll_settled(context).map(drop)
+    }
+
+    /// The client will return, so the end must not delete its queue or count against a delivery limit.
+    fn on_lifetime_over(&self) {
+        self.connection.report(ConnectionEvent::Draining);
     }
 
     fn set_principal(&mut self, principal: &Principal) {

@@ -127,7 +127,7 @@ pub enum ConnectionEvent {
     /// The server acknowledges this connection's deliveries as it writes them. One that is still leased when
     /// the connection closes was never sent, so it does not count against a delivery limit.
     AcksOnWrite,
-    /// The server is about to close the connection because it stops. The connection gets no further delivery, and a
+    /// The server is about to close the connection, as in a stop. The connection gets no further delivery, and a
     /// reply to [`DRAINED`](Self::DRAINED) follows the last one. Its end then deletes no durable auto-delete queue,
     /// counts against no delivery limit, and leaves pulled jobs with their workers.
     Draining,

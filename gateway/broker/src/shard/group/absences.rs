@@ -21,6 +21,9 @@ use crate::types::message::Envelope;
 
 /// How long an absence lasts, from the first event that is held for it.
 const GRACE_MS: u64 = 30_000;
+/// The same for a member whose connection the server has ended. It learns of that only after reading the output
+/// in its socket's buffers.
+const DRAINED_GRACE_MS: u64 = 180_000;
 /// Beyond this number, a group forgets its oldest absence.
 const ABSENCES_MAX: usize = 64;
 /// The total size of the exported filters that a group keeps. Further absences match every event.
@@ -37,13 +40,16 @@ struct Absence {
     until_ms: Option<u64>,
     /// The member, while it may still hold the leases of its last pull.
     worker: Option<ConsumerKey>,
+    /// Whether the server ended the member's connection.
+    is_drained: bool,
 }
 
 impl Absence {
     /// Starts a period of grace. Another follows it if the member is still working.
     fn wait(&mut self, group: QueueId, consumers: &Consumers, ctx: &mut Context) {
         self.worker.take_if(|key| consumers.lease_count(*key) == 0);
-        let until_ms = *self.until_ms.insert(ctx.served().mono_ms + GRACE_MS);
+        let grace_ms = if self.is_drained { DRAINED_GRACE_MS } else { GRACE_MS };
+        let until_ms = *self.until_ms.insert(ctx.served().mono_ms + grace_ms);
         ctx.timers.add(until_ms, Timer::Absence(group));
     }
 }
@@ -61,10 +67,11 @@ impl Absences {
         self.entries.push_back(Absence::default());
     }
 
-    pub(super) fn on_leave(&mut self, key: ConsumerKey, filter: Option<Arc<dyn Filter>>) {
+    pub(super) fn on_leave(&mut self, key: ConsumerKey, filter: Option<Arc<dyn Filter>>, is_drained: bool) {
         let Some((identity, bytes)) = identify(filter.as_deref()) else { return };
         if let Some(index) = self.position(identity) {
             self.entries[index].worker = Some(key);
+            self.entries[index].is_drained |= is_drained;
             return;
         }
         if self.entries.len() == ABSENCES_MAX {
@@ -79,6 +86,7 @@ impl Absences {
             filter_bytes,
             until_ms: None,
             worker: Some(key),
+            is_drained,
         });
     }
 

@@ -111,12 +111,13 @@ impl Group {
         is_new
     }
 
-    /// Removes a member and makes its assigned events available to the others.
-    pub(crate) fn leave(&mut self, key: ConsumerKey) {
+    /// Removes a member and makes its assigned events available to the others. `is_drained` means that the server
+    /// ended its connection.
+    pub(crate) fn leave(&mut self, key: ConsumerKey, is_drained: bool) {
         let Some(member) = self.members.remove(key) else { return };
         self.requeued.extend(member.assigned);
         if self.is_filtered {
-            self.absences.on_leave(key, member.filter);
+            self.absences.on_leave(key, member.filter, is_drained);
         }
     }
 

@@ -10,6 +10,7 @@ use framegate_frame::{Frame, FrameKind, Limits};
 
 use super::groups::{declare, event, group, info, join, member, publish, settle, take, texts};
 use super::rig::{Peer, Rig, name, text};
+use crate::types::event::ConnectionEvent;
 use crate::types::group::{Distribution, Filter, GroupSpec, KeySource, Member};
 use crate::types::ids::ConsumerId;
 use crate::types::message::{Delivery, Envelope};
@@ -228,4 +229,23 @@ fn filtered_group_waits_for_a_member_that_still_holds_a_lease() {
     assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, 0);
     join_with_prefix(&mut rig, &mut b, 2, "b");
     assert_eq!(texts(&take(&mut rig, &mut b, 3)), ["b2"; 3]);
+}
+
+#[test]
+fn filtered_group_waits_three_minutes_for_a_member_that_the_server_disconnected() {
+    let mut rig = Rig::new();
+    let (mut a, mut b) = (rig.connect(), rig.connect());
+    declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
+    join_with_prefix(&mut rig, &mut a, 1, "a");
+    join_with_prefix(&mut rig, &mut b, 1, "b");
+    rig.send(&mut b, vec![Request::Report(ConnectionEvent::Draining)]);
+    rig.run_until_idle();
+    rig.disconnect(b);
+    publish(&mut rig, &mut a, &["b"]);
+    for (ms, skipped) in [(0, 0), (179_000, 0), (2000, 1)] {
+        rig.wait(ms);
+        publish(&mut rig, &mut a, &["a"]);
+        assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a"]);
+        assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, skipped);
+    }
 }
