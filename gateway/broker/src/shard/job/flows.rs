@@ -140,8 +140,10 @@ fn names_parent(state: &State, vhost: &Name, child: &JobId, parent: &JobId) -> b
 fn is_unrelated(state: &State, parent: &JobEntry, child: &JobEntry) -> bool {
     // A client can choose `created_ms`, but not the times of the timeline. A full one may have lost its start.
     let pushed_ms = |entry: &JobEntry| entry.job.steps.first().map(|step| step.at_ms);
+    let is_full = |entry: &JobEntry| entry.job.steps.len() >= JOB_STEPS_MAX;
+    let child_ms = if is_full(child) { Some(child.job.created_ms) } else { pushed_ms(child) };
     child.job.queue != parent.job.queue
-        && (pushed_ms(child) > pushed_ms(parent) || parent.job.steps.len() >= JOB_STEPS_MAX)
+        && (child_ms > pushed_ms(parent) || is_full(parent))
         && !names_parent(state, &child.vhost, &child.job.id, &parent.job.id)
 }
 

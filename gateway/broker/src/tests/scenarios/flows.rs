@@ -407,8 +407,14 @@ fn listing_parent(id: &str, children: &[&str]) -> NewJob {
 fn a_finished_parent_omits_the_result_of_a_later_job_with_its_childs_id() {
     let (mut rig, mut peer) = setup();
     let children = ["kept", "reused", "unlinked"];
-    push(&mut rig, &mut peer, children.map(new_job).into());
+    let job = |id| NewJob { terms: JobOptions { max_attempts: 20, ..options() }, ..new_job(id) };
+    push(&mut rig, &mut peer, children.map(job).into());
     push(&mut rig, &mut peer, vec![listing_parent("pending", &children)]);
+    // These attempts displace the start of the child's timeline.
+    for _ in 0..10 {
+        assert_eq!(process_ready_jobs(&mut rig, &mut peer, &["kept"])[0], "kept");
+        rig.wait(2000);
+    }
     process_ready_jobs(&mut rig, &mut peer, &[]);
     let discard = JobRequest::Change("pending".into(), None, JobChange::Discard);
     call(&mut rig, &mut peer, discard).expect("discard failed");

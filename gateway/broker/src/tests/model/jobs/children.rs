@@ -20,6 +20,7 @@ impl Model {
     fn only_shares_id(&self, parent: &JobId, child: &JobId) -> bool {
         let (parent, child) = (&self.state.jobs.all[parent].job, &self.state.jobs.all[child].job);
         let [parent_ms, child_ms] = [parent, child].map(|job| job.steps.first().map(|step| step.at_ms));
+        let child_ms = if child.steps.len() == JOB_STEPS_MAX { Some(child.created_ms) } else { child_ms };
         child.queue != parent.queue
             && (child_ms > parent_ms || parent.steps.len() == JOB_STEPS_MAX)
             && self.links_of(&child.id).parent.is_none_or(|(id, _)| id != parent.id)
