@@ -21,9 +21,9 @@ use crate::types::message::Envelope;
 
 /// How long an absence lasts, from the first event that is held for it.
 const GRACE_MS: u64 = 30_000;
-/// The same for a member whose connection the server has ended. It learns of that only after reading the output
-/// in its socket's buffers.
-const DRAINED_GRACE_MS: u64 = 180_000;
+/// How long a member may take to notice that the server has ended its connection. It first has to read the
+/// output in its socket's buffers.
+const NOTICE_MS: u64 = 180_000;
 /// Beyond this number, a group forgets its oldest absence.
 const ABSENCES_MAX: usize = 64;
 /// The total size of the exported filters that a group keeps. Further absences match every event.
@@ -40,16 +40,16 @@ struct Absence {
     until_ms: Option<u64>,
     /// The member, while it may still hold the leases of its last pull.
     worker: Option<ConsumerKey>,
-    /// Whether the server ended the member's connection.
-    is_drained: bool,
+    /// Further periods of grace, which are granted only while the group is not paused.
+    extensions: u64,
 }
 
 impl Absence {
-    /// Starts a period of grace. Another follows it if the member is still working.
-    fn wait(&mut self, group: QueueId, consumers: &Consumers, ctx: &mut Context) {
+    /// Starts a period of grace that lasts at least until `earliest_ms`. Another follows it if the member is
+    /// still working.
+    fn wait(&mut self, group: QueueId, earliest_ms: u64, consumers: &Consumers, ctx: &mut Context) {
         self.worker.take_if(|key| consumers.lease_count(*key) == 0);
-        let grace_ms = if self.is_drained { DRAINED_GRACE_MS } else { GRACE_MS };
-        let until_ms = *self.until_ms.insert(ctx.served().mono_ms + grace_ms);
+        let until_ms = *self.until_ms.insert(earliest_ms.max(ctx.served().mono_ms + GRACE_MS));
         ctx.timers.add(until_ms, Timer::Absence(group));
     }
 }
@@ -59,19 +59,26 @@ pub(super) struct Absences {
     entries: VecDeque<Absence>,
     /// `GROUP_GAP_MAX` bounds these offsets.
     held: BTreeSet<u64>,
+    /// The service time until which a departed member may still be reading. It belongs to the group, because any
+    /// member with the same filter ends an absence.
+    reading_until_ms: u64,
 }
 
 impl Absences {
-    /// Waits for members with any filter, because filters are not stored.
+    /// Waits for members with any filter, because filters are not stored. That holds every unmatched event, so a
+    /// busy group does not wait for slow readers.
     pub(super) fn on_restart(&mut self) {
-        self.entries.push_back(Absence::default());
+        self.entries.push_back(Absence { extensions: NOTICE_MS / GRACE_MS - 1, ..Absence::default() });
     }
 
-    pub(super) fn on_leave(&mut self, key: ConsumerKey, filter: Option<Arc<dyn Filter>>, is_drained: bool) {
+    pub(super) fn expect_late_return(&mut self, ctx: &Context) {
+        self.reading_until_ms = ctx.served().mono_ms + NOTICE_MS;
+    }
+
+    pub(super) fn on_leave(&mut self, key: ConsumerKey, filter: Option<Arc<dyn Filter>>) {
         let Some((identity, bytes)) = identify(filter.as_deref()) else { return };
         if let Some(index) = self.position(identity) {
             self.entries[index].worker = Some(key);
-            self.entries[index].is_drained |= is_drained;
             return;
         }
         if self.entries.len() == ABSENCES_MAX {
@@ -86,7 +93,7 @@ impl Absences {
             filter_bytes,
             until_ms: None,
             worker: Some(key),
-            is_drained,
+            extensions: 0,
         });
     }
 
@@ -117,7 +124,8 @@ impl Absences {
             }
             is_wanted = true;
             if absence.until_ms.is_none() {
-                absence.wait(group, consumers, ctx);
+                let earliest_ms = absence.identity.map_or(0, |_| self.reading_until_ms);
+                absence.wait(group, earliest_ms, consumers, ctx);
             }
         }
         is_wanted && self.held.insert(offset)
@@ -127,13 +135,16 @@ impl Absences {
     pub(super) fn expire(
         &mut self,
         group: QueueId,
+        is_paused: bool,
         consumers: &Consumers,
         ctx: &mut Context,
     ) -> BTreeSet<u64> {
         let now_ms = ctx.served().mono_ms;
         for absence in &mut self.entries {
-            if absence.worker.is_some() && absence.until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
-                absence.wait(group, consumers, ctx);
+            let is_extended = absence.worker.is_some() || (absence.extensions > 0 && !is_paused);
+            if is_extended && absence.until_ms.is_some_and(|until_ms| until_ms <= now_ms) {
+                absence.extensions = absence.extensions.saturating_sub(1);
+                absence.wait(group, now_ms, consumers, ctx);
             }
         }
         let before = self.entries.len();

@@ -111,13 +111,15 @@ impl Group {
         is_new
     }
 
-    /// Removes a member and makes its assigned events available to the others. `is_drained` means that the server
-    /// ended its connection.
-    pub(crate) fn leave(&mut self, key: ConsumerKey, is_drained: bool) {
+    /// Removes a member and makes its assigned events available to the others.
+    pub(crate) fn leave(&mut self, key: ConsumerKey, consumers: &Consumers, ctx: &Context) {
         let Some(member) = self.members.remove(key) else { return };
         self.requeued.extend(member.assigned);
         if self.is_filtered {
-            self.absences.on_leave(key, member.filter, is_drained);
+            self.absences.on_leave(key, member.filter);
+            if consumers.may_notice_end_late(key.0) {
+                self.absences.expect_late_return(ctx);
+            }
         }
     }
 
@@ -129,8 +131,15 @@ impl Group {
     }
 
     /// Stops waiting for members that have not returned. Returns whether dispatch is needed.
-    pub(crate) fn expire_absences(&mut self, consumers: &Consumers, ctx: &mut Context) -> bool {
-        let released = self.absences.expire(self.id, consumers, ctx);
+    pub(crate) fn expire_absences(
+        &mut self,
+        log: &ShardLog,
+        consumers: &Consumers,
+        ctx: &mut Context,
+    ) -> bool {
+        let is_paused = self.is_filtered
+            && GroupView::new(log.logged(), self.id).is_some_and(|view| self.is_paused(view.group));
+        let released = self.absences.expire(self.id, is_paused, consumers, ctx);
         self.requeued.extend(&released);
         !released.is_empty()
     }

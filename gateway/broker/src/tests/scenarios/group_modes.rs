@@ -199,6 +199,10 @@ fn filtered_group_keeps_the_events_of_a_member_that_reconnects() {
     let (mut a, mut b) = (rig.connect(), rig.connect());
     join_with_prefix(&mut rig, &mut a, 1, "a");
     assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a1"]);
+    for _ in 0..5 {
+        rig.wait(30_000);
+        rig.run_until_idle();
+    }
     rig.wait(29_000);
     join_with_prefix(&mut rig, &mut b, 1, "b");
     assert_eq!(texts(&take(&mut rig, &mut b, 2)), ["b1", "b2"]);
@@ -232,20 +236,24 @@ fn filtered_group_waits_for_a_member_that_still_holds_a_lease() {
 }
 
 #[test]
-fn filtered_group_waits_three_minutes_for_a_member_that_the_server_disconnected() {
-    let mut rig = Rig::new();
-    let (mut a, mut b) = (rig.connect(), rig.connect());
-    declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
-    join_with_prefix(&mut rig, &mut a, 1, "a");
-    join_with_prefix(&mut rig, &mut b, 1, "b");
-    rig.send(&mut b, vec![Request::Report(ConnectionEvent::Draining)]);
-    rig.run_until_idle();
-    rig.disconnect(b);
-    publish(&mut rig, &mut a, &["b"]);
-    for (ms, skipped) in [(0, 0), (179_000, 0), (2000, 1)] {
-        rig.wait(ms);
-        publish(&mut rig, &mut a, &["a"]);
-        assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a"]);
-        assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, skipped);
+fn filtered_group_waits_three_minutes_for_a_member_that_may_still_be_reading() {
+    for report in [ConnectionEvent::Draining, ConnectionEvent::AcksOnWrite] {
+        let mut rig = Rig::new();
+        let (mut a, mut b, mut visitor) = (rig.connect(), rig.connect(), rig.connect());
+        declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
+        join_with_prefix(&mut rig, &mut a, 1, "a");
+        join_with_prefix(&mut rig, &mut b, 1, "b");
+        rig.send(&mut b, vec![Request::Report(report)]);
+        rig.run_until_idle();
+        rig.disconnect(b);
+        join_with_prefix(&mut rig, &mut visitor, 1, "b");
+        rig.disconnect(visitor);
+        publish(&mut rig, &mut a, &["b"]);
+        for (ms, skipped) in [(0, 0), (179_000, 0), (2000, 1)] {
+            rig.wait(ms);
+            publish(&mut rig, &mut a, &["a"]);
+            assert_eq!(texts(&take(&mut rig, &mut a, 1)), ["a"]);
+            assert_eq!(info(&mut rig, &mut a, "g").counts.skipped, skipped);
+        }
     }
 }

@@ -69,7 +69,7 @@ pub(crate) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipi
 /// Removes a member and schedules dispatch. Does nothing if `id` is an ordinary queue.
 pub(crate) fn leave(shard: &mut Shard, id: QueueId, connection: ConnectionId, consumer: ConsumerId) {
     if let Some(group) = shard.groups.get_mut(id) {
-        group.leave((connection, consumer), shard.consumers.is_draining(connection));
+        group.leave((connection, consumer), &shard.consumers, &shard.ctx);
         shard.queues.mark_dirty(id);
     }
 }

@@ -99,7 +99,7 @@ pub(crate) fn on_retry_timer(shard: &mut Shard, id: QueueId) {
         queue.end_withholding(released);
         shard.queues.mark_dirty(id);
     }
-    if group.expire_absences(&shard.consumers, &mut shard.ctx) {
+    if group.expire_absences(&shard.log, &shard.consumers, &mut shard.ctx) {
         shard.queues.mark_dirty(id);
     }
 }
