@@ -28,7 +28,7 @@ impl Audience {
                     || (principal.may_manage_owned(actor.name(), Some(actor.account()))
                         && (!principal.has_partial_rights() || principal.covers(actor, vhost)))
             }
-            Self::Webhook(webhook) => webhook.is_managed_by(principal, vhost),
+            Self::Webhook(webhook) => webhook.is_visible_to(principal, vhost),
         }
     }
 }

@@ -11,7 +11,7 @@ mod store;
 mod url;
 
 pub(crate) use command::{WebhookCommand, WebhookResult};
-use framegate_broker::{Access, InternalQueue, Kind, Name, Principal};
+use framegate_broker::{Access, BrokerError, InternalQueue, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
 pub(crate) use service::Webhooks;
 
@@ -53,7 +53,7 @@ pub(crate) struct Owner {
 
 impl Webhook {
     /// Whether the user may list, change and remove this webhook.
-    pub(crate) fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
+    fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
         match &self.owner {
             Some(owner) => {
                 principal.may_manage_owned(&owner.user, owner.account)
@@ -61,6 +61,11 @@ impl Webhook {
             }
             None => principal.has_tag("administrator") || self.is_readable_by(principal, vhost),
         }
+    }
+
+    /// Whether the user may list this webhook, and thus see its URL in events.
+    pub(crate) fn is_visible_to(&self, principal: &Principal, vhost: &Name) -> bool {
+        authorize(principal, Access::Read, vhost).is_ok() && self.is_managed_by(principal, vhost)
     }
 
     /// Whether the user can certainly read all the events that this webhook sends.
@@ -86,6 +91,17 @@ impl Webhook {
             && self.events.iter().any(|filter| filter == event)
             && self.queue.as_deref().is_none_or(|filter| filter == queue)
     }
+}
+
+/// Checks the user's permission patterns against the name that governs webhooks.
+fn authorize(principal: &Principal, access: Access, vhost: &Name) -> Result<(), BrokerError> {
+    // A check as a queue would always deny this internal name, and one as a topic would apply topic
+    // permissions. A group uses the same patterns without either.
+    let mut result = principal.check(access, Kind::Group, &Name::from_static(LEGACY_QUEUE), vhost);
+    if let Err(BrokerError::Forbidden { kind, .. }) = &mut result {
+        *kind = Kind::Queue;
+    }
+    result
 }
 
 #[cfg(test)]

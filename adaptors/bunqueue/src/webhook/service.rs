@@ -24,7 +24,7 @@ use super::command::{WebhookCommand, WebhookReply, WebhookResult};
 use super::delivery::{DeliveryQueue, Notification};
 use super::store::WebhookStore;
 use super::url::url_error;
-use super::{LEGACY_QUEUE, Owner, Webhook};
+use super::{LEGACY_QUEUE, Owner, Webhook, authorize};
 use crate::adaptor::ADAPTOR;
 use crate::codec::JobCodec;
 use crate::commands::CommandError;
@@ -262,7 +262,7 @@ impl Service {
                 None => self.add(principal, *webhook?).await,
             },
             WebhookCommand::List => {
-                self.authorize(principal, Access::Read)?;
+                authorize(principal, Access::Read, &self.client.vhost)?;
                 let visible = self
                     .webhooks
                     .values()
@@ -296,8 +296,8 @@ impl Service {
 
     async fn add(&mut self, principal: &Principal, mut webhook: Webhook) -> WebhookResult {
         webhook.owner = Some(self.authorize_owner(principal, &webhook)?);
-        self.authorize(principal, Access::Read)?;
-        self.authorize(principal, Access::Write)?;
+        authorize(principal, Access::Read, &self.client.vhost)?;
+        authorize(principal, Access::Write, &self.client.vhost)?;
         if self.webhooks.len() >= WEBHOOKS_MAX as usize {
             return Err(format!("Too many webhooks (max {WEBHOOKS_MAX})").into());
         }
@@ -332,24 +332,12 @@ impl Service {
 
     fn find_for_update(&self, principal: &Principal, id: &str) -> Result<Webhook, CommandError> {
         let webhook = &self.webhooks.get(id).ok_or(NOT_FOUND)?.webhook;
-        self.authorize(principal, Access::Read)?;
+        authorize(principal, Access::Read, &self.client.vhost)?;
         if !webhook.is_managed_by(principal, &self.client.vhost) {
             return Err(NOT_FOUND.into());
         }
-        self.authorize(principal, Access::Write)?;
+        authorize(principal, Access::Write, &self.client.vhost)?;
         Ok(webhook.clone())
-    }
-
-    /// Checks the user's permission patterns against the name that governs webhooks.
-    fn authorize(&self, principal: &Principal, access: Access) -> Result<(), BrokerError> {
-        // A check as a queue would always deny this internal name, and one as a topic would apply topic
-        // permissions. A group uses the same patterns without either.
-        let mut result =
-            principal.check(access, Kind::Group, &Name::from_static(LEGACY_QUEUE), &self.client.vhost);
-        if let Err(BrokerError::Forbidden { kind, .. }) = &mut result {
-            *kind = Kind::Queue;
-        }
-        result
     }
 
     /// Checks that the user may read the webhook's queue, and returns the owner record for that user.
