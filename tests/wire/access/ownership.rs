@@ -1,10 +1,11 @@
 //! Access control for webhook deliveries, event streams and indirect routes.
 
+use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
-use harness::wait_until;
+use harness::{http, wait_until};
 use serde_json::{Value, json};
 
-use super::fixture::Fixture;
+use super::fixture::{Fixture, all_access, jwt, scopes_of};
 
 const JOBS_LISTENER: &str = "bunqueue-http";
 
@@ -197,4 +198,47 @@ fn deliveries_of_a_removed_user_are_suspended() {
     fixture.ok("root", "http", "POST /a2a/tasks", json!({"targetAgent": "alice", "message": "hi"}));
     assert!(fixture.messagex("root").get("a2a/agents/alice/requests").is_some());
     assert_eq!(["bob", "root"].map(|user| unsubscribe(&fixture, user)), [0, 1]);
+}
+
+#[test]
+fn a_token_that_cannot_list_job_webhooks_gets_no_events_about_them() {
+    let fixture = Fixture::empty();
+    let (wide, narrow) = (jwt("ann", &scopes_of("alice"), 3600.0), jwt("ann", "read:queue:alice.*", 3600.0));
+    let streams = [&wide, &narrow].map(|token| fixture.dashboard_events(token));
+    let webhook = json!({"url": fixture.receiver.url(), "events": ["job.failed"], "queue": "alice.jobs"});
+    fixture.ok(&wide, JOBS_LISTENER, "POST /webhooks", webhook);
+    push(&fixture, &wide, "alice.last");
+    let sees = streams.map(|mut stream| read_until(&mut stream, "job:pushed").contains("webhook:added"));
+    assert_eq!(sees, [true, false]);
+}
+
+#[test]
+fn an_agent_replies_within_the_scopes_of_the_token_that_registered_it() {
+    let body = json!({"jsonrpc": "2.0", "id": 1, "result": {"message": {"messageId": "m", "parts": []}}});
+    let headers = "Content-Type: application/json\r\n";
+    let agent =
+        Receiver::with_all(move |_| Reaction::Respond(200, headers.to_owned(), body.to_string().into()));
+    let mut fixture = Fixture::empty();
+    let narrow = jwt("ann", &format!("{}write:queue:own", all_access("queue", "a2a/agents/g/*")), 3600.0);
+    fixture.ok(&narrow, "http", "PUT /a2a/agents/g/card", json!({"url": agent.url()}));
+    fixture.gateway = fixture.gateway.kill_and_restart();
+
+    let (wide, requests) = (jwt("ann", &all_access("vhost", "/"), 3600.0), "a2a%2Fagents%2Fg%2Frequests");
+    for name in ["own", "other"] {
+        fixture.ok("root", "http", "POST /admin/v1/queues", json!({"name": name}));
+        let event =
+            json!({"specversion": "1.0", "id": name, "source": "/", "type": "t", "replyto": name, "data": 1});
+        let login = format!("Bearer {wide}");
+        let headers = [("Authorization", login.as_str()), ("Content-Type", "application/cloudevents+json")];
+        let (address, path) = (fixture.gateway.address("http"), format!("/v1/queues/{requests}/events"));
+        assert_eq!(
+            http::request(&address, "POST", &path, &headers, event.to_string().as_bytes()).status,
+            202
+        );
+    }
+    let queue = |name: &str| fixture.ok("root", "http", &format!("GET /admin/v1/queues/{name}"), Value::Null);
+    wait_until("both requests to be answered", || {
+        Some(queue(requests)).filter(|queue| queue["ready"] == 0 && queue["unacked"] == 0)
+    });
+    assert_eq!(["own", "other"].map(|name| queue(name)["ready"].take()), [1, 0]);
 }

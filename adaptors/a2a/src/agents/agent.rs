@@ -1,6 +1,6 @@
 //! An agent's registration: its card, its owner and how requests reach it.
 
-use framegate_broker::{BrokerError, Name};
+use framegate_broker::{BrokerError, Name, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -21,6 +21,10 @@ pub(crate) struct Agent {
     /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<u64>,
+    /// The permissions of the token that registered it, if the owner's other tokens may have more. Releases 0.1.0
+    /// and 0.1.1 ignore this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) registrant: Option<Principal>,
     /// The last registration, in ms since the Unix epoch.
     pub(crate) changed_ms: u64,
     /// The card exactly as it was registered.
@@ -86,6 +90,7 @@ impl Agent {
             version: 1,
             owner,
             account: None,
+            registrant: None,
             changed_ms: 0,
             card,
             extended: None,
@@ -147,6 +152,20 @@ mod tests {
 
     fn agent(card: &Value) -> Agent {
         Agent::builtin("a", card)
+    }
+
+    #[test]
+    fn a_stored_registrant_keeps_its_permissions() {
+        use framegate_broker::{Access, Kind};
+
+        let stored = r#"{"name": "g", "version": 1, "owner": "jwt:ann", "changed_ms": 0, "card": {}, "registrant": {
+            "name": "jwt:ann", "tags": [], "topic_grants": [], "key_rules": [[]], "globs": [],
+            "grants": [["/", [[null, "^own$", null], [null, null, null], [null, null, null]]]],
+            "terms": {"expires_at_ms": 1, "connections_max": null, "is_loopback_only": false}}}"#;
+        let registrant = serde_json::from_str::<Agent>(stored).unwrap().registrant.unwrap();
+        let [vhost, own, other] = ["/", "own", "other"].map(Name::from_static);
+        let may_write = |queue: Name| registrant.check(Access::Write, Kind::Queue, &queue, &vhost).is_ok();
+        assert_eq!([own, other].map(may_write), [true, false]);
     }
 
     #[test]

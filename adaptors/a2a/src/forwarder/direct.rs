@@ -4,7 +4,7 @@
 use std::error::Error;
 
 use bytes::Bytes;
-use framegate_broker::{Delivery, JOB_FAILED_TYPE, Name, Principal, Publish, Request};
+use framegate_broker::{Access, Delivery, JOB_FAILED_TYPE, Kind, Name, Principal, Publish, Request};
 use framegate_frame::{Frame, Limits, names};
 use serde_json::{Value, json};
 
@@ -110,6 +110,16 @@ async fn publish(
         // Write permission on either the default exchange or the queue is enough. Try the exchange first, and
         // then publish to the queue by name.
         for by_name in [false, true] {
+            // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
+            let (kind, name) =
+                if by_name { (Kind::Queue, address.clone()) } else { (Kind::Exchange, Name::default()) };
+            if let Some(registrant) = &request.forwarder.agent.registrant
+                && !registrant.covers(principal, &http.vhost)
+                && let Err(error) = registrant.check(Access::Write, kind, &name, &http.vhost)
+            {
+                refusal = error.to_string();
+                continue;
+            }
             let publish = Publish {
                 create_queue: by_name,
                 needs_queue: by_name,

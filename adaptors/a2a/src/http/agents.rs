@@ -213,6 +213,7 @@ pub(super) async fn register(
             version,
             owner,
             account: Some(caller.client.principal.account()),
+            registrant: caller.client.principal.has_partial_rights().then(|| caller.client.principal.clone()),
             changed_ms: now_ms(),
             card,
             extended,
