@@ -414,6 +414,7 @@ fn a_finished_parent_omits_the_result_of_a_later_job_with_its_childs_id() {
     for _ in 0..10 {
         assert_eq!(process_ready_jobs(&mut rig, &mut peer, &["kept"])[0], "kept");
         rig.wait(2000);
+        rig.run_until_idle();
     }
     process_ready_jobs(&mut rig, &mut peer, &[]);
     let discard = JobRequest::Change("pending".into(), None, JobChange::Discard);
