@@ -10,7 +10,7 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 
 use super::sticky;
-use crate::shard::consumer::Consumers;
+use crate::shard::consumer::{Consumers, NOTICE_MS};
 use crate::shard::context::Context;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::timers::Timer;
@@ -21,9 +21,6 @@ use crate::types::message::Envelope;
 
 /// How long an absence lasts, from the first event that is held for it.
 const GRACE_MS: u64 = 30_000;
-/// How long a member may take to notice that the server has ended its connection. It first has to read the
-/// output in its socket's buffers.
-const NOTICE_MS: u64 = 180_000;
 /// Beyond this number, a group forgets its oldest absence.
 const ABSENCES_MAX: usize = 64;
 /// The total size of the exported filters that a group keeps. Further absences match every event.
@@ -65,12 +62,13 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Waits for members with any filter, because filters are not stored. That holds every unmatched event, so a
-    /// busy group does not wait for slow readers.
+    /// Waits for members with any filter, because filters are not stored. That holds every unmatched event and can
+    /// pause a busy group, in which case the wait ends with the current period of grace.
     pub(super) fn on_restart(&mut self) {
         self.entries.push_back(Absence { extensions: NOTICE_MS / GRACE_MS - 1, ..Absence::default() });
     }
 
+    /// Prolongs the next waits, because a member that has just left may still be reading.
     pub(super) fn expect_late_return(&mut self, ctx: &Context) {
         self.reading_until_ms = ctx.served().mono_ms + NOTICE_MS;
     }

@@ -468,10 +468,15 @@ impl Queue {
     pub(super) fn touch(&mut self, ctx: &mut Context) {
         self.activity.start(ctx);
         if let Some(unused_ms) = self.unused_ms_max {
-            self.last_used_ms = ctx.served().mono_ms;
+            self.last_used_ms = self.last_used_ms.max(ctx.served().mono_ms);
             let due_ms = self.last_used_ms.saturating_add(unused_ms);
             self.unused_deadline.arm(due_ms, Timer::Unused(self.id), &mut ctx.timers);
         }
+    }
+
+    /// Counts the queue as used until a service time in the future.
+    pub(crate) fn keep_until(&mut self, mono_ms: u64) {
+        self.last_used_ms = mono_ms;
     }
 
     /// Handles [`Timer::Unused`]. Returns `true` if the queue has been unused for its expiry period.

@@ -5,6 +5,7 @@ use super::rig::{
 };
 use crate::types::definition::{BindTarget, BindingSpec, QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConsumerId, Seq};
 use crate::types::request::{Define, Outcome, Query, Reply, Request};
 
@@ -53,6 +54,21 @@ fn redeclaring_and_pulling_reset_the_expiry() {
         rig.wait(1000);
         assert!(!exists(&mut rig, &mut peer));
     }
+}
+
+#[test]
+fn expiry_waits_for_a_consumer_that_the_server_disconnected() {
+    let (mut rig, mut peer) = setup();
+    let mut reader = rig.connect();
+    rig.call(&mut reader, Request::Consume(consumer(1, "q", None))).expect("consume failed");
+    rig.send(&mut reader, vec![Request::Report(ConnectionEvent::Draining)]);
+    rig.run_until_idle();
+    rig.disconnect(reader);
+    rig.call(&mut peer, declare_expiring()).expect("declare failed");
+    rig.wait(180_999);
+    assert!(exists(&mut rig, &mut peer), "another use must not shorten the wait");
+    rig.wait(1);
+    assert!(!exists(&mut rig, &mut peer));
 }
 
 #[test]
