@@ -101,7 +101,7 @@ fn an_eventmesh_worker_belongs_to_the_user_who_registered_it() {
         [403; 4]
     );
     assert_eq!(status("alice", "ready"), 200);
-    let session = fixture.ok("bob", "eventmesh-http", "POST /session/open", json!({"clientId": "c"}));
+    let session = fixture.ok("bob", "eventmesh-http", "POST /session/open", json!({"clientId": "bob"}));
     assert_eq!(session["agentId"], "shared");
     assert_eq!([status("root", "unregister"), status("bob", "register")], [200; 2]);
 }

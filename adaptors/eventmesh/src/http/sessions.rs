@@ -136,19 +136,14 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             if client_id.is_empty() {
                 return Err(HttpError::bad_request("missing clientId"));
             }
+            // A session whose replies the caller cannot read would only occupy the agent.
+            check_client_topic(&client, &client_id)?;
             let may_use = |agent: &str| check_agent_topic(&client, Access::Write, agent).is_ok();
             let (key, account) = (client_key(&client, &client_id), client.principal.account());
             let opened = lock(&state.sessions.agents).open(key, account, model, may_use);
             let no_agent =
                 || HttpError::new(StatusCode::TOO_MANY_REQUESTS, "no READY agent fits this session");
             let id = opened.ok_or_else(no_agent)?;
-            // Such a token could neither use nor close the session, which would occupy the agent.
-            if client.principal.has_partial_rights()
-                && let Err(error) = check_client_topic(&client, &client_id)
-            {
-                lock(&state.sessions.agents).close(&id);
-                return Err(error.into());
-            }
             let agent = id.rsplit_once(':').map(|(agent, _)| agent);
             Ok(ok(&json!({"sessionId": id, "agentId": agent, "instanceUrl": instance})))
         }
