@@ -4,7 +4,10 @@
 use std::error::Error;
 
 use bytes::Bytes;
-use framegate_broker::{Access, Delivery, JOB_FAILED_TYPE, Kind, Name, Principal, Publish, Request};
+use framegate_adaptor_api::HttpContext;
+use framegate_broker::{
+    Access, BrokerError, Delivery, JOB_FAILED_TYPE, Kind, Name, Principal, Publish, Request,
+};
 use framegate_frame::{Frame, Limits, names};
 use serde_json::{Value, json};
 
@@ -111,11 +114,9 @@ async fn publish(
         // then publish to the queue by name.
         for by_name in [false, true] {
             // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
-            let (kind, name) =
-                if by_name { (Kind::Queue, address.clone()) } else { (Kind::Exchange, Name::default()) };
             if let Some(registrant) = &request.forwarder.agent.registrant
                 && !registrant.covers(principal, &http.vhost)
-                && let Err(error) = registrant.check(Access::Write, kind, &name, &http.vhost)
+                && let Err(error) = check_write(http, registrant, &address, by_name)
             {
                 refusal = error.to_string();
                 continue;
@@ -134,4 +135,20 @@ async fn publish(
         }
     }
     Err(refusal.into())
+}
+
+/// Checks that a token, which may have expired, could publish to a queue by name or through the default exchange.
+fn check_write(
+    http: &HttpContext,
+    token: &Principal,
+    queue: &Name,
+    by_name: bool,
+) -> Result<(), BrokerError> {
+    if by_name {
+        token.check(Access::Write, Kind::Queue, queue, &http.vhost)?;
+    } else {
+        token.check(Access::Write, Kind::Exchange, &Name::default(), &http.vhost)?;
+        token.check_key(Access::Write, "", Some(queue), &http.vhost)?;
+    }
+    http.broker.check_forwarding(token, &http.vhost, queue)
 }

@@ -1,5 +1,7 @@
 //! Jobs, header routing and routes do not let a user's dead letters into a forbidden topic.
 
+use harness::receiver::{Reaction, Receiver};
+
 use super::*;
 
 /// Starts a server on which `ann` may write only `news.*`, and `*.work` dead-letters to `exchange`.
@@ -342,4 +344,39 @@ fn a_call_to_an_agent_is_checked_with_the_name_of_its_queue() {
         json!({"pattern": "^a2a/", "definition": {"dead-letter-exchange": "amq.topic"}}),
     );
     assert_eq!(["ann", "root"].map(call), [403, 200]);
+}
+
+#[test]
+fn an_agents_reply_is_checked_with_the_token_that_registered_it() {
+    let body = json!({"jsonrpc": "2.0", "id": 1, "result": {"message": {"messageId": "m", "parts": []}}});
+    let headers = "Content-Type: application/json\r\n";
+    let agent =
+        Receiver::with_all(move |_| Reaction::Respond(200, headers.to_owned(), body.to_string().into()));
+    let config = format!(
+        "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n\
+         [[auth.tokens]]\nname = 'ann'\ntoken = 'narrow'\n{ALL}\n\
+         topic_permissions = [{{ write = 'news.*', read = '.*' }}]\n"
+    );
+    let server = Server::start(&config, &[("ann", ALL)]);
+    let definition = json!({"dead-letter-exchange": "amq.topic"});
+    server.admin("PUT /policies/p", json!({"pattern": "work$", "definition": definition}));
+    assert_eq!(server.status("narrow", "PUT /a2a/agents/x/card", json!({"url": agent.url()})), 200);
+
+    let (names, requests) = (["news.work", "pay.work"], "a2a%2Fagents%2Fx%2Frequests");
+    for name in names {
+        server.admin("POST /queues", json!({"name": name}));
+        let event =
+            json!({"specversion": "1.0", "id": name, "source": "/", "type": "t", "replyto": name, "data": 1});
+        let headers = [("Authorization", "Bearer root"), ("Content-Type", "application/cloudevents+json")];
+        let (address, path) = (server.0.address("http"), format!("/v1/queues/{requests}/events"));
+        assert_eq!(
+            http::request(&address, "POST", &path, &headers, event.to_string().as_bytes()).status,
+            202
+        );
+    }
+    let queue = |name: &str| server.admin(&format!("GET /queues/{name}"), Value::Null);
+    harness::wait_until("both requests to be answered", || {
+        Some(queue(requests)).filter(|queue| queue["ready"] == 0 && queue["unacked"] == 0)
+    });
+    assert_eq!(names.map(|name| queue(name)["ready"].take()), [1, 0]);
 }
