@@ -14,6 +14,7 @@ mod ownership;
 mod pages;
 mod patterns;
 mod rabbitmq;
+mod replies;
 mod table;
 mod topic_exchange;
 mod topics;

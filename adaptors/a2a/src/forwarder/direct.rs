@@ -5,9 +5,7 @@ use std::error::Error;
 
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
-use framegate_broker::{
-    Access, BrokerError, Delivery, JOB_FAILED_TYPE, Kind, Name, Principal, Publish, Request,
-};
+use framegate_broker::{BrokerError, Delivery, JOB_FAILED_TYPE, Name, Principal, Publish, Request};
 use framegate_frame::{Frame, Limits, names};
 use serde_json::{Value, json};
 
@@ -108,47 +106,44 @@ async fn publish(
         // As for webhooks, an authenticator that cannot look up users does not restrict owners.
         None => vec![Principal::unrestricted(Name::new(owner)?)],
     };
-    let mut refusal = "the agent's owner no longer exists".to_owned();
+    // Write permission on either the default exchange or the name is enough.
+    let forms = [true, false].map(|by_name| Publish {
+        create_queue: by_name,
+        // Without these, a login that may not reach the caller would succeed in reaching nobody.
+        needs_queue: true,
+        mandatory: true,
+        // The address may be another agent's queue, whose consumer trusts the gateway's name.
+        publisher: None,
+        ..queues::publish(address.clone(), frame.clone())
+    });
+    // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
+    if let Some(registrant) = &request.forwarder.agent.registrant {
+        permitted_form(http, registrant, &forms)?;
+    }
+    let mut refusal = "the agent's owner no longer exists".into();
     for principal in &principals {
-        // Write permission on either the default exchange or the queue is enough. Try the exchange first, and
-        // then publish to the queue by name.
-        for by_name in [false, true] {
-            // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
-            if let Some(registrant) = &request.forwarder.agent.registrant
-                && !registrant.covers(principal, &http.vhost)
-                && let Err(error) = check_write(http, registrant, &address, by_name)
-            {
-                refusal = error.to_string();
-                continue;
+        match permitted_form(http, principal, &forms) {
+            Ok(publish) => {
+                http.broker.call(principal, &http.vhost, Request::Publish(publish.clone())).await?;
+                return Ok(());
             }
-            let publish = Publish {
-                create_queue: by_name,
-                needs_queue: by_name,
-                // The address may be another agent's queue, whose consumer trusts the gateway's name.
-                publisher: None,
-                ..queues::publish(address.clone(), frame.clone())
-            };
-            match http.broker.call(principal, &http.vhost, Request::Publish(publish)).await {
-                Ok(_) => return Ok(()),
-                Err(error) => refusal = error.to_string(),
-            }
+            Err(error) => refusal = error.into(),
         }
     }
-    Err(refusal.into())
+    Err(refusal)
 }
 
-/// Checks that a token, which may have expired, could publish to a queue by name or through the default exchange.
-fn check_write(
+/// Returns the form of a publish with which the login reaches a recipient.
+fn permitted_form<'a>(
     http: &HttpContext,
-    token: &Principal,
-    queue: &Name,
-    by_name: bool,
-) -> Result<(), BrokerError> {
-    if by_name {
-        token.check(Access::Write, Kind::Queue, queue, &http.vhost)?;
-    } else {
-        token.check(Access::Write, Kind::Exchange, &Name::default(), &http.vhost)?;
-        token.check_key(Access::Write, "", Some(queue), &http.vhost)?;
+    login: &Principal,
+    [first, second]: &'a [Publish; 2],
+) -> Result<&'a Publish, BrokerError> {
+    let check = |publish: &'a Publish| {
+        http.broker.check_publish(login, &http.vhost, publish.clone()).map(|()| publish)
+    };
+    match check(first) {
+        Err(BrokerError::Forbidden { .. }) => check(second),
+        result => result,
     }
-    http.broker.check_forwarding(token, &http.vhost, queue)
 }

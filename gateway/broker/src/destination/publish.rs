@@ -355,8 +355,7 @@ fn check_address(
 fn names_covered_topics(topology: &Topology, principal: &Principal, vhost: &Name, publish: &Publish) -> bool {
     publish.keys.iter().all(|key| {
         principal.covers_key(Access::Write, AMQ_TOPIC, key, vhost)
-            && topology.queue(vhost, key).is_none()
-            && topology.topic(vhost, key).is_some()
+            && topology.leads_to_topic(vhost, key, reply_address::is_reply(&publish.frame, key))
     })
 }
 

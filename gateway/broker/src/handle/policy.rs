@@ -1,7 +1,7 @@
 //! The handle through which policies are read and changed.
 
 use super::Broker;
-use crate::destination::Forwarding;
+use crate::destination::{Forwarding, resolve_publish};
 use crate::shard::command::Command;
 use crate::shared::{ObjectKind, PolicyTable};
 use crate::types::definition::TopicSpec;
@@ -9,7 +9,7 @@ use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::policy::{Applied, Policy, PolicyChange, PolicyError, PolicyKind, invalid};
 use crate::types::principal::Principal;
-use crate::types::request::Reply;
+use crate::types::request::{Publish, Reply};
 
 /// The policies and limits of one vhost. Cheap to clone.
 ///
@@ -57,6 +57,20 @@ impl Broker {
         let shared = self.shared();
         Forwarding { shared, topology: &shared.topology.load(), principal, vhost }
             .check_named(queue, std::slice::from_ref(queue))
+    }
+
+    /// Authorizes and routes a publish without sending it. The login may have expired.
+    ///
+    /// # Errors
+    /// Those with which the publish would be refused before it reaches the shard.
+    #[doc(hidden)]
+    pub fn check_publish(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        publish: Publish,
+    ) -> Result<(), BrokerError> {
+        resolve_publish(self.shared(), principal, vhost, publish).map(drop)
     }
 }
 

@@ -137,6 +137,16 @@ impl Topology {
             .any(|entry| entry.destination == Destination::Queue(queue) && entry.order & NO_LOCAL == 0)
     }
 
+    /// Returns whether the default exchange treats `key` as a topic. For a reply, a waiting session is enough.
+    pub(crate) fn leads_to_topic(&self, vhost: &str, key: &str, is_reply: bool) -> bool {
+        let has_sessions = || {
+            let mut targets = Targets::default();
+            self.route_reply_to_sessions(vhost, key, &mut targets);
+            !targets.is_empty()
+        };
+        self.queue(vhost, key).is_none() && (self.topic(vhost, key).is_some() || (is_reply && has_sessions()))
+    }
+
     /// Adds the sessions that wait for a reply under `key`. A pattern that starts with a wildcard does not
     /// count, because it would also catch the replies to every client that has gone.
     pub(crate) fn route_reply_to_sessions(&self, vhost: &str, key: &str, out: &mut Targets) {

@@ -51,8 +51,12 @@ fn try_send_reply(
     to: &ReplyTo,
     outcome: JobOutcome<'_>,
 ) -> Result<(), String> {
-    worker.check_reply(&to.address, vhost).map_err(|error| error.to_string())?;
     let topology = shard.topology.current();
+    if !(topology.leads_to_topic(vhost, &to.address, true)
+        && worker.allows(Access::Write, Kind::Topic, &to.address, vhost))
+    {
+        worker.check_reply(&to.address, vhost).map_err(|error| error.to_string())?;
+    }
     if topology.queue(vhost, &to.address).is_none() && topology.topic(vhost, &to.address).is_some() {
         worker.check(Access::Write, Kind::Topic, &to.address, vhost).map_err(|error| error.to_string())?;
     }
