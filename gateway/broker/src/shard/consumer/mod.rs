@@ -141,6 +141,11 @@ impl Consumers {
         self.wait_lists.get(queue).is_some_and(|list| !list.consumers.is_empty())
     }
 
+    /// Returns whether a queue has a pending pull or a lease without a connection.
+    pub(crate) fn has_detached_holders(&self, queue: QueueId) -> bool {
+        self.wait_lists.get(queue).is_some_and(|list| list.consumers.iter().any(|key| key.0 == DETACHED))
+    }
+
     pub(crate) fn is_active(&self, key: ConsumerKey) -> bool {
         self.get(key).is_some_and(|consumer| consumer.is_active)
     }
@@ -165,6 +170,7 @@ impl Consumers {
             return Err(BrokerError::too_many_consumers(max));
         }
         self.wait_lists.get_or_add(queue).register((id, request.consumer), request)?;
+        connection.has_auto_acks |= request.auto_ack;
         connection.add(queue, request);
         self.forget_orphans(id, Some(request.consumer));
         Ok(())

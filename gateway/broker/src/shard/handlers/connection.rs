@@ -163,7 +163,7 @@ pub(super) fn requeue_leases(shard: &mut Shard, id: QueueId, mut leases: Leases)
     let Some(queue) = shard.queues.get_mut(id) else { return };
     queue.end_leases(leases.len() as u64);
     if !leases.is_empty() {
-        expiry::on_leases_ended(shard, id);
+        expiry::on_leases_ended(shard, id, false);
     }
     settle::requeue_abandoned(shard, id, &leases);
 }

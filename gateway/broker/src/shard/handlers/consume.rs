@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use framegate_storage::Lsn;
 
 use super::{Shard, define, group, job, pull, query, reply, undeliverable};
-use crate::shard::consumer::{Cancelled, NOTICE_MS, Revoked};
+use crate::shard::consumer::{Cancelled, Revoked};
 use crate::shard::ids::{AnswerTo, ConsumerKey};
 use crate::state::is_group;
 use crate::types::definition::QueueSpec;
@@ -130,7 +130,7 @@ pub(super) fn cancel(shard: &mut Shard, key: ConsumerKey) {
         wake(shard, successor);
     }
     if may_return && let Some(entry) = shard.queues.get_mut(queue) {
-        entry.keep_until(shard.ctx.served().mono_ms + NOTICE_MS);
+        entry.expect_late_return(&shard.ctx);
     }
     shard.queues.touch(queue, &mut shard.ctx);
 }

@@ -67,9 +67,9 @@ pub(super) fn schedule_head_expiry(shard: &mut Shard, id: QueueId) {
     }
 }
 
-/// Restarts the expiry period of a quorum queue, which was in use until these leases ended.
-pub(super) fn on_leases_ended(shard: &mut Shard, id: QueueId) {
-    if shard.log.properties(id).is_some_and(QueueProperties::is_quorum) {
+/// Restarts the expiry period of a queue that was in use until these leases ended.
+pub(super) fn on_leases_ended(shard: &mut Shard, id: QueueId, is_detached: bool) {
+    if is_detached || shard.log.properties(id).is_some_and(QueueProperties::is_quorum) {
         shard.queues.touch(id, &mut shard.ctx);
     }
 }
@@ -84,9 +84,10 @@ pub(super) fn on_unused_timer(shard: &mut Shard, id: QueueId) {
     if shard.queues.get_mut(id).is_some_and(|queue| queue.poll_unused(&mut shard.ctx))
         && shard.consumers.active_count(id) == 0
     {
-        // As in RabbitMQ, an unsettled delivery keeps a quorum queue in use, but not a classic one.
-        if shard.consumers.has_holders(id) && shard.log.properties(id).is_some_and(QueueProperties::is_quorum)
-        {
+        // As in RabbitMQ, an unsettled delivery keeps a quorum queue in use, but not a classic one. An HTTP
+        // poller has no consumer, so its lease counts for both.
+        let is_quorum = shard.log.properties(id).is_some_and(QueueProperties::is_quorum);
+        if (is_quorum && shard.consumers.has_holders(id)) || shard.consumers.has_detached_holders(id) {
             shard.queues.touch(id, &mut shard.ctx);
         } else {
             define::remove_queue(shard, id, RemovalReason::QueueAutoDeleted);

@@ -90,7 +90,7 @@ pub(super) fn release(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) -> Op
     if let Some(queue) = shard.queues.get_mut(id) {
         queue.end_leases(count as u64);
         if count > 0 && queue.unused_ms_max.is_some() {
-            expiry::on_leases_ended(shard, id);
+            expiry::on_leases_ended(shard, id, key.0 == DETACHED);
         }
     }
     if is_group(id) {

@@ -19,6 +19,7 @@ use super::ready::Ready;
 use super::skipped::{Recipient, Skipped};
 use crate::limits::{UNDELIVERABLE_MAX, WORK_BATCH_MAX};
 use crate::record::SeqSet;
+use crate::shard::consumer::NOTICE_MS;
 use crate::shard::context::Context;
 use crate::shard::ids::{IdMap, is_volatile};
 use crate::shard::log::ShardLog;
@@ -474,9 +475,11 @@ impl Queue {
         }
     }
 
-    /// Counts the queue as used until a service time in the future.
-    pub(crate) fn keep_until(&mut self, mono_ms: u64) {
-        self.last_used_ms = mono_ms;
+    /// Postpones the queue's expiry for a consumer that may not have noticed the end of its connection.
+    pub(crate) fn expect_late_return(&mut self, ctx: &Context) {
+        if self.unused_ms_max.is_some() {
+            self.last_used_ms = ctx.served().mono_ms + NOTICE_MS;
+        }
     }
 
     /// Handles [`Timer::Unused`]. Returns `true` if the queue has been unused for its expiry period.

@@ -303,6 +303,7 @@ impl Queues {
         for state in states() {
             if let Some(queue) = self.get_mut(state.id) {
                 queue.start(state);
+                queue.expect_late_return(ctx);
                 queue.touch(ctx);
             }
         }

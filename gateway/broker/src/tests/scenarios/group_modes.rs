@@ -14,7 +14,7 @@ use crate::types::event::ConnectionEvent;
 use crate::types::group::{Distribution, Filter, GroupSpec, KeySource, Member};
 use crate::types::ids::ConsumerId;
 use crate::types::message::{Delivery, Envelope};
-use crate::types::request::{Outcome, Publish, Request};
+use crate::types::request::{Consume, Outcome, Publish, Request};
 
 fn keyed_event(key: usize) -> Request {
     let key = format!("key-{key}");
@@ -237,13 +237,18 @@ fn filtered_group_waits_for_a_member_that_still_holds_a_lease() {
 
 #[test]
 fn filtered_group_waits_three_minutes_for_a_member_that_may_still_be_reading() {
-    for report in [ConnectionEvent::Draining, ConnectionEvent::AcksOnWrite] {
+    let reports = [ConnectionEvent::Draining, ConnectionEvent::GatewayLost, ConnectionEvent::AcksOnWrite];
+    for report in reports.map(Some).into_iter().chain([None]) {
         let mut rig = Rig::new();
         let (mut a, mut b, mut visitor) = (rig.connect(), rig.connect(), rig.connect());
         declare(&mut rig, &mut a, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
         join_with_prefix(&mut rig, &mut a, 1, "a");
-        join_with_prefix(&mut rig, &mut b, 1, "b");
-        rig.send(&mut b, vec![Request::Report(report)]);
+        let consume = Consume { auto_ack: report.is_none(), ..member(1, None) };
+        let filtered = Member { filter: Some(Arc::new(StartsWith("b"))), ..Member::of(name("g")) };
+        rig.call(&mut b, Request::ConsumeGroup(consume, filtered)).expect("join failed");
+        if let Some(report) = report {
+            rig.send(&mut b, vec![Request::Report(report)]);
+        }
         rig.run_until_idle();
         rig.disconnect(b);
         join_with_prefix(&mut rig, &mut visitor, 1, "b");

@@ -72,6 +72,33 @@ fn expiry_waits_for_a_consumer_that_the_server_disconnected() {
 }
 
 #[test]
+fn expiry_waits_for_consumers_after_a_restart() {
+    let (mut rig, _peer) = setup();
+    rig.run_until_idle();
+    rig = Rig::on(&rig.store, rig.now);
+    let mut peer = rig.connect();
+    rig.wait(180_999);
+    assert!(exists(&mut rig, &mut peer));
+    rig.wait(1);
+    assert!(!exists(&mut rig, &mut peer));
+}
+
+#[test]
+fn expiry_period_starts_when_a_lease_without_a_connection_ends() {
+    let (mut rig, mut peer) = setup();
+    rig.put(&mut peer, message("q", "a"));
+    rig.run_until_idle();
+    let _reply = super::calls::call(&mut rig, pull(0, "q", 1, 0, false));
+    // The lease lasts 30 s.
+    for ms in [0, 29_500, 500, 999] {
+        rig.wait(ms);
+        assert!(exists(&mut rig, &mut peer), "after another {ms} ms");
+    }
+    rig.wait(1);
+    assert!(!exists(&mut rig, &mut peer));
+}
+
+#[test]
 fn refused_pull_resets_the_expiry() {
     let (mut rig, mut peer) = setup();
     rig.call(&mut peer, queue("other", QueueProperties::default())).expect("declare failed");
