@@ -82,6 +82,11 @@ impl Fixture {
         Self::with(Gateway::start_with(Self::options(None)))
     }
 
+    /// Like `empty`, and JWTs may have RabbitMQ's scopes.
+    pub(super) fn with_rabbitmq_scopes() -> Self {
+        Self::with(Gateway::start_with(Self::options_with_jwt(None, "rabbitmq_scopes = true")))
+    }
+
     /// Wraps a server that has a configuration of its own.
     pub(crate) fn with(gateway: Gateway) -> Self {
         Self { gateway, receiver: Receiver::start(), ids: Vec::new() }
@@ -89,9 +94,13 @@ impl Fixture {
 
     /// The server's options, optionally without one of the users.
     pub(super) fn options(removed_user: Option<&str>) -> Options {
+        Self::options_with_jwt(removed_user, "")
+    }
+
+    fn options_with_jwt(removed_user: Option<&str>, settings: &str) -> Options {
         let mut options = Options::default().config(CONFIG).config("[cluster]\nnode = 'g0'\n");
         options = options.config(&format!(
-            "[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n\
+            "[auth.jwt]\n{settings}\nissuer = 'test'\naudience = 'framegate'\n\
              keys = [{{ algorithm = 'HS256', secret = '{JWT_SECRET}' }}]\n"
         ));
         for (name, vhost, tags, pattern) in [

@@ -1,7 +1,7 @@
 //! Calls a remote agent for a client of another protocol, which publishes to the agent's queue, usually with
 //! its own reply address. The gateway keeps no task for such a request.
 
-use std::error::Error;
+use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
@@ -53,10 +53,7 @@ pub(super) async fn reply(
     let has_failed = outcome.is_err();
     let part = outcome.unwrap_or_else(|error| json_part(&json!({"error": error})));
     let frame = request.reply_frame(converter, &part.content, &part.media_type, false)?;
-    if let Err(error) = publish(request, address, frame, has_failed).await {
-        tracing::warn!(%error, agent = request.forwarder.agent.name, "failed to publish an agent's reply");
-    }
-    Ok(())
+    publish(request, address, frame, has_failed).await.or_else(|refusal| on_refusal(request, refusal))
 }
 
 fn json_part(value: &Value) -> Part {
@@ -87,63 +84,116 @@ fn outcome(content: ReplyContent) -> Option<Result<Part, String>> {
     Some(Ok(part.unwrap_or_else(|| json_part(&result))))
 }
 
-/// Publishes with the permissions of the agent's owner, because the caller chose the address.
+/// Why a reply cannot be published.
+enum Refusal {
+    /// The owner has no valid login, or only the registering token allows the reply. The next login may.
+    AwaitsLogin,
+    Final(String),
+}
+
+impl From<BrokerError> for Refusal {
+    fn from(error: BrokerError) -> Self {
+        Self::Final(error.to_string())
+    }
+}
+
+/// Fails if the reply would have to wait for a login, so that the agent is not called in vain.
+pub(super) fn check_login(request: &ForwardRequest) -> Result<(), Failure> {
+    if let Some(address) = reply_address(&request.delivery)
+        && let Ok(frame) =
+            request.reply_frame(&request.forwarder.converter.without_layers(), b"{}", JSON, false)
+        && let Err(refusal @ Refusal::AwaitsLogin) = authorize(request, &address, &frame)
+    {
+        return on_refusal(request, refusal);
+    }
+    Ok(())
+}
+
+fn on_refusal(request: &ForwardRequest, refusal: Refusal) -> Result<(), Failure> {
+    let agent = request.forwarder.agent.name.as_str();
+    match refusal {
+        Refusal::AwaitsLogin => {
+            let reason = "a request waits until the agent's owner logs in with the permission to reply";
+            if request.delivery.attempt <= 1 {
+                tracing::warn!(agent, "{reason}");
+            }
+            Err(Failure::Retryable(reason.to_owned(), Duration::ZERO))
+        }
+        Refusal::Final(error) => {
+            tracing::warn!(%error, agent, "failed to publish an agent's reply");
+            Ok(())
+        }
+    }
+}
+
 async fn publish(
     request: &ForwardRequest,
     address: Name,
     mut frame: Frame,
     has_failed: bool,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let (http, owner) = (&request.forwarder.http, &request.forwarder.agent.owner);
+) -> Result<(), Refusal> {
     if has_failed {
-        frame = frame.with_attributes(&[(names::TYPE, Some(JOB_FAILED_TYPE))], &Limits::GATEWAY)?;
+        frame = frame
+            .with_attributes(&[(names::TYPE, Some(JOB_FAILED_TYPE))], &Limits::GATEWAY)
+            .map_err(|error| Refusal::Final(error.to_string()))?;
     }
-    let principals = match http.authenticator.principals(owner, http.anonymous) {
-        Some(mut principals) => {
-            principals.retain(|principal| principal.is_owner(owner, request.forwarder.agent.account));
-            principals
+    let (http, (login, publish)) = (&request.forwarder.http, authorize(request, &address, &frame)?);
+    http.broker.call(&login, &http.vhost, Request::Publish(publish)).await?;
+    Ok(())
+}
+
+/// Finds a login of the agent's owner that may send the reply, because the caller chose the address.
+fn authorize(
+    request: &ForwardRequest,
+    address: &Name,
+    frame: &Frame,
+) -> Result<(Principal, Publish), Refusal> {
+    let (http, agent) = (&request.forwarder.http, &request.forwarder.agent);
+    let logins = match http.authenticator.principals(&agent.owner, http.anonymous) {
+        Some(mut logins) => {
+            logins.retain(|login| login.is_owner(&agent.owner, agent.account));
+            logins
         }
         // As for webhooks, an authenticator that cannot look up users does not restrict owners.
-        None => vec![Principal::unrestricted(Name::new(owner)?)],
+        None => vec![Principal::unrestricted(Name::new(&agent.owner)?)],
     };
-    // Write permission on either the default exchange or the name is enough.
-    let forms = [true, false].map(|by_name| Publish {
-        create_queue: by_name,
-        // Without these, a login that may not reach the caller would succeed in reaching nobody.
-        needs_queue: true,
-        mandatory: true,
-        // The address may be another agent's queue, whose consumer trusts the gateway's name.
-        publisher: None,
-        ..queues::publish(address.clone(), frame.clone())
-    });
     // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
-    if let Some(registrant) = &request.forwarder.agent.registrant {
-        permitted_form(http, registrant, &forms)?;
+    if let Some(registrant) = &agent.registrant {
+        permitted_form(http, registrant, address, frame)?;
     }
-    let mut refusal = "the agent's owner no longer exists".into();
-    for principal in &principals {
-        match permitted_form(http, principal, &forms) {
-            Ok(publish) => {
-                http.broker.call(principal, &http.vhost, Request::Publish(publish.clone())).await?;
-                return Ok(());
-            }
+    let mut refusal = Refusal::AwaitsLogin;
+    for login in &logins {
+        match permitted_form(http, login, address, frame) {
+            Ok(permitted) => return Ok(permitted),
             Err(error) => refusal = error.into(),
         }
     }
-    Err(refusal)
+    Err(if agent.registrant.is_some() { Refusal::AwaitsLogin } else { refusal })
 }
 
-/// Returns the form of a publish with which the login reaches a recipient.
-fn permitted_form<'a>(
+/// Returns the form in which a login's reply reaches a recipient. As for a job worker, write permission on the queue,
+/// the topic or the default exchange is enough.
+fn permitted_form(
     http: &HttpContext,
     login: &Principal,
-    [first, second]: &'a [Publish; 2],
-) -> Result<&'a Publish, BrokerError> {
-    let check = |publish: &'a Publish| {
-        http.broker.check_publish(login, &http.vhost, publish.clone()).map(|()| publish)
+    address: &Name,
+    frame: &Frame,
+) -> Result<(Principal, Publish), BrokerError> {
+    let check = |login: Principal, by_name: bool| {
+        let publish = Publish {
+            create_queue: by_name,
+            // Without these, a login that may not reach the caller would succeed in reaching nobody.
+            needs_queue: true,
+            mandatory: true,
+            // The address may be another agent's queue, whose consumer trusts the gateway's name.
+            publisher: None,
+            ..queues::publish(address.clone(), frame.clone())
+        };
+        http.broker.check_publish(&login, &http.vhost, publish.clone())?;
+        Ok((login, publish))
     };
-    match check(first) {
-        Err(BrokerError::Forbidden { .. }) => check(second),
+    match check(login.clone(), true) {
+        Err(BrokerError::Forbidden { .. }) => check(login.clone().with_topic_keys(), false),
         result => result,
     }
 }
