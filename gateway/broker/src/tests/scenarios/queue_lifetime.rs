@@ -72,18 +72,6 @@ fn expiry_waits_for_a_consumer_that_the_server_disconnected() {
 }
 
 #[test]
-fn expiry_waits_for_consumers_after_a_restart() {
-    let (mut rig, _peer) = setup();
-    rig.run_until_idle();
-    rig = Rig::on(&rig.store, rig.now);
-    let mut peer = rig.connect();
-    rig.wait(180_999);
-    assert!(exists(&mut rig, &mut peer));
-    rig.wait(1);
-    assert!(!exists(&mut rig, &mut peer));
-}
-
-#[test]
 fn expiry_period_starts_when_a_lease_without_a_connection_ends() {
     let (mut rig, mut peer) = setup();
     rig.put(&mut peer, message("q", "a"));
@@ -253,13 +241,13 @@ fn commit_fails_for_a_delivery_that_was_requeued_before_its_queue_was_deleted() 
 }
 
 #[test]
-fn restart_resets_the_expiry() {
+fn expiry_period_starts_three_minutes_after_a_restart() {
     let (mut rig, _) = setup();
     rig.wait(900);
     rig.run_until_idle();
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
-    rig.wait(999);
+    rig.wait(180_999);
     assert!(exists(&mut rig, &mut peer));
     rig.wait(1);
     assert!(!exists(&mut rig, &mut peer));
