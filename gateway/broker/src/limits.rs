@@ -22,6 +22,9 @@ pub(crate) const SESSION_SUBSCRIPTIONS_MAX: usize = 16_384;
 pub(crate) const SESSION_PAGE_MAX: usize = 1000;
 /// The maximum number of names that one connection claims.
 pub(crate) const CLAIMS_MAX: usize = 16;
+/// How long a client may take to notice that the server has ended its connection. It first has to read the
+/// output in its socket's buffers.
+pub(crate) const NOTICE_MS: u64 = 180_000;
 
 /// Maximum length of a name or routing key, matching an AMQP short string.
 pub const NAME_BYTES_MAX: usize = 255;

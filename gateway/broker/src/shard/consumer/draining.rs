@@ -7,10 +7,6 @@ use crate::shard::context::Context;
 use crate::shard::ids::DETACHED;
 use crate::types::ids::ConnectionId;
 
-/// How long a client may take to notice that the server has ended its connection. It first has to read the
-/// output in its socket's buffers.
-pub(crate) const NOTICE_MS: u64 = 180_000;
-
 impl Consumers {
     pub(crate) fn stop_deliveries(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {

@@ -35,7 +35,6 @@ use crate::types::message::{Delivery, Envelope};
 use crate::types::request::{Consume, Credit, Fetch, Lease};
 
 pub(crate) use delivery::{DeliveryMode, Pull, SafeSize, new_delivery};
-pub(crate) use draining::NOTICE_MS;
 pub(crate) use lease::{LeaseEntry, Leases};
 pub(crate) use wait_list::{WaitEntry, Waiter};
 

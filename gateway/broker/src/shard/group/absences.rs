@@ -10,7 +10,8 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 
 use super::sticky;
-use crate::shard::consumer::{Consumers, NOTICE_MS};
+use crate::limits::NOTICE_MS;
+use crate::shard::consumer::Consumers;
 use crate::shard::context::Context;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::timers::Timer;

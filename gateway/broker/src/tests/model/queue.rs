@@ -8,6 +8,7 @@ use super::Gate;
 use super::jobs::{GroupUsage, TokenBucket};
 use super::route::without_moves;
 use crate::limits::DEATHS_MAX;
+use crate::shard::ids::DETACHED;
 use crate::shard::queue::Recipient;
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{ConnectionId, ConsumerId, Seq, Token};
@@ -117,6 +118,8 @@ pub(crate) struct Queue {
     pub(super) standbys: Vec<Standby>,
     /// The monotonic time of the last use.
     pub(super) used_ms: u64,
+    /// The monotonic time before which the expiry period does not start, because of a restart.
+    pub(super) kept_until_ms: u64,
     /// A pass and the number of messages delivered in it.
     pub(super) pass_deliveries: (usize, u64),
     /// The token bucket of a rate-limited job queue.
@@ -160,6 +163,7 @@ impl Queue {
             active: None,
             standbys: Vec::new(),
             used_ms: mono_ms,
+            kept_until_ms: 0,
             pass_deliveries: (0, 0),
             bucket: None,
             group_usage: GroupUsage::default(),
@@ -321,7 +325,8 @@ impl Queue {
 
     /// Returns whether an unsettled delivery keeps the queue from expiring.
     pub(super) fn is_kept_by_leases(&self) -> bool {
-        self.spec.properties.is_quorum() && self.messages.iter().any(|m| m.lease().is_some())
+        let mut leases = self.messages.iter().filter_map(Message::lease);
+        leases.any(|lease| self.spec.properties.is_quorum() || lease.connection == DETACHED)
     }
 
     /// Lets a new queue begin at any sequence number.
@@ -393,6 +398,7 @@ impl Queue {
         self.next = 0;
         self.exclusive_consumer = None;
         (self.active, self.used_ms, self.bucket) = (None, mono_ms, None);
+        self.kept_until_ms = self.spec.properties.expires_ms.map_or(0, |_| mono_ms + 180_000);
         self.group_usage = GroupUsage::default();
         self.standbys.clear();
         let has_priorities = self.spec.properties.priority != PriorityMode::None;

@@ -104,7 +104,9 @@ impl Model {
         let has_waiters = self.waiters.iter().any(|w| w.is_for(queue));
         if has_waiters {
             self.touch(name);
-        } else if self.consumer_count(queue) == 0 && queue.used_ms + expires_ms <= self.now.mono_ms {
+        } else if self.consumer_count(queue) == 0
+            && queue.used_ms.max(queue.kept_until_ms) + expires_ms <= self.now.mono_ms
+        {
             if queue.is_kept_by_leases() {
                 return self.touch(name);
             }
