@@ -182,7 +182,7 @@ fn permitted_form(
     let check = |login: Principal, by_name: bool| {
         let publish = Publish {
             create_queue: by_name,
-            // Without these, a login that may not reach the caller would succeed in reaching nobody.
+            // Routing silently skips forbidden sessions, so a reply without a recipient must be an error.
             needs_queue: true,
             mandatory: true,
             // The address may be another agent's queue, whose consumer trusts the gateway's name.
