@@ -2,7 +2,7 @@
 
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
-use harness::{http, wait_until};
+use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, all_access, jwt, scopes_of};
@@ -50,6 +50,20 @@ fn a_job_webhook_receives_only_its_owners_queues_also_after_a_restart() {
     let webhook_count =
         |user| fixture.ok(user, JOBS_LISTENER, "GET /webhooks", Value::Null)["data"]["stats"]["total"].take();
     assert_eq!(["alice", "bob", "root"].map(webhook_count), [0, 1, 1]);
+}
+
+#[test]
+fn a_narrower_token_of_its_owner_hides_no_events_from_a_job_webhook() {
+    let tokens = [("before", "bob.*"), ("wide", ".*"), ("after", "bob.*")].map(|(secret, read)| {
+        format!("[[auth.tokens]]\nname = 'app'\ntoken = '{secret}'\npermissions = [{{ read = '{read}', write = '.*' }}]\n")
+    });
+    let mut fixture = Fixture::with(Gateway::start_with(Fixture::options(None).config(&tokens.concat())));
+    let webhook = json!({"url": fixture.receiver.url(), "events": ["job.pushed"]});
+    fixture.ok("wide", JOBS_LISTENER, "POST /webhooks", webhook);
+    fixture.gateway = fixture.gateway.kill_and_restart();
+    wait_for_webhooks(&fixture, 1);
+    push(&fixture, "alice", "alice.jobs");
+    assert_eq!(fixture.receiver.post().json()["queue"], "alice.jobs");
 }
 
 #[test]

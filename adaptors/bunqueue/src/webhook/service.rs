@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use framegate_adaptor_api::webhook::{
-    AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owner_is_authorized, owners_changed,
+    AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owners_changed,
 };
 use framegate_adaptor_api::{Client, HttpContext, StatusLists, task};
 use framegate_broker::{
@@ -105,8 +105,10 @@ async fn status_rows(sender: Option<mpsc::Sender<Call>>) -> Vec<Value> {
 
 struct Registration {
     webhook: Webhook,
-    /// The owner's permissions at registration and now. An event must pass all of them.
-    readers: Vec<Principal>,
+    /// The owner's permissions at registration.
+    reader: Principal,
+    /// The owner's current logins, one of which must also be allowed to read an event. `None` if they are unknown.
+    logins: Option<Vec<Principal>>,
     /// `None` while the webhook is suspended, because its owner has lost access or its URL is invalid.
     deliveries: Option<DeliveryQueue>,
 }
@@ -245,10 +247,11 @@ impl Service {
         let may_read = |reader: &Principal| {
             reader.check(Access::Read, Kind::Queue, &event.queue, &self.client.vhost).is_ok()
         };
-        for Registration { webhook, readers, deliveries } in self.webhooks.values() {
+        for Registration { webhook, reader, logins, deliveries } in self.webhooks.values() {
             if let Some(deliveries) = deliveries
                 && webhook.accepts(notification.event, &event.queue)
-                && readers.iter().all(may_read)
+                && may_read(reader)
+                && logins.as_ref().is_none_or(|logins| logins.iter().any(may_read))
             {
                 deliveries.push(&notification);
             }
@@ -314,11 +317,11 @@ impl Service {
     fn register(
         &mut self,
         webhook: Webhook,
-        current_owner: Option<Principal>,
+        logins: Option<Vec<Principal>>,
         deliveries: Option<DeliveryQueue>,
     ) {
-        let readers = current_owner.into_iter().chain([webhook.reader(&self.client.vhost)]).collect();
-        self.webhooks.insert(webhook.id.clone(), Registration { webhook, readers, deliveries });
+        let reader = webhook.reader(&self.client.vhost);
+        self.webhooks.insert(webhook.id.clone(), Registration { webhook, reader, logins, deliveries });
     }
 
     fn spawn_delivery(&self, webhook: &Webhook) -> Option<DeliveryQueue> {
@@ -368,23 +371,19 @@ impl Service {
     }
 
     fn authorize_and_register(&mut self, webhook: Webhook, mut deliveries: Option<DeliveryQueue>) {
-        let current_owner = OnceLock::new();
-        let is_authorized = webhook.owner.as_ref().is_none_or(|owner| {
-            owner_is_authorized(&self.context, &owner.user, |principal| {
-                let has_access = principal.is_owner(&owner.user, owner.account)
-                    && self.authorize_owner(principal, &webhook).is_ok();
-                if has_access {
-                    current_owner.get_or_init(|| principal.clone());
-                }
-                has_access
-            })
+        let logins = webhook.owner.as_ref().and_then(|owner| {
+            let mut logins = self.context.authenticator.principals(&owner.user, self.context.anonymous)?;
+            logins.retain(|login| {
+                login.is_owner(&owner.user, owner.account) && self.authorize_owner(login, &webhook).is_ok()
+            });
+            Some(logins)
         });
-        if is_authorized {
+        if logins.as_ref().is_none_or(|logins| !logins.is_empty()) {
             deliveries = deliveries.or_else(|| self.spawn_delivery(&webhook));
         } else if let Some(running) = deliveries.take() {
             tracing::warn!(id = webhook.id, "suspending job webhook: its owner no longer has access");
             running.cancel();
         }
-        self.register(webhook, current_owner.into_inner(), deliveries);
+        self.register(webhook, logins, deliveries);
     }
 }
