@@ -64,6 +64,10 @@ pub(crate) const PUSH_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const FORWARDS_MAX: u32 = 1024;
 /// Replies per remote agent that can wait to be published.
 pub(crate) const RELAYED_REPLIES_MAX: usize = 256;
+/// After a burst, at most one warning about an agent's replies is logged in this time.
+pub(crate) const REPLY_WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Warnings about an agent's replies that are logged at once.
+pub(crate) const REPLY_WARNING_BURST: u64 = 10;
 /// Maximum backoff for an unavailable agent.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Longest delay that a `Retry-After` header can ask for.

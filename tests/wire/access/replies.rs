@@ -1,19 +1,44 @@
 //! The replies that the gateway publishes for agents and job workers reach exactly the topics that they may write.
 
+use std::fs;
+use std::sync::mpsc::{Sender, channel};
+
 use harness::peers::mqtt;
 use harness::receiver::{Reaction, Receiver};
-use harness::{http, wait_until};
+use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, all_access, jwt};
 
 const REQUESTS: &str = "a2a%2Fagents%2Falice%2Frequests";
 
-fn start_agent() -> Receiver {
+fn answer() -> Reaction {
     let body = json!({"jsonrpc": "2.0", "id": 1, "result": {"message": {"messageId": "m", "parts": []}}});
-    let headers = "Content-Type: application/json\r\n";
+    Reaction::Respond(200, "Content-Type: application/json\r\n".to_owned(), body.to_string().into())
+}
 
-    Receiver::with_all(move |_| Reaction::Respond(200, headers.to_owned(), body.to_string().into()))
+fn start_agent() -> Receiver {
+    Receiver::with_all(|_| answer())
+}
+
+/// Registers an agent, and returns a function that waits for its next call. The result takes the response.
+fn register_slow_agent(fixture: &Fixture, token: &str) -> impl Fn() -> Sender<Reaction> + use<> {
+    let (sender, calls) = channel();
+    fixture.receiver.react(move |_| {
+        let (respond, response) = channel();
+        let _ = sender.send(respond);
+        response.recv().unwrap_or(Reaction::status(503))
+    });
+    fixture.ok(token, "http", "PUT /a2a/agents/alice/card", json!({"url": fixture.receiver.url()}));
+    fixture.ok("root", "http", "POST /admin/v1/queues", json!({"name": "alice.replies"}));
+    move || wait_until("a call", || calls.try_recv().ok())
+}
+
+fn wait_for_count(fixture: &Fixture, queue: &str, state: &str, count: u64) {
+    wait_until(state, || {
+        let queue = fixture.ok("root", "http", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
+        (queue[state] == count).then_some(())
+    });
 }
 
 fn request(fixture: &Fixture, queue: &str, reply_to: &str) {
@@ -65,7 +90,8 @@ fn an_agent_replies_to_the_topics_of_the_token_that_registered_it() {
 
 #[test]
 fn a_worker_replies_to_its_topics() {
-    for token in responders() {
+    let exchanges = jwt("ann", &format!("{}write:exchange:amq.*", all_access("queue", "alice.jobs")), 3600.0);
+    for (token, count) in responders().map(|token| (token, 2)).into_iter().chain([(exchanges, 4)]) {
         let fixture = Fixture::with_rabbitmq_scopes();
         fixture.messagex("root").declare("alice.jobs");
         let worker = |route: &str, body| fixture.ok(&token, "bunqueue-http", route, body);
@@ -74,7 +100,7 @@ fn a_worker_replies_to_its_topics() {
             let id = pulled["jobs"][0]["id"].as_str().expect("a job");
             worker(&format!("POST /jobs/{id}/ack"), json!({"token": pulled["tokens"][0], "result": 1}));
         });
-        assert_eq!(topics, ["alice/old", "alice/new"], "{token}");
+        assert_eq!(topics, ["alice/old", "alice/new", "bob/old", "bob/new"][..count], "{token}");
     }
 }
 
@@ -89,9 +115,77 @@ fn a_request_waits_for_a_login_that_may_send_its_reply() {
     request(&fixture, REQUESTS, "q");
     for (token, name, state) in [(narrow, REQUESTS, "delayed"), (wide, "q", "ready")] {
         fixture.ok(&token, "http", "GET /a2a/agents", Value::Null);
-        wait_until(state, || {
-            let queue = fixture.ok("root", "http", &format!("GET /admin/v1/queues/{name}"), Value::Null);
-            (queue[state] == 1).then_some(())
-        });
+        wait_for_count(&fixture, name, state, 1);
     }
+}
+
+#[test]
+fn an_agent_follows_the_current_permissions_of_its_token() {
+    let options = |tokens: &[(&str, &str)]| {
+        tokens.iter().fold(Fixture::options(None), |options, (secret, topics)| {
+            options.config(&format!(
+                "[[auth.tokens]]\nname = 'app'\ntoken = '{secret}'\n\
+                 permissions = [{{ configure = 'a2a/.*', read = 'a2a/.*', write = '{topics}' }}]\n"
+            ))
+        })
+    };
+    let (agent, narrow, sibling) = (start_agent(), ("own", "alice.*"), ("other", ".*"));
+    for (before, after) in [
+        (vec![("own", "bob.*"), sibling], vec![narrow, sibling]),
+        (vec![narrow], vec![narrow, sibling]),
+        (vec![narrow], vec![("rotated", "alice.*"), sibling]),
+        (vec![("own", "bob.*")], vec![("rotated", "alice.*")]),
+    ] {
+        let mut fixture = Fixture::with(Gateway::start_with(options(&before)));
+        fixture.ok("own", "http", "PUT /a2a/agents/alice/card", json!({"url": agent.url()}));
+        fixture.gateway = fixture.gateway.kill_and_restart_with(options(&after));
+        let topics = answered_topics(&fixture, REQUESTS, || {});
+        assert_eq!(topics, ["alice/old", "alice/new"], "{before:?}, then {after:?}");
+    }
+}
+
+#[test]
+fn a_failure_is_reported_after_its_login_was_lost_during_the_call() {
+    let (fixture, scopes) = (Fixture::empty(), all_access("queue", "a2a/agents/alice/*"));
+    let wide = jwt("ann", &format!("{scopes}write:queue:alice.replies"), 3600.0);
+    let next_call = register_slow_agent(&fixture, &wide);
+    request(&fixture, REQUESTS, "alice.replies");
+    let call = next_call();
+    // The node remembers four logins of a subject.
+    for lifetime_s in [4000.0, 5000.0, 6000.0, 7000.0] {
+        fixture.ok(&jwt("ann", &scopes, lifetime_s), "http", "GET /a2a/agents", Value::Null);
+    }
+    call.send(Reaction::status(400)).unwrap();
+    wait_for_count(&fixture, REQUESTS, "delayed", 1);
+    fixture.ok(&wide, "http", "GET /a2a/agents", Value::Null);
+    next_call().send(Reaction::status(400)).unwrap();
+    wait_for_count(&fixture, "alice.replies", "ready", 1);
+}
+
+#[test]
+fn an_agents_reply_waits_for_the_end_of_an_alarm() {
+    let dir = tempfile::tempdir().unwrap();
+    let low = dir.path().join("low");
+    let options = Fixture::options(None)
+        .env("FRAMEGATE_FAULTS", &format!("low-when={}", low.display()))
+        .config("[limits]\nlook_every_ms = 10\n");
+    let fixture = Fixture::with(Gateway::start_with(options));
+    let next_call = register_slow_agent(&fixture, "alice");
+    request(&fixture, REQUESTS, "alice.replies");
+    let call = next_call();
+    request(&fixture, REQUESTS, "forbidden");
+    fs::write(&low, "").unwrap();
+    wait_until("the alarm", || {
+        let metrics = fixture.open("root", "http", "GET /metrics", &Value::Null).finish().ok()?.text();
+        metrics
+            .lines()
+            .any(|line| line.starts_with("framegate_held_disk_low") && line.ends_with(" 1"))
+            .then_some(())
+    });
+    call.send(answer()).unwrap();
+    // The later request needs no publish, so its ack shows that the first reply has met the alarm.
+    next_call().send(answer()).unwrap();
+    wait_for_count(&fixture, REQUESTS, "unacked", 1);
+    fs::remove_file(&low).unwrap();
+    wait_for_count(&fixture, "alice.replies", "ready", 1);
 }

@@ -21,10 +21,13 @@ pub(crate) struct Agent {
     /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) account: Option<u64>,
-    /// The permissions of the token that registered it, if the owner's other tokens may have more. Releases 0.1.0
-    /// and 0.1.1 ignore this member.
+    /// The permissions that the registering token or JWT had then. Releases 0.1.0 and 0.1.1 ignore this member and
+    /// the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) registrant: Option<Principal>,
+    /// The login reference of the registering token. It contains no secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<String>,
     /// The last registration, in ms since the Unix epoch.
     pub(crate) changed_ms: u64,
     /// The card exactly as it was registered.
@@ -91,6 +94,7 @@ impl Agent {
             owner,
             account: None,
             registrant: None,
+            token: None,
             changed_ms: 0,
             card,
             extended: None,

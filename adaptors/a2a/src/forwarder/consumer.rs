@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess, Sink};
 use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::lock::LockExt as _;
@@ -61,6 +62,8 @@ pub(crate) struct Forwarder {
     pub(crate) client: HttpClient,
     pub(crate) sink: Sink,
     pub(crate) access: OwnerAccess,
+    /// Limits the warnings about replies, which any caller can cause.
+    pub(crate) warnings: LogLimit,
 }
 
 impl Forwarder {

@@ -8,10 +8,12 @@ use framegate_adaptor_api::HttpContext;
 use framegate_broker::{BrokerError, Delivery, JOB_FAILED_TYPE, Name, Principal, Publish, Request};
 use framegate_frame::{Frame, Limits, names};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::request::{Failure, ForwardRequest, JSON};
 use crate::convert::Converter;
 use crate::jsonrpc::{Call, Method};
+use crate::limits::RETRY_DELAY;
 use crate::model::{Part, State, Version, params_to_v03, read_part};
 use crate::queues::REPLY_QUEUE;
 use crate::tasks::ReplyContent;
@@ -52,8 +54,24 @@ pub(super) async fn reply(
     let Some(outcome) = outcome(content) else { return Ok(()) };
     let has_failed = outcome.is_err();
     let part = outcome.unwrap_or_else(|error| json_part(&json!({"error": error})));
-    let frame = request.reply_frame(converter, &part.content, &part.media_type, false)?;
-    publish(request, address, frame, has_failed).await.or_else(|refusal| on_refusal(request, refusal))
+    let mut frame = request.reply_frame(converter, &part.content, &part.media_type, false)?;
+    if has_failed {
+        frame = frame
+            .with_attributes(&[(names::TYPE, Some(JOB_FAILED_TYPE))], &Limits::GATEWAY)
+            .map_err(|error| Failure::Permanent(error.to_string()))?;
+    }
+    loop {
+        match publish(request, &address, &frame).await {
+            Ok(()) => return Ok(()),
+            // Requeueing would call the agent again. A shutdown cancels this wait, and keeps the request.
+            Err(Refusal::Blocked) => sleep(RETRY_DELAY).await,
+            Err(Refusal::AwaitsLogin) => return Err(await_login(request)),
+            Err(Refusal::Final(error)) => {
+                warn(request, &error, "failed to publish an agent's reply");
+                return Ok(());
+            }
+        }
+    }
 }
 
 fn json_part(value: &Value) -> Part {
@@ -88,12 +106,17 @@ fn outcome(content: ReplyContent) -> Option<Result<Part, String>> {
 enum Refusal {
     /// The owner has no valid login, or only the registering token allows the reply. The next login may.
     AwaitsLogin,
+    /// The broker takes no publishes now, because of an alarm or a shutdown.
+    Blocked,
     Final(String),
 }
 
 impl From<BrokerError> for Refusal {
     fn from(error: BrokerError) -> Self {
-        Self::Final(error.to_string())
+        match error {
+            BrokerError::Held { .. } | BrokerError::Stopping | BrokerError::StorageFailed => Self::Blocked,
+            _ => Self::Final(error.to_string()),
+        }
     }
 }
 
@@ -102,42 +125,31 @@ pub(super) fn check_login(request: &ForwardRequest) -> Result<(), Failure> {
     if let Some(address) = reply_address(&request.delivery)
         && let Ok(frame) =
             request.reply_frame(&request.forwarder.converter.without_layers(), b"{}", JSON, false)
-        && let Err(refusal @ Refusal::AwaitsLogin) = authorize(request, &address, &frame)
+        && let Err(Refusal::AwaitsLogin) = authorize(request, &address, &frame)
     {
-        return on_refusal(request, refusal);
+        return Err(await_login(request));
     }
     Ok(())
 }
 
-fn on_refusal(request: &ForwardRequest, refusal: Refusal) -> Result<(), Failure> {
-    let agent = request.forwarder.agent.name.as_str();
-    match refusal {
-        Refusal::AwaitsLogin => {
-            let reason = "a request waits until the agent's owner logs in with the permission to reply";
-            if request.delivery.attempt <= 1 {
-                tracing::warn!(agent, "{reason}");
-            }
-            Err(Failure::Retryable(reason.to_owned(), Duration::ZERO))
-        }
-        Refusal::Final(error) => {
-            tracing::warn!(%error, agent, "failed to publish an agent's reply");
-            Ok(())
-        }
+fn await_login(request: &ForwardRequest) -> Failure {
+    let reason = "no login of the agent's owner may send the reply";
+    if request.delivery.attempt <= 1 {
+        warn(request, reason, "an agent's request waits for a login");
+    }
+    Failure::Retryable(reason.to_owned(), Duration::ZERO)
+}
+
+fn warn(request: &ForwardRequest, error: &str, message: &str) {
+    if let Some(suppressed) = request.forwarder.warnings.acquire() {
+        let (agent, suppressed) =
+            (request.forwarder.agent.name.as_str(), (suppressed > 0).then_some(suppressed));
+        tracing::warn!(error, agent, suppressed, "{message}");
     }
 }
 
-async fn publish(
-    request: &ForwardRequest,
-    address: Name,
-    mut frame: Frame,
-    has_failed: bool,
-) -> Result<(), Refusal> {
-    if has_failed {
-        frame = frame
-            .with_attributes(&[(names::TYPE, Some(JOB_FAILED_TYPE))], &Limits::GATEWAY)
-            .map_err(|error| Refusal::Final(error.to_string()))?;
-    }
-    let (http, (login, publish)) = (&request.forwarder.http, authorize(request, &address, &frame)?);
+async fn publish(request: &ForwardRequest, address: &Name, frame: &Frame) -> Result<(), Refusal> {
+    let (http, (login, publish)) = (&request.forwarder.http, authorize(request, address, frame)?);
     http.broker.call(&login, &http.vhost, Request::Publish(publish)).await?;
     Ok(())
 }
@@ -158,7 +170,14 @@ fn authorize(
         None => vec![Principal::unrestricted(Name::new(&agent.owner)?)],
     };
     // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
-    if let Some(registrant) = &agent.registrant {
+    for login in &logins {
+        if agent.token.is_some() && login.login_reference() == agent.token {
+            return Ok(permitted_form(http, login, address, frame)?);
+        }
+    }
+    // A JWT or a replaced token cannot be looked up, but the only token of a name is its successor.
+    let registrant = agent.registrant.as_ref().filter(|_| agent.token.is_none() || logins.len() > 1);
+    if let Some(registrant) = registrant {
         permitted_form(http, registrant, address, frame)?;
     }
     let mut refusal = Refusal::AwaitsLogin;
@@ -168,7 +187,7 @@ fn authorize(
             Err(error) => refusal = error.into(),
         }
     }
-    Err(if agent.registrant.is_some() { Refusal::AwaitsLogin } else { refusal })
+    Err(if registrant.is_some() { Refusal::AwaitsLogin } else { refusal })
 }
 
 /// Returns the form in which a login's reply reaches a recipient. As for a job worker, write permission on the queue,

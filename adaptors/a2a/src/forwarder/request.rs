@@ -87,7 +87,7 @@ impl ForwardRequest {
         let version =
             Version::parse(self.delivery.frame.attr("ema2awire").unwrap_or_default()).unwrap_or(Version::V1);
         let login = direct::check_login(&self);
-        let result = match &self.forwarder.agent.hook {
+        let mut result = match &self.forwarder.agent.hook {
             _ if login.is_err() => login,
             Some(hook) => webhook::deliver(&self, hook).await,
             None if queues::is_gateway_request(&self.delivery, &self.forwarder.agent.name) => {
@@ -95,8 +95,16 @@ impl ForwardRequest {
             }
             None => direct::call(&self).await,
         };
+        let converter = &self.forwarder.converter;
+        if let Err(Failure::Permanent(reason)) = result {
+            result = self.relay_failure(converter, &reason, version).await;
+        }
+        if let Err(Failure::Permanent(_)) = result {
+            // A layer has refused the error too, perhaps because of its reason.
+            result = self.relay_failure(&converter.without_layers(), "its reply was refused", version).await;
+        }
         let outcome = match result {
-            Ok(()) => Outcome::Ack,
+            Ok(()) | Err(Failure::Permanent(_)) => Outcome::Ack,
             Err(Failure::Retryable(reason, requested)) => {
                 let delay = RETRY_DELAY
                     .saturating_mul(1 << self.delivery.attempt.min(10))
@@ -108,16 +116,6 @@ impl ForwardRequest {
                     "agent is unavailable; requeueing the request"
                 );
                 Outcome::Requeue { delay_ms: millis(delay) }
-            }
-            Err(Failure::Permanent(reason)) => {
-                let converter = &self.forwarder.converter;
-                if self.relay_failure(converter, &reason, version).await.is_err() {
-                    // A layer has refused the error too, perhaps because of its reason.
-                    let _ = self
-                        .relay_failure(&converter.without_layers(), "its reply was refused", version)
-                        .await;
-                }
-                Outcome::Ack
             }
         };
         // If the forwarder has stopped, the broker requeues the request.

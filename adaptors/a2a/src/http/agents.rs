@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Response};
 use framegate_adaptor_api::now_ms;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_broker::{Access, Define, Request as BrokerRequest};
+use framegate_broker::{Access, Define, Principal, Request as BrokerRequest};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -208,12 +208,15 @@ pub(super) async fn register(
             .map_or_else(|| new_secret.text(), |hook| hook.secret.clone());
         let hook = hook.map(|url| Webhook { url, secret });
         let extended = existing.and_then(|existing| existing.extended.clone());
+        let login = &caller.client.principal;
+        let is_token = login.account() & Principal::TOKEN_ACCOUNT != 0;
         let mut agent = Agent {
             name,
             version,
             owner,
-            account: Some(caller.client.principal.account()),
-            registrant: caller.client.principal.has_partial_rights().then(|| caller.client.principal.clone()),
+            account: Some(login.account()),
+            registrant: (is_token || login.has_partial_rights()).then(|| login.clone()),
+            token: login.login_reference().filter(|_| is_token),
             changed_ms: now_ms(),
             card,
             extended,

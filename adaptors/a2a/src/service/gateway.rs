@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess};
@@ -17,7 +18,7 @@ use crate::clock::Clock;
 use crate::convert::Converter;
 use crate::forwarder::{Forwarder, Forwarders};
 use crate::jsonrpc::{Fault, FaultKind};
-use crate::limits::{LOAD_TIMEOUT, PUSH_TIMEOUT, RATES_MAX};
+use crate::limits::{LOAD_TIMEOUT, PUSH_TIMEOUT, RATES_MAX, REPLY_WARNING_BURST, REPLY_WARNING_INTERVAL};
 use crate::metrics::Counters;
 use crate::model::View;
 use crate::queues;
@@ -184,6 +185,7 @@ impl Gateway {
             Some(Forwarder {
                 sink: sink.ok()?,
                 access: self.agent_access(&agent),
+                warnings: LogLimit::new(REPLY_WARNING_INTERVAL, REPLY_WARNING_BURST),
                 agent,
                 agents: Arc::clone(&self.agents),
                 http: self.http.clone(),

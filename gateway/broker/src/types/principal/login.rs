@@ -299,7 +299,10 @@ impl Principal {
             .unwrap_or(0)
     }
 
-    pub(crate) fn login_reference(&self) -> Option<String> {
+    /// Returns the login's [reference](LoginValidator::reference), which differs between the tokens of one name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn login_reference(&self) -> Option<String> {
         let validator = self.validator()?;
         contain(VALIDATOR, || validator.reference(self))?
     }

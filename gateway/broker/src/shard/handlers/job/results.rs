@@ -57,7 +57,10 @@ fn try_send_reply(
     {
         worker.check_reply(&to.address, vhost).map_err(|error| error.to_string())?;
     }
-    if topology.queue(vhost, &to.address).is_none() && topology.topic(vhost, &to.address).is_some() {
+    if topology.queue(vhost, &to.address).is_none()
+        && topology.topic(vhost, &to.address).is_some()
+        && !worker.may_send_to_sessions(&to.address, vhost)
+    {
         worker.check(Access::Write, Kind::Topic, &to.address, vhost).map_err(|error| error.to_string())?;
     }
     // The frame is written inline, so it has to fit in a block together with its record.
