@@ -69,29 +69,37 @@ fn answered_topics(fixture: &Fixture, queue: &str, respond: impl Fn()) -> Vec<St
     caller.take_all().into_iter().map(|reply| reply.topic).collect()
 }
 
-/// A configured token and two JWTs that may write alice's topics, but not the default exchange.
-fn responders() -> [String; 3] {
+/// Returns tokens with each kind of write permission, and the topics that their replies must reach.
+fn responders() -> [(String, &'static [&'static str]); 7] {
     let queues = ["a2a/agents/alice/*", "alice.jobs", "bob.*"].map(|name| all_access("queue", name)).concat();
     let with = |scope: &str| jwt("ann", &format!("{queues}{scope}"), 3600.0);
-    ["alice".to_owned(), with("write:topic:alice.*"), with("write:%2F/amq.topic/alice.*")]
+    let own = &["alice/old", "alice/new"];
+    [
+        ("alice".to_owned(), own),
+        ("tina".to_owned(), &["bob/old", "bob/new"]),
+        (with(""), &[]),
+        (with("write:topic:alice.*"), own),
+        (with("write:%2F/amq.topic/alice.*"), own),
+        (with("write:exchange:amq.default"), &["alice/old", "bob/old"]),
+        (with("write:exchange:amq.*"), &["alice/old", "alice/new", "bob/old", "bob/new"]),
+    ]
 }
 
 #[test]
 fn an_agent_replies_to_the_topics_of_the_token_that_registered_it() {
     let agent = start_agent();
-    for token in responders() {
+    for (token, expected) in responders() {
         let fixture = Fixture::with_rabbitmq_scopes();
         fixture.ok(&token, "http", "PUT /a2a/agents/alice/card", json!({"url": agent.url()}));
         fixture.ok(&jwt("ann", &all_access("vhost", "/"), 7200.0), "http", "GET /a2a/agents", Value::Null);
         let topics = answered_topics(&fixture, REQUESTS, || {});
-        assert_eq!(topics, ["alice/old", "alice/new"], "{token}");
+        assert_eq!(topics, expected, "{token}");
     }
 }
 
 #[test]
 fn a_worker_replies_to_its_topics() {
-    let exchanges = jwt("ann", &format!("{}write:exchange:amq.*", all_access("queue", "alice.jobs")), 3600.0);
-    for (token, count) in responders().map(|token| (token, 2)).into_iter().chain([(exchanges, 4)]) {
+    for (token, expected) in responders() {
         let fixture = Fixture::with_rabbitmq_scopes();
         fixture.messagex("root").declare("alice.jobs");
         let worker = |route: &str, body| fixture.ok(&token, "bunqueue-http", route, body);
@@ -100,7 +108,7 @@ fn a_worker_replies_to_its_topics() {
             let id = pulled["jobs"][0]["id"].as_str().expect("a job");
             worker(&format!("POST /jobs/{id}/ack"), json!({"token": pulled["tokens"][0], "result": 1}));
         });
-        assert_eq!(topics, ["alice/old", "alice/new", "bob/old", "bob/new"][..count], "{token}");
+        assert_eq!(topics, expected, "{token}");
     }
 }
 

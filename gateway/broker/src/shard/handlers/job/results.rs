@@ -9,11 +9,13 @@ use framegate_storage::Lsn;
 use super::complete::trim_completed;
 use super::query::job_state;
 use super::storage::update_job;
+use crate::AMQ_TOPIC;
 use crate::destination::Forwarding;
 use crate::limits::JOB_RESULT_BYTES_MAX;
 use crate::record::ReplyTo;
+use crate::routing::Topology;
 use crate::shard::handlers::{Shard, publish};
-use crate::types::error::{Access, Kind};
+use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::JobState;
 use crate::types::job_message::{
@@ -52,17 +54,7 @@ fn try_send_reply(
     outcome: JobOutcome<'_>,
 ) -> Result<(), String> {
     let topology = shard.topology.current();
-    if !(topology.leads_to_topic(vhost, &to.address, true)
-        && worker.allows(Access::Write, Kind::Topic, &to.address, vhost))
-    {
-        worker.check_reply(&to.address, vhost).map_err(|error| error.to_string())?;
-    }
-    if topology.queue(vhost, &to.address).is_none()
-        && topology.topic(vhost, &to.address).is_some()
-        && !worker.may_send_to_sessions(&to.address, vhost)
-    {
-        worker.check(Access::Write, Kind::Topic, &to.address, vhost).map_err(|error| error.to_string())?;
-    }
+    check_address(topology, worker, vhost, &to.address).map_err(|error| error.to_string())?;
     // The frame is written inline, so it has to fit in a block together with its record.
     let max = shard.ctx.shared.limits.message_bytes_max.min(shard.log.store().caps().block_bytes_max / 2);
     let frame =
@@ -83,6 +75,28 @@ fn try_send_reply(
     let is_accepted =
         publish::distribute(shard, vhost, envelope, &frame, None, &targets).rejected_by.is_empty();
     if is_accepted { Ok(()) } else { Err("the reply queue is full".to_owned()) }
+}
+
+/// Allows what the worker could publish itself, by name or through the default exchange.
+fn check_address(
+    topology: &Topology,
+    worker: &Principal,
+    vhost: &Name,
+    address: &Name,
+) -> Result<(), BrokerError> {
+    let as_topic = || worker.check(Access::Write, Kind::Topic, address, vhost);
+    if topology.leads_to_topic(vhost, address, true) && as_topic().is_ok() {
+        return Ok(());
+    }
+    if !topology.leads_to_topic(vhost, address, false) {
+        return worker.check_reply(address, vhost);
+    }
+    // A permission on a queue's name does not cover the topic of that name.
+    if !worker.allows(Access::Write, Kind::Exchange, "", vhost) {
+        return as_topic();
+    }
+    worker.check_key(Access::Write, "", Some(address), vhost)?;
+    worker.check_key(Access::Write, AMQ_TOPIC, Some(address), vhost)
 }
 
 fn reply_frame(to: &ReplyTo, outcome: JobOutcome<'_>, bytes_max: usize) -> Result<Frame, String> {
