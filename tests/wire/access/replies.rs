@@ -141,6 +141,7 @@ fn an_agent_follows_the_current_permissions_of_its_token() {
     for (before, after) in [
         (vec![("own", "bob.*"), sibling], vec![narrow, sibling]),
         (vec![narrow], vec![narrow, sibling]),
+        (vec![narrow, sibling], vec![sibling]),
         (vec![narrow], vec![("rotated", "alice.*"), sibling]),
         (vec![("own", "bob.*")], vec![("rotated", "alice.*")]),
     ] {

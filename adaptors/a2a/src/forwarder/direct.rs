@@ -175,8 +175,11 @@ fn authorize(
             return Ok(permitted_form(http, login, address, frame)?);
         }
     }
-    // A JWT or a replaced token cannot be looked up, but the only token of a name is its successor.
-    let registrant = agent.registrant.as_ref().filter(|_| agent.token.is_none() || logins.len() > 1);
+    // A JWT or a replaced token cannot be looked up, so its stored rights apply, unless a sole token was rotated.
+    let registrant = agent
+        .registrant
+        .as_ref()
+        .filter(|login| login.has_partial_rights() || agent.token.is_none() || logins.len() > 1);
     if let Some(registrant) = registrant {
         permitted_form(http, registrant, address, frame)?;
     }
