@@ -3,7 +3,6 @@
 // Links the protocols into the plugin registry.
 use harness as _;
 
-mod coverage;
 mod crates;
 mod generated;
 mod layers;
