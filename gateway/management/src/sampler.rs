@@ -1,4 +1,7 @@
 //! Samples the broker in the background, for the current rates and the history.
+//!
+//! Client tasks count their own publishes and deliveries, outside the shard. The sampler reads those counts and the
+//! shard's statistics, and does so less often when the shard has many objects.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Imports the definitions files of the configuration before a node serves clients.
+//!
+//! The owner of shard 0 imports them, through the `DefinitionsImporter` that a plugin registers. Until it has
+//! finished, only the cluster listener accepts connections, and routes only collect their backlogs.
 
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};

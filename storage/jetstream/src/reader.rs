@@ -1,4 +1,6 @@
 //! Reads stored blocks in order, and bodies by reference.
+//!
+//! It uses direct gets instead of a JetStream consumer, so a replay needs no state in NATS.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,6 +2,9 @@
 //!
 //! It also schedules interval syncs and sync marks, which are empty blocks that record in the log how far it
 //! has been synced. No other thread invokes the report callback.
+//!
+//! The thread never waits for a group to fill. A group consists of the blocks that arrived during the previous
+//! sync.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError};

@@ -3,7 +3,8 @@
 //!
 //! One block cannot move a message between two logs, so a relay is a client of both ends. It consumes from
 //! the source, publishes to the target, and acknowledges a message once the target has confirmed it. It
-//! reaches the vhosts of this server with the same protocol, over streams that a [`Dialer`] provides.
+//! reaches the vhosts of this server with the same protocol, over streams that a [`Dialer`] provides. One
+//! implementation therefore serves remote brokers, other shards and other nodes.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -5,6 +5,9 @@
 //! unless one of them has a gate itself. The confirm of a publish to a topic engine also waits for its receipt.
 //!
 //! A *receipt* holds the engine's answer. A *call* is a request that is made without a connection.
+//!
+//! On a shared store such as JetStream, a delivery also waits here until its message is durable. Hiding the message
+//! in its queue instead would change the effect of a TTL of 0, of length limits, and of a get after a publish.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;

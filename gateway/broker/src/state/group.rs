@@ -1,6 +1,9 @@
 //! The durable state of a consumer group. Members and leases are not stored and belong to the shard.
 //!
 //! The *floor* is the lowest unsettled offset: every event below it has been acknowledged or given up on.
+//!
+//! A group works like a queue whose messages are the offsets of a topic. Besides the floor, it stores the settled
+//! ranges above the floor and the events that have failed.
 
 use std::collections::BTreeMap;
 

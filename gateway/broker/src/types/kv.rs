@@ -1,4 +1,6 @@
 //! Keys and write batches of the plugins' key-value store.
+//!
+//! A namespace does not store the version of its format. A new format uses a new namespace.
 
 use std::ops::Bound;
 use std::sync::Arc;

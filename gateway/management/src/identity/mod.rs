@@ -1,6 +1,9 @@
 //! Users, tokens, vhosts and permissions, from the configuration and from shard 0's key-value store.
 //!
 //! [`Identity`] holds the current [`Directory`], authenticates against it and applies [`Change`]s.
+//!
+//! A directory is immutable. Each node holds one, and a standby updates it from the log that it follows. After a
+//! change, each shard checks its connections against the new directory.
 
 mod account;
 mod change;

@@ -1,4 +1,7 @@
 //! Passes the requests of one connection to a direct route, or else to the router.
+//!
+//! axum's router allocates and copies for each request, so frequent requests such as publishes bypass it. Both
+//! paths pass through `middleware`.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Passes each connection of a TCP protocol to the shard of its vhost, on this node or another.
+//!
+//! Where the client names its vhost at login, as in AMQP, this node runs the session without a broker until the
+//! vhost is known. The shard's owner then replays that input, and discards the output that the client has already
+//! received.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! The driver stops the deliveries and waits for the last one. Meanwhile it reads, writes and submits nothing, so
 //! a revoked client gains nothing from the wait.
+//!
+//! The alternative is to lease every such delivery until it has been written, which is more work for each message.
 
 use std::task::Context;
 

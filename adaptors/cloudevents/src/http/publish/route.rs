@@ -1,4 +1,7 @@
 //! Handlers of the publish routes.
+//!
+//! While the broker blocks publishers, a request gets 503 instead of waiting. A client can act on `Retry-After`,
+//! but not on a request that hangs.
 
 use axum::body::Body;
 use axum::extract::Request as HttpRequest;

@@ -1,4 +1,7 @@
 //! Leases: the messages that a consumer has received and not yet settled.
+//!
+//! Leases are not logged, so after a restart their messages are ready again. Job locks are logged, because a worker
+//! can outlive the server (see `handlers::job::locks`).
 
 use std::collections::BTreeMap;
 use std::mem;

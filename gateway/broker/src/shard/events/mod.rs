@@ -2,6 +2,9 @@
 //!
 //! An event is built only if a binding may match it. It is routed when it occurs but published at the end
 //! of the pass, so that it never interrupts the operation it describes. Events do not cause further events.
+//!
+//! Only `broker.stopped` is a persistent message, because its consumers have disconnected by the time it is
+//! published.
 
 mod body;
 mod emitter;

@@ -1,4 +1,7 @@
 //! Routes rejected, expired and overflowing messages to their queue's dead-letter exchange.
+//!
+//! Routing may need a message's headers, so the message stays in its queue until its body has been read. After a
+//! crash, a rejected message can therefore be delivered again.
 
 use std::cell::Cell;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Enforces the length and byte limits of queues. Only ready messages count against them.
+//!
+//! A byte limit counts the payloads, not the whole frames, because that is what the clients of every protocol
+//! expect.
 
 use framegate_frame::Frame;
 

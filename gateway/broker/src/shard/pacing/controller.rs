@@ -3,6 +3,10 @@
 //! A paced publish rate says nothing about the publishers' demand. Each decision therefore compares the
 //! consumers' current rate with the rates of the last period without pacing, and pacing pauses from time to
 //! time to measure those again.
+//!
+//! If consumers take at least half of the publish rate, pacing keeps the backlog short. Slower consumers may only
+//! lack the CPU time that the publishers use, which the server cannot see. One period of pacing is therefore a
+//! trial: pacing continues only if it makes the consumers a quarter faster.
 
 /// Ready messages up to which a queue is never paced, so that its consumers do not run dry.
 pub(super) const BACKLOG_MIN: u64 = 1024;

@@ -1,4 +1,7 @@
 //! Turns scopes into the broker's permissions.
+//!
+//! A token gets the same kind of `Principal` as a stored user. Its scopes become globs instead of regular
+//! expressions, so that the broker can tell whether a renewed token loses a right.
 
 use std::collections::BTreeSet;
 

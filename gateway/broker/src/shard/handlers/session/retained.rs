@@ -1,6 +1,7 @@
 //! Retained messages: the last one that a publisher has marked, for each key of `amq.topic`.
 //!
-//! Each is an entry of the key-value store.
+//! Each is an entry of the key-value store. It is separate from a topic's last event, because publishers choose and
+//! clear it, it outlives the topic's retention, and it needs no topic.
 
 use std::sync::Arc;
 
