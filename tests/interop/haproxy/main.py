@@ -20,7 +20,7 @@ from unittest import mock
 import pika
 
 CERTIFICATES = Path(sys.argv[1])
-MANUAL = Path(__file__).resolve().parents[3] / "docs/operations/connections.md"
+MANUAL = Path(__file__).resolve().parents[3] / "docs/operations/proxies.md"
 TIMEOUT_S = 60
 PROXY_IP = "127.0.0.2"
 CLIENT_IP = "127.0.0.77"

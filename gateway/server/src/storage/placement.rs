@@ -33,7 +33,7 @@ pub(crate) fn check_placement(
             }
             Some(other) if other.stored_vhosts().contains(vhost) => format!(
                 "shard {target} holds another version of it; compare both with framegate inspect, and see \
-                 \"Moving a vhost\" in docs/operations/migration.md"
+                 \"Moving a vhost\" in docs/operations/data.md"
             ),
             _ => format!(
                 "restore the placement, or move the data with: framegate migrate --from OLD.toml --to NEW.toml \

@@ -87,7 +87,7 @@ pub(super) fn check_log(config: &Config, shard: u16, claim: &Claim) -> Result<()
     }
     Err(FatalError::storage(format!(
         "shard {shard} has existed, but its log in the storage backend \"{}\" is missing or empty; put the shard \
-         back, or delete {} to create it again without its data (see \"Lost shards\" in docs/operations/storage.md)",
+         back, or delete {} to create it again without its data (see \"Lost shards\" in docs/operations/data.md)",
         config.storage.backend.name(),
         marker(config, shard).display()
     )))

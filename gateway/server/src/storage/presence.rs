@@ -154,7 +154,7 @@ fn refusal(location: &Location, shard: u16, loss: Loss) -> FatalError {
     };
     FatalError::storage(format!(
         "shard {shard} has existed, but {location} {state}; put the shard back, restore a backup, or \
-         {alternative} (see \"Lost shards\" in docs/operations/storage.md)"
+         {alternative} (see \"Lost shards\" in docs/operations/data.md)"
     ))
 }
 
@@ -164,7 +164,7 @@ pub(super) fn purge_advice(location: &Location, shard: u16, messages: u64) -> St
     format!(
         "{location} was purged, and its remaining messages ({messages}) cannot be replayed; stop every gateway \
          and delete the stream (nats stream rm), then restore a backup, or create the shard again without its \
-         data with: framegate recreate-shard {shard} (see \"Lost shards\" in docs/operations/storage.md)"
+         data with: framegate recreate-shard {shard} (see \"Lost shards\" in docs/operations/data.md)"
     )
 }
 
