@@ -22,6 +22,15 @@
 //! let frame = adaptor.decode(WireRef::new(b"", request)).unwrap().frame;
 //! assert_eq!(frame.attr("a2amethod"), Some("GetTask"));
 //! ```
+//!
+//! These options are ignored with a warning:
+//!
+//! - A card's `securitySchemes`, the paging of push configurations, and all but their first scheme.
+//! - Entries of `referenceTaskIds` that name another user's task. Unknown ids remain only if the caller may
+//!   read the agent's queue.
+//! - In a message to a topic: the push configuration, `taskId`, `contextId`, `extensions`,
+//!   `referenceTaskIds`, and a part's `filename` and `metadata`.
+//! - Invalid values of `via`, `status`, a reply's `replyto` and the parameters of EventMesh's task routes.
 
 mod adaptor;
 mod agents;

@@ -1,4 +1,8 @@
 //! The `amqp` adaptor. The crate documentation lists how properties map to attributes.
+//!
+//! CloudEvents headers override `message-id`, `type` and `timestamp`. A republished delivery stays the
+//! same event, unless it gets a new `message-id` or answers a request. In structured mode, a batch and a
+//! compressed or invalid event remain data, and requests and replies need the AMQP properties.
 
 use std::any::Any;
 

@@ -35,6 +35,27 @@
 //! | others | AMQP | messages whose properties exceed AMQP's `frame-max`: settled as undeliverable |
 //!
 //! `tests/conversion.rs` checks these tables.
+//!
+//! # Minor differences from RabbitMQ
+//!
+//! The manual lists the differences that most users meet. These are the others:
+//!
+//! - A durable exclusive queue ends at a restart. `x-stream-filter` is exact, and `x-delay` is delivered
+//!   unchanged instead of negated.
+//! - Unknown methods, unknown SASL mechanisms and malformed tables get an error code before the connection
+//!   closes.
+//! - Declared names must be free of control characters, because other protocols carry them in JSON and
+//!   headers.
+//! - A commit fails whole if a `reject-publish` queue overflows, or if a message's exchange or last durable
+//!   destination was deleted. A connection's commits can settle up to 65,536 deliveries of deleted queues.
+//! - Messages beyond a connection's `limits.window_bytes` wait in their queue whatever the prefetch, and can
+//!   expire or overflow there. No-ack consumers ignore the channel's prefetch.
+//! - As in RabbitMQ 3, `x-priority` does not displace the single active consumer of a quorum queue.
+//! - `x-death` keeps 16 entries, so that it fits a frame. A republished message starts a new history, as in
+//!   RabbitMQ 4. A dead-letter routing key removes the `CC` header.
+//! - `if-empty` is allowed on a quorum queue, and counts its unacknowledged messages. On every queue, it
+//!   counts delayed ones.
+//! - A redeclaration can enable `at-least-once` dead-lettering, but not disable it.
 
 mod adaptor;
 mod arguments;

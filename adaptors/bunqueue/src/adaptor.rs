@@ -9,6 +9,9 @@
 //!
 //! Data from other protocols is converted by content type: JSON to the equivalent value, text to a string,
 //! and anything else to binary.
+//!
+//! Job data stays MessagePack if its JSON would exceed 128 MiB or, unless JSON is preferred, 64 levels. JSON
+//! deeper than 127 levels reaches a worker as a string.
 
 use std::any::Any;
 use std::borrow::Cow;

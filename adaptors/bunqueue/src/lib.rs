@@ -20,6 +20,33 @@
 //! - bunqueue workers receive only the data and the `type` attribute, which becomes the job name if it has at
 //!   most 256 characters. JSON loses duplicate keys and precision beyond 53 bits. Invalid JSON becomes a
 //!   string.
+//!
+//! # Minor differences from bunqueue
+//!
+//! The manual lists the differences that most users meet. These are the others:
+//!
+//! - Locks, stalls and `ttl` expire at their deadline, not at a later check. A lock duration of 0 or less
+//!   counts as missing, because no worker could settle such a job.
+//! - An `ACK` of a job that is waiting again is ignored. `ACKB` lists a job that another worker now holds in
+//!   `ignoredIds`, instead of refusing the batch.
+//! - A retried job in a group follows the others of its priority. A pull for a group in a queue without
+//!   groups returns nothing. A `uniqueKey` stays reserved while its job awaits a retry.
+//! - A push with the `jobId` of a flow job returns that job instead of replacing it. A discarded child counts
+//!   as failed for its parent, which would otherwise wait forever. A child whose parent is `pending`, as the
+//!   Python client sends it, is linked later by `UpdateParent`.
+//! - A cron pattern with seconds creates a job for every match. A scheduled job whose worker disconnects is
+//!   retried, not deleted. A run that is due during a restart still happens, up to a minute late.
+//! - Webhook URLs with a password are refused, because URLs are logged. Redirects fail, because signed data
+//!   must reach only the registered URL.
+//! - A missing field or a wrong type gets a descriptive error. Priorities are rounded to 32-bit integers,
+//!   because other protocols share the queue's order. A negative delay in `ChangeDelay` or `MoveToDelayed`
+//!   means now.
+//! - A `count` of null means no limit, and `PULLB` without one pulls one job. `Clean` removes nothing if
+//!   `grace` is not a number or, over TCP, is missing. `GetDlqStats` omits a queue without dead jobs.
+//! - Ids in a path are percent-decoded. Tokens are not trimmed, because a configured one may contain spaces.
+//!   `Auth` succeeds when no token is required, because clients would otherwise reconnect forever.
+//! - Long polls do not count towards the concurrent commands, so `Ping` is still answered. Event ids are not
+//!   consecutive, but keep increasing across restarts, so `Last-Event-ID` stays usable.
 
 mod adaptor;
 mod codec;

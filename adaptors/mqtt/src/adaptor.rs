@@ -7,6 +7,10 @@
 //! ```
 //!
 //! The first four bits are the version of the layout. A message that needs none of it has no private attribute.
+//!
+//! No Local also covers retained, routed and dead-lettered copies of a client's message. A responder that
+//! sends to the Response Topic as if it were a queue reaches the requester if the reply has a correlation id,
+//! the responder may write that topic, and the requester's filter does not start with a wildcard.
 
 use std::any::Any;
 use std::borrow::Cow;

@@ -2,6 +2,20 @@
 //!
 //! This crate is the worked example of a `Session`, and uses no framegate crate but [`framegate_adaptor_api`].
 //! STOMP calls its packets frames; in this code, a `Frame` is always the broker's internal frame.
+//!
+//! # Minor differences from RabbitMQ 4.2.5
+//!
+//! The manual lists the differences that most users meet. These are the others:
+//!
+//! - `UNSUBSCRIBE` with `durable:true` also deletes the queue of an `/exchange/` subscription.
+//! - `durable:false` only makes a queue transient, because an exclusive one would lock out the consumers.
+//! - A transient subscription's unnamed queue is deleted despite `auto-delete:false`, because no client could
+//!   find it again.
+//! - An invalid `x-stream-offset` is an error, because the client would get other messages than it asked for.
+//! - A delivery's `destination` percent-encodes neither `%` nor non-ASCII characters. A header that the
+//!   client's version cannot represent is omitted.
+//! - `timestamp` and `app-id` in a `SEND` reach AMQP consumers as headers, and `expiration` applies without
+//!   being shown to them. AMQP's `app-id` is not delivered.
 
 mod adaptor;
 mod codec;

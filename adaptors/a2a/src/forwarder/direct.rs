@@ -1,5 +1,20 @@
 //! Calls a remote agent for a client of another protocol, which publishes to the agent's queue, usually with
 //! its own reply address. The gateway keeps no task for such a request.
+//!
+//! The caller chooses the reply address, so the gateway replies with the permissions of the login that
+//! registered the agent:
+//!
+//! - For a user or a token, these are its current permissions.
+//! - For a JWT, both its scopes and a current login of its subject must allow the reply. A JWT with the tag
+//!   `administrator` is not limited by its scopes.
+//! - For a token that no longer exists, a current token of its name must allow the reply. So must the old
+//!   token, as it was at the registration, if the name has several tokens now, or if the old token was one of
+//!   several and not an administrator.
+//!
+//! While only the current login is lacking, the request is retried as for an unavailable agent. Between
+//! attempts it counts as delayed, so a purge or a length limit does not apply to it. While the server blocks
+//! publishers, the gateway holds the reply and sends it afterwards. Any other reply that is refused or has no
+//! recipient is dropped with a warning.
 
 use std::time::Duration;
 

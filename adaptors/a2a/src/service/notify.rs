@@ -1,6 +1,9 @@
 //! Delivers push notifications in order and at least once.
 //!
 //! The position of each configuration is stored with its task, so delivery resumes after a restart.
+//!
+//! A notification that gets no response, or the status 408, 425, 429 or 5xx, is attempted 8 times over about
+//! 2 minutes.
 
 use std::sync::Arc;
 

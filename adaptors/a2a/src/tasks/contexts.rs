@@ -1,5 +1,8 @@
 //! Who has tasks in each context of an agent. An agent may keep a conversation per context, and need not
 //! know its callers.
+//!
+//! A context is refused if only other users have tasks in it. It is forgotten with its last task, after
+//! `keep_s`, or after `dedup_s` if the agent answered with a message or an error.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,8 @@
 //! Opens the source and the target of a route, and declares the queues that they lack.
+//!
+//! A missing queue is declared even if a topic of that name was created on first use. On a remote framegate,
+//! that topic still takes the messages if the user may not declare the queue, or from the queue's deletion
+//! until the relay reconnects.
 
 use bytes::BytesMut;
 use framegate_broker::routes::relay::{Dialer, Location, Relay, Source};

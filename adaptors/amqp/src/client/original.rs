@@ -1,4 +1,8 @@
 //! Keeps the values that a target would refuse or act on, as `x-original-` headers.
+//!
+//! These are `user-id`, `CC`, `BCC`, `reply-to` and `expiration`. A routing key that is not UTF-8 gets `?`
+//! for each invalid byte in a queue of this server, and `x-original-routing-key` has the original. A relay
+//! cannot tell an `x-death` that a publisher copied from the broker's own, and continues its counts.
 
 use bytes::BytesMut;
 use framegate_broker::InternalQueue;

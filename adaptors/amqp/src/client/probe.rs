@@ -3,6 +3,11 @@
 //! A broker counts each message that a lost connection held against its queue's delivery limit, and AMQP cannot
 //! ask whether a target has space. A route that has lost its source while blocked therefore retries the probe,
 //! and consumes again only after the target has confirmed it.
+//!
+//! RabbitMQ ends the connection of a blocked relay after 30 seconds if more than 8 MiB wait. It renews a
+//! quorum queue only for a consumer, so that queue can expire while the relay retries its probe. A refused
+//! message above 64 MiB is not stored, so every restart counts against its limit. Deleting the route discards
+//! the probe.
 
 use std::collections::BTreeSet;
 

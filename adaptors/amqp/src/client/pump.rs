@@ -2,6 +2,32 @@
 //!
 //! Properties and bodies are copied without being converted. Deliveries, publishes, confirms and
 //! acknowledgements overlap, up to the route's prefetch.
+//!
+//! # Order and retries
+//!
+//! First arrivals keep their order, except for messages that the target refused or that a half-open
+//! connection held. A source broker that crashes repeats the messages whose acknowledgements it had not
+//! written.
+//!
+//! A full queue of this server refuses a message even with `drop-head`, unless the route has a `to_key` or
+//! targets an exchange. A retry can leave copies in a topic engine, and in a remote broker's other bound
+//! queues or `reject-publish-dlx` target. The delay between retries therefore grows to 30 seconds, or to 10
+//! minutes for a remote exchange. It is at most half of the time that the route has been blocked.
+//!
+//! A relay waits for bindings for one minute after its target exchange, vhost or permission was missing, or
+//! after a queue that blocked it was unbound or deleted. Meanwhile it sends one message at a time, and
+//! retries an unroutable one. It also takes one message at a time after a connection to the source has failed
+//! before its first acknowledgement or, with `until_empty`, at any time. A restart restores the full
+//! prefetch.
+//!
+//! # Limits
+//!
+//! A relay takes no message above 512 MiB, and pauses reading at 8 MiB. It holds about 9 MiB plus a few
+//! copies of its largest message, outside the memory budget of clients. Properties above the target's frame
+//! limit, or above 1 MiB, block the route.
+//!
+//! With `until_empty`, a source that has other consumers counts as empty after 35 seconds. With
+//! `only_existing`, up to a prefetch of later messages return to the source as redelivered.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};

@@ -2,6 +2,24 @@
 //!
 //! `routes` is the table of endpoints. A request whose path names a vhost runs on that vhost's shard, so its
 //! handler can use the broker directly. Handlers without a vhost gather their rows from all shards.
+//!
+//! # Minor differences from RabbitMQ
+//!
+//! - Exchanges and channels have no message statistics. `churn_rates` has only counters, which restart with a
+//!   shard and include the server's own connections. A user's limits apply per shard.
+//! - Users and vhosts of the configuration file cannot be deleted, nor their permissions changed.
+//! - A queue's `arguments` are those of its first declaration, and a consumer's show only `x-priority`.
+//!   `consumer_timeout` is 0 on other protocols.
+//! - A queue's `memory` is the stored size of its messages. A node's `mem_used` is its resident memory, but
+//!   `mem_limit` applies to the message indexes.
+//! - A quorum queue has one member. A delivery limit above 65,534, such as NServiceBus sets, is never
+//!   reached.
+//! - An Argon2 password is shown as an empty `password_hash`. Writing that back with `hashing_algorithm`
+//!   keeps the password, and without it removes the password.
+//! - `aliveness-test` publishes no message, and feature flags are always enabled.
+//! - Another connection's exclusive queue cannot be purged or deleted. `tracing: true`, unknown message
+//!   properties and requests from other browser origins are refused.
+//! - `use_regex` supports neither look-around nor back-references.
 
 mod bindings;
 mod connections;

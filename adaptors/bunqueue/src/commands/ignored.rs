@@ -1,5 +1,9 @@
 //! Warnings about job options that are accepted for compatibility but have no effect. bunqueue ignores them
 //! too.
+//!
+//! They are `keepLogs`, `sizeLimit`, `debounceId`, `debounceTtl`, `repeat.immediately` and `repeat.jobId`,
+//! and options that lack their companion, such as `dedup` without `uniqueKey` or `groupMaxSize` without
+//! `groupId`.
 
 use framegate_adaptor_api::ServerState;
 

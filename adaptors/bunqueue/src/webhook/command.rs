@@ -1,4 +1,7 @@
 //! Parses the webhook commands and encodes their replies.
+//!
+//! A JWT, or one of several tokens of a name, manages a webhook without a queue only if it may read every
+//! queue, or exactly the queues of the token that added the webhook.
 
 use framegate_adaptor_api::{Outbound, now_ms};
 use uuid::Uuid;

@@ -3,6 +3,10 @@
 //! `REQUEST_TO_SERVER` publishes an event with `emcorrelationid` and with a `replyto` queue of this
 //! connection, so a consumer on any protocol can reply. `RESPONSE_TO_SERVER` replies only to a request that
 //! was pushed to the same connection.
+//!
+//! A reply without `replyto` answers the oldest pushed request with its correlation id, preferably in its
+//! topic. Without a correlation id, it answers the oldest request of its topic. Other replies are dropped
+//! with a warning.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,10 @@
 //! Remembers where the replies of HTTP clients must go.
+//!
+//! A reply that copies the request's `replyto` goes to no other address. Otherwise its correlation id selects
+//! among the last 10,000 requests in topics that the responder may read. The reply gets status 409 if several
+//! of them wait under the id, or if several callers have used the id in those topics within 5 minutes. JWTs,
+//! tokens that share a name, and callers of other protocols are told apart only by their topic and their
+//! name.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, Hash};

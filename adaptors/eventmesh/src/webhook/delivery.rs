@@ -1,4 +1,7 @@
 //! Configures the shared webhook worker with EventMesh's request formats and retry rules.
+//!
+//! A status other than 2xx, or a `retCode` of 2 or 5, is retried after 1 to 16 seconds. The statuses 410 and
+//! 415 dead-letter the event at once.
 
 use std::collections::BTreeMap;
 use std::error::Error;

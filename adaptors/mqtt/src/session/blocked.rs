@@ -1,6 +1,9 @@
 //! Keeps a client's publishes while an alarm blocks them, so that its other packets are still read.
 //!
 //! Its acknowledgements may be what ends the alarm, and its Keep Alive and will must keep working.
+//!
+//! Acknowledgements overtake the waiting publishes, so a client that forwards messages must acknowledge an
+//! input only after the `PUBACK` of its output.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -1,4 +1,15 @@
 //! Handles `CONNECT`: the login, the stored session and its QoS 2 state, and then `CONNACK`.
+//!
+//! A client that closed its connection while its `CONNECT` waited, for example for a stalled server, may have
+//! reconnected since. The old connection therefore takes over no session, receives no message and has no
+//! will, but its publishes are stored:
+//!
+//! - If it asked for a stored session, it gets no reply. Its QoS 1 messages are not retained, and its QoS 2
+//!   messages are left for the client to repeat.
+//! - It neither replaces nor acknowledges a retained message that a later connection of its client id has
+//!   changed, and it acknowledges no later publish.
+//! - If it waited for a frozen server, it counts as opened when the freeze began.
+//! - If its permissions contain `{client_id}`, it is closed instead, and publishes nothing.
 
 use framegate_adaptor_api::broker::{
     AMQ_TOPIC, KvEntry, Name, Reply, ResumedSession, SessionRequest, SessionSpec, Will,

@@ -2,6 +2,9 @@
 //!
 //! An id follows from the message's position in its queue, so a repeat has the same one without
 //! anything being stored. At `PUBREC`, one block removes the message and stores its id.
+//!
+//! After a crash, as many messages count as sent as the client could have had in flight. A repeated message
+//! of a shared subscription keeps its id, unless that id collided with another message's.
 
 use std::collections::BTreeMap;
 

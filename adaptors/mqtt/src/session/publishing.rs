@@ -2,6 +2,12 @@
 //!
 //! A stored session writes the id of a QoS 2 message in the block that stores the message, so a repeat is
 //! recognized after any crash.
+//!
+//! A QoS 2 message is new if its topic, its payload length or its first 16 KiB differ from those of the
+//! message that an earlier connection left unreleased under the same packet id.
+//!
+//! With a topic engine, a refused message may still arrive, a crash can duplicate a QoS 2 message, and later
+//! messages can overtake a will.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
 //! Tracks the commands in progress. A receipt covers all earlier commands, so they finish in order.
+//!
+//! No command runs behind a failed `SEND` or `COMMIT`. After a topic engine's refusal, that is only certain
+//! for acknowledgements.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,8 @@
 //! Authorizes the definitions of routes, and the operations of routes and moves.
+//!
+//! A route needs `read` on its source, `write` on its target and `configure` on both, each in its own vhost.
+//! A topic pattern needs `read` on `amq.topic` instead, and an exchange needs no `configure`. A topic
+//! permission on `amq.topic` must allow every key that the route could carry.
 
 use super::Authorized;
 use super::forwarding::Forwarding;

@@ -1,4 +1,6 @@
 //! Detects cycles of routes, bindings and dead-letter exchanges.
+//!
+//! Cycles of relays are refused only among the unfinished routes of one vhost, without examining bindings.
 
 use std::collections::VecDeque;
 

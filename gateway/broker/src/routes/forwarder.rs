@@ -2,6 +2,10 @@
 //!
 //! A route from a topic reads from its *backlog*, an internal queue bound to the pattern. After deletion,
 //! such a route is *draining*: it forwards the remaining backlog and then removes itself.
+//!
+//! The publisher's confirm does not wait for the route. An error in evaluating the filter counts as a
+//! mismatch. A message stays in its source once it has expired or overflowed in one queue 16 times more often
+//! than it was rejected or moved, which ends a loop of routes and dead letters.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -1,4 +1,14 @@
 //! The task of one relay: a route that a [`RelayPlugin`] runs as a client of both ends.
+//!
+//! - On this server, a relay connects as the user `routes` and counts against the vhost's connection limit.
+//! - Vhosts are found by name. A relay is blocked while its other vhost is missing, and resumes in a new one
+//!   of that name.
+//! - A relay from a topic or exchange outside its vhost binds a durable queue there, which it drains and
+//!   deletes when the route is deleted. If a configured route gets another source or key, the old queue stays
+//!   bound until the new one is, so a message may arrive twice.
+//! - After a forced deletion or the deletion of the route's vhost, that queue remains if its source cannot be
+//!   reached, and a warning names it. For a deleted vhost, the server retries for about a minute, but not
+//!   after a restart.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -2,6 +2,15 @@
 //!
 //! The server moves each queue with a route that stops at an empty source. The routes are durable and have
 //! fixed names, so they outlive this command, and a second run takes them over.
+//!
+//! Up to 16 queues move at a time. The command gives up on a queue after two minutes without progress, or
+//! after 5 seconds if another single active consumer holds it. RabbitMQ counts quorum queues and streams
+//! every 5 seconds, so the final count waits for that. A restart of framegate can hide some messages from the
+//! count of moved ones.
+//!
+//! If either server is killed, up to 1,000 messages per queue arrive twice. A killed RabbitMQ repeats up to
+//! 2,047 more from a classic queue, which buffers that many acknowledgements. RabbitMQ hides `BCC` keys, so
+//! they are not moved.
 
 mod dead_letters;
 mod shovels;

@@ -1,4 +1,8 @@
 //! Translates the values that RabbitMQ's definitions spell differently, or that its export distorts.
+//!
+//! In the arguments of headers bindings, binary values are restored and `"undefined"` becomes void. Each
+//! float gets a warning, because RabbitMQ exports the decimal 1.5 as 1.15. Timestamps, and byte arrays that
+//! are valid UTF-8, look like integers and strings, so their bindings stop matching without a warning.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,8 @@
 //! Imports the files that the server reads at startup, as one document.
+//!
+//! A directory's files are read in the order of their names, without hidden files and subdirectories.
+//! Clients, health probes and routes wait for the import. In a cluster, each server waits up to 5 minutes for
+//! the shards to have owners, and abandons the import of unchanged files after 10 seconds.
 
 use framegate_management::{Caller, DefinitionsImporter, Error};
 use serde_json::{Map, Value};

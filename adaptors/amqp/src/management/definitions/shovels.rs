@@ -1,4 +1,13 @@
 //! Imports dynamic shovels as routes. Their URIs contain passwords, so no message quotes one.
+//!
+//! The route always waits for confirms, always reconnects, and does not route by `CC`. It uses the first URI
+//! of a list, and a URI without a host means this server. `src-delete-after: queue-length` becomes
+//! `until_empty` with `only_existing`, and every import runs such a shovel again once it has finished. Queue
+//! arguments, forward headers and publish properties only cause warnings.
+//!
+//! A shovel is skipped with a warning if it uses AMQP 1.0, a URI with a user but no host, an unknown URI
+//! parameter or a numeric `src-delete-after`. It is also skipped if it names a stream of its vhost, closes a
+//! cycle, names no destination for a queue, or needs permissions that the importing user lacks.
 
 use std::collections::HashSet;
 

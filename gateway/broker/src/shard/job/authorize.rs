@@ -3,6 +3,14 @@
 //! Job ids, schedule names and worker ids are shared by all users of a vhost. Permissions are therefore
 //! checked on the queue of the stored object that a name resolves to, as well as on the queue that the
 //! request names.
+//!
+//! - Naming a dependency or a child needs read or write permission on its queue. Replacing a job's data, or
+//!   changing a message of another protocol, needs both.
+//! - A child's failure affects a parent in another queue only if the parent lists the child, or was in that
+//!   queue when the child named it. After a move, the parent quotes the child's error only if both are in one
+//!   queue.
+//! - A finished or retried parent omits the result of a child in another queue that does not name its parent,
+//!   if the child was pushed in a later millisecond or the parent has changed its state 20 times.
 
 use std::collections::HashSet;
 use std::sync::Arc;

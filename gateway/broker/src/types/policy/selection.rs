@@ -1,4 +1,13 @@
 //! Selects the policies of an object, and combines them with the object's own arguments.
+//!
+//! A policy that was last written through RabbitMQ's API or an import is selected as in RabbitMQ 4.2: it
+//! skips a queue whose type does not support one of its keys. Any other policy matches regardless of its
+//! keys, and an export marks it with `framegate_lenient`.
+//!
+//! The `overflow` of an operator policy overrides that of a regular policy, but not a classic queue's own. A
+//! topic counts as a stream if it sets both retention limits, and `max-length` affects a stream only if the
+//! policy applies to `streams` or `topics`. Only operator policies apply to the queues of relays and of
+//! direct replies. Unlike in RabbitMQ, the latter count against `max-queues`, and a waiting reply can expire.
 
 use std::collections::BTreeMap;
 

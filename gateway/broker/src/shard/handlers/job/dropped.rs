@@ -1,5 +1,8 @@
 //! Children and dependencies that their queue drops or dead-letters, for example when they expire. They count
 //! as failed.
+//!
+//! Such a job cannot be retried, so its parent fails unless the child has a failure option. So does any job
+//! that lists it in `dependsOn`. A parent that does not wait for it is unaffected.
 
 use std::mem;
 

@@ -2,6 +2,10 @@
 //!
 //! A job's *links* name its parent, children and dependencies. A suspended job waits in the archive, the
 //! vhost's hidden job queue, until every link that it awaits is resolved.
+//!
+//! A child that is cancelled, drained, or removed by `removeOnFail` alone leaves its parent waiting, until a
+//! new job with the child's id completes. A parent keeps the results of its removed children until it
+//! completes or enters the dead-letter queue.
 
 use super::events::notify_if_children_done;
 use super::queues::ensure_archive;

@@ -1,4 +1,8 @@
 //! Turns messages that other protocols published into jobs.
+//!
+//! A queue that another protocol declared becomes a job queue with the first push or job setting, or with the
+//! first pull by a user who may write to it or configure it. All its consumers then receive messages in job
+//! order, and the queue's maximum priority no longer caps their priority.
 
 use framegate_frame::{Frame, Limits};
 

@@ -1,6 +1,10 @@
 //! Finds, creates and cleans up job queues and the archive queue.
 //!
 //! The *archive* is a hidden queue in each vhost that stores finished jobs and jobs that wait for others.
+//!
+//! An obliterated queue is kept, because other protocols may use it. At `limits.queues_max`, a user who may
+//! configure it reclaims it, which is logged. A later message or declaration prevents that. So do consumers,
+//! bindings, settings, and the schedules and routes of its shard.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,14 @@
 //! a consumer's reply is stored as the result of a job.
 //!
 //! A job is either *pushed* with a job request, or published as a plain message (`is_passing`).
+//!
+//! The reply is written atomically with the ack. No reply is sent after a stall or a timeout, without a
+//! result, or if the worker may not write to the address. The job is settled even if its reply has no
+//! recipient or meets a full queue, so that one caller cannot stop a worker. The log warns if a queue or an
+//! existing topic refuses the reply.
+//!
+//! A consumer's reply that arrives after its ack is seen only by a later query for the result. A restart
+//! invalidates the reply addresses of jobs.
 
 use framegate_frame::{Frame, FrameKind, Limits, names};
 use framegate_storage::Lsn;

@@ -1,6 +1,10 @@
 //! Stalled jobs, whose lock expired or whose worker stopped sending heartbeats.
 //!
 //! Missed heartbeats never stall a locked job, so a job cannot run twice while its lock is valid.
+//!
+//! After a graceful stop or a handover, a worker keeps the jobs that it pulled. After a crash, it keeps only
+//! the locked ones. Consumers of other protocols never stall. At a stop, they get half of the grace period to
+//! settle their jobs.
 
 use super::events::{emit, notify};
 use super::fail::{fail_permanently, requeue_with_backoff};

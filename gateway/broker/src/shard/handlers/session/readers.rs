@@ -3,6 +3,9 @@
 //! A *reader* stands for the members that have one read filter. A group with several readers keeps the newest
 //! messages of each, as that reader's own session would. It drops a message only if no reader keeps it, so a backlog
 //! never displaces what its reader may not read.
+//!
+//! The excess is dropped in batches. Beyond 63 different read filters, further members share the limit of an
+//! unrestricted reader.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,11 @@
 //! Queues the retained messages of a new subscription, at the pace of its session.
 //!
 //! A replay adds references to their frames, so it reads no body. A durable session stores its position.
+//!
+//! After a restart, the replay may repeat a transient message. Unsent retained messages take at most half of
+//! the session's queue. A key's retained message precedes its live ones, for up to 65,536 such keys on a
+//! shard and until a restart. It is sent later instead if the queue is half full or drops it, or if it is not
+//! written yet.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! Each is an entry of the key-value store. It is separate from a topic's last event, because publishers choose and
 //! clear it, it outlives the topic's retention, and it needs no topic.
+//!
+//! It is durable even if the message is transient, and outlives its publisher's permission. If the budget of
+//! retained messages is used up, or a bound queue rejects the message, the whole publish is refused.
 
 use std::sync::Arc;
 

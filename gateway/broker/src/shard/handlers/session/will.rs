@@ -1,4 +1,8 @@
 //! Stores and publishes the wills of sessions.
+//!
+//! After a crash, the wills of the clients that were connected are published, unless their sessions resume
+//! within the will's delay. A full queue that rejects publishes misses a will, while its other targets
+//! receive it.
 
 use framegate_storage::BodyRef;
 
