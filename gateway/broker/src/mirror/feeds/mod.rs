@@ -7,8 +7,8 @@
 //! Each subscription on the mirror has a *seat* at the owner, which costs nothing per event. The seat finds the
 //! start, counts as a subscriber, is listed as present, and reads the pages of a replay.
 //!
-//! Feeding the mirror through NATS subjects would need the same three mechanisms again. Feeding it from the log
-//! would miss the events that no topic retains.
+//! Feeding the mirror through NATS subjects would need a second implementation of replays and loss notices.
+//! Feeding it from the log would miss the events that no topic retains.
 
 mod local;
 mod messages;
