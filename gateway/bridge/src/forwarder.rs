@@ -1,6 +1,9 @@
 //! Sends the messages of an engine's outbound queue, at least once.
 //!
 //! The outbound queue holds messages that have no publisher to wait for the engine, such as dead letters.
+//!
+//! A message that the engine can never store moves to the poison topic, with the attributes `unsenttopic` and
+//! `unsentreason`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! An offset does not identify a record: after a truncation, or in a topic that was created again, it holds
 //! another one. Comparing checksums shows up to which offset the engine's log is still the one that was read.
+//!
+//! After a truncation of more than 512 records, or of more than 64 after a restart, some surviving records are
+//! delivered again. A change can go unnoticed at an offset that another gateway committed with `read = "shared"`.
 
 use std::ops::Range;
 

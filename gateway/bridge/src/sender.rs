@@ -1,4 +1,14 @@
 //! Encodes messages and sends them to the engine, creating their topics if necessary.
+//!
+//! An invalid record fails only its own publisher. Each protocol reports a failure in its own way:
+//!
+//! | Protocol | Engine unavailable | Missing topic | Too large | Invalid name or message |
+//! |---|---|---|---|---|
+//! | HTTP | 503 with `Retry-After` | 404 | 413 | 400 |
+//! | WebSocket | `engine_unavailable` | `not_found` | `too_large` | `bad_request` |
+//! | MessageX | `INTERNAL_ERROR` | `QUEUE_NOT_FOUND` | `MESSAGE_TOO_LARGE` | `VALIDATION_ERROR` |
+//!
+//! AMQP answers every failure with `basic.nack`. Without confirms, the message is dropped, logged and counted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;

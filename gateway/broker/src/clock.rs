@@ -2,6 +2,16 @@
 //!
 //! Deadlines are stored as broker time, so TTLs, delays and intervals keep their length when the system clock
 //! is set. Calendar times, such as those of cron patterns, are converted with the current `ClockOffset`.
+//!
+//! Only steps of a second or more are removed. New absolute times from clients are compared with the system clock, and
+//! the timestamps of messages and jobs include the offset.
+//!
+//! A restart removes a negative offset, and messages and jobs keep their age and remaining time. If the system clock is
+//! earlier than the log at startup, broker time continues from the last write. That positive offset shrinks only while
+//! the server is stopped. A new owner whose clock is ahead of NATS and the log starts with a negative offset.
+//!
+//! A cron occurrence that a forward step skips runs once. A backward step repeats none if it is shorter than both the
+//! pattern's period and three hours.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,7 @@
 //! The open-file limit and the ports file.
+//!
+//! Storage takes 64 descriptors per shard, and webhook and agent calls take an eighth of the limit. Clients get the
+//! rest, and in a cluster each needs two. A configured `limits.connections_max` that does not fit is lowered.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

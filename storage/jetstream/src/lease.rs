@@ -1,4 +1,7 @@
 //! The owner's view of its lease, which can be read without a lock.
+//!
+//! The lease relies on the monotonic clock, which may stop in a suspended virtual machine. The fencing of writes does
+//! not rely on it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};

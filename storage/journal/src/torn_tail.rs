@@ -6,6 +6,9 @@
 //!
 //! A recycled segment may contain stale batches after its data. The search ignores them because their
 //! checksums were seeded with a different salt.
+//!
+//! After a crash, two faults look like a torn tail: a newest segment that was truncated exactly between two writes, and
+//! a missing newest segment that was too new to be listed in `MANIFEST`.
 
 use std::io;
 

@@ -1,4 +1,7 @@
 //! Converts a record's key and headers to and from message properties. Each is `name 0x01 value 0x02`.
+//!
+//! The key and the headers of a record may take 32,000 bytes. System properties other than `TAGS` are refused on
+//! sending and hidden on reading.
 
 use std::io::Write;
 

@@ -1,4 +1,16 @@
 //! What a client is told before the server closes its connection.
+//!
+//! | Client | Closed by an operator | Access revoked or expired |
+//! |---|---|---|
+//! | AMQP | `connection.close` with 320 | The same |
+//! | MessageX | `SERVER_SHUTDOWN` | `UNAUTHORIZED` |
+//! | bunqueue | The error `Connection closed: ...` | The same |
+//! | EventMesh over TCP | `SERVER_GOODBYE_REQUEST` | The same |
+//! | WebSocket | Close code 1008 | 4401 on `/v1/ws`, otherwise 1008 |
+//! | Event stream | The closing message `closed` | `revoked` or `token_expired` |
+//! | Long poll | 503 | 401, or 403 in A2A |
+//!
+//! The long polls of bunqueue answer `"ok": false` instead.
 
 use framegate_broker::{Broker, BrokerError};
 use framegate_storage::StoreError;

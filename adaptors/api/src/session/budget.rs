@@ -3,6 +3,13 @@
 //! Input that is still arriving or waits for the broker takes a [`Reservation`], and its sender waits while
 //! the budget is exhausted. Memory that only its client can release, such as an open transaction, takes a
 //! [`Hold`], which is refused instead.
+//!
+//! A connection or request that holds at most 32 KiB is always served, so logins, acknowledgements and small messages
+//! continue. Holds may take half of the budget. One connection at a time may exceed the budget to finish its messages,
+//! by half and at least by 128 MiB. A TCP connection that needs more is closed after 5 s, and any connection that waits
+//! is closed after 60 s without progress.
+//!
+//! Like a socket's buffer, the window of each HTTP/2 request lies outside the budget.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

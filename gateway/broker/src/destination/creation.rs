@@ -1,6 +1,9 @@
 //! Who may create a queue or topic by using it.
 //!
 //! Only the shard knows whether the object is missing when a request runs, so it asks these questions.
+//!
+//! A user with only `read` may create a topic or job queue while the vhost has fewer than half of those that its limit
+//! allows. A reply queue needs some `write` permission.
 
 use crate::AMQ_TOPIC;
 use crate::types::arguments::{DEAD_LETTERS_TO_QUEUE, NO_TOPIC_EVENTS, POLICY_EXEMPT};

@@ -3,6 +3,33 @@
 //! A queue that has a dead-letter exchange but no dead-letter key *forwards* the keys of its messages. So do
 //! a delayed exchange, and a relay without a key of its own. A stored message has no principal, so a key is checked
 //! when a user chooses it, or opens a way into such a queue.
+//!
+//! Unless a user's topic permission on an exchange allows every key, these rules apply:
+//!
+//! - The user cannot forward arbitrary keys into the exchange, directly or indirectly. That excludes an exchange
+//!   binding, an alternate exchange and dead-lettering without a fixed key, also in a policy. Its routes to a queue in
+//!   another vhost need `to_key`.
+//! - If another user's queue or policy forwards into the exchange, the user may publish to that queue only with allowed
+//!   keys, and bind or route to it only from that exchange. It may move no messages into it, and change no policies.
+//! - The key of a job or an A2A request is the name of its queue. A queue that the user declares with a dead-letter
+//!   exchange but no key is checked with its name, and with the dead-letter keys of matching policies.
+//! - A message with `CC` or `BCC` keys that may reach the default exchange needs all its keys allowed on `amq.topic`.
+//!
+//! The check follows bindings, delayed exchanges, streams, routes, and relays without `to_key`. Where it cannot know a
+//! message's way, it assumes the following:
+//!
+//! - Every binding of a headers or consistent-hash exchange matches.
+//! - Dead letters and delayed messages take every alternate exchange on their way, even one that a policy would give to
+//!   a missing exchange.
+//! - A queue that a route or the default exchange finds by name exists, and dead-letters as its policy says.
+//! - A relay takes every such message that reaches its source exchange by name.
+//!
+//! The check does not follow relays with a URL, nor the bindings and routes of another shard. As in RabbitMQ, another
+//! user's exchange binding or alternate exchange passes any key into an exchange other than `amq.topic`. Existing
+//! bindings, routes and messages are not checked again when another user opens a way.
+//!
+//! These checks prevent mistakes among services that cooperate, and are not meant to be extended. Parties that distrust
+//! each other need separate vhosts.
 
 use std::collections::BTreeSet;
 use std::slice;

@@ -3,6 +3,9 @@
 //! There is an outage while the fence is closed or the broker is stopping, while the store makes no progress
 //! (which includes a full disk), and while the shard does not run, as in a frozen process.
 //! *Service time* is time without the outages.
+//!
+//! Sessions and wills keep their remaining service time through a takeover. The other timers that use it start again,
+//! except that the lease of a poll ends.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

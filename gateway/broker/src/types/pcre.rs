@@ -2,6 +2,8 @@
 //!
 //! The dialects share much syntax that has different meanings, so no text is copied unread. Each supported
 //! construct is rewritten without flags. A few rare ones leave the whole pattern as it is, and any other is refused.
+//!
+//! Unlike in RabbitMQ, a pattern matches characters instead of bytes, and `$` does not ignore a final line feed.
 
 use std::fmt::Write as _;
 

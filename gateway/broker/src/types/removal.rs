@@ -1,4 +1,7 @@
 //! Message accounting: every stored copy of a message is counted when it is added and when it is removed.
+//!
+//! The additions minus the removals are the number of stored copies. A job with `removeOnComplete` counts as `acked`,
+//! and one with `removeOnFail` as `rejected`. A backlog that is discarded with its route counts as `queue_deleted`.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

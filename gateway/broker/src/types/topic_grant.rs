@@ -1,4 +1,10 @@
 //! Topic permissions: restrictions on the routing keys that a user may use with an exchange.
+//!
+//! On `amq.topic`, `{username}` is always one word, so that the topics of `ann.lee` do not lie within those of `ann`.
+//! Each `.` of the name becomes `/`, and `/`, `*`, `#` and `~` become `~2F`, `~2A`, `~23` and `~7E`. Other exchanges
+//! use the name unchanged, as RabbitMQ always does.
+//!
+//! Unlike in RabbitMQ, a topic permission on `amq.topic` also covers streams.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,10 @@
 //! Password hashes: Argon2id, and the salted digests that RabbitMQ exports.
+//!
+//! The server remembers a digest of each verified password, so HTTP Basic costs one hash rather than one per request. A
+//! failed login takes as long as a hash, which hides whether the user exists.
+//!
+//! RabbitMQ cannot verify Argon2, and imports such a user without a password. An export keeps the hash in
+//! `framegate_password_hash`, from which framegate restores it.
 
 use std::fmt;
 

@@ -1,6 +1,10 @@
 //! Keeps relays from acknowledging between the capture of the first shard and that of the last.
 //!
 //! A message could otherwise reach its target after that was captured, and leave its source before that is.
+//!
+//! A message that moves between shards may therefore be restored twice, but is never missed. A backup that fails during
+//! the capture stalls the relays for up to 60 s. A client of the admin API gets the same guarantee if it requests the
+//! shards in order, within 60 s, and with the same unique number as `?set=`.
 
 use std::future::ready;
 use std::ops::Range;

@@ -1,4 +1,8 @@
 //! The admin route that streams the backup of one shard.
+//!
+//! At most four backups read a shard at once, and its disk space is not reclaimed meanwhile. The server ends a download
+//! that accepts less than 256 KiB in 60 s. A backup fails if its shard stops or moves, if a stored body cannot be read,
+//! or after 30 s on a full disk.
 
 use std::io;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Detects dead HTTP/2 peers. hyper sends the pings, but its fixed timeout would also close a slow reader, which
 //! finds a ping only behind the output in the socket buffers.
+//!
+//! A connection is closed after about 100 s without input or an answer to a ping. A peer with unread output gets up to
+//! 128 s more, or 15 minutes if it consumes with automatic acks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Admits subscribers: the event streams, WebSockets and long polls, which occupy a connection for long.
+//!
+//! Subscribers leave a tenth of `limits.connections_max` to publishers, health checks and operators. This reserve is
+//! between 8 and 4,096 connections, and never more than half. A WebSocket counts even if it only publishes.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;

@@ -1,4 +1,7 @@
 //! TLS termination for a listener: loads its certificates and limits the duration and number of handshakes.
+//!
+//! A listener that requires client certificates resumes no sessions, so that every new connection has its certificate
+//! verified.
 
 use std::fmt::Display;
 use std::io;

@@ -1,4 +1,12 @@
 //! The names of RabbitMQ's Prometheus plugin that its dashboards and alert rules use.
+//!
+//! Some values differ from RabbitMQ's:
+//!
+//! - Streams and topics count only in the total of published messages.
+//! - Connections include all protocols and the server's own, but not HTTP requests.
+//! - A redelivery is counted when the message is requeued, and unroutable messages include returned ones.
+//! - The memory limit is the resident memory plus what the index may still use.
+//! - `/metrics/per-object` and `/metrics/detailed` ignore the parameters `family` and `vhost`.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;

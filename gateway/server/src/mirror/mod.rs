@@ -2,6 +2,13 @@
 //!
 //! A mirror starts with its first client and outlives the shard's owners. It ends when the node stops, when it has
 //! been unable to serve its clients for as long as a new client would wait, or when an owner cannot feed it.
+//!
+//! Presence, connection lists, limits and closing cover all gateways, except just after a takeover or a broken link.
+//! Clients that were already admitted then stay, so a connection limit can be exceeded until they leave.
+//!
+//! A gateway acknowledges a message for its own consumers with automatic acks as it passes the message on, so a failure
+//! can repeat the message. A WebSocket's other operations go to the owner, and fail with `interrupted` if a takeover
+//! leaves them unanswered.
 
 mod channels;
 mod clients;

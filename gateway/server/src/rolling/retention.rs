@@ -1,6 +1,9 @@
 //! The settings that limit how long or how much a node stores.
 //!
 //! The limits of single queues, topics and jobs are not among them, because those are stored in the log.
+//!
+//! They are the `topic_*` keys of `[limits]`, and those that plugins report. Once a node that keeps more has owned a
+//! shard, the others do not claim it. A node that starts while no other runs applies its own retention.
 
 use std::collections::BTreeMap;
 

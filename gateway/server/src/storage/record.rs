@@ -1,5 +1,14 @@
 //! The record of the shards that have existed, which is kept outside their logs: in the file `SHARDS` of the
 //! data directory, or in a stream of its own.
+//!
+//! Each shard has a random *generation*, which backups and migrations preserve. The record is JSON, in which a `null`
+//! generation matches any:
+//!
+//! ```text
+//! {"format":1,"shards":{"0":"8ae6869976667d49","1":"a75d761b4822b397"}}
+//! ```
+//!
+//! If there is no room for the record, the server logs a warning and starts with fewer checks.
 
 use std::collections::BTreeMap;
 use std::fmt;

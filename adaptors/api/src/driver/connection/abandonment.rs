@@ -3,6 +3,12 @@
 //! Its publishes are still stored, but it must not take a session from its successor or consume. Before those
 //! steps, the driver looks for the end of its input: in the socket, and in the answer of a gateway that forwards it.
 //! Without a recent stall, a peer whose input ends has only finished sending, and is served.
+//!
+//! Such a peer's consumers and polls also delete no durable auto-delete queue, and count against no delivery limit.
+//! Requests that still wait behind earlier ones 5 s after the close are dropped, with the warning `input dropped`.
+//!
+//! The check does not cover requests that have already started. It can also miss a close that is delayed by more input
+//! than the socket's receive buffer holds.
 
 use std::task::Context;
 

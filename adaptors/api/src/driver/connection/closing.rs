@@ -1,4 +1,14 @@
 //! The ways in which a connection closes.
+//!
+//! A consumer with automatic acks still receives the messages that were acknowledged before the close. They precede an
+//! error, a heartbeat timeout and the reply to its own close. The socket stays open for up to 17 minutes for this, and
+//! its input is ignored. The consumer can still lose those messages in these cases:
+//!
+//! - It blocks writes for 30 s. Its kernel may accept more only after it has read about 128 KiB, so it must read at
+//!   least 5 KiB/s.
+//! - It reads less than 32 KiB/s and sends nothing, either during a stop, after the end of an HTTP response, or through
+//!   another gateway.
+//! - It has not made room for them in the socket's buffer 17 minutes after an operator's close or a revocation.
 
 use std::io;
 use std::task::{Context, Poll};

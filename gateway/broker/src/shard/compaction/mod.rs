@@ -3,6 +3,9 @@
 //! The shard freezes its state, and a background thread writes the snapshot and releases unused segments.
 //! The store deletes a released segment once it precedes the older of its two snapshots. Mostly unused
 //! segments are emptied by relocating their live bodies to the end of the log.
+//!
+//! Relocation starts when the log exceeds twice its live data plus two segments, or when a quota blocks publishers. It
+//! never rewrites more than was published.
 
 mod relocation;
 mod snapshot;

@@ -1,6 +1,13 @@
 //! Keeps the growth that no publisher waits for within the store's quota.
 //!
 //! A full store cannot even log a removal, so new definitions are refused and copies are postponed before that.
+//!
+//! Publishers must leave a reserve of `limits.disk_free_min_bytes`, which is at least 512 bytes per queued message or
+//! job and at most half of the quota. Once half of that reserve is used, new sessions, wills, job data and definitions
+//! are refused. Schedules wait, as do routed, delayed and dead-lettered messages that need more space.
+//!
+//! Returning sessions still connect. Their wills, and the dead letters of a deleted queue, stay in memory if they do
+//! not fit, so a change of owner loses them.
 
 use super::Shard;
 use crate::routing::Targets;

@@ -4,6 +4,10 @@
 //!
 //! A message that stays is *skipped*: it is hidden from each *recipient* (a consumer, or the pulls of a
 //! connection) that refused it.
+//!
+//! Dead-lettering follows three attempts, with the reason `undeliverable`. The attempts count against a queue's
+//! delivery limit only if it has a dead-letter exchange, and end early instead of exceeding that limit. In a group, a
+//! skipped event counts as lag, and later events are delivered until 65,536 skipped ones have accumulated.
 
 use super::{Shard, dead_letter, group, job, reply_copy, settle};
 use crate::record::SeqSet;

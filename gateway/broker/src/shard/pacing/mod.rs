@@ -4,6 +4,9 @@
 //! connection stops reading once all of its slots are kept. No message is delayed after it was accepted.
 //!
 //! [`controller`] decides whether a queue is paced, and [`pacer`] for how long each slot is kept.
+//!
+//! One overloaded queue therefore slows the whole connection. Connections that also have a consumer are not paced, nor
+//! are HTTP requests, transactions and job commands.
 
 mod controller;
 mod pacer;

@@ -1,4 +1,8 @@
 //! Tracks the JWT users who own webhooks, so that a node can fetch their tokens from other gateways.
+//!
+//! The tokens of one subject are one owner. Its webhooks are suspended within 5 s after its last token expires, and
+//! resume within 5 s after its next login. A node remembers 10,000 such users and four logins of each, until it
+//! restarts. Newer tokens with fewer scopes can therefore suspend a webhook.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -2,6 +2,12 @@
 //!
 //! framegate's are `ACCESS:vhost:VHOST` and `ACCESS:KIND:NAME[@VHOST]`, and RabbitMQ's are
 //! `ACCESS:VHOST/NAME[/KEY]`.
+//!
+//! framegate's topic scope is a permission on names, not on routing keys. If an exchange or queue that the token may
+//! write to forwards into `amq.topic`, every key passes.
+//!
+//! RabbitMQ's `KEY` restricts every matching exchange except the default one, `amq.direct`, `amq.fanout`, `amq.headers`
+//! and `amq.match`. Its `{vhost}` and partial wildcards select at most 128 of the vhosts that exist at the login.
 
 use framegate_broker::{Access, Kind, Name};
 use percent_encoding::percent_decode_str;

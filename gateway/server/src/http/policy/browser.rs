@@ -2,6 +2,9 @@
 //!
 //! Credentials in a request do not exempt it. Such a server has no secrets, and some protocols treat an
 //! unknown token as an anonymous login.
+//!
+//! Over plain HTTP, a page needs a referrer or `X-Requested-With` to take messages. A script can sometimes hide that it
+//! runs in a browser, so these checks are no substitute for credentials.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};

@@ -2,6 +2,10 @@
 //!
 //! Browsers attach cookies to requests of any page, and `SameSite` does not separate subdomains. The cookie
 //! therefore counts only if headers that scripts cannot set identify a trusted page.
+//!
+//! Any other credentials take precedence over the cookie. An expired cookie is refused even for a public topic. Two
+//! different values are refused too, because another subdomain may have planted one. A name that starts with `__Host-`
+//! prevents that. Over plain HTTP, a same-origin `GET` with `fetch` needs `X-Requested-With`.
 
 use axum::http::{HeaderMap, header};
 use framegate_adaptor_api::Secret;

@@ -1,4 +1,7 @@
 //! Determines the client's address, scheme, host and path prefix, from the connection or a trusted proxy.
+//!
+//! The client's address is the rightmost entry of `X-Forwarded-For` that is not a trusted proxy. An entry that is not
+//! an address, such as `unknown`, becomes 0.0.0.0, so that it never counts as local.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

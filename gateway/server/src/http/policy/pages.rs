@@ -1,6 +1,15 @@
 //! Applies the origin policy to the APIs for web pages: their default logins and their CORS headers.
 //!
 //! This runs outside the listener's limits, so that a page can also read the errors that they cause.
+//!
+//! Browsers add remembered passwords by themselves, so a page's token in the URL, a subprotocol or `hello` takes
+//! precedence. Images, and pages that are admitted only by default or by `*`, have limited use of a `Basic` login:
+//!
+//! - A WebSocket ignores it, and the page cannot embed a response.
+//! - An event stream neither creates a topic nor shows in presence.
+//! - A `POST`, or a request that takes messages, gets 403 unless it has a JSON body or the header `X-Requested-With`.
+//!
+//! A program counts as such a page if it sends `Accept-Language` and a browser's `User-Agent`.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! A trusted proxy must send a header, and no other peer may. If the header were optional, the clients of a
 //! proxy that omits it could send their own.
+//!
+//! A header that says `LOCAL`, as those of health checks do, gives the connection the proxy's address. So does a
+//! loopback client that a proxy on another machine reports, which therefore never counts as local.
 
 mod header;
 
