@@ -1,5 +1,5 @@
 //! Builds a binary outside the checkout from the packaged crates. It links the line protocol of
-//! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/reference/records.md,
+//! docs/guides/plugins.md, the other examples, the harness's plugin for the session store, the codec of docs/operations/engines.md,
 //! and a plugin of each release, which replace the bundled protocols of the same names.
 
 use std::collections::BTreeMap;
@@ -154,7 +154,7 @@ fn write_external_project(project: &Path, patch: &str) {
         };
         fs::write(project.join(path), format!("{others}{text}")).expect("write failed");
     }
-    let [(_, codec)] = &code_blocks("docs/reference/records.md", "file")[..] else {
+    let [(_, codec)] = &code_blocks("docs/operations/engines.md", "file")[..] else {
         panic!("expected one example")
     };
     write_crate(project, "marked", codec);

@@ -1,6 +1,6 @@
 //! The registry of wire codecs, which encode frames as the records of a topic engine.
 //!
-//! This module also re-exports the types that an implementation of [`WireCodec`] needs. `docs/reference/records.md` has
+//! This module also re-exports the types that an implementation of [`WireCodec`] needs. `docs/operations/engines.md` has
 //! a complete example.
 
 use std::borrow::Cow;

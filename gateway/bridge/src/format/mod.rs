@@ -1,4 +1,57 @@
-//! The mapping between the broker's messages and an engine's records. See `docs/reference/records.md`.
+//! The mapping between the broker's messages and an engine's records.
+//!
+//! # Layout
+//!
+//! The value is the output of the engine's codec, or the bare data in raw mode. The key is the lite name, or else
+//! `partitionkey`, `framegatekey`, `id` or a stream's `sid`. The lite topic `parent/lite` is stored in `parent`. A
+//! route keeps the key of a record that it reads, even a missing one.
+//!
+//! | Header | Content |
+//! |---|---|
+//! | `framegate-lite` | The lite name |
+//! | `framegate-private` | Protocol-specific data, such as AMQP properties, as `<adaptor>:<base64>` |
+//! | `framegate-envelope` | A URL query string of the fields below |
+//! | `framegate-signature` | The base64 HMAC-SHA256 of the topic, key, headers and value, followed by the publisher |
+//! | `framegate-attributes` | A URL query string of the attributes that fit nowhere else |
+//!
+//! The envelope has `priority`, `expires` (Unix ms), `dedup` (48 hex digits), `death` (the dead-letter history), `via`
+//! (`dead-letter`, `broker-event`, or `best-effort` for QoS 0) and `origin`. It also has a stream frame's `kind`, `seq`
+//! and `done`, and `copy` for each attribute that repeats a private header.
+//!
+//! A codec receives the event with `id`, `source` and `type` filled in, and with message headers as extensions.
+//! `cloudevents-json` writes attributes as strings, and keeps the exact bytes of the data, as `data_base64` if
+//! necessary. Stream frames become events of type `framegate.stream.request` and `framegate.stream.chunk`.
+//!
+//! Raw mode generates nothing, and can read every record. Headers are attributes, without a `ce_` prefix if there is a
+//! `ce_specversion`. `content-type` is `datacontenttype`, and the key is `partitionkey`.
+//!
+//! A frame has EventMesh's limits. The other formats allow 64 MiB of data and 1,000 attributes of 1 MiB each, or 8 MiB
+//! of attributes in total in raw mode. Protocol-specific data may take 512 KiB.
+//!
+//! # Attributes that describe a record
+//!
+//! Publishing an event with these attributes restores that part of the record that it was read from.
+//!
+//! | Attribute | Content |
+//! |---|---|
+//! | `framegatetimestamp` | The timestamp in Unix ms. Kafka therefore expires a routed record by its original age. |
+//! | `framegatekey` | The key, if no other attribute gives it |
+//! | `framegatenokey` | `empty` or `null`, for such a key. Only routes restore it. |
+//! | `framegatebase64` | The URL-encoded, comma-separated names of the attributes that hold base64 |
+//! | `framegatetombstone` | `true` for a null value. With CloudEvents headers, that is an event without data instead. |
+//!
+//! RocketMQ cannot store binary keys and headers, so there they stay base64. Its timestamp is the born time, or the
+//! property `framegate-timestamp`.
+//!
+//! # Reading
+//!
+//! Except in raw mode, a reader tries the configured codec, a frame, CloudEvents JSON and other fallback codecs, and
+//! then CloudEvents in binary mode. Each event gets the attributes `emmqpartition` and `emmqoffset`, and the id
+//! `<topic>/<partition>/<offset>` if it has none. Reserved attributes are removed, and protocol-specific data is
+//! dropped unless its adaptor's `PrivateFilterPlugin` accepts it.
+//!
+//! An undecodable record becomes an event of type `framegate.undecodable`. That event has the value, up to 64 MiB, and
+//! the attributes `topic`, `partition`, `offset` and `reason`.
 
 mod attributes;
 mod binary;
