@@ -1,4 +1,8 @@
 //! Warnings about options that are accepted but do not apply to the request that carries them.
+//!
+//! Examples are `from` on a queue, `filter` on history, and a malformed `emttl` or `expirytime`. The header
+//! `ce-datacontenttype`, a webhook's `User-Agent`, and the WebSocket members `since` in `subscribe` and `heartbeat`
+//! in `hello` are always ignored.
 
 use crate::codec::Codec;
 use crate::source::{Leased, Source};

@@ -1,4 +1,8 @@
 //! The JSON form of the users of a topic, and of their joins and leaves.
+//!
+//! A `sync` replaces the list with up to 1,000 users. It is sent at the start, and whenever a watcher has missed a
+//! change. Anonymous readers get only `userCount`. Presence is not stored, and its changes are not ordered with the
+//! topic's events.
 
 use framegate_broker::{Name, PresenceChange, PresenceEvent, PresentUser, UserPage};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! MessageX protocol version 1: length-prefixed JSON over TCP.
 //!
-//! `docs/protocols/messagex.md` describes the commands, the dialect of the MessageX SDKs, and the read-only HTTP API.
+//! `docs/protocols/messagex.md` describes the commands. `commands/sdk.rs` describes the dialect of the MessageX SDKs.
 //!
 //! A message must fit a packet of 1 MiB.
 //!

@@ -2,6 +2,13 @@
 //!
 //! Missing required attributes are derived from the message's origin, so they are the same in every
 //! redelivery. Names and values that CloudEvents does not allow are normalized or dropped.
+//!
+//! The default `id` is the id of the queue or topic and the message's number, and the default `source` is
+//! `/VHOST/EXCHANGE`.
+//!
+//! `framegatetopic` is the routing key, which the publisher chooses. It can therefore name any topic if the message
+//! came through an exchange that is bound to its topic. A subscriber that distrusts the publishers must check
+//! `framegateuser`, or subscribe to each topic separately.
 
 use framegate_adaptor_api::Egress;
 use framegate_adaptor_api::metadata::{self, DEFAULT_TYPE, TOPIC};

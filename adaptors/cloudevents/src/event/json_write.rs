@@ -1,4 +1,8 @@
 //! Encoder for the CloudEvents JSON format. Output is compact, with attributes in canonical order.
+//!
+//! With `accept=original`, data without a content type goes into `data` only if it is JSON from another protocol,
+//! and a form is a string. With `accept=json`, both become JSON if they parse, and otherwise text. Compressed data,
+//! and data that exceeds 128 MiB as JSON, always go into `data_base64`.
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;

@@ -3,6 +3,10 @@
 //! ```text
 //! {"acks": ["<id>", ...], "nacks": ["<id>", {"id": "<id>", "delay": ms, "requeue": true}, ...], "extends": [{"id": .., "by": ms}]}
 //! ```
+//!
+//! The user needs `read` on the event's queue or topic. To other users, the id is unknown. The response follows
+//! once the settlement is durable. A group stores the `delay` of a nack, but a queue does not, so a restart or a
+//! failover makes the message ready at once.
 
 use framegate_adaptor_api::{Client, read_object};
 use framegate_broker::{BrokerError, Outcome, Token};

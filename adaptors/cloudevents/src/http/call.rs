@@ -2,6 +2,9 @@
 //!
 //! A consumer on any protocol replies by publishing to the queue in `replyto` with the same
 //! `emcorrelationid`.
+//!
+//! The request's timeout is also its event's time to live. Requests are deduplicated like other publishes, so a
+//! caller retries with a new `id`.
 
 use std::time::Duration;
 

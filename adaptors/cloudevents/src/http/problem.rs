@@ -1,4 +1,7 @@
 //! Errors as RFC 9457 problem documents. HTTP and WebSocket use the same codes.
+//!
+//! `connection_closed` ends a poll that an operator closes. `interrupted` means that a takeover in a cluster cut
+//! off a WebSocket operation, which may have taken effect.
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};

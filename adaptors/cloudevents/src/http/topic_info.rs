@@ -1,4 +1,8 @@
 //! The `presence` and `history` queries of a topic.
+//!
+//! Presence omits the members of groups for a user who may read the topic only because it is public. Other users'
+//! webhooks and EventMesh subscriptions are listed only to a user with `configure`. A page of history holds at most
+//! 4 MiB plus one event.
 
 use axum::body::Body;
 use axum::http::Response;

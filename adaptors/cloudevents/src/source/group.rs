@@ -1,4 +1,13 @@
 //! Consumer group membership. A group is created when its first member joins.
+//!
+//! A group that is created here has no attempt limit. Its delivery pauses 65,536 events after the oldest unsettled
+//! one. A member's filter implies the distribution `filtered`, and cannot use `sql`.
+//!
+//! A filtered group holds the events of a member that has left for 30 seconds, or longer while that member has a
+//! lease. A slow reader notices the end of its stream late, so the wait lasts at least 3 minutes after a stream or
+//! WebSocket subscription with automatic acks has ended, or after the server has closed one because of its
+//! lifetime, a stop or a failure. After a restart or a takeover, all unmatched events wait for 3 minutes, or for as
+//! little as 30 seconds if they pause the group.
 
 use std::any::Any;
 use std::mem::discriminant;

@@ -1,4 +1,7 @@
 //! The start position of a topic subscription. The broker decides whether a cursor is still valid.
+//!
+//! A cursor that is malformed, from another store, newer than a restored backup or more than 4,096 starts old gets
+//! a loss notice, followed by the retained events. `last_per_topic` chooses the last events before filters apply.
 
 use axum::http::HeaderMap;
 use framegate_broker::feed::From;

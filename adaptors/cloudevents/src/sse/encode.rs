@@ -1,4 +1,11 @@
 //! Encodes CloudEvents and control messages as Server-Sent Events.
+//!
+//! An event that reached its topic through a binding is preceded by the comment `: topic "NAME"`. With
+//! `event=type`, the types `framegate`, `error` and `open` do not name their events, so that a publisher cannot
+//! pose as the server.
+//!
+//! With `encoding=data`, line breaks become LF and binary data becomes base64. A reserved type, or one that starts
+//! with `type:`, is then percent-encoded and prefixed with `type:`.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;

@@ -1,4 +1,12 @@
 //! The parameters and response headers of `GET /v1/sse`.
+//!
+//! The header `Last-Event-ID` overrides the parameter `lastEventId`, which overrides any other start position. The
+//! response header `X-Framegate-Resume` is `exact`, `gap` or `earliest`, and `Framegate-Stream` holds the id for a
+//! token refresh.
+//!
+//! `pad` starts the stream with padding, for proxies that buffer. `errors=inband` reports a refusal as a control
+//! message with status 200, because a page cannot read the body of a failed `EventSource`. The browser then retries
+//! after 30 seconds, or after 24 days if its credentials will never be accepted.
 
 use std::time::Duration;
 

@@ -2,6 +2,10 @@
 //!
 //! Every message in either direction is one structured event. The URL names the topic or queue. Deliveries
 //! are acknowledged when they are written, and publishes get no response.
+//!
+//! Events are published to the URL's topic or, if the URL names a queue or a pattern, to their `subject`. The
+//! subscription starts shortly after the upgrade, so a client needs a start position to receive the very first
+//! events. There are no control messages, and therefore no loss notices.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Parses the source of a `subscribe` operation: a topic pattern, a queue or a consumer group.
+//!
+//! The member `mode` is `broadcast`, `group`, or `pop` for a group with explicit acks.
 
 use framegate_broker::Name;
 use framegate_broker::feed::From as Start;

@@ -1,4 +1,11 @@
 //! The subscriptions of one WebSocket: their lifecycle, acknowledgements and deliveries.
+//!
+//! A subscription receives what its connection publishes after `subscribe`, even before the response. Only a new
+//! group needs that response first. An `unsubscribe`, or a `refresh` that loses rights, can turn a pending response
+//! into the error `unsubscribed`. Events that are already on their way can arrive after `pause` or `unsubscribe`.
+//!
+//! An `ackId` is valid only for the subscription that delivered it, not for a later one of the same name. Acks of
+//! topic events only restore credit.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Encoding of the server's `framegate.v1.json` messages.
+//!
+//! The closing notice `draining` has `reconnectInMs`. Outstanding responses still follow it, unless the close code
+//! is 1012.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::Outbound;

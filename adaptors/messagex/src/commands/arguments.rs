@@ -1,4 +1,9 @@
 //! Parses the arguments of exchanges and bindings. Unknown exchange arguments are rejected.
+//!
+//! - `alternateExchange` receives the messages that match no binding.
+//! - `hashHeader` or `hashProperty` names what a consistent-hash exchange hashes instead of the routing key.
+//! - `delayedType` is the type by which a delayed exchange routes a message after its `delay`. With other
+//!   exchanges, a delayed message waits in its queue, but reaches topic subscribers at once.
 
 use framegate_broker::{Arguments, HeaderValue, Name};
 

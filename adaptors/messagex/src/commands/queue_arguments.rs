@@ -1,6 +1,11 @@
 //! Translates MessageX's names and errors for the broker's queue arguments.
 //!
 //! Unknown arguments are rejected. Storage hints are ignored with a warning.
+//!
+//! Each argument has its AMQP name, such as `x-message-ttl`, and a name in camel case, such as `messageTtl`. A
+//! queue keeps the behaviour of its first declaration. A quorum queue that is declared here has a default
+//! `deliveryLimit` of 20. One that AMQP created has no default. A queue that AMQP created also ignores `deliver`
+//! and, unless it is a quorum queue, `deliveryLimit`.
 
 use framegate_adaptor_api::ServerState;
 use framegate_broker::{

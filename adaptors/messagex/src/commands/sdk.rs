@@ -3,6 +3,20 @@
 //! The SDKs open with a CONNECT that has only a `clientName`. They name some fields differently, expect
 //! additional members in responses, and rely on the MessageX broker's defaults: everything is durable, a
 //! consumer holds one message at a time, and a message has five deliveries. Other connections are not affected.
+//!
+//! - PUBLISH has its body in `message`, and deletions take `queueName` or `exchangeName`. Names are trimmed and
+//!   must not be empty.
+//! - Deleting a missing exchange or binding succeeds, with `deleted` or `removed` set to false. Consuming a queue
+//!   again returns the existing consumer.
+//! - `maxDeliveryCount` and `deadLetterQueue` exclude `arguments`, and apply to the consumers of every protocol. A
+//!   queue that another client has created keeps its own rules.
+//! - A dead letter keeps its routing key, and gets `x-death` with the reason `max-delivery-count`. The oldest entry
+//!   is first, and `count` is the number of deliveries.
+//! - A parked message prevents a deletion with `ifEmpty`. It is dead-lettered once the missing queue is declared,
+//!   or a policy sets a dead-letter exchange.
+//! - An acknowledgement timeout can fire a tenth late, and invalidates the delivery tag.
+//! - Unlike in MessageX, an object's `id` is derived from its name, a `clientName` or `username` may exceed 64
+//!   characters, and invalid JSON does not close the connection at once.
 
 use framegate_broker::{ExchangeInfo, Name, QueueInfo, QueueProperties};
 use serde_json::{Value, json};

@@ -2,6 +2,10 @@
 //!
 //! The same arguments may already be bound by AMQP's rules, as release 0.1.1 stored them. That binding would go on
 //! misrouting, so both commands remove it.
+//!
+//! A headers binding compares every argument but `x-match` as JSON, and matches everything if it has no criteria.
+//! In a topic exchange, `*` matches the empty key. Where that differs from AMQP, the binding gets the argument
+//! `x-literal-match`, which other protocols must give to remove it. Its rules apply whichever protocol publishes.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};

@@ -1,6 +1,12 @@
 //! Commands on stream queues, which the broker stores as topics.
 //!
 //! A command that finds no queue looks for a topic of the same name before it fails.
+//!
+//! CONSUME takes these arguments, also under their AMQP names:
+//!
+//! - `streamOffset` is `next` (the default), `first`, `last`, an offset, an age such as `1h`, or a timestamp.
+//! - `streamFilter` lists the accepted values of the header `x-stream-filter-value`.
+//! - `streamMatchUnfiltered` also accepts messages without that header.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,7 @@
 //! Handles TOPIC_SUBSCRIBE and TOPIC_UNSUBSCRIBE, and writes the events of subscriptions.
+//!
+//! TOPIC_POSITION reports a cursor that has advanced without an event. It is sent after PING, once a minute, and
+//! before the server closes the connection.
 
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::{Egress, Held, Outbound, Subscribed};

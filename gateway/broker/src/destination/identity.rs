@@ -2,6 +2,9 @@
 //!
 //! Every message that enters the broker passes through here, so no protocol has to take part. Routes and
 //! dead-lettering move stored frames, which keep the attribute.
+//!
+//! A client that publishes a message again, or replaces a job's data, becomes its publisher. Broker events, A2A
+//! task messages and job results have no identity.
 
 use framegate_frame::names::{FRAMEGATEUSER, is_user_header};
 use framegate_frame::{Frame, FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private};

@@ -2,6 +2,23 @@
 //!
 //! Some protocols reply by publishing to the topic named in `replyto`. That name is really the requester's
 //! reply queue, so the broker routes such a publish to the queue.
+//!
+//! A publish to a name with a generated prefix goes only to the queue. An event with a correlation id and no reply
+//! address also reaches an ordinary queue that has its topic's name, unless the topic is declared and the queue
+//! durable, or a route leads from the topic to the queue. If the queue is transient and the topic does not exist,
+//! the queue takes the event and no topic is created.
+//!
+//! Such a queue must not reveal the topic to a user who may not read it. The queue gets no copy if that applies to
+//! its declarer, or to all of its current consumers. Otherwise, that user's consumers, pulls and lists skip the
+//! copy, also after it is dead-lettered, moved or routed to another queue, but not after it has reached a topic or
+//! passed through a relay. An exclusive queue is checked only when it is declared.
+//!
+//! A responder needs `write` on the reply address. For a generated name, `write` on `amq.default` is enough too. A
+//! reply over AMQP or EventMesh, or to STOMP's `/reply-queue/`, always needs `write` on `amq.default`.
+//!
+//! The replies of job workers and A2A agents go through the default exchange, so they create nothing and follow no
+//! binding. They reach the queue of that name, or else the existing topic, or else the MQTT clients whose filter
+//! for it starts without a wildcard. Reaching those clients also needs `write` on `amq.topic` or on the topic.
 
 use framegate_frame::Frame;
 use framegate_frame::names::{EMCORRELATIONID, REPLYTO};

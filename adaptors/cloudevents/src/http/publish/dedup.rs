@@ -2,6 +2,12 @@
 //!
 //! Each is a SHA-256 hash over length-prefixed parts, truncated to 16 bytes for the key and 8 bytes for the
 //! content.
+//!
+//! An event is identified by its `source` and `id`, so publishers with the same `source` share their ids. The
+//! source `/clients/~` stands for the user's own, `/clients/USER`. Each user has its own idempotency keys.
+//!
+//! Keys are kept separately for each topic, durable queue, or exchange and routing key. Deleting the destination
+//! forgets them.
 
 use framegate_broker::Dedup;
 use framegate_frame::names::{ID, SOURCE};

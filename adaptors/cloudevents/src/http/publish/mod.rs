@@ -1,4 +1,11 @@
 //! Conversion of HTTP requests to publishes, and of the results to response bodies.
+//!
+//! If a full queue on the way rejects a publish, the response is 429 and nothing is stored, so a retry leaves no
+//! copies. A publish to a queue or an exchange is atomic in this way only if it is deduplicated.
+//!
+//! Size limits apply after decompression. The attributes `emttl` and `expirytime` set a time to live in queues,
+//! groups and webhooks, while a topic still replays the event. Other protocols ignore them, except that EventMesh
+//! honours `emttl`.
 
 mod dedup;
 mod header;

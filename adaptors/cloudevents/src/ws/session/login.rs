@@ -2,6 +2,10 @@
 //!
 //! A new token is first tried as a renewal, which keeps the broker connection. It must keep the user and, while
 //! topics are subscribed, every right. Otherwise it logs in again, as an anonymous reader does to become a user.
+//!
+//! Later operations have the new rights, so one message can renew the token and subscribe. Up to 256 KiB of
+//! messages wait for a refresh, and further operations fail with `busy`. On a connection without topic
+//! subscriptions, a consumer that has lost its right ends with an error, and the others continue.
 
 use std::mem;
 
