@@ -2,6 +2,9 @@
 //!
 //! Topics are keys of `amq.topic`, and the broker keeps sessions, wills and retained messages. This crate uses
 //! nothing but [`framegate_adaptor_api`].
+//!
+//! A password must be UTF-8. A WebSocket is not pinged, because Keep Alive replaces that. A WebSocket message
+//! with several packets is limited as a whole, so a client must send large packets and `CONNECT` separately.
 
 mod adaptor;
 mod codec;

@@ -1,6 +1,9 @@
 //! Chooses how a user reaches `/topic/` destinations: as topics, or as keys of `amq.topic`, as in RabbitMQ.
 //!
 //! The broker authorizes either way.
+//!
+//! A JWT's topic scope replaces `read` on `amq.topic`. As in RabbitMQ, topic permissions apply to a durable
+//! subscription only when its queue is bound.
 
 use framegate_adaptor_api::broker::{AMQ_TOPIC, Access, Kind, Name, Principal};
 
