@@ -1,6 +1,11 @@
 //! A client for bunqueue job queues, for both framegate and the bunqueue server.
 //!
 //! [`Client`] pushes, pulls and inspects jobs. [`Worker`] runs a handler for each job and renews its lock.
+//!
+//! A job runs again if its acknowledgement is lost, so handlers should be idempotent.
+//!
+//! Data and results can be any serde type, nested up to 128 levels. Integers from 2^53 are refused, because
+//! JavaScript would round them.
 
 mod client;
 mod job;

@@ -2,6 +2,9 @@
 //!
 //! [`Client`] declares and publishes. A [`Subscription`] yields a [`Delivery`] for each message, and resumes
 //! after a reconnect.
+//!
+//! Queues are durable and messages are persistent by default. [`Client::publish`] returns when the server has confirmed
+//! the message. Settle each delivery with `ack`, `requeue` or `reject`. Dropping a delivery requeues it.
 
 mod client;
 mod delivery;

@@ -1,4 +1,4 @@
-"""The frame format of docs/reference/frame.md, implemented independently of the gateway."""
+"""The frame format of internal-frame/src/lib.rs, implemented independently of the gateway."""
 
 import io
 import struct
