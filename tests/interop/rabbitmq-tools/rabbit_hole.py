@@ -1,4 +1,4 @@
-"""Runs rabbit-hole's suite against a new server. Fails if a spec fails that docs/reference/compatibility.md omits."""
+"""Runs rabbit-hole's suite against a new server. Fails if a spec fails that tests/interop/results.md omits."""
 
 import json
 import os

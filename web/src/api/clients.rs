@@ -1,4 +1,8 @@
 //! Lists connections and consumers, and closes connections.
+//!
+//! A connection's `id` is the one in broker events, and is unique only within a shard. `log_id` is the value of
+//! `connection=` in the log, and the routes accept either. The filter `topic` finds a topic's subscribers, except
+//! stored sessions.
 
 use axum::Router;
 use axum::extract::Path;

@@ -1,4 +1,6 @@
 //! The message inspector: a stored message's frame, and how each adaptor would deliver it.
+//!
+//! Payloads are cut after 16 KiB, and a frame above 8 MiB is not converted.
 
 use axum::Router;
 use axum::extract::Path;

@@ -1,4 +1,11 @@
 //! Publishes, reads, takes and moves messages.
+//!
+//! A page of messages has 20 by default and at most 1,000, and ends after 1 MiB. `get` takes at most 1,000 messages
+//! or 8 MiB, and settles them before it responds. A stop or takeover may leave them queued.
+//!
+//! `move` takes parked and ready messages. With `origin`, it takes only those that this queue was the last to
+//! dead-letter. A move outlasts the request's timeout, and `stopped_by` says why it ended early. It restarts the
+//! publisher's TTL and ends a dead-letter cycle. Jobs keep their identity.
 
 use std::collections::BTreeMap;
 

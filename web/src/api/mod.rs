@@ -1,4 +1,7 @@
 //! The admin API's router and shared helpers. Bodies are JSON, and errors are RFC 9457 problem documents.
+//!
+//! A list over all shards calls each shard's owner, and fails with 503 while a shard has none. A call carries at most
+//! 128 MiB and runs for at most 60 seconds, and a node has at most 256 open at once.
 
 mod clients;
 mod exchanges;

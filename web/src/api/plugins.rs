@@ -1,4 +1,6 @@
 //! The lists whose rows come from protocols: webhooks, agents and their tasks.
+//!
+//! A webhook's `url` has no query, and only its owner and administrators see its path.
 
 use std::collections::HashMap;
 

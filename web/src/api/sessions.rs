@@ -1,4 +1,7 @@
 //! Lists and deletes stored sessions.
+//!
+//! Unlike in other lists, `search` is case-sensitive and covers only the id, and `sort` and `all_vhosts` are refused.
+//! A row has the session's first 100 subscriptions.
 
 use axum::Router;
 use axum::routing::get;

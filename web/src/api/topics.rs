@@ -1,4 +1,13 @@
 //! Manages topics and their consumer groups.
+//!
+//! A vhost is *large* if it has more than 10,000 topics, unless `limits.topics_max` is 100,000 or less. Its lists are
+//! bounded. A page in the default order or by name is exact at any offset, and has at most 10,000 rows. A search
+//! stops after 10,000 matches. Any other order or filter, and sorting across vhosts, considers the first 10,000
+//! matching topics by name, the 100 busiest, and up to 1,000 that are declared or have groups.
+//!
+//! A list that omits topics has `"partial": true`. RabbitMQ's API sets the header `Framegate-Partial: true` instead,
+//! and is exact only for requests with `page`. MessageX lists the first 10,000 topics and all declared ones. The
+//! totals of a user who may see only some topics include only those that are declared or have groups.
 
 use axum::Router;
 use axum::body::Bytes;

@@ -1,4 +1,14 @@
 //! The history of the last hour, and the flow graph.
+//!
+//! Samples are in memory, so a restart or failover clears the history. A shard follows at most 256 objects: the 50
+//! busiest, the 50 deepest, and those that were requested most recently. The history of any other object begins with
+//! the first request for it. `published` counts a message once for each queue, topic or session that stores it, and
+//! `protocols` counts it once. Rates cover the last sampling interval, which is 5 seconds for each 10,000 objects in
+//! the shard.
+//!
+//! The flow graph has the `max` busiest and deepest objects: 30 by default, and at most 200. A publish counts when it
+//! has been routed, even if a full queue then refuses it. Dead letters, scheduled jobs and the records of engines
+//! count in a node's `rate_in`, but have no measured edge. A long poll has an edge while it waits.
 
 use axum::Router;
 use axum::extract::Path;
