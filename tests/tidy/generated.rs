@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::workspace::root;
 
-fn assert_is_current(path: &str, expected: &str) {
+pub(crate) fn assert_is_current(path: &str, expected: &str) {
     let file = root().join(path);
     if std::env::var_os("SCHEMAS_WRITE").is_some() {
         fs::write(&file, expected).expect(path);
@@ -17,7 +17,7 @@ fn assert_is_current(path: &str, expected: &str) {
     let difference = actual.lines().zip(expected.lines()).find(|(actual, expected)| actual != expected);
     assert!(
         actual == expected,
-        "{path} is stale: {difference:?}\nRun: SCHEMAS_WRITE=1 cargo test --workspace --test tidy generated"
+        "{path} is stale: {difference:?}\nRun: SCHEMAS_WRITE=1 cargo test --workspace --test tidy"
     );
 }
 

@@ -19,7 +19,7 @@ fn prose(path: &Path) -> Vec<String> {
 }
 
 /// Returns the anchor that GitHub derives from a heading.
-fn anchor(heading: &str) -> String {
+pub(crate) fn anchor(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
     text.chars().filter(|c| c.is_alphanumeric() || ['-', '_'].contains(c)).collect()
 }

@@ -7,6 +7,7 @@ mod crates;
 mod generated;
 mod layers;
 mod links;
+mod reference;
 mod sources;
 mod syntax;
 mod workspace;

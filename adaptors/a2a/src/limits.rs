@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum size of an agent card.
 pub(crate) const CARD_BYTES_MAX: usize = 256 * 1024;
-/// The memory of a parsed agent card.
+/// Internal: the memory of a parsed agent card.
 pub(crate) const CARD_TREE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of registered agents.
 pub(crate) const AGENTS_MAX: usize = 1000;
@@ -22,11 +22,11 @@ pub(crate) const EVENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(crate) const TASK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Open requests per task. Replies to older requests are dropped.
 pub(crate) const CALLS_MAX: usize = 32;
-/// Capacity of the store writer's channel.
+/// Internal: capacity of the store writer's channel.
 pub(crate) const PENDING_WRITES_MAX: usize = 1024;
-/// A task is stored after this many replies, which bounds the replay after a restart.
+/// Internal: a task is stored after this many replies, which bounds the replay after a restart.
 pub(crate) const CHECKPOINT_REPLIES: usize = 2048;
-/// Minimum retention of a message response, so that waiting clients can collect it.
+/// Minimum retention of a response that is a message, so that waiting clients can collect it.
 pub(crate) const RESPONSE_RETENTION: Duration = Duration::from_secs(60);
 /// How long an agent has to answer `GetTask` or `CancelTask`.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,9 +34,9 @@ pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait of a blocking call.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(600);
-/// How often an idle notifier checks that its configuration still exists.
+/// Internal: how often an idle notifier checks that its configuration still exists.
 pub(crate) const PUSH_CHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// Maximum number of users or agents that a rate limiter tracks.
+/// Internal: maximum number of users or agents that a rate limiter tracks.
 pub(crate) const RATES_MAX: usize = 10_000;
 /// How long an agent counts as live after a heartbeat.
 pub(crate) const LEASE: Duration = Duration::from_secs(60);
@@ -44,13 +44,13 @@ pub(crate) const LEASE: Duration = Duration::from_secs(60);
 pub(crate) const PAGE_DEFAULT: usize = 50;
 /// Maximum number of tasks per page.
 pub(crate) const PAGE_MAX: usize = 100;
-/// How long a request waits for stored state to load after a start.
+/// Internal: how long a request waits for stored state to load after a start.
 pub(crate) const LOAD_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often recovery checks whether the reply queue is drained.
+/// Internal: how often recovery checks whether the reply queue is drained.
 pub(crate) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Base delay before a failed operation is retried.
+/// Internal: base delay before a failed operation is retried.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Number of tasks that the console shows.
+/// Internal: number of tasks that the console shows.
 pub(crate) const VIEW_TASKS_MAX: usize = 100;
 /// Tasks that the admin API can search and page through.
 pub(crate) const LIST_TASKS_MAX: usize = 1000;
@@ -62,11 +62,11 @@ pub(crate) const PUSH_ATTEMPTS_MAX: u32 = 8;
 pub(crate) const PUSH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Concurrent requests per remote agent.
 pub(crate) const FORWARDS_MAX: u32 = 1024;
-/// Replies per remote agent that can wait to be published.
+/// Internal: replies per remote agent that can wait to be published.
 pub(crate) const RELAYED_REPLIES_MAX: usize = 256;
-/// After a burst, at most one warning about an agent's replies is logged in this time.
+/// Internal: after a burst, at most one warning about an agent's replies is logged in this time.
 pub(crate) const REPLY_WARNING_INTERVAL: Duration = Duration::from_secs(10);
-/// Warnings about an agent's replies that are logged at once.
+/// Internal: warnings about an agent's replies that are logged at once.
 pub(crate) const REPLY_WARNING_BURST: u64 = 10;
 /// Maximum backoff for an unavailable agent.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -78,12 +78,12 @@ pub(crate) const REQUEST_VALUES_MAX: usize = 10_000;
 pub(crate) const REPLY_VALUES_MAX: usize = 100_000;
 /// Size up to which a task accepts further client messages.
 pub(crate) const CONVERSATION_BYTES_MAX: usize = 48 * 1024 * 1024;
-/// An ended task is not evicted for this long, so that a waiting client can collect the result.
+/// Internal: an ended task is not evicted for this long, so that a waiting client can collect the result.
 pub(crate) const EVICTION_GRACE: Duration = Duration::from_secs(1);
 /// Agent output that each task may hold even when the memory budget is exhausted.
 pub(crate) const GUARANTEED_OUTPUT_BYTES: usize = 64 * 1024;
 
-/// How often task timeouts and retention are checked.
+/// Internal: how often task timeouts and retention are checked.
 pub(crate) const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of a message's metadata members that become attributes of its topic events.

@@ -12,33 +12,33 @@ pub(crate) const FRAME_BYTES_MAX: u32 = 131_072;
 pub(crate) const FRAME_BYTES_CEILING: u32 = 16 * 1024 * 1024;
 /// The frame limit before tuning: the longest token, and the protocol's minimum for the client properties.
 pub(crate) const INITIAL_FRAME_BYTES_MAX: usize = CREDENTIAL_BYTES_MAX + 4096;
-/// The default heartbeat interval in seconds.
+/// The default heartbeat interval.
 pub(crate) const HEARTBEAT_S: u16 = 60;
 /// The time allowed for opening a connection.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delays the reply to a failed login, to slow down password guessing.
+/// The default delay of the reply to a failed login, which slows down password guessing.
 pub(crate) const LOGIN_REFUSAL_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait for `connection.close-ok`.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default time after which an unacknowledged delivery closes its channel.
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// The maximum configurable acknowledgement timeout: one week.
+/// The longest acknowledgement timeout that can be configured.
 pub(crate) const ACK_TIMEOUT_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// Shortest interval between checks for acknowledgement timeouts.
+/// Internal: shortest interval between checks for acknowledgement timeouts.
 pub(crate) const ACK_CHECK_MIN: Duration = Duration::from_millis(50);
-/// Longest interval between those checks.
+/// Internal: longest interval between those checks.
 pub(crate) const ACK_CHECK_MAX: Duration = Duration::from_secs(60);
 /// Pending replies per channel. Reading pauses at this limit.
 pub(crate) const PENDING_MAX: usize = 1024;
 /// Unconfirmed publishes per connection. Reading pauses at this limit.
 pub(crate) const UNCONFIRMED_MAX: usize = 262_144;
-/// Deliveries per batched settle request.
+/// Internal: deliveries per batched settle request.
 pub(crate) const SETTLE_BATCH_MAX: usize = 4096;
 /// Publishes and settlements in all open transactions of a connection.
 pub(crate) const TX_PARTS_MAX: usize = 65_536;
 /// Message bytes in all open transactions of a connection.
 pub(crate) const TX_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Longest time to live in ms: ten years.
+/// The longest time to live: ten years.
 pub(crate) const TTL_MS_MAX: u64 = 315_360_000_000;
 /// Additional routing keys of one message (CC and BCC together).
 pub(crate) const EXTRA_KEYS_MAX: usize = 1024;

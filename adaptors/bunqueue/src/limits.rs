@@ -4,27 +4,27 @@ use std::time::Duration;
 
 /// Maximum payload of a packet, in either direction.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Space reserved in a list reply for the fields that follow the jobs.
+/// Internal: space reserved in a list reply for the fields that follow the jobs.
 pub(crate) const REPLY_RESERVE_BYTES: usize = 64 * 1024;
 /// Fields of a command or of an options object. Job data and results are not limited by this.
 pub(crate) const FIELDS_MAX: usize = 256;
 /// Bytes of a reply or event as JSON text.
 pub(crate) const JSON_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Values of client data that may be converted to a JSON tree, in which each takes about 100 bytes.
+/// Internal: values of client data that may be converted to a JSON tree, in which each takes about 100 bytes.
 pub(crate) const JSON_TREE_VALUES_MAX: usize = 50_000;
 /// Bytes of an error reply, which may quote the request.
 pub(crate) const ERROR_BYTES_MAX: usize = 16 * 1024;
 /// Maximum length of job data as JSON, in UTF-16 code units.
 pub(crate) const DATA_UNITS_MAX: u64 = 10 * 1024 * 1024;
-/// Bytes of MessagePack up to which the data of an Update may exceed `DATA_UNITS_MAX`.
+/// Size as MessagePack up to which the data of an Update may exceed the maximum length of job data.
 pub(crate) const UPDATE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Commands in progress per connection, excluding long polls. Reading pauses at the limit.
 pub(crate) const COMMANDS_IN_PROGRESS_MAX: usize = 50;
-/// Bytes that a connection's commands may reserve for their replies. Reading pauses at the limit.
+/// Internal: bytes that a connection's commands may reserve for their replies. Reading pauses at the limit.
 pub(crate) const REPLY_BUDGET_BYTES: usize = 2 * PAYLOAD_BYTES_MAX;
-/// The reservation for a reply with one job's data, result or log. A list reserves a full packet.
+/// Internal: the reservation for a reply with one job's data, result or log. A list reserves a full packet.
 pub(crate) const JOB_REPLY_BYTES: usize = 16 * 1024 * 1024;
-/// Buffered output above which WaitJob results are held back until it has been written.
+/// Internal: buffered output above which WaitJob results are held back until it has been written.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// Long polls (PULL or PULLB with a timeout, and WaitJob) in progress per connection.
 pub(crate) const WAITS_IN_PROGRESS_MAX: usize = 1024;
@@ -32,7 +32,7 @@ pub(crate) const WAITS_IN_PROGRESS_MAX: usize = 1024;
 pub(crate) const QUEUE_NAME_CHARS_MAX: usize = 256;
 /// HTTP queries that may load and encode their replies at once. Further ones wait.
 pub(crate) const HTTP_QUERIES_MAX: usize = 4;
-/// HTTP response bodies of at least this size are shared, and count against `HTTP_RESPONSE_BYTES_MAX`.
+/// Internal: HTTP response bodies of at least this size are shared, and count against `HTTP_RESPONSE_BYTES_MAX`.
 pub(crate) const LARGE_RESPONSE_BYTES: usize = 64 * 1024;
 /// Bytes of distinct large responses that clients have yet to read. Further queries are refused.
 pub(crate) const HTTP_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -40,25 +40,25 @@ pub(crate) const HTTP_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(crate) const JOB_NAME_UNITS_MAX: usize = 256;
 /// Longest group id in UTF-16 units.
 pub(crate) const GROUP_ID_UNITS_MAX: usize = 256;
-/// JavaScript's `Number.MAX_SAFE_INTEGER`.
+/// Internal: JavaScript's `Number.MAX_SAFE_INTEGER`.
 pub(crate) const SAFE_INTEGER_MAX: i64 = (1 << 53) - 1;
-/// Longest wait of PULL and PULLB in ms.
+/// Longest wait of PULL and PULLB.
 pub(crate) const PULL_WAIT_MS_MAX: i64 = 60_000;
 /// Maximum `count` of a PULLB.
 pub(crate) const PULL_JOBS_MAX: i64 = 1000;
-/// Longest wait of WaitJob in ms.
+/// Longest wait of WaitJob.
 pub(crate) const JOB_WAIT_MS_MAX: i64 = 600_000;
 /// Largest priority in a group; the smallest is 0.
 pub(crate) const GROUP_PRIORITY_MAX: i64 = 2_097_151;
-/// Longest duration in ms, about 136,900 years. A longer one is clamped. Also the bound of `timestamp`.
+/// Longest duration, about 136,900 years. A longer one is clamped. Also the bound of `timestamp`.
 pub(crate) const DURATION_MS_MAX: i64 = 4_320_000_000_000_000;
-/// Upper bound of `backoff.maxDelay` in ms.
+/// Upper bound of `backoff.maxDelay`.
 pub(crate) const BACKOFF_CAP_MS_MAX: i64 = 86_400_000;
 /// Upper bound of `maxAttempts`. A larger value is clamped.
 pub(crate) const ATTEMPTS_MAX: i64 = 2_147_483_647;
 /// Names in the `eventTypes` of SubscribeEvents.
 pub(crate) const EVENT_TYPES_MAX: usize = 32;
-/// Longest such name in UTF-16 units.
+/// Longest name in `eventTypes`, in UTF-16 units.
 pub(crate) const EVENT_TYPE_UNITS_MAX: usize = 64;
 /// Stack lines taken from a FAIL.
 pub(crate) const STACK_LINES_MAX: usize = 100;
@@ -96,29 +96,29 @@ pub(crate) const WEBHOOKS_MAX: u32 = 1000;
 pub(crate) const WEBHOOK_BACKLOG_MAX: usize = 1000;
 /// Concurrent requests per webhook.
 pub(crate) const WEBHOOK_REQUESTS_MAX: usize = 8;
-/// Delivery attempts per event.
+/// Webhook delivery attempts per event.
 pub(crate) const WEBHOOK_ATTEMPTS_MAX: u32 = 3;
-/// Delay before the first retry. The second retry waits twice as long.
+/// Delay before the first retry of a webhook. The second retry waits twice as long.
 pub(crate) const WEBHOOK_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout of a webhook request.
 pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay before a background task reconnects to the broker.
+/// Internal: delay before a background task reconnects to the broker.
 pub(crate) const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Workers and schedules listed by `GET /dashboard`.
 pub(crate) const DASHBOARD_ENTRIES_MAX: usize = 100;
-/// Default and maximum page size of `GET /dashboard/queues`.
+/// Internal: default and maximum page size of `GET /dashboard/queues`.
 pub(crate) const DASHBOARD_QUEUES: (usize, usize) = (100, 500);
 /// Job events retained for clients that reconnect.
 pub(crate) const EVENTS_RETAINED_MAX: usize = 1000;
 /// Events buffered per subscriber. A slower subscriber misses the oldest.
 pub(crate) const EVENTS_BUFFERED_MAX: usize = 4096;
-/// How long events are still produced after the last subscriber disconnects.
+/// Internal: how long events are still produced after the last subscriber disconnects.
 pub(crate) const EVENTS_LINGER: Duration = Duration::from_secs(60);
-/// Debounce interval of `queue:counts`.
+/// Internal: debounce interval of `queue:counts`.
 pub(crate) const COUNTS_DEBOUNCE: Duration = Duration::from_millis(10);
 /// Interval of `stats:snapshot`.
 pub(crate) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(5);
-/// Snapshots per `health:status` and per `storage:status`.
+/// Internal: snapshots per `health:status` and per `storage:status`.
 pub(crate) const SNAPSHOTS_PER_STATUS: (u32, u32) = (2, 6);
 /// Time without jobs after which a queue is reported as idle.
 pub(crate) const QUEUE_IDLE_MS: u64 = 30_000;
@@ -132,12 +132,12 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval of WebSocket pings. A client that is silent for two intervals is disconnected.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(60);
-/// Jobs per import batch.
+/// Internal: jobs per import batch.
 #[cfg(feature = "import")]
 pub(crate) const IMPORT_BATCH_JOBS: usize = 500;
-/// Frame bytes at which an import batch is flushed.
+/// Internal: frame bytes at which an import batch is flushed.
 #[cfg(feature = "import")]
 pub(crate) const IMPORT_BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// Distinct skip reasons per line of the import report.
+/// Internal: distinct skip reasons per line of the import report.
 #[cfg(feature = "import")]
 pub(crate) const IMPORT_REASONS_MAX: usize = 20;

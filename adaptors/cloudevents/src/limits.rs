@@ -8,13 +8,13 @@ pub(crate) const MEMBERS_MAX: usize = framegate_frame::ATTRIBUTES_CEILING;
 pub(crate) const HEADERS_MAX: usize = 64;
 /// The length of a `Framegate-Header` name, which must fit in an AMQP short string.
 pub(crate) const HEADER_NAME_BYTES_MAX: usize = 255;
-/// Items that a stream takes from its subscription per poll.
+/// Internal: items that a stream takes from its subscription per poll.
 pub(crate) const STREAM_ITEMS_MAX: usize = 64;
-/// Ready events are coalesced into one buffer up to this size.
+/// Internal: ready events are coalesced into one buffer up to this size.
 pub(crate) const STREAM_COALESCE_BYTES: usize = 64 * 1024;
 /// The default backlog of a `drop_oldest` subscription.
 pub(crate) const SLOW_EVENTS_DEFAULT: u32 = 1000;
-/// The largest backlog, which is the number of events that the broker keeps in memory.
+/// The largest backlog of a `drop_oldest` subscription, which is the number of events that the broker keeps in memory.
 pub(crate) const SLOW_EVENTS_MAX: u32 = 4096;
 /// Unacknowledged messages per queue or group stream.
 pub(crate) const STREAM_PREFETCH: u32 = 64;
@@ -24,18 +24,19 @@ pub(crate) const PATTERNS_MAX: usize = 100;
 pub(crate) const PAD_BYTES_MAX: usize = 64 * 1024;
 /// Past events that a subscription may request with `rewind`.
 pub(crate) const REWIND_MAX: u32 = 10_000;
+/// The length of a cursor.
 pub(crate) const CURSOR_BYTES_MAX: usize = 512;
 /// Operations per WebSocket message.
 pub(crate) const OPS_MAX: usize = 1000;
-/// Outstanding broker requests per WebSocket.
+/// Operations in progress per WebSocket.
 pub(crate) const INFLIGHT_MAX: usize = 1000;
 /// Subscriptions per WebSocket.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 1000;
-/// The subscriptions of a WebSocket that are not charged to the server's budget.
+/// Internal: the subscriptions of a WebSocket that are not charged to the server's budget.
 pub(crate) const SUBSCRIPTIONS_UNCHARGED: usize = 100;
-/// The memory that a subscription is charged besides its filters, including the broker's share.
+/// Internal: the memory that a subscription is charged besides its filters, including the broker's share.
 pub(crate) const SUBSCRIPTION_BYTES: usize = 2048;
-/// A WebSocket's consumer is paused once this much waits for the response to its `subscribe`.
+/// Internal: a WebSocket's consumer is paused once this much waits for the response to its `subscribe`.
 pub(crate) const UNCONFIRMED_BYTES_MAX: usize = 64 * 1024;
 /// How long before its token expires a client is warned.
 pub(crate) const EXPIRY_WARNING_MS: u64 = 30_000;
@@ -55,48 +56,61 @@ pub(crate) const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const LOGIN_WAIT: Duration = Duration::from_secs(10);
 /// Filters per subscription, including nested ones.
 pub(crate) const FILTERS_MAX: usize = 100;
+/// The nesting depth of filters.
 pub(crate) const FILTER_DEPTH_MAX: usize = 8;
 
+/// The default number of events per long poll.
 pub(crate) const POLL_EVENTS_DEFAULT: u32 = 10;
 /// Events per long poll, and ids per ack request.
 pub(crate) const POLL_EVENTS_MAX: u32 = 1000;
 /// The longest wait for a long poll or a reply.
 pub(crate) const POLL_WAIT_MAX: Duration = Duration::from_secs(300);
+/// The default wait for the reply to a request.
 pub(crate) const CALL_WAIT_DEFAULT: Duration = Duration::from_secs(30);
+/// The default number of events in a page of history.
 pub(crate) const HISTORY_EVENTS_DEFAULT: u32 = 100;
+/// The most events in a page of history.
 pub(crate) const HISTORY_EVENTS_MAX: u32 = 1000;
+/// The default number of users in a page of presence.
 pub(crate) const PRESENCE_USERS_DEFAULT: usize = 100;
 /// The body size of an ack request.
 pub(crate) const ACKS_BYTES_MAX: usize = 256 * 1024;
 
 /// The body size of a webhook subscription.
 pub(crate) const WEBHOOK_BYTES_MAX: usize = 64 * 1024;
-/// The memory of the parsed `filters` or `from` of a WebSocket operation.
+/// Internal: the memory of the parsed `filters` or `from` of a WebSocket operation.
 pub(crate) const TREE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Custom headers per webhook.
 pub(crate) const WEBHOOK_HEADERS_MAX: usize = 32;
+/// The size of a webhook's custom header.
 pub(crate) const WEBHOOK_HEADER_BYTES_MAX: usize = 4096;
 /// Entries in a webhook's `types` list.
 pub(crate) const WEBHOOK_TYPES_MAX: usize = 50;
-/// Concurrent requests per webhook.
+/// The most concurrent requests per webhook.
 pub(crate) const WEBHOOK_INFLIGHT_MAX: u32 = 16;
+/// The default number of concurrent requests per webhook.
 pub(crate) const WEBHOOK_INFLIGHT_DEFAULT: u32 = 4;
 /// Events per webhook batch.
 pub(crate) const WEBHOOK_BATCH_MAX: u32 = 1000;
-/// The size at which a batch is full. It must be well below the connection's flow-control window, or a batch
-/// could never fill.
+/// The size at which a webhook batch is full.
+///
+/// It must be well below the connection's flow-control window, or a batch could never fill.
 pub(crate) const WEBHOOK_BATCH_BYTES: usize = 256 * 1024;
+/// The longest wait for a webhook batch to fill.
 pub(crate) const WEBHOOK_BATCH_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The most delivery attempts per event that a webhook can ask for.
 pub(crate) const WEBHOOK_ATTEMPTS_MAX: u32 = 100;
-/// The longest delay in a retry schedule.
+/// The longest delay in a webhook's retry schedule.
 pub(crate) const WEBHOOK_WAIT_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// The longest delay that a receiver's `Retry-After` header can ask for.
 pub(crate) const WEBHOOK_RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// The timeout of a webhook's validation handshake.
 pub(crate) const WEBHOOK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Attempts in a webhook's delivery log.
 pub(crate) const WEBHOOK_HISTORY_MAX: usize = 100;
-/// How long a replaced secret still signs requests.
+/// How long a replaced webhook secret still signs requests.
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
-/// How long a request waits for subscriptions to be loaded or written.
+/// Internal: how long a request waits for subscriptions to be loaded or written.
 pub(crate) const WEBHOOK_STORE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The delay before loading the subscriptions is retried.
+/// Internal: the delay before loading the subscriptions is retried.
 pub(crate) const WEBHOOK_RELOAD_DELAY: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Maximum value of a package's length field, in both directions.
+/// Maximum value of a package's length field in bytes, in both directions.
 pub(crate) const LENGTH_MAX: usize = 4 * 1024 * 1024;
 /// Maximum size of a package header. The protocol defines no limit.
 pub(crate) const HEADER_BYTES_MAX: usize = 64 * 1024;
@@ -32,16 +32,16 @@ pub(crate) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Default idle timeout of a connection.
 pub(crate) const IDLE_CLOSE_DEFAULT: Duration = Duration::from_secs(120);
-/// How often a session checks its timeouts.
+/// Internal: how often a session checks its timeouts.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
-/// Maximum number of client processes whose body format is remembered.
+/// Internal: maximum number of client processes whose body format is remembered.
 pub(crate) const FORMAT_HINTS_MAX: usize = 10_000;
 
 /// Maximum body size of a publish request.
 pub(crate) const PUBLISH_BYTES_MAX: usize = 1024 * 1024;
-/// The size of event data above which HTTP consumers share one encoding.
+/// Internal: the size of event data above which HTTP consumers share one encoding.
 pub(crate) const UNSHARED_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Maximum body size of other requests.
+/// Maximum body size of an HTTP request that is not a publish.
 pub(crate) const COMMAND_BYTES_MAX: usize = 64 * 1024;
 /// A publish fails if it is not stored within this time.
 pub(crate) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,16 +51,18 @@ pub(crate) const CLIENT_ID_BYTES_MAX: usize = 128;
 pub(crate) const SUBSCRIBERS_MAX: usize = 100_000;
 /// Default time after which an inactive HTTP client loses its subscriptions.
 pub(crate) const SUBSCRIPTION_IDLE_DEFAULT: Duration = Duration::from_secs(90);
-/// A delivery that waits this long for a poll is requeued. That must precede the end of its lease, which would count
-/// as a failed attempt.
+/// Internal: a delivery that waits this long for a poll is requeued. That must precede the end of its lease, which
+/// would count as a failed attempt.
 pub(crate) const BUFFERED_TIME_MAX: Duration = Duration::from_secs(5);
-/// How often idle subscribers are removed.
+/// Internal: how often idle subscribers are removed.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of events per poll.
 pub(crate) const POLL_EVENTS_MAX: u32 = 1000;
+/// Default number of events per poll.
 pub(crate) const POLL_EVENTS_DEFAULT: u32 = 100;
 /// Maximum duration of a poll.
 pub(crate) const POLL_WAIT_MAX: Duration = Duration::from_secs(300);
+/// Default duration of a poll.
 pub(crate) const POLL_WAIT_DEFAULT: Duration = Duration::from_secs(1);
 /// The keep-alive interval of streams.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -72,13 +74,13 @@ pub(crate) const WS_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const WS_MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// Reply routes tracked for HTTP clients. The oldest is evicted.
 pub(crate) const REPLY_ROUTES_MAX: usize = 10_000;
-/// The topics that are remembered for one request.
+/// Internal: the topics that are remembered for one request.
 pub(crate) const REPLY_TOPICS_MAX: usize = 8;
-/// The age at which an unanswered request is replaced by a new one with the same correlation ID.
+/// Internal: the age at which an unanswered request is replaced by a new one with the same correlation ID.
 pub(crate) const REPLY_ROUTE_STALE: Duration = Duration::from_secs(300);
-/// Capacity of a record store's channel.
+/// Internal: capacity of a record store's channel.
 pub(crate) const PENDING_CHANGES_MAX: usize = 1024;
-/// Delay before a failed broker operation is retried.
+/// Internal: delay before a failed broker operation is retried.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of webhook subscriptions.
 pub(crate) const HOOKS_MAX: usize = 10_000;
@@ -109,7 +111,9 @@ pub(crate) const BINDING_TIME: Duration = Duration::from_secs(1800);
 pub(crate) const CHUNKS_MAX: usize = 1024;
 /// Minimum timeout of a turn.
 pub(crate) const TURN_TIME_MIN: Duration = Duration::from_secs(1);
+/// Default timeout of a turn.
 pub(crate) const TURN_TIME_DEFAULT: Duration = Duration::from_secs(120);
+/// Maximum timeout of a turn.
 pub(crate) const TURN_TIME_MAX: Duration = Duration::from_secs(3600);
-/// How often a turn checks that its agent is alive.
+/// Internal: how often a turn checks that its agent is alive.
 pub(crate) const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);

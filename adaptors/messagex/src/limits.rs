@@ -4,11 +4,11 @@ use std::time::Duration;
 
 /// The maximum payload in either direction, as set by the specification.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 1_048_576;
-/// Space reserved for a delivery's names, tags and counters, so that any accepted message can be delivered.
+/// Internal: space reserved for a delivery's names, tags and counters, so that any accepted message can be delivered.
 pub(crate) const DELIVERY_RESERVE_BYTES: usize = 4096;
-/// Data and attribute sizes that always fit a packet, even if JSON escapes every byte as six.
+/// Internal: data and attribute sizes that always fit a packet, even if JSON escapes every byte as six.
 pub(crate) const SAFE_DELIVERY_BYTES: (usize, usize) = (128 * 1024, 8 * 1024);
-/// Space reserved for the last item and the end of a list response.
+/// Internal: space reserved for the last item and the end of a list response.
 pub(crate) const LIST_RESERVE_BYTES: usize = 4096;
 /// Longest name, routing key or tag in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 255;
@@ -28,13 +28,15 @@ pub(crate) const FILTER_VALUES_MAX: usize = 100;
 pub(crate) const PATTERNS_PER_SUBSCRIPTION_MAX: usize = 100;
 /// Topic patterns in all subscriptions of a connection.
 pub(crate) const PATTERNS_MAX: usize = 1000;
-/// The patterns of a connection that are not charged to the memory budget, and the charge of each further one.
+/// Internal: the patterns of a connection that are not charged to the memory budget.
 pub(crate) const PATTERNS_UNCHARGED: usize = 100;
+/// Internal: the charge for each further pattern.
 pub(crate) const PATTERN_BYTES: usize = 2048;
 /// Past events with which a subscription can start.
 pub(crate) const REWIND_MAX: i64 = 10_000;
-/// The default and the maximum number of events that a `drop_oldest` subscription keeps.
+/// The default number of events that a `drop_oldest` subscription keeps.
 pub(crate) const SLOW_EVENTS_DEFAULT: u32 = 1000;
+/// The most events that a `drop_oldest` subscription keeps.
 pub(crate) const SLOW_EVENTS_MAX: i64 = 4096;
 /// Delivery tags in one settlement.
 pub(crate) const TAGS_PER_COMMAND_MAX: usize = 65_535;
@@ -44,10 +46,10 @@ pub(crate) const BAD_JSON_MAX: u32 = 10;
 pub(crate) const AUTH_FAILURES_MAX: u32 = 3;
 /// The time allowed for AUTH if credentials are required.
 pub(crate) const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The checks for overdue deliveries within one acknowledgement timeout.
+/// Internal: the checks for overdue deliveries within one acknowledgement timeout.
 pub(crate) const ACK_CHECKS_PER_TIMEOUT: u32 = 10;
 /// The time allowed for commands in progress after DISCONNECT or at shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest delay of a message in ms: about 136 years.
+/// Longest delay of a message: about 136 years.
 pub(crate) const DELAY_MS_MAX: i64 = 1 << 42;

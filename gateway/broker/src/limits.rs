@@ -1,10 +1,10 @@
 //! The broker's fixed limits, and the configurable ones in [`Limits`].
 
-/// The maximum length of a key in the key-value store.
+/// Internal: the maximum length of a key in the key-value store.
 pub(crate) const KV_KEY_BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of entries in one page of a key-value scan.
+/// Internal: the maximum number of entries in one page of a key-value scan.
 pub(crate) const KV_PAGE_ENTRIES_MAX: usize = 1024;
-/// The value bytes after which a page of a key-value scan ends.
+/// Internal: the value bytes after which a page of a key-value scan ends.
 pub(crate) const KV_PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum length of a session's key or claimed name.
 pub(crate) const SESSION_KEY_BYTES_MAX: usize = 1024;
@@ -14,97 +14,97 @@ pub(crate) const SESSION_VALUE_BYTES_MAX: usize = 128 * 1024;
 pub(crate) const SESSION_BATCH_WRITES_MAX: usize = 1024;
 /// The maximum total size of the keys and values in a session's commit.
 pub(crate) const SESSION_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The value bytes after which a page of a session's scan ends.
+/// Internal: the value bytes after which a page of a session's scan ends.
 pub(crate) const SESSION_PAGE_BYTES: usize = 64 * 1024;
 /// The maximum number of subscriptions of a session.
 pub(crate) const SESSION_SUBSCRIPTIONS_MAX: usize = 16_384;
-/// The maximum number of sessions in a page of their list.
+/// The maximum number of sessions in a page of the list of sessions.
 pub(crate) const SESSION_PAGE_MAX: usize = 1000;
-/// The maximum number of names that one connection claims.
+/// The maximum number of session names that one connection claims.
 pub(crate) const CLAIMS_MAX: usize = 16;
-/// How long a client may take to notice that the server has ended its connection. It first has to read the
+/// Internal: how long a client may take to notice that the server has ended its connection. It first has to read the
 /// output in its socket's buffers.
 pub(crate) const NOTICE_MS: u64 = 180_000;
 
 /// Maximum length of a name or routing key, matching an AMQP short string.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Maximum number of requests in one shard pass.
+/// Internal: maximum number of requests in one shard pass.
 pub const PASS_REQUESTS_MAX: usize = 256;
-/// Maximum number of requests that a caller may run inline while the shard is idle.
+/// Internal: maximum number of requests that a caller may run inline while the shard is idle.
 pub const INLINE_PASS_REQUESTS_MAX: usize = 16;
-/// Maximum frame bytes in an inline pass.
+/// Internal: maximum frame bytes in an inline pass.
 pub const INLINE_PASS_BYTES_MAX: usize = 32 * 1024;
-/// Record bytes after which a pass closes its block.
+/// Internal: record bytes after which a pass closes its block.
 pub const PASS_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum number of messages per batch of an incremental operation such as expiry, purge or disconnect.
+/// Internal: maximum number of messages per batch of an incremental operation such as expiry, purge or disconnect.
 pub const SLICE_MESSAGES_MAX: usize = 1024;
-/// The name of [`SLICE_MESSAGES_MAX`] within this crate.
+/// Internal: the name of [`SLICE_MESSAGES_MAX`] within this crate.
 pub(crate) const WORK_BATCH_MAX: usize = SLICE_MESSAGES_MAX;
-/// Maximum number of batches that one connection may have waiting for the shard.
+/// Internal: maximum number of batches that one connection may have waiting for the shard.
 pub const PENDING_BATCHES_MAX: usize = 4;
-/// The default of [`Broker::set_pacing_latency_ms`](crate::Broker::set_pacing_latency_ms).
+/// Internal: the default of [`Broker::set_pacing_latency_ms`](crate::Broker::set_pacing_latency_ms).
 pub const PACING_LATENCY_MS: u64 = 200;
-/// The number of requests that a connection may submit while the lease has run out and their replies are
+/// Internal: the number of requests that a connection may submit while the lease has run out and their replies are
 /// held.
 pub(crate) const FENCED_REQUESTS_MAX: usize = 1024;
-/// Admission charge for each queue after the first that a message is routed to.
+/// Internal: admission charge for each queue after the first that a message is routed to.
 pub(crate) const FANOUT_BYTES_PER_QUEUE: usize = 128;
 /// Bytes that may wait for the answer of one topic engine. Further publishers wait.
 pub(crate) const ENGINE_IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
-/// Charge against that budget for each message, in addition to its frame.
+/// Internal: charge against that budget for each message, in addition to its frame.
 pub(crate) const ENGINE_BYTES_PER_MESSAGE: usize = 1024;
-/// Fan-out charge at which a batch ends, so that a publisher is admitted before it routes more.
+/// Internal: fan-out charge at which a batch ends, so that a publisher is admitted before it routes more.
 pub(crate) const BATCH_FANOUT_BYTES_MAX: usize = 512 * 1024;
-/// The memory of a consumer, in the shard and in its session.
+/// Internal: the memory of a consumer, in the shard and in its session.
 pub(crate) const CONSUMER_BYTES: u64 = 1024;
-/// A connection adds this many consumers between two checks of the shard's total.
+/// Internal: a connection adds this many consumers between two checks of the shard's total.
 pub(crate) const CONSUMERS_PER_CHECK: usize = 64;
-/// The unsettled deliveries of deleted queues that a connection can still settle in an atomic request.
+/// Internal: the unsettled deliveries of deleted queues that a connection can still settle in an atomic request.
 pub(crate) const ORPHANS_PER_CONNECTION_MAX: usize = 65_536;
-/// Number of entries in a page of durable state.
+/// Internal: number of entries in a page of durable state.
 pub const PAGE_ENTRIES: usize = 1024;
-/// Bytes read ahead when a queue's next message is not cached.
+/// Internal: bytes read ahead when a queue's next message is not cached.
 pub const READ_AHEAD_BYTES: usize = 256 * 1024;
-/// Maximum number of frames in a feed's ring buffer.
+/// Maximum number of recent events that are kept in memory for the subscribers of a topic pattern.
 pub const RING_FRAMES_MAX: usize = 4096;
-/// Maximum frame bytes in a feed's ring buffer.
+/// Maximum size of the recent events that are kept in memory for the subscribers of a topic pattern.
 pub const RING_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Frames below this size are copied when cached, so that they do not pin a large buffer.
+/// Internal: frames below this size are copied when cached, so that they do not pin a large buffer.
 pub const CACHE_COPY_BELOW_BYTES: usize = 4096;
 /// Maximum length of a message's dead-letter history.
 pub const DEATHS_MAX: usize = 16;
-/// Maximum number of topics merged by position during replay. Wider patterns replay from the recent journal.
+/// Internal: maximum number of topics merged by position during replay. Wider patterns replay from the recent journal.
 pub const REPLAY_TOPICS_MAX: usize = 1000;
 /// Maximum distance between a group's oldest unsettled offset and the next one delivered. At the limit, new
 /// deliveries wait until the oldest event is settled.
 pub const GROUP_GAP_MAX: u64 = 65_536;
 /// Maximum number of consumer groups per vhost.
 pub const GROUPS_MAX: usize = 10_000;
-/// Maximum number of events in a sticky or filtered group that are assigned but waiting for credit.
+/// Internal: maximum number of events in a sticky or filtered group that are assigned but waiting for credit.
 pub const GROUP_ASSIGNED_MAX: usize = 1024;
 /// Time at its prefetch limit after which a group member is reported as slow.
 pub const SLOW_MEMBER_MS: u64 = 10_000;
 /// Maximum number of events in a history page.
 pub const HISTORY_EVENTS_MAX: u32 = 1000;
-/// Frame bytes after which a history page ends early.
+/// Size after which a history page ends early.
 pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of users in a page or a sync of a topic's presence.
 pub const PRESENCE_USERS_MAX: usize = 1000;
 /// The number of joins and leaves that a topic keeps for its slowest presence watcher.
 pub(crate) const PRESENCE_CHANGES_MAX: usize = 1024;
-/// The number of joins and leaves that all topics keep. Above it, each keeps only its newest.
+/// Internal: the number of joins and leaves that all topics keep. Above it, each keeps only its newest.
 pub(crate) const PRESENCE_CHANGES_TOTAL_MAX: usize = 65_536;
 /// Maximum number of exclusive and non-durable queues per shard. Their ids are reused.
 pub const VOLATILE_QUEUES_MAX: u32 = 1 << 20;
-/// Number of undeliverable attempts after which a message is dead-lettered.
+/// Number of deliveries that a consumer's protocol cannot carry, after which the message is dead-lettered.
 pub const UNDELIVERABLE_MAX: u32 = 3;
 /// Maximum number of overflow-rejected messages waiting to be dead-lettered. Further ones are dropped.
 pub const PENDING_DEAD_LETTERS_MAX: usize = 16_384;
-/// Maximum number of messages in a browse reply.
+/// Maximum number of messages that one request can browse.
 pub const BROWSE_MESSAGES_MAX: u32 = 1000;
-/// Maximum frame bytes in a browse reply. A single larger message is still returned.
+/// Maximum size of the messages that one request can browse. A single larger message is still returned.
 pub const BROWSE_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// After an unclean stop a plain queue's next sequence number moves to a multiple of this.
+/// Internal: after an unclean stop a plain queue's next sequence number moves to a multiple of this.
 pub const SEQ_STEP_AFTER_CRASH: u64 = 1 << 20;
 
 /// Maximum number of schedules per shard.
@@ -113,15 +113,15 @@ pub const SCHEDULES_MAX: usize = 10_000;
 pub const SCHEDULE_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a schedule name.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = 1024;
-/// Maximum interval between schedule checks, so that clock changes are detected.
+/// Internal: maximum interval between schedule checks, so that clock changes are detected.
 pub const SCHEDULE_CHECK_MS: u64 = 10_000;
 /// Number of recent broker events retained per vhost.
 pub const EVENTS_KEPT_MAX: usize = 10_000;
 /// Maximum number of broker events in one reply.
 pub const EVENTS_PAGE_MAX: usize = 1000;
-/// A vhost with more topics is *large*: monitoring reports its totals, and lists select from it.
+/// A vhost with more topics is *large*: monitoring reports its totals, and lists show only a selection.
 pub const TOPICS_LISTED_MAX: usize = 10_000;
-/// The most topics whose statistics the shard reads at once.
+/// Internal: the most topics whose statistics the shard reads at once.
 pub(crate) const TOPIC_SLICE_MAX: usize = 1000;
 
 /// Configurable resource limits.
@@ -250,11 +250,11 @@ pub const JOBS_COMPLETED_MAX: usize = 50_000;
 pub const JOB_BACKOFF_MS_MAX: u64 = 3_600_000;
 /// How long a wait can still get the result of a job that was removed on completion.
 pub(crate) const JOB_REMOVED_RESULT_MS: u64 = 60_000;
-/// Maximum number of such results per shard.
+/// Maximum number of results of removed jobs that are kept per shard.
 pub(crate) const JOB_REMOVED_RESULTS_MAX: usize = 10_000;
-/// Maximum size of such results per shard, including their job ids.
+/// Maximum size of the results of removed jobs per shard, including their job ids.
 pub(crate) const JOB_REMOVED_RESULT_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Maximum interval between checks for automatic retries of failed jobs.
+/// Internal: maximum interval between checks for automatic retries of failed jobs.
 pub const JOB_DLQ_CHECK_MS: u64 = 60_000;
 /// Time without a heartbeat after which a worker is unregistered.
 pub const JOB_WORKER_MS: u64 = 90_000;
@@ -266,14 +266,15 @@ pub const JOB_WORKERS_MAX: usize = 10_000;
 pub const JOB_DEPENDENCIES_MAX: usize = 10_000;
 /// Maximum number of job groups that are paused, suspended or individually limited.
 pub const JOB_GROUP_RULES_MAX: usize = 100_000;
-/// Maximum size of the job events retained per vhost, including payloads. `EVENTS_KEPT_MAX` limits their
-/// number.
+/// Maximum size of the job events retained per vhost, including payloads.
+///
+/// `EVENTS_KEPT_MAX` limits their number.
 pub const JOB_EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How long events are still recorded after a watcher disconnects, so that it can resume without loss.
+/// How long job events are still recorded after a watcher disconnects, so that it can resume without loss.
 pub const JOB_WATCH_RESUME_MS: u64 = 60_000;
-/// Maximum number of queues recorded on behalf of disconnected watchers.
+/// Internal: maximum number of queues recorded on behalf of disconnected watchers.
 pub const JOB_DETACHED_WATCHES_MAX: usize = 100;
-/// Length of a queue's per-minute history: two weeks.
+/// Minutes in a job queue's history: two weeks.
 pub const JOB_MINUTES_MAX: usize = 20_160;
 /// Maximum number of jobs in a list reply.
 pub const JOB_LIST_MAX: u32 = 1000;
@@ -291,9 +292,9 @@ pub(crate) const JOB_KEY_BYTES_MAX: usize = 64 * 1024;
 pub const JOB_TEXT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of a job result.
 pub(crate) const JOB_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Maximum bytes of child results that one request may copy to parents.
+/// Internal: maximum bytes of child results that one request may copy to parents.
 pub(crate) const JOB_COPIED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Record bytes after which the remaining jobs of a batch are refused.
+/// Internal: record bytes after which the remaining jobs of a batch are refused.
 pub(crate) const JOB_BATCH_RECORD_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum number of queues that a worker may list.
 pub(crate) const JOB_WORKER_QUEUES_MAX: usize = 1000;

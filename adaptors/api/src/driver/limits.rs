@@ -2,86 +2,89 @@
 
 use std::time::Duration;
 
-/// The read buffer of a worker thread.
+/// Internal: the read buffer of a worker thread.
 pub(super) const READ_BUFFER_BYTES: usize = 64 * 1024;
-/// An incomplete message of this size is read directly into the connection's own buffer.
+/// Internal: an incomplete message of this size is read directly into the connection's own buffer.
 pub(super) const OWN_BUFFER_BYTES: usize = READ_BUFFER_BYTES / 2;
-/// Bytes of an unfinished message that are not charged to the budget.
+/// Internal: bytes of an unfinished message that are not charged to the budget.
 pub(super) const UNCHARGED_BYTES: usize = 4 * 1024;
 /// Largest packet before login, on listeners that require authentication.
 pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
-/// Largest encode buffer that a thread keeps. A larger one is freed after use.
+/// Internal: largest encode buffer that a thread keeps. A larger one is freed after use.
 pub(super) const SCRATCH_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum output of one round of the connection loop. The last effect or item may exceed it.
+/// Internal: maximum output of one round of the connection loop. The last effect or item may exceed it.
 pub(super) const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// Reading pauses while the unwritten output has more than this many bytes of replies.
 pub(super) const REPLY_BYTES_MAX: usize = 256 * 1024;
-/// Reading pauses when this many small replies wait behind unwritten output.
+/// Internal: reading pauses when this many small replies wait behind unwritten output.
 pub(super) const REPLIES_WAITING_MAX: usize = 4096;
-/// The most that one batch of effects counts towards that limit, as it does if a reply may be large.
+/// Internal: the most that one batch of effects counts towards that limit, as it does if a reply may be large.
 pub(super) const REPLY_BATCH_WEIGHT_MAX: usize = REPLIES_WAITING_MAX / 16;
-/// Buffers per vectored write.
+/// Internal: buffers per vectored write.
 pub(super) const SLICES_MAX: usize = 64;
-/// Effects are not processed while this many requests are queued.
+/// Internal: effects are not processed while this many requests are queued.
 pub(super) const REQUESTS_WAITING_MAX: usize = 1024;
-/// The default limit on the topic subscriptions of one connection, including those that are starting. A
-/// further one fails with `BrokerError::Limit`.
+/// The topic subscriptions of one connection, unless its protocol sets another limit.
+///
+/// Those that are starting count too. A further one fails with `BrokerError::Limit`.
 pub const SUBSCRIPTIONS_MAX: usize = 100;
-/// Items per poll of a subscription.
+/// Internal: items per poll of a subscription.
 pub(super) const FEED_ITEMS_MAX: usize = 128;
-/// WebSocket messages per request batch.
+/// Internal: WebSocket messages per request batch.
 pub(super) const MESSAGES_MAX: usize = 64;
-/// The size at which a batch of WebSocket messages ends. Compressed ones can be far larger than the input.
+/// Internal: the size at which a batch of WebSocket messages ends. Compressed ones can be far larger than the input.
 pub(super) const MESSAGES_BYTES_MAX: usize = 1024 * 1024;
-/// Input that is read ahead to see whether a peer has left. It exceeds a socket's usual buffer.
+/// Internal: input that is read ahead to see whether a peer has left. It exceeds a socket's usual buffer.
 pub(super) const READ_AHEAD_BYTES: usize = 256 * 1024;
-/// Reads per check of whether a peer has left.
+/// Internal: reads per check of whether a peer has left.
 pub(super) const READS_AHEAD_MAX: usize = 256;
-/// Rounds before the task yields.
+/// Internal: rounds before the task yields.
 pub(super) const ROUNDS_MAX: usize = 32;
-/// Time after which the task yields at the end of a round.
+/// Internal: time after which the task yields at the end of a round.
 pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
-/// Input discarded while closing, to avoid a reset that could destroy the last output.
+/// Internal: input discarded while closing, to avoid a reset that could destroy the last output.
 pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;
 
 /// How long an incomplete message may stall.
 pub(super) const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same for a connection that has used up the overdraft of the budget, and so holds up all large messages.
+/// How long an incomplete message may stall if it has overdrawn the memory budget, and so holds up all large messages.
 pub(super) const OVERDRAFT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a write may stall.
+/// How long a write to a client may stall before the connection is closed.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A peer may have given up on a request that took this long to reach the broker.
+/// Internal: a peer may have given up on a request that took this long to reach the broker.
 pub(super) const SLOW_ADMISSION: Duration = Duration::from_secs(1);
 /// How long a half-closed peer still receives replies.
 pub(super) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a closing connection may take to submit its last requests.
+/// Internal: how long a closing connection may take to submit its last requests.
 pub(super) const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stop waits for deliveries whose automatic acks are not yet stored. The server's grace period usually
 /// ends first.
 pub(super) const STOP_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a connection that was ordered to close may take to submit its last requests.
+/// Internal: how long a connection that was ordered to close may take to submit its last requests.
 pub(super) const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection that was ordered to close may take to send the reason.
 pub(super) const FORCED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for the peer to close its side.
+/// How long a closing connection waits for the peer to close its side.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest such wait for a silent consumer with automatic acks.
+/// The longest that a closing connection waits for a silent consumer with automatic acks.
 pub(super) const LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(128);
-/// The longest wait for such a consumer that may still send input, or that was ordered to close and has unwritten
-/// output. A full send buffer has up to 4 MiB on Linux, and the write timeout tolerates readers from about 4 KiB/s.
+/// The longest that a closing connection waits for a consumer with automatic acks that may still send input, or that
+/// was ordered to close and has unwritten output.
+///
+/// A full send buffer has up to 4 MiB on Linux, and the write timeout tolerates readers from about 4 KiB/s.
 pub(super) const ACTIVE_LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(1024);
-/// Shortest time between two ticks of a session.
+/// Internal: shortest time between two ticks of a session.
 pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
 
 /// WebSocket: time between two pings.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// WebSocket: unanswered pings before the connection is closed.
 pub(super) const PONGS_MISSED_MAX: u32 = 2;
-/// WebSocket: the parser's buffer, which a connection keeps while it is idle.
+/// Internal: WebSocket: the parser's buffer, which a connection keeps while it is idle.
 pub(super) const WEBSOCKET_PARSE_BYTES: usize = 512;
-/// WebSocket: bytes per socket read.
+/// Internal: WebSocket: bytes per socket read.
 pub(super) const WEBSOCKET_READ_BYTES: usize = 16 * 1024;
-/// WebSocket: buffered output that triggers a write. The last frame may exceed it.
+/// Internal: WebSocket: buffered output that triggers a write. The last frame may exceed it.
 pub(super) const WEBSOCKET_WRITE_BYTES: usize = 64 * 1024;
 /// WebSocket: bytes of a close reason.
 pub(crate) const CLOSE_REASON_BYTES: usize = 123;

@@ -1,4 +1,4 @@
-//! Tests of the management commands, the configuration's input forms, and both reference pages.
+//! Tests of the management commands, the configuration's input forms, and its reference page.
 
 mod clients;
 mod configuration;

@@ -1,6 +1,7 @@
-//! Compares `docs/reference/cli.md` and `docs/reference/configuration.md` with the commands and keys that the binary accepts.
+//! Checks the shell completions, and that `docs/reference/configuration.md` has exactly the keys that the binary
+//! accepts. `tests/tidy/reference` generates that page from `deploy/framegate.toml`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use regex_lite::Regex;
 
@@ -12,60 +13,15 @@ type Names = BTreeSet<String>;
 /// Tables whose keys the user chooses, and whose values are sections.
 const NAMED_SECTIONS: [&str; 2] = ["listeners", "engines"];
 
-fn page(name: &str) -> String {
-    let path = format!("{}/../docs/{name}.md", env!("CARGO_MANIFEST_DIR"));
-    std::fs::read_to_string(&path).expect(&path)
-}
-
 /// Returns the first group of each match.
 fn captures(pattern: &str, text: &str) -> Names {
     Regex::new(pattern).expect("a pattern").captures_iter(text).map(|found| found[1].to_owned()).collect()
 }
 
-/// Returns the first cell of each table row, together with the first heading of its table.
-fn first_cells(page: &str) -> Vec<(&str, &str)> {
-    let tables = page.split("\n\n").filter(|block| block.starts_with('|'));
-    let cells = tables.map(|table| Vec::from_iter(table.lines().filter_map(|row| row.split('|').nth(1))));
-    cells.flat_map(|cells| Vec::from_iter(cells[2..].iter().map(|cell| (cells[0].trim(), *cell)))).collect()
-}
-
-fn offline() -> Cli {
-    Cli { env: Vec::new(), stdin: Vec::new() }
-}
-
-/// Collects the long flags of `command` and of its subcommands, by command.
-fn collect_commands(command: &str, commands: &mut BTreeMap<String, Names>) {
-    let help = offline().ok(format!("{command} -h").trim());
-    commands.insert(command.to_owned(), captures(r"(?m)^ +(?:-\w, )?(--[a-z-]+)", &help));
-    let lists = Vec::from_iter(captures(r"[Cc]ommands:\n((?:  .*\n)+)", &help)).concat();
-    for name in captures(r"(?m)^  (\S+)", &lists).iter().filter(|name| *name != "help") {
-        collect_commands(format!("{command} {name}").trim(), commands);
-    }
-}
-
-#[test]
-fn the_command_reference_matches_the_help() {
-    let mut actual = BTreeMap::new();
-    collect_commands("", &mut actual);
-    let mut documented = Names::from([String::new()]);
-    let page = page("reference/cli");
-    for (_, cell) in first_cells(&page).iter().filter(|(table, _)| *table == "Command") {
-        // `jobs show/add` stands for `jobs`, `jobs show` and `jobs add`.
-        for usage in captures("`(.+?)`", cell) {
-            let (command, actions) = usage.split_once(' ').unwrap_or((&usage, ""));
-            documented.insert(command.to_owned());
-            documented.extend(actions.split_terminator('/').map(|action| format!("{command} {action}")));
-        }
-    }
-    assert_eq!(documented, Names::from_iter(actual.keys().cloned()), "cli.md and `--help`");
-    let known: Names = actual.into_values().flatten().collect();
-    assert_eq!(&captures("(--[a-z][a-z-]*)", &page) - &known, Names::new(), "flags that do not exist");
-}
-
 #[test]
 fn completions_cover_subcommands_and_flags() {
     for shell in ["bash", "ZSH", "fish"] {
-        let script = offline().ok(&format!("completions {shell}"));
+        let script = Cli { env: Vec::new(), stdin: Vec::new() }.ok(&format!("completions {shell}"));
         assert!(script.contains("set-password") && script.contains("dead-letter-key"), "{shell}");
     }
 }
@@ -118,34 +74,44 @@ fn scalar_keys() -> Names {
     keys
 }
 
-#[test]
-fn the_configuration_reference_matches_the_accepted_keys() {
-    let (mut actual, plain) = (Names::new(), scalar_keys());
-    let error = check("zzz = 1", &[], &[]).expect_err("an unknown key");
-    for key in captures(r"`(\w+)`", &error).iter().filter(|key| *key != "zzz") {
-        collect_keys(key, &format!("{key} = @"), &plain, &mut actual);
-    }
-    let mut documented = Names::new();
-    for (table, cell) in first_cells(&page("reference/configuration")) {
-        let mut prefixes =
-            Vec::from_iter(captures(r"\[([\w.]+)\]", table).into_iter().map(|name| name + "."));
-        prefixes.extend((table == "Top-level key").then(String::new));
-        for key in captures("`(.+?)`", cell) {
-            documented.extend(prefixes.iter().map(|prefix| format!("{prefix}{key}")));
+/// Returns the path of each key on the page, with its row.
+fn documented_keys() -> Vec<(String, &'static str)> {
+    let page = include_str!("../../../../docs/reference/configuration.md");
+    let mut keys = Vec::new();
+    for table in page.split("\n\n") {
+        let prefix = match captures(r"^\| Key in `\[+([\w.]+)", table).first() {
+            Some(section) => format!("{section}."),
+            None if table.starts_with("| Top-level key") => String::new(),
+            None => continue,
+        };
+        for row in table.lines() {
+            keys.extend(captures(r"^\| `(\w+)`", row).iter().map(|key| (format!("{prefix}{key}"), row)));
         }
     }
-    assert_eq!(&actual - &documented, Names::new(), "keys that docs/reference/configuration.md lacks");
-    assert_eq!(&documented - &actual, Names::new(), "keys that do not exist");
+    keys
 }
 
 #[test]
-fn each_protocol_page_names_the_keys_of_its_section() {
+fn the_configuration_reference_matches_the_accepted_keys() {
+    let error = check("zzz = 1", &[], &[]).expect_err("an unknown key");
+    let mut sections = captures(r"`(\w+)`", &error);
+    sections.retain(|key| key != "zzz" && key != "protocols");
     let protocols = framegate_adaptor_api::protocols().expect("the registry");
     let names = protocols.iter().map(|plugin| plugin.name);
-    for protocol in names.filter(|name| !harness::lines::EXAMPLES.contains(name)) {
-        let (keys, _) = accepted_keys(&format!("protocols.{protocol} = @"));
-        assert!(!keys.is_empty(), "{protocol} lists no keys");
-        let missing = &keys - &captures(r"(\w+)", &page(&format!("protocols/{protocol}")));
-        assert_eq!(missing, Names::new(), "keys that docs/protocols/{protocol}.md lacks");
+    let names = names.filter(|name| !harness::lines::EXAMPLES.contains(name));
+    sections.extend(names.map(|name| format!("protocols.{name}")));
+    let (mut accepted, plain) = (Names::new(), scalar_keys());
+    for section in sections {
+        collect_keys(&section, &format!("{section} = @"), &plain, &mut accepted);
     }
+
+    let mut documented = Names::new();
+    for (path, row) in documented_keys() {
+        // A list of tables, such as `permissions`, has one row that names the keys of its tables.
+        let members = Names::from_iter(captures(r"`(\w+)`", row).iter().map(|name| format!("{path}.{name}")));
+        let members = &members & &accepted;
+        documented.extend(if members.is_empty() { Names::from([path]) } else { members });
+    }
+    assert_eq!(&accepted - &documented, Names::new(), "keys that deploy/framegate.toml lacks");
+    assert_eq!(&documented - &accepted, Names::new(), "keys that do not exist");
 }
