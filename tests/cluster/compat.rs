@@ -1,5 +1,4 @@
-//! The JetStream log and the cluster metrics of release 0.1.1. `tests/compat/README.md` describes the
-//! recordings.
+//! The JetStream logs and the cluster metrics of each release. `tests/compat/README.md` describes the recordings.
 
 #[path = "../wire/compat/client.rs"]
 pub(crate) mod client;
@@ -16,7 +15,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-use self::recordings::{Release, V0_1_1};
+use self::recordings::{Release, SINCE_0_1_1};
 use crate::nats::Nats;
 
 fn options(release: Release, nats: &Nats) -> Options {
@@ -56,19 +55,27 @@ fn load_stream(nats: &Nats, recording: &str) {
 
 #[test]
 fn released_jetstream_log_is_served_with_all_its_content() {
+    SINCE_0_1_1.into_iter().for_each(assert_log_is_served);
+}
+
+fn assert_log_is_served(release: Release) {
     let nats = Nats::single();
-    for entry in fs::read_dir(V0_1_1.path("jetstream/streams")).expect("fixture") {
+    for entry in fs::read_dir(release.path("jetstream/streams")).expect("fixture") {
         load_stream(&nats, &fs::read_to_string(entry.expect("entry").path()).expect("a stream"));
     }
-    let gateway = Gateway::start_with(options(V0_1_1, &nats));
-    data::assert_stored_content(V0_1_1, "jetstream/data.jsonl", &gateway, "--config=framegate.toml");
+    let gateway = Gateway::start_with(options(release, &nats));
+    data::assert_stored_content(release, "jetstream/data.jsonl", &gateway, "--config=framegate.toml");
 }
 
 #[test]
 fn released_cluster_metrics_keep_their_names_types_and_labels() {
+    SINCE_0_1_1.into_iter().for_each(assert_cluster_metrics);
+}
+
+fn assert_cluster_metrics(release: Release) {
     let nats = Nats::single();
-    let options = options(V0_1_1, &nats)
+    let options = options(release, &nats)
         .env("FRAMEGATE_LISTENERS__CLUSTER__ADDR", "127.0.0.1:0")
         .env("FRAMEGATE_CLUSTER__SECRET", "a secret for tests");
-    metric_names::assert_metrics(V0_1_1, "jetstream/metrics.txt", &Gateway::start_with(options));
+    metric_names::assert_metrics(release, "jetstream/metrics.txt", &Gateway::start_with(options));
 }

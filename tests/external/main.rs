@@ -101,11 +101,14 @@ fn write_crate(project: &Path, name: &str, source: &str) {
     fs::write(write_manifest(project, name, &[]).join("src/lib.rs"), source).expect("write failed");
 }
 
-/// Unpacks the unchanged sources of MessageX from 0.1.0 and of STOMP from 0.1.1.
+/// Unpacks the unchanged sources of MessageX from 0.1.0, of STOMP from 0.1.1, and of the Redis example from 0.1.2,
+/// which is a `SimpleProtocol`.
 fn write_released_plugins(project: &Path) {
     let messagex = "framegate-broker@0.1 framegate-frame@0.1 axum@0.8 base64@0.22 bytes@1 inventory@0.3 jiff@0.2 \
                     serde@1 serde_json@1 thiserror@2 uuid@1";
-    for (release, name, others) in [("v0.1.0", "old-messagex", messagex), ("v0.1.1", "old-stomp", "")] {
+    for (release, name, others) in
+        [("v0.1.0", "old-messagex", messagex), ("v0.1.1", "old-stomp", ""), ("v0.1.2", "old-redis", "")]
+    {
         let directory = write_manifest(project, name, &others.split_whitespace().collect::<Vec<_>>());
         let archive = root().join("tests/compat").join(release).join("plugin.tar.gz");
         run(Command::new("tar").arg("-xzf").arg(archive).current_dir(directory));
@@ -139,7 +142,7 @@ fn write_external_project(project: &Path, patch: &str) {
          lines = {{ path = \"lines\" }}\nresp = {{ path = \"resp\" }}\n\
          sequence = {{ path = \"sequence\" }}\nstateful = {{ path = \"stateful\" }}\n\
          old-stomp = {{ path = \"old-stomp\" }}\nold-messagex = {{ path = \"old-messagex\" }}\n\
-         marked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
+         old-redis = {{ path = \"old-redis\" }}\nmarked = {{ path = \"marked\" }}\n\n{patch}\n{profiles}"
     );
     fs::create_dir_all(project.join("src")).expect("directory");
     fs::write(project.join("Cargo.toml"), manifest).expect("write failed");
@@ -148,7 +151,7 @@ fn write_external_project(project: &Path, patch: &str) {
     assert_eq!(files.len(), 3);
     for (path, text) in files {
         let others = if path == "src/main.rs" {
-            "use {marked as _, old_messagex as _, old_stomp as _, resp as _, sequence as _, stateful as _};\n"
+            "use {marked as _, old_messagex as _, old_redis as _, old_stomp as _, sequence as _, stateful as _};\n"
         } else {
             ""
         };
@@ -158,6 +161,7 @@ fn write_external_project(project: &Path, patch: &str) {
         panic!("expected one example")
     };
     write_crate(project, "marked", codec);
+    // This example is compiled but not linked, because its released version has the same protocol name.
     write_crate(project, "resp", include_str!("../../docs/examples/redis.rs"));
     write_crate(project, "sequence", include_str!("../../docs/examples/sequence.rs"));
     write_crate(project, "stateful", include_str!("../harness/stateful.rs"));
@@ -175,6 +179,18 @@ impl Drop for Server {
     }
 }
 
+fn assert_redis_delivers(address: &str) {
+    let [mut subscriber, mut publisher] = [address; 2].map(Lines::open);
+    let expect = |client: &mut Lines, lines: &str| {
+        lines.split(' ').for_each(|line| assert_eq!(client.line(), line));
+    };
+    subscriber.write("*2\r\n$9\r\nSUBSCRIBE\r\n$4\r\nnews\r\n");
+    expect(&mut subscriber, "*3 $9 subscribe $4 news :1");
+    publisher.write("*3\r\n$7\r\nPUBLISH\r\n$4\r\nnews\r\n$5\r\nhello\r\n");
+    expect(&mut publisher, ":1");
+    expect(&mut subscriber, "*3 $7 message $4 news $5 hello");
+}
+
 /// Checks that `binary` serves the plugins' listeners.
 fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     let mut command = Command::new(binary);
@@ -182,7 +198,7 @@ fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     let protocols = framegate_adaptor_api::protocols().expect("registry");
     let mounts = protocols.iter().flat_map(|protocol| protocol.mounts);
     let defaults = mounts.filter(|mount| matches!(mount.default, DefaultListener::Port(_)));
-    for name in defaults.map(|mount| mount.name).chain(["http", "lines", "stomp"]) {
+    for name in defaults.map(|mount| mount.name).chain(["http", "lines", "redis", "stomp"]) {
         command.arg("--listen").arg(format!("{name}=127.0.0.1:0"));
     }
     let log = fs::File::create(directory.join("log")).expect("log file");
@@ -200,6 +216,7 @@ fn assert_plugin_delivers(binary: &Path, directory: &Path) {
     let mut messagex = MessageX::connect(&ports["messagex"]);
     messagex.publish("q", &json!("from 0.1.0"));
     assert!(client.expect("MESSAGE").body.windows(10).any(|text| text == b"from 0.1.0"));
+    assert_redis_delivers(&ports["redis"]);
     // The bundled protocols accept both requests.
     assert_eq!(messagex.fails("TOPIC_PUBLISH", json!({"topic": "t", "body": 1})), "UNKNOWN_COMMAND");
     client.send("SUBSCRIBE", &[("id", "2"), ("destination", "/queue/r"), ("x-max-length", "1")], b"");

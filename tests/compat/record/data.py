@@ -18,10 +18,11 @@ from typing import Any
 from management import ManagementWriter
 from objects import Writer
 from server import TOKEN, Server, version, wait_until
+from sessions import SessionWriter
 
 # Response fields that describe the reading process rather than stored state.
 VOLATILE = {"deliveryTag", "deliveryId", "framegateackid", "reqId", "cursor"}
-VOLATILE_IN_ADMIN_API = {"oldest_age_ms", "idle_ms", "counts", "rates", "forwarded", "skipped", "error"}
+VOLATILE_IN_ADMIN_API = {"oldest_age_ms", "idle_ms", "counts", "rates", "forwarded", "skipped", "error", "offline_ms"}
 ALLOW_LISTS = ["A2A__ALLOW_ADDRESSES", "BUNQUEUE__WEBHOOKS__ALLOW_ADDRESSES",
                "CLOUDEVENTS__WEBHOOKS__ALLOW_ADDRESSES", "EVENTMESH__HOOK_ADDRESSES"]
 
@@ -34,10 +35,11 @@ def write(binary: str, release: tuple[int, ...], config: Path, home: Path, libfa
         env |= {"LD_PRELOAD": libfaketime, "FAKETIME": f"@{clock}", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
         return Server(binary, config, home, {**env, "FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS": str(snapshot_ms)})
 
-    writer, checks = ManagementWriter if release >= (0, 1, 1) else Writer, []
+    writer = SessionWriter if release >= (0, 1, 2) else ManagementWriter if release >= (0, 1, 1) else Writer
+    checks = []
     with socket.create_server(("127.0.0.2", 0)) as receiver:
         url = f"http://127.0.0.2:{receiver.getsockname()[1]}/hook"
-        if writer is ManagementWriter:
+        if writer is not Writer:
             # Tokens expire by the system clock, so an expired one must come from the past.
             with start("2020-01-01 12:00:00", 0) as server:
                 checks += ManagementWriter(server, "expired", url).write_expiring_token()
@@ -89,7 +91,8 @@ def read(binary: str, config: Path, checks: list[dict[str, Any]], data: Path | N
             del reply["bytes_max"]  # Not declared, so it shows the server's default.
         elif check["request"].startswith("GET /admin/v1/routes"):
             for route in reply["routes"]:
-                if route["state"] != "draining":  # A route is blocked only once it has tried to forward.
+                # A route is blocked only once it has tried to forward.
+                if route["state"] not in ["draining", "finished"]:
                     del route["state"]
         elif "/queues/dead/events" in check["request"]:
             del reply[0]["id"]  # Generated from a sequence number, which skips ahead at each start.

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +21,7 @@ from interface import metrics
 from server import Server, version, wait_until
 
 NO_MESSAGE = 10037
+YEAR_S = 365 * 86_400
 
 
 @contextmanager
@@ -62,6 +64,16 @@ def dump(port: int, stream: str) -> Iterator[dict[str, Any]]:
                    "payload": base64.b64encode(pack(base64.b64decode(message["data"]))).decode()}
 
 
+def without_times(value: Any) -> Any:
+    """Leaves out the stored times that a node converts to its own clock, as it does since 0.1.2."""
+    def is_converted(key: str, item: Any) -> bool:
+        return key == "framegatetime" or isinstance(item, int | float) and abs(item / 1000 - time.time()) < YEAR_S
+
+    if isinstance(value, dict):
+        return {key: without_times(item) for key, item in value.items() if not is_converted(key, item)}
+    return list(map(without_times, value)) if isinstance(value, list) else value
+
+
 def main(binary: str, output: Path, libfaketime: str, nats_server: str) -> None:
     target = output / "jetstream"
     (target / "streams").mkdir()  # Fails if it exists: a release's fixture is never rewritten.
@@ -74,7 +86,7 @@ def main(binary: str, output: Path, libfaketime: str, nats_server: str) -> None:
                 (target / "streams" / f"{stream}.jsonl").write_text("".join(lines))
         for copy in ["first", "second"]:
             with nats(nats_server, shutil.copytree(home / "nats", home / copy), output) as (_, config):
-                readings.append(read(binary, config, checks))
+                readings.append(without_times(read(binary, config, checks)))
         save_replies(target / "data.jsonl", checks, *readings)
         # The log is written without this listener, so that its claims name no address that a reader would connect to.
         env = {"FRAMEGATE_LISTENERS__CLUSTER__ADDR": "127.0.0.1:0", "FRAMEGATE_CLUSTER__SECRET": "a secret for tests"}

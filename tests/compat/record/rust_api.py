@@ -73,7 +73,7 @@ class Crate:
     def checks(self):
         for path, item_id in self.public:
             item = self.item(item_id)
-            if not item or self.syntax.name(item_id) != path:
+            if not item or "macro" in item["inner"] or self.syntax.name(item_id) != path:
                 yield f"use {path} as _;"
                 continue
             kind, inner = tagged(item["inner"])

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::Client;
 use super::data;
-use super::recordings::{Release, V0_1_1};
+use super::recordings::{Release, SINCE_0_1_1};
 
 test_each_release!(released_command_lines_still_work);
 
@@ -59,9 +59,13 @@ fn released_command_lines_still_work(release: Release) {
 
 #[test]
 fn help_lists_every_released_flag() {
+    SINCE_0_1_1.into_iter().for_each(assert_flags);
+}
+
+fn assert_flags(release: Release) {
     let home = tempfile::tempdir().expect("temporary directory");
     let mut differences = Vec::new();
-    for line in V0_1_1.recording("flags.txt").lines() {
+    for line in release.recording("flags.txt").lines() {
         let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').partition(|word| word.starts_with('-'));
         let (_, help, stderr) = run(&[&command[..], &["-h"]].concat(), &[], home.path());
         // Only the first column counts, because a description may name another flag.
@@ -75,5 +79,5 @@ fn help_lists_every_released_flag() {
             differences.push(format!("framegate {}: missing {missing:?} {stderr}", command.join(" ")));
         }
     }
-    V0_1_1.assert_compatible(&differences);
+    release.assert_compatible(&differences);
 }

@@ -46,7 +46,9 @@ fn assert_effective(release: Release, name: &str, args: &[&str], env: &[(&str, &
     {
         fs::rename(from, home.join(to)).expect(to);
     }
-    for (file, text) in [("secret", SECRET), ("public.pem", PUBLIC_KEY), ("nats.creds", "")] {
+    let files =
+        [("secret", SECRET), ("public.pem", PUBLIC_KEY), ("nats.creds", ""), ("definitions.json", "{}")];
+    for (file, text) in files {
         fs::write(home.join(file), text).expect(file);
     }
     fs::write(home.join("config.toml"), release.recording(&format!("{name}.toml")))

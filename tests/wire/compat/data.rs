@@ -9,12 +9,13 @@ use base64::engine::general_purpose::STANDARD;
 use harness::amqp_spec::*;
 use harness::gateway::run;
 use harness::peers::amqp::{Amqp, Field, args};
+use harness::peers::mqtt::{CONTENT_TYPE, SUBSCRIPTION_ID, message, v5};
 use harness::receiver::Receiver;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::recordings::Release;
+use super::recordings::{Release, V0_1_2};
 
 /// The name prefixes of the fixture's objects. Each object exists twice: once in the snapshot, and once in
 /// the log after it.
@@ -165,6 +166,28 @@ fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
     assert_eq!(post.header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
 }
 
+/// Checks a stored session with its messages and subscription, a delayed will, and the retained messages.
+fn assert_mqtt_state(gateway: &Gateway, prefix: &str) {
+    let mut device = v5(&format!("{prefix}-device")).stored().resume(gateway);
+    let mut assert_next = |body: &str, qos: u8| {
+        let next = device.take();
+        assert_eq!((next.body(), next.qos, next.numbers(SUBSCRIPTION_ID)), (body.to_owned(), qos, vec![7]));
+    };
+    assert_next("first", 1);
+    assert_next("second", 2);
+    // A clean start ends the sensor's stored session, which publishes its will.
+    let mut sensor = v5(&format!("{prefix}-sensor")).open(gateway);
+    assert_next("gone", 1);
+    sensor.publish(&message(&format!("{prefix}-mqtt/in/3"), "new"));
+    assert_next("new", 1);
+
+    sensor.subscribe(&format!("{prefix}-mqtt/state/+"), 1);
+    let retained = sensor.take_all();
+    let retained: Vec<_> =
+        retained.iter().map(|m| (m.body(), m.retain, m.text(CONTENT_TYPE), m.pair("unit"))).collect();
+    assert_eq!(retained, [("retained".to_owned(), true, Some("text/plain"), Some("K"))]);
+}
+
 /// Counts the messages of the delayed exchanges with `framegate inspect`, because no protocol shows them.
 fn assert_delayed_exchanges_hold_their_messages(gateway: &Gateway, storage: &str) {
     let (_, stdout, stderr) = run(&["inspect", storage, "--json"], &[], gateway.home());
@@ -187,5 +210,8 @@ pub(crate) fn assert_stored_content(release: Release, replies: &str, gateway: &G
     for prefix in PREFIXES {
         assert_amqp_messages(gateway, prefix);
         assert_paused_webhook_resumes(gateway, prefix);
+        if release >= V0_1_2 {
+            assert_mqtt_state(gateway, prefix);
+        }
     }
 }

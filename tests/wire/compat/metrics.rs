@@ -1,22 +1,26 @@
 //! Every released metric is still exported, with the same type and at least the same labels.
 
+use harness::peers::mqtt::{message, v5};
 use harness::{Gateway, wait_until};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
 use super::client::Client;
 use super::metric_names::assert_metrics;
-use super::recordings::{Release, V0_1_1};
+use super::recordings::{Release, SINCE_0_1_1, V0_1_2};
 
 test_each_release!(released_metrics_keep_their_names_types_and_labels);
 
 fn released_metrics_keep_their_names_types_and_labels(release: Release) {
     let gateway = Gateway::start_with(release.options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"));
-    // Some metrics appear only once there is a job queue, a consumer group or a snapshot.
+    // Some metrics appear only once there is a job queue, a consumer group, a retained message or a snapshot.
     let mut client = Client::connect(&gateway);
     client.call("http", "POST /v1/topics/t/events", &json!({}));
     client.call("http", "GET /v1/topics/t/events?group=g&from=earliest", &Value::Null);
     client.call("bunqueue", "PUSH", &json!({"queue": "x", "data": 1}));
+    if release >= V0_1_2 {
+        v5("").open(&gateway).publish(&message("state", "on").retained());
+    }
     wait_until("a snapshot", || (gateway.metric("framegate_snapshot_time_ms") > 0.0).then_some(()));
     wait_until("the group's metrics", || (gateway.metric("framegate_groups") > 0.0).then_some(()));
     assert_metrics(release, "metrics.txt", &gateway);
@@ -29,5 +33,11 @@ fn released_engine_metrics_keep_their_names_types_and_labels() {
     port.bind("127.0.0.1:0".parse().expect("address")).expect("bind");
     let address = port.local_addr().expect("address");
     let engine = format!("[engines.main]\nkind = 'rocketmq'\nservers = ['{address}']\ntopics = ['t']\n");
-    assert_metrics(V0_1_1, "metrics-engines.txt", &Gateway::start_with(V0_1_1.options().config(&engine)));
+    for release in SINCE_0_1_1 {
+        assert_metrics(
+            release,
+            "metrics-engines.txt",
+            &Gateway::start_with(release.options().config(&engine)),
+        );
+    }
 }

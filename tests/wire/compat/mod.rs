@@ -5,6 +5,7 @@ macro_rules! test_each_release {
     ($($test:ident),+ $(,)?) => {
         test_each_release!(v0_1_0 V0_1_0: $($test)+);
         test_each_release!(v0_1_1 V0_1_1: $($test)+);
+        test_each_release!(v0_1_2 V0_1_2: $($test)+);
     };
     ($module:ident $release:ident: $($test:ident)+) => {
         mod $module {

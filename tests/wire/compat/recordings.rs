@@ -6,11 +6,15 @@ use std::{fmt, fs};
 use harness::Options;
 
 /// A release that has a directory in `tests/compat`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(crate) struct Release(&'static str);
 
 pub(crate) const V0_1_0: Release = Release("0.1.0");
 pub(crate) const V0_1_1: Release = Release("0.1.1");
+pub(crate) const V0_1_2: Release = Release("0.1.2");
+
+/// The releases that have backups, JetStream logs, STOMP and engines.
+pub(crate) const SINCE_0_1_1: [Release; 2] = [V0_1_1, V0_1_2];
 
 impl Release {
     pub(crate) fn path(self, name: &str) -> PathBuf {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::client::Client;
 use super::data::{assert_content, expand, unpack, with_directory};
-use super::recordings::{Release, V0_1_1};
+use super::recordings::{Release, SINCE_0_1_1};
 
 /// Starts a server on a data directory that `create` makes.
 pub(super) fn open_directory(options: Options, create: impl FnOnce(&Path)) -> Gateway {
@@ -44,20 +44,29 @@ fn released_data_survives_a_new_snapshot_and_a_restart(release: Release) {
 
 #[test]
 fn released_backup_is_restored_with_all_its_content() {
-    let gateway = open_directory(V0_1_1.options(), |data| {
+    SINCE_0_1_1.into_iter().for_each(assert_backup_is_restored);
+}
+
+fn assert_backup_is_restored(release: Release) {
+    let gateway = open_directory(release.options(), |data| {
         let home = data.parent().expect("the server's home");
-        let packed = fs::read(V0_1_1.path("backup.fgb.sparse")).expect("fixture");
+        let packed = fs::read(release.path("backup.fgb.sparse")).expect("fixture");
         fs::write(home.join("backup.fgb"), expand(&packed)).expect("backup file");
         let (code, _, stderr) = run(&["restore", "backup.fgb", "--data-dir", "data"], &[], home);
         assert_eq!(code, Some(0), "{stderr}");
     });
-    assert_content(V0_1_1, &gateway);
+    assert_content(release, &gateway);
 }
 
 #[test]
 fn released_users_keep_anonymous_clients_out() {
-    let config = V0_1_1.recording("server.toml");
+    SINCE_0_1_1.into_iter().for_each(assert_login_is_required);
+}
+
+fn assert_login_is_required(release: Release) {
+    let config = release.recording("server.toml");
     let (without_credentials, _) = config.split_once("[auth]").expect("an auth section");
-    let gateway = open_directory(Options::default().config(without_credentials), |data| unpack(V0_1_1, data));
+    let gateway =
+        open_directory(Options::default().config(without_credentials), |data| unpack(release, data));
     assert_eq!(http::request(&gateway.address("http"), "GET", "/admin/v1/whoami", &[], b"").status, 401);
 }
