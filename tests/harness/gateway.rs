@@ -53,6 +53,20 @@ impl Options {
     }
 }
 
+/// One reading of `/metrics`.
+pub struct Metrics(String);
+
+impl Metrics {
+    /// Returns a counter or gauge summed over its labels, or 0 if it is absent.
+    #[must_use]
+    pub fn sum(&self, name: &str) -> f64 {
+        let is_metric = |line: &&str| {
+            line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ') || rest.starts_with('{'))
+        };
+        self.0.lines().filter(is_metric).filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    }
+}
+
 /// A running server.
 pub struct Gateway {
     child: Child,
@@ -228,11 +242,13 @@ impl Gateway {
     /// Returns a counter or gauge summed over its labels, or 0 if it is absent.
     #[must_use]
     pub fn metric(&self, name: &str) -> f64 {
-        let text = http::request(&self.address("http"), "GET", "/metrics", &[], b"").text();
-        let is_metric = |line: &&str| {
-            line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ') || rest.starts_with('{'))
-        };
-        text.lines().filter(is_metric).filter_map(|l| l.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+        self.metrics().sum(name)
+    }
+
+    /// Reads all metrics at once, which costs as much as reading one.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        Metrics(http::request(&self.address("http"), "GET", "/metrics", &[], b"").text())
     }
 
     /// Returns the number of allocations that the server's threads make while `work` runs.

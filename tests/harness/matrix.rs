@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::gateway::Metrics;
 use crate::peers::{PreservedParts, Sample, peers};
 use crate::{Gateway, Options};
 
@@ -33,10 +34,9 @@ fn samples(tag: &str) -> Vec<Sample> {
 
 /// Returns how many messages the adaptors of `protocol` have converted in `direction`.
 #[must_use]
-pub fn conversions(gateway: &Gateway, protocol: &str, direction: &str) -> usize {
-    let count = |adaptor: &str| {
-        gateway.metric(&format!("framegate_conversions_{adaptor}_{direction}_total")) as usize
-    };
+pub fn conversions(metrics: &Metrics, protocol: &str, direction: &str) -> usize {
+    let count =
+        |adaptor: &str| metrics.sum(&format!("framegate_conversions_{adaptor}_{direction}_total")) as usize;
     match protocol {
         "eventmesh" => count("meshmessage") + count("cloudevents"),
         _ => count(protocol),
@@ -47,12 +47,14 @@ pub fn conversions(gateway: &Gateway, protocol: &str, direction: &str) -> usize 
 ///
 /// Also checks that it and `owner`, started with `COUNT_CONVERSIONS`, convert each exactly once in each direction.
 pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
-    let total = |protocol: &str, direction: &str| {
+    // Reading the metrics takes longer than a pair's messages, so each reading serves two pairs.
+    let read = || (owner.metrics(), (gateway.pid() != owner.pid()).then(|| gateway.metrics()));
+    let total = |(owner, standby): &(Metrics, Option<Metrics>), protocol: &str, direction: &str| {
         // A standby serves topic streams and WebSockets of CloudEvents itself.
-        let is_shared = protocol == "cloudevents" && gateway.pid() != owner.pid();
-        let on_standby = if is_shared { conversions(gateway, protocol, direction) } else { 0 };
-        conversions(owner, protocol, direction) + on_standby
+        let standby = standby.as_ref().filter(|_| protocol == "cloudevents");
+        conversions(owner, protocol, direction) + standby.map_or(0, |it| conversions(it, protocol, direction))
     };
+    let mut before = read();
     let mut miscounted = BTreeSet::new();
     let mut checked = 0;
     for (i, publisher) in peers().into_iter().enumerate() {
@@ -63,8 +65,6 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
             let mut subscription = subscribe(gateway, &topic);
             let only_lines = publisher.preserves == PreservedParts::LineOfText
                 || consumer.preserves == PreservedParts::LineOfText;
-            let ends = [(&publisher, "inbound"), (&consumer, "outbound")];
-            let before = ends.map(|(peer, direction)| total(peer.protocol, direction));
             let mut samples = samples(&topic);
             samples.retain(|sample| !only_lines || sample.is_line());
             let sent = samples.len();
@@ -84,8 +84,10 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
                 }
                 checked += 1;
             }
-            for ((peer, direction), before) in ends.into_iter().zip(before) {
-                let counted = total(peer.protocol, direction) - before;
+            let after = read();
+            for (peer, direction) in [(&publisher, "inbound"), (&consumer, "outbound")] {
+                let counted =
+                    total(&after, peer.protocol, direction) - total(&before, peer.protocol, direction);
                 if counted != sent {
                     miscounted.insert(format!(
                         "{} {} {direction}: {counted} of {sent}",
@@ -93,6 +95,7 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
                     ));
                 }
             }
+            before = after;
         }
     }
     println!("matrix: {checked} messages crossed");

@@ -22,7 +22,7 @@ fn pushed_jobs_pass_through_the_registered_adaptor() {
     let gateway = counting_gateway();
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     client.ok("PUSH", [("queue", "jobs".into()), ("data", "payload".into())]);
-    assert_eq!(conversions(&gateway, "bunqueue", "inbound"), 1);
+    assert_eq!(conversions(&gateway.metrics(), "bunqueue", "inbound"), 1);
 }
 
 /// Protocols that cannot publish to topics. Their publishers have separate cross-protocol tests.
