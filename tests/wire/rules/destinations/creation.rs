@@ -73,42 +73,37 @@ fn an_eventmesh_reader_subscribes_only_to_an_existing_group() {
 }
 
 #[test]
-fn the_queue_limit_spares_obliterated_queues_that_a_schedule_or_route_targets() {
+fn the_queue_limit_spares_obliterated_queues_that_a_definition_names() {
     let server = Server::start("[limits]\nqueues_max = 8\n", &[]);
     let succeeds =
         |route: &str, body: Value| server.request("root", "bunqueue-http", route, body).json()["ok"] == true;
     let push = |queue: &str| succeeds(&format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
-    let queues = ["scheduled", "routed", "unused"];
-    for queue in queues {
-        assert!(push(queue));
-        assert!(succeeds(&format!("POST /queues/{queue}/obliterate"), json!({})));
-    }
     let schedule = json!({"name": "s", "queue": "scheduled", "data": 1, "repeatEvery": 3_600_000});
-    assert!(succeeds("POST /crons", schedule));
-    server.admin("POST /routes", json!({"from": "topic:t", "to": "jobs:routed"}));
-
-    assert!((0..=8).any(|n| !push(&format!("new{n}"))), "the limit is reached");
-    let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
-    assert_eq!(queues.map(status), [200, 200, 404]);
-}
-
-#[test]
-fn the_queue_limit_spares_obliterated_queues_that_an_import_declares() {
-    let server = Server::start("[limits]\nqueues_max = 8\n", &[]);
-    let succeeds =
-        |route: &str, body: Value| server.request("root", "bunqueue-http", route, body).json()["ok"] == true;
-    let push = |queue: &str| succeeds(&format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
-    let queues = ["imported", "unused"];
-    for queue in queues {
+    let definitions = [
+        ("scheduled", "bunqueue-http", "POST /crons", schedule),
+        ("routed", "http", "POST /admin/v1/routes", json!({"from": "topic:t", "to": "jobs:routed"})),
+        (
+            "imported",
+            "amqp-http",
+            "POST /api/definitions",
+            json!({"queues": [{"vhost": "/", "name": "imported"}]}),
+        ),
+    ];
+    for queue in definitions.iter().map(|row| row.0).chain(["unused"]) {
         assert!(push(queue));
         assert!(succeeds(&format!("POST /queues/{queue}/obliterate"), json!({})));
     }
-    let definitions = json!({"queues": [{"vhost": "/", "name": "imported"}]});
-    assert!(server.request("root", "amqp-http", "POST /api/definitions", definitions).status < 300);
+    for (_, listener, route, body) in &definitions {
+        let response = server.request("root", listener, route, body.clone());
+        assert!(response.status < 300, "{route}: {}", response.text());
+    }
 
     assert!((0..=8).any(|n| !push(&format!("new{n}"))), "the limit is reached");
     let status = |queue: &str| server.status("root", &format!("GET /admin/v1/queues/{queue}"), Value::Null);
-    assert_eq!(queues.map(status), [200, 404]);
+    for (queue, ..) in definitions {
+        assert_eq!(status(queue), 200, "{queue}");
+    }
+    assert_eq!(status("unused"), 404);
 }
 
 #[test]
