@@ -1,4 +1,4 @@
-//! Unit tests of CESQL. `tests/run --only cesql` runs the specification's conformance tests.
+//! Unit tests of CESQL. `tests/interop/cesql/external` runs the specification's conformance tests.
 
 use std::collections::BTreeMap;
 
