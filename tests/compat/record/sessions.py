@@ -70,9 +70,9 @@ class SessionWriter(ManagementWriter):
                 self.run_until(sensor, "the acknowledgement", sent.is_published)
         self.check_admin(listed)
 
-    def check_next_events(self, vhost: str, queue: str, count: int) -> None:
+    def check_next_events(self, vhost: str, queue: str, count: int, wait_s: int = 20) -> None:
         for _ in range(count):
-            self.check("http", f"GET /v1/queues/{queue}/events?vhost={vhost}&max=1&wait=20&ack=auto")
+            self.check("http", f"GET /v1/queues/{queue}/events?vhost={vhost}&max=1&wait={wait_s}&ack=auto")
 
     def relays(self, p: str) -> None:
         vhost, target = f"{p}-relays", f"{p}.relayed"
@@ -114,5 +114,5 @@ class SessionWriter(ManagementWriter):
             channel.basic_reject(channel.basic_get("work")[0].delivery_tag, requeue=False)
         wait_until("the dead letter", lambda: self.admin("GET", f"queues/work?vhost={vhost}")["parked"])
         # Without its `Park` record, the message would be ready in its own queue again.
-        self.check("http", f"GET /v1/queues/work/events?vhost={vhost}&max=1&wait=0&ack=auto")
+        self.check_next_events(vhost, "work", 1, wait_s=0)
         self.check_next_events(vhost, "full", 2)
