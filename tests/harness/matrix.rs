@@ -47,14 +47,12 @@ pub fn conversions(metrics: &Metrics, protocol: &str, direction: &str) -> usize 
 ///
 /// Also checks that it and `owner`, started with `COUNT_CONVERSIONS`, convert each exactly once in each direction.
 pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
-    // Reading the metrics takes longer than a pair's messages, so each reading serves two pairs.
     let read = || (owner.metrics(), (gateway.pid() != owner.pid()).then(|| gateway.metrics()));
     let total = |(owner, standby): &(Metrics, Option<Metrics>), protocol: &str, direction: &str| {
         // A standby serves topic streams and WebSockets of CloudEvents itself.
         let standby = standby.as_ref().filter(|_| protocol == "cloudevents");
         conversions(owner, protocol, direction) + standby.map_or(0, |it| conversions(it, protocol, direction))
     };
-    let mut before = read();
     let mut miscounted = BTreeSet::new();
     let mut checked = 0;
     for (i, publisher) in peers().into_iter().enumerate() {
@@ -65,6 +63,7 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
             let mut subscription = subscribe(gateway, &topic);
             let only_lines = publisher.preserves == PreservedParts::LineOfText
                 || consumer.preserves == PreservedParts::LineOfText;
+            let before = read();
             let mut samples = samples(&topic);
             samples.retain(|sample| !only_lines || sample.is_line());
             let sent = samples.len();
@@ -95,7 +94,6 @@ pub fn check_all_pairs(gateway: &Gateway, owner: &Gateway) {
                     ));
                 }
             }
-            before = after;
         }
     }
     println!("matrix: {checked} messages crossed");
