@@ -71,6 +71,7 @@ fn refusal_names_its_cause() {
     let (now, hs256) = (now_ms() / 1000, json!({"alg": "HS256"}));
     let forged = |changes: &Value| hmac_token(&hs256, changes, "another-secret-of-at-least-32-bytes");
     let with_header = |header: &Value| hmac_token(header, &json!({}), SECRET);
+    let seconds = regex_lite::Regex::new(r"\d+ s\b").unwrap();
     let truncated = token(&json!({})).rsplit_once('.').unwrap().0.to_owned();
     for (token, reason, detail) in [
         (token(&json!({"exp": now - 1})), "token_expired", "the token has expired"),
@@ -115,7 +116,9 @@ fn refusal_names_its_cause() {
         );
         assert!(reason == "invalid" || challenge.contains(&detail.replace('"', "'")), "{challenge}");
         let (error, code) = websocket_error(&gateway, &token);
-        assert_eq!((&error["reason"], &error["detail"], code), (&json!(reason), &problem["detail"], 4401));
+        // The seconds until `nbf` can change between the two requests.
+        let timeless = |error: &Value| seconds.replace(error["detail"].as_str().unwrap(), "N s").into_owned();
+        assert_eq!((&error["reason"], timeless(&error), code), (&json!(reason), timeless(&problem), 4401));
     }
     let anonymous = http::request(&gateway.address("http"), "GET", "/v1/sse?topic=t", &[], b"");
     assert_eq!((anonymous.status, &anonymous.json()["reason"]), (401, &json!("missing")));
