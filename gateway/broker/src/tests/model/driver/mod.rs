@@ -31,7 +31,7 @@ use simulation::{Budget, Simulation};
 const COMMANDS_PER_RUN: usize = 2500;
 /// The default total number of commands.
 const COMMANDS: usize = 100_000;
-/// The total number of commands in the quick tier.
+/// The smallest total number of commands that covers the common cases of routes.
 const QUICK_COMMANDS: usize = 10_000;
 /// The number of commands in a failure report.
 const REPORTED_COMMANDS: usize = 30;
