@@ -10,6 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::pcre;
 
 const TEXT_BYTES_MAX: usize = 4096;
+/// The limit on the text of a pattern of globs. It leaves room for the scopes that fill a JWT.
+const GLOBS_BYTES_MAX: usize = 32 * 1024;
 /// The limit on each compiled automaton, and on its cache of states.
 const AUTOMATON_BYTES_MAX: usize = 256 * 1024;
 /// The limit on the instructions of a pattern that needs backtracking.
@@ -49,6 +51,8 @@ enum Matcher {
     All,
     Exact(String),
     Prefix(String),
+    /// The literal parts of each glob. An automaton for many globs would exceed its size limit.
+    Globs(Vec<Vec<String>>),
     /// From a [`Grant`](crate::Grant), whose dialect must not change.
     Lite(regex_lite::Regex),
     Regex(Box<fancy_regex::Regex>),
@@ -103,7 +107,7 @@ impl NamePattern {
     /// the names that they match.
     ///
     /// # Errors
-    /// The pattern exceeds a size limit.
+    /// The equivalent regular expression is longer than 32 KiB.
     pub fn from_globs(globs: &[Vec<String>]) -> Result<Self, InvalidPattern> {
         let mut sorted = BTreeSet::new();
         let possible = globs.iter().filter(|parts| !parts.iter().any(|part| part.contains(ANY_TEXT)));
@@ -121,7 +125,12 @@ impl NamePattern {
             [only] => format!("^{only}$"),
             _ => format!("^(?:{})$", branches.join("|")),
         };
-        let matcher = AssertUnwindSafe(Self::compile(&text)?);
+        if text.len() > GLOBS_BYTES_MAX {
+            return Err(InvalidPattern::new(&text, format!("longer than {GLOBS_BYTES_MAX} bytes")));
+        }
+        let parts = globs.iter().map(|glob| glob.split(ANY_TEXT).map(str::to_owned).collect::<Vec<_>>());
+        let matcher = Matcher::without_regex(&text).unwrap_or_else(|| Matcher::Globs(parts.collect()));
+        let matcher = AssertUnwindSafe(matcher);
         Ok(Self(Arc::new(Compiled { text: text.into(), globs: Some(globs), matcher })))
     }
 
@@ -178,7 +187,7 @@ impl NamePattern {
         Matcher::regex(&translated).map_err(|reason| InvalidPattern::new(text, reason))
     }
 
-    /// Compiles the text of any existing pattern, including one from a `Grant` that exceeds the limits.
+    /// Compiles the text of any existing pattern, including one from globs or a `Grant` that exceeds the limits.
     pub(crate) fn restore(text: &str) -> Result<Self, InvalidPattern> {
         Self::new(text).or_else(|error| regex_lite::Regex::new(text).map(Self::from).map_err(|_| error))
     }
@@ -200,6 +209,7 @@ impl NamePattern {
             Matcher::All => true,
             Matcher::Exact(literal) => name == literal,
             Matcher::Prefix(literal) => name.starts_with(literal.as_str()),
+            Matcher::Globs(globs) => globs.iter().any(|parts| glob_matches(parts, name)),
             Matcher::Lite(regex) => regex.is_match(name),
             Matcher::Regex(regex) => regex.is_match(name).unwrap_or(false),
         }
@@ -249,6 +259,13 @@ impl Matcher {
             }
         }
     }
+}
+
+fn glob_matches(parts: &[String], name: &str) -> bool {
+    let [first, middle @ .., last] = parts else { return parts == [name] };
+    let inner = name.strip_prefix(first.as_str()).and_then(|rest| rest.strip_suffix(last.as_str()));
+    let find = |rest, part: &String| Some(str::split_once(rest, part.as_str())?.1);
+    inner.is_some_and(|inner| middle.iter().try_fold(inner, find).is_some())
 }
 
 fn glob_to_regex(glob: &str) -> String {

@@ -203,3 +203,13 @@ fn scopes_that_grant_nothing_are_reported_at_a_limited_rate() {
 
     assert_eq!(publish(&start(&hmac_config("rabbitmq_scopes = true")), &scoped("write:*/*"), "t"), 202);
 }
+
+#[test]
+fn token_may_be_filled_with_long_wildcard_scopes() {
+    let gateway = start(&hmac_config(""));
+    let room = |n: usize| format!("rooms.{n:08}-0000-4000-8000-000000000000");
+    let scopes: Vec<_> = (0..100).map(|n| format!("write:topic:{}.#", room(n))).collect();
+    let token = scoped(&scopes.join(" "));
+    let topics = [room(0), room(99) + ".chat", room(99) + "0", room(100)];
+    assert_eq!(topics.map(|topic| publish(&gateway, &token, &topic)), [202, 202, 403, 403]);
+}

@@ -10,7 +10,7 @@ use super::key_rules::KeyRule;
 use super::login::LoginTerms;
 use super::{AccessRules, Inner, Principal, VhostGrant};
 use crate::types::name::Name;
-use crate::types::name_pattern::NamePattern;
+use crate::types::name_pattern::{InvalidPattern, NamePattern};
 use crate::types::topic_grant::TopicGrant;
 
 type EncodedRules = [Option<String>; 3];
@@ -24,7 +24,7 @@ struct Encoded {
     terms: LoginTerms,
     /// For each grant: whether a rule is for reading, its exchanges and its keys.
     #[serde(default)]
-    key_rules: Vec<Vec<(bool, NamePattern, NamePattern)>>,
+    key_rules: Vec<Vec<(bool, String, String)>>,
     /// The globs of each pattern that is made of them. They decide which binding keys it covers.
     #[serde(default)]
     globs: Vec<Vec<Vec<String>>>,
@@ -46,6 +46,10 @@ fn encode_globs(grants: &[VhostGrant]) -> Vec<Vec<Vec<String>>> {
     all
 }
 
+fn decode_key_rule((is_read, exchanges, keys): (bool, String, String)) -> Result<KeyRule, InvalidPattern> {
+    Ok(KeyRule { is_read, exchanges: NamePattern::restore(&exchanges)?, keys: NamePattern::restore(&keys)? })
+}
+
 impl Serialize for Principal {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Inner { name, tags, grants, topic_grants, terms } = &*self.inner;
@@ -62,7 +66,10 @@ impl Serialize for Principal {
             key_rules: grants
                 .iter()
                 .map(|g| {
-                    g.key_rules.iter().map(|r| (r.is_read, r.exchanges.clone(), r.keys.clone())).collect()
+                    g.key_rules
+                        .iter()
+                        .map(|r| (r.is_read, r.exchanges.to_string(), r.keys.to_string()))
+                        .collect()
                 })
                 .collect(),
         };
@@ -93,9 +100,8 @@ impl<'de> Deserialize<'de> for Principal {
         };
         let mut all_key_rules = encoded.key_rules.into_iter();
         for (vhost, rules) in encoded.grants {
-            let key_rules = all_key_rules.next().into_iter().flatten();
-            let key_rules =
-                key_rules.map(|(is_read, exchanges, keys)| KeyRule { is_read, exchanges, keys }).collect();
+            let key_rules = all_key_rules.next().into_iter().flatten().map(decode_key_rule);
+            let key_rules = key_rules.collect::<Result<_, InvalidPattern>>().map_err(D::Error::custom)?;
             inner.grants.push(VhostGrant { vhost: name(&vhost)?, rules: rules.map(&mut decode), key_rules });
         }
         for (vhost, exchange, keys) in encoded.topic_grants {
@@ -103,5 +109,23 @@ impl<'de> Deserialize<'de> for Principal {
             inner.topic_grants.push(TopicGrant::with_rules(vhost, exchange, &decode(keys)));
         }
         Ok(Self::from_inner(inner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::error::Access;
+
+    #[test]
+    fn key_rule_with_many_globs_reaches_another_node() {
+        let globs: Vec<_> = (0..128).map(|n| vec![format!("rooms.{n:036}."), String::new()]).collect();
+        let pattern = NamePattern::from_globs(&globs).unwrap();
+        let grant = VhostGrant::new(Name::from_static("/"), AccessRules::new(None, None, None));
+        let grant = grant.with_key_rule(Access::Read, pattern.clone(), pattern);
+        let sent = Principal::with_grants(Name::from_static("ann"), Vec::new(), vec![grant]);
+        let received: Principal = serde_json::from_str(&serde_json::to_string(&sent).unwrap()).unwrap();
+        let keys = &received.inner.grants[0].key_rules[0].keys;
+        assert_eq!([127, 128].map(|n| keys.is_match(&format!("rooms.{n:036}.chat"))), [true, false]);
     }
 }
