@@ -182,6 +182,11 @@ fn key_set_that_is_unavailable_gives_a_retryable_error_and_an_empty_one_withdraw
     };
     publish_keys(&issuer, &[jwk]);
     wait_for(&valid, 200);
+    // A key id that first appears between two fetches may be new, so only the next fetch makes its refusal final.
+    wait_until("a retryable error", || {
+        (whoami(gateway, &issued(&now_ms().to_string())).status == 503).then_some(())
+    });
+    wait_for(&issued("new"), 401);
     assert_eq!(whoami(gateway, &issued("new")).json()["reason"], "unknown_key");
     let mut session = fixture.messagex(&valid);
 

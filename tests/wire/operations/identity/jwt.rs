@@ -243,6 +243,10 @@ fn published_keys_are_cached_followed_and_kept_during_an_outage() {
     let gateway = start(&format!("{ISSUER}jwks_url = '{}'\njwks_refresh_ms = 1000\n", issuer.url()));
     wait_until("the first fetch", || accepts(&gateway, &old.token()).then_some(()));
     let withdrawn = session(&gateway, &old.token());
+    let bearer = format!("Bearer {}", new.token());
+    wait_until("a fetch that lacks the new key", || {
+        (send(&gateway, "http", &bearer, "GET /admin/v1/whoami", &Value::Null).status == 401).then_some(())
+    });
     for _ in 0..20 {
         assert!(!accepts(&gateway, &new.token()) && !accepts(&gateway, &token(json!({}))));
     }

@@ -1,5 +1,6 @@
 //! Fetches and caches the issuer's JSON Web Key Set.
 
+use std::collections::VecDeque;
 use std::error::Error;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 
 use super::claims::shown;
-use super::keys::{KEYS_MAX, Key, has_other_operations};
+use super::keys::{Digest, KEYS_MAX, Key, digest, has_other_operations};
+use super::token::key_id;
 use crate::config::{ConfigError, JwtSection, Origins, read_text};
 use crate::shutdown::blocking;
 
@@ -27,6 +29,8 @@ pub(super) const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: u64 = 256 * 1024;
+/// The number of key ids that are remembered. A forgotten id gets a retryable error until the next fetch.
+const KEY_IDS_MAX: usize = 4 * KEYS_MAX;
 const REFRESH_MS: std::ops::RangeInclusive<u64> = 1000..=86_400_000;
 
 pub(super) struct Jwks {
@@ -46,6 +50,23 @@ struct Fetches {
     is_current: bool,
     /// The keys of the last set that cannot verify tokens, and have been reported.
     unsupported: Vec<String>,
+    /// The key ids seen in tokens and sets, each with whether a fetch has succeeded since it was first seen.
+    key_ids: VecDeque<(Digest, bool)>,
+}
+
+impl Fetches {
+    /// Records a key id, and returns whether a fetch has succeeded since it was first seen.
+    fn record_key_id(&mut self, id: &str) -> bool {
+        let id = digest(id);
+        if let Some((_, is_checked)) = self.key_ids.iter().find(|(known, _)| *known == id) {
+            return *is_checked;
+        }
+        if self.key_ids.len() == KEY_IDS_MAX {
+            self.key_ids.pop_front();
+        }
+        self.key_ids.push_back((id, false));
+        false
+    }
 }
 
 #[derive(Deserialize)]
@@ -120,13 +141,22 @@ impl Jwks {
         self.refresh_interval.min(FETCH_INTERVAL_MIN)
     }
 
-    /// Fetches the keys if they are at least `age` old and the rate limit allows it, and returns whether the
-    /// last fetch succeeded. A failure keeps the old keys. `identity` is notified if a key was withdrawn.
-    pub(super) async fn refresh(self: &Arc<Self>, age: Duration, identity: &Arc<Identity>) -> bool {
+    /// Fetches the keys if they are at least `age` old and the rate limit allows it. A failure keeps the old
+    /// keys. `identity` is notified if a key was withdrawn.
+    ///
+    /// Returns `false` if the issuer may have keys that are not known here: the last fetch failed, or it came
+    /// before `wanted_id` was first seen.
+    pub(super) async fn refresh(
+        self: &Arc<Self>,
+        age: Duration,
+        wanted_id: Option<&str>,
+        identity: &Arc<Identity>,
+    ) -> bool {
         let mut fetches = Arc::clone(&self.fetches).lock_owned().await;
+        let is_checked = wanted_id.is_none_or(|id| fetches.record_key_id(id));
         let pause = if fetches.is_current { age.max(self.retry_interval()) } else { RETRY_INTERVAL };
         if fetches.last_attempt.is_some_and(|at| at.elapsed() < pause) {
-            return fetches.is_current;
+            return fetches.is_current && is_checked;
         }
         let (this, identity) = (Arc::clone(self), Arc::clone(identity));
         // The thread finishes the update even if the client that caused it disconnects.
@@ -178,6 +208,12 @@ impl Jwks {
             tracing::warn!(url = self.url, "ignoring the JWT keys {}: {expected}", unsupported.join(", "));
         }
         fetches.unsupported = unsupported;
+        for id in set.iter().filter_map(|jwk| jwk.get("kid")) {
+            fetches.record_key_id(&key_id(id));
+        }
+        for (_, is_checked) in &mut fetches.key_ids {
+            *is_checked = true;
+        }
         let keys = Arc::new(keys);
         let previous = self.keys.swap(Arc::clone(&keys));
         if keys.is_empty() && (!previous.is_empty() || !fetches.is_current) {

@@ -209,7 +209,7 @@ impl JwtLogins {
         loop {
             let jwks = self.settings.load_full().and_then(|settings| settings.jwks.clone());
             if let Some(jwks) = &jwks {
-                jwks.refresh(jwks.refresh_interval(), &self.identity).await;
+                jwks.refresh(jwks.refresh_interval(), None, &self.identity).await;
             }
             let pause = jwks.map_or(FETCH_INTERVAL_MIN, |jwks| jwks.retry_interval());
             let _ = timeout(pause, self.reconfigured.notified()).await;

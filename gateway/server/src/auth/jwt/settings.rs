@@ -80,7 +80,9 @@ impl JwtSettings {
         // The issuer may have added a key since the last fetch. Its key set never supplies a secret.
         let is_current =
             match self.jwks.as_ref().filter(|_| token.algorithm.family() != AlgorithmFamily::Hmac) {
-                Some(jwks) => jwks.refresh(std::time::Duration::ZERO, identity).await,
+                Some(jwks) => {
+                    jwks.refresh(std::time::Duration::ZERO, token.key_id.as_deref(), identity).await
+                }
                 None => true,
             };
         let keys = self.find_keys(|key| key.fits(token));
