@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize, PublicKeyComponents};
-use aws_lc_rs::signature::KeyPair as _;
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::engine::general_purpose::STANDARD;
 use harness::sse::Sse;
 
@@ -209,4 +209,17 @@ fn a_key_whose_operations_exclude_signatures_verifies_nothing() {
         whoami(&provider.gateway, &provider.token(&json!({}))).status
     });
     assert_eq!(statuses, [200, 200, 401]);
+}
+
+#[test]
+fn ed25519_is_another_name_for_eddsa() {
+    let (pair, issuer) = (Ed25519KeyPair::generate().unwrap(), Receiver::start());
+    let x = URL_SAFE_NO_PAD.encode(pair.public_key());
+    publish_keys(&issuer, &[json!({"kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "x": x})]);
+    let gateway = start(&format!("{ISSUER}jwks_url = '{}'", issuer.url()));
+    let key = EncodingKey::from_ed_der(pair.to_pkcs8v1().unwrap().as_ref());
+    for name in ["Ed25519", "EdDSA"] {
+        let token = sign(&json!({"alg": name}), &claims(&json!({})), &key, Algorithm::EdDSA);
+        assert_eq!(whoami(&gateway, &token).status, 200, "{name}");
+    }
 }

@@ -8,7 +8,7 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::token::{Token, key_id};
+use super::token::{Token, algorithm_named, key_id};
 use crate::config::{ConfigError, JwtKeySection, JwtSection, Origins, read_secret, read_text};
 
 /// The maximum number of configured keys, and of keys in a fetched set.
@@ -75,7 +75,7 @@ impl Key {
             _ => return None,
         };
         if let Some(declared) = text("alg") {
-            let declared: Algorithm = declared.parse().ok()?;
+            let declared = algorithm_named(declared)?;
             algorithms.retain(|algorithm| *algorithm == declared);
         }
         let id = jwk.get("kid").filter(|id| !id.is_null()).map(key_id);

@@ -39,7 +39,7 @@ impl<'a> Token<'a> {
             return Err(malformed("critical header parameters are not supported"));
         }
         let name = member("alg").unwrap_or(&Value::Null);
-        let algorithm = name.as_str().and_then(|name| name.parse().ok());
+        let algorithm = name.as_str().and_then(algorithm_named);
         let algorithm =
             algorithm.ok_or_else(|| malformed(&format!("its algorithm {} is not supported", shown(name))))?;
         Ok(Self { algorithm, key_id: member("kid").map(key_id), signed, payload, signature })
@@ -55,6 +55,11 @@ impl<'a> Token<'a> {
             .map(Claims)
             .ok_or_else(|| malformed("its payload is not a JSON object in base64url"))
     }
+}
+
+/// Reads an `alg`. `Ed25519` is the name in RFC 9864 for EdDSA with the only curve that is supported here.
+pub(super) fn algorithm_named(name: &str) -> Option<Algorithm> {
+    if name == "Ed25519" { Some(Algorithm::EdDSA) } else { name.parse().ok() }
 }
 
 /// Reads a `kid`, which some issuers write as a number.
