@@ -168,7 +168,8 @@ impl Jwks {
                 && fetches.last_warning.is_none_or(|at| at.elapsed() >= this.retry_interval())
             {
                 fetches.last_warning = fetches.last_attempt;
-                tracing::warn!(url = this.url, "cannot fetch the JWT keys: {error}");
+                let hint = certificate_hint(&error.to_string());
+                tracing::warn!(url = this.url, "cannot fetch the JWT keys: {error}{hint}");
             }
             fetches.is_current
         })
@@ -226,6 +227,19 @@ impl Jwks {
     }
 }
 
+/// Suggests a remedy for a self-signed certificate. It reads the text, because rustls has no variant for
+/// `CaUsedAsEndEntity`.
+fn certificate_hint(error: &str) -> &'static str {
+    if error.contains("CaUsedAsEndEntity") {
+        "; the issuer presents a CA certificate; create one with basicConstraints=CA:FALSE, and set \
+         auth.jwt.jwks_authority_file to it"
+    } else if error.contains("UnknownIssuer") {
+        "; set auth.jwt.jwks_authority_file to the certificate of the issuer's certificate authority"
+    } else {
+        ""
+    }
+}
+
 fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
@@ -248,4 +262,20 @@ fn agent(authorities: &[CertificateDer<'_>]) -> Agent {
         .timeout_global(Some(FETCH_TIMEOUT))
         .build()
         .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::certificate_hint;
+
+    #[test]
+    fn untrusted_certificate_gets_a_remedy() {
+        for (error, remedy) in [
+            ("io: invalid peer certificate: Other(OtherError(CaUsedAsEndEntity))", "CA:FALSE"),
+            ("io: invalid peer certificate: UnknownIssuer", "jwks_authority_file"),
+        ] {
+            assert!(certificate_hint(error).contains(remedy), "{error}");
+        }
+        assert_eq!(certificate_hint("the issuer answered 404"), "");
+    }
 }
