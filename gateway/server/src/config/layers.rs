@@ -62,6 +62,7 @@ impl Origins {
             .chain(settings)
             .chain(warnings::secret_files(config))
             .chain(warnings::short_jwt_secrets(config))
+            .chain(warnings::wrong_jwt_curves(config))
             .collect()
     }
 

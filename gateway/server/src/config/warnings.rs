@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use jsonwebtoken::DecodingKey;
 use toml::{Table, Value};
 
 use super::secrets::{is_secret, secret_file_warning};
@@ -79,6 +80,30 @@ pub(super) fn unknown_tags(config: &Config) -> impl Iterator<Item = String> {
     users.chain(tokens).flat_map(|(name, tags)| {
         tags.iter().filter(|tag| !TAGS.contains(&tag.as_str())).map(move |tag| {
             format!("tag {tag:?} of {name:?} grants nothing; the known tags are {}", TAGS.join(", "))
+        })
+    })
+}
+
+/// Returns a warning for each JWT public key whose elliptic curve is not that of its algorithm.
+pub(super) fn wrong_jwt_curves(config: &Config) -> impl Iterator<Item = String> {
+    let keys = config.auth.jwt.iter().flat_map(|jwt| jwt.keys.iter().enumerate());
+    keys.filter_map(|(index, key)| {
+        let algorithm = key.algorithm.to_ascii_uppercase();
+        // The sizes of a compressed and an uncompressed point.
+        let point_bytes: [usize; 2] = match algorithm.as_str() {
+            "ES256" => [33, 65],
+            "ES384" => [49, 97],
+            _ => return None,
+        };
+        // A pipe can be read only once.
+        let file = key.public_key_file.as_ref().filter(|file| file.is_file())?;
+        let public_key = DecodingKey::from_ec_pem(read_text(file).ok()?.as_bytes()).ok()?;
+        let point = public_key.as_bytes();
+        (!point_bytes.contains(&point.len())).then(|| {
+            format!(
+                "auth.jwt.keys[{index}]: {file:?} has the wrong curve for {algorithm}, so it verifies no \
+                 token; use ES256 with a P-256 key, or ES384 with a P-384 key"
+            )
         })
     })
 }

@@ -1,7 +1,9 @@
 //! Logins with JSON Web Tokens.
 
 use aws_lc_rs::encoding::AsDer as _;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _,
+};
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::now_ms;
 use harness::receiver::{Reaction, Receiver};
@@ -313,5 +315,21 @@ fn a_secret_that_is_shorter_than_its_hash_causes_one_warning() {
         let (passed, output) =
             check(&format!("{ISSUER}keys = [{{ algorithm = '{algorithm}', secret = '{secret}' }}]"));
         assert!(passed && output.matches("should have at least").count() == warnings, "{output}");
+    }
+}
+
+#[test]
+fn a_public_key_on_the_wrong_curve_causes_one_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("public.pem");
+    let (p256, p384) = (&ECDSA_P256_SHA256_FIXED_SIGNING, &ECDSA_P384_SHA384_FIXED_SIGNING);
+    for (curve, algorithm, warnings) in
+        [(p256, "ES256", 0), (p256, "es384", 1), (p384, "ES256", 1), (p384, "ES384", 0)]
+    {
+        let pair = EcdsaKeyPair::generate(curve).unwrap();
+        write_pem(&file, "PUBLIC KEY", pair.public_key().as_der().unwrap().as_ref());
+        let (passed, output) =
+            check(&format!("{ISSUER}keys = [{{ algorithm = '{algorithm}', public_key_file = {file:?} }}]"));
+        assert!(passed && output.matches("has the wrong curve").count() == warnings, "{output}");
     }
 }
