@@ -124,7 +124,23 @@ fn unusable_certificates_and_keys_are_reported_with_their_cause() {
         write_pem(&files.key, label, &[0x30, 0]);
         files
     };
+    let on_one_line = |name: &str, separator: &str| {
+        let files = authority.certify(name);
+        let pem = std::fs::read_to_string(&files.key).expect("read");
+        std::fs::write(&files.key, pem.replace('\n', separator)).expect("write");
+        files
+    };
+    let misplaced_markers = "is not valid PEM: the BEGIN and END markers must each be on their own line\n";
     for (files, cause) in [
+        (on_one_line("spaces", " "), misplaced_markers),
+        (on_one_line("escapes", "\\n"), misplaced_markers),
+        (
+            CertificateFiles {
+                key: "-----BEGIN PRIVATE KEY----- MC4C".into(),
+                ..authority.certify("pasted")
+            },
+            "key_file = ***: cannot be read",
+        ),
         (authority.certify_version_1("old"), "is an X.509 v1 certificate"),
         (with_key("ENCRYPTED PRIVATE KEY"), "is encrypted; remove the passphrase"),
         (with_key("PRIVATE KEY"), "of an unsupported type"),

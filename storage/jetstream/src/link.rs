@@ -86,7 +86,7 @@ fn client_options(options: &Options, errors: Arc<Errors>) -> Result<ConnectOptio
                     errors.is_account_info_denied.store(true, Ordering::Relaxed);
                 }
                 Event::ServerError(error) => *lock(&errors.last) = Some(error.to_string()),
-                Event::ClientError(error) => *lock(&errors.last) = Some(error.to_string()),
+                Event::ClientError(error) => *lock(&errors.last) = Some(redact_pem(&error.to_string())),
                 _ => {}
             }
             ready(())
@@ -147,6 +147,16 @@ fn read_credentials(path: &Path) -> std::result::Result<(String, KeyPair), Strin
     Ok((jwt.to_owned(), KeyPair::from_seed(seed).map_err(|error| error.to_string())?))
 }
 
+/// Replaces the PEM parser's errors that quote the file, which may hold a private key. The NATS client passes
+/// them on only as text.
+fn redact_pem(message: &str) -> String {
+    let quoting = ["missing section end marker", "illegal section start"];
+    match quoting.into_iter().find_map(|text| message.split_once(text)) {
+        Some((context, _)) => format!("{context}the BEGIN and END markers must each be on their own line"),
+        None => message.to_owned(),
+    }
+}
+
 fn connect_error(url: &str, error: &ConnectError) -> StoreError {
     // rustls reports a failed handshake as an I/O error with invalid data.
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<std::io::Error>());
@@ -157,7 +167,7 @@ fn connect_error(url: &str, error: &ConnectError) -> StoreError {
             format!("NATS at {url} rejected the credentials: {}", error.kind())
         }
         kind if kind == ConnectErrorKind::Tls || is_handshake => {
-            format!("TLS to NATS at {url} failed: {error}")
+            format!("TLS to NATS at {url} failed: {}", redact_pem(&error.to_string()))
         }
         _ => {
             return StoreError::Unavailable { detail: format!("cannot connect to NATS at {url}: {error}") };

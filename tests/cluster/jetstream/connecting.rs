@@ -101,6 +101,13 @@ fn both_sides_verify_certificates() {
     (options.certificate_file, options.key_file) =
         (Some(client.certificate.clone()), Some(client.certificate));
     assert_refused(&options, "private key");
+    let (pem, damaged) =
+        (std::fs::read_to_string(&client.key).expect("read"), dir.path().join("damaged.key"));
+    options.key_file = Some(damaged.clone());
+    for separator in [" ", "\\n"] {
+        std::fs::write(&damaged, pem.replace('\n', separator)).expect("write");
+        assert_refused(&options, "private key: the BEGIN and END markers");
+    }
     options.key_file = Some(client.key);
     assert_accepted(options.clone());
 

@@ -14,6 +14,7 @@ use toml::{Table, Value};
 use super::backend::Backend;
 use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
+use super::secrets::MASK;
 use super::sections::Config;
 use super::text::read_text;
 use super::{client_options, engines, validate, warnings};
@@ -86,10 +87,12 @@ impl Origins {
         value: impl std::fmt::Display,
         detail: impl Into<String>,
     ) -> ConfigError {
+        let value = value.to_string();
         ConfigError::Value {
             origin: self.of(key),
             key: key.to_owned(),
-            value: value.to_string(),
+            // A private key may have been pasted in place of its path.
+            value: if value.contains("PRIVATE KEY-----") { MASK.to_owned() } else { value },
             detail: detail.into(),
         }
     }

@@ -6,29 +6,29 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tower::BoxError;
 
 use crate::config::TlsSection;
-use crate::listeners::read_pem;
+use crate::listeners::{read_certificates, read_key};
 
 pub(super) struct LinkTls(TlsConnector);
 
 impl LinkTls {
     /// Trusts `client_authority_file`, or else the system's authorities, and the node's own certificate.
     pub(super) fn new(section: &TlsSection) -> Result<Self, BoxError> {
-        let read = |file: &Path| -> Result<Vec<CertificateDer<'static>>, BoxError> {
-            Ok(CertificateDer::pem_slice_iter(&read_pem(file)?).collect::<Result<_, _>>()?)
+        let read = |setting: &str, file: &Path| {
+            read_certificates(file).map_err(|reason| format!("{setting} {reason}"))
         };
-        let chain = read(&section.certificate_file)?;
+        let chain = read("certificate_file", &section.certificate_file)?;
+        let key = read_key(&section.key_file).map_err(|reason| format!("key_file {reason}"))?;
         let own = chain.first().ok_or("certificate_file does not contain a certificate")?.clone();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &section.client_authority_file {
-            Some(file) => read(file)?,
+            Some(file) => read("client_authority_file", file)?,
             None => rustls_native_certs::load_native_certs().certs,
         });
         // The verifier needs at least one root, and a container image may have none.
@@ -42,7 +42,7 @@ impl LinkTls {
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(PeerVerifier { own, authorities }))
-            .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(&read_pem(&section.key_file)?)?)?;
+            .with_client_auth_cert(chain, key)?;
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
 

@@ -28,4 +28,4 @@ pub(crate) use socket::{AcceptedStream, Io, set_options};
 pub(crate) use start::start;
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;
-pub(crate) use tls::{Tls, read_pem};
+pub(crate) use tls::{Tls, read_certificates, read_key};

@@ -134,9 +134,8 @@ fn server_config(
         let path = format!("{:?}", file.display().to_string());
         origins.error(&format!("listeners.{listener}.tls.{key}"), path, reason.to_string())
     };
-    let certificates = |key: &str, file: &Path| {
-        read_all::<CertificateDer<'static>>(file).map_err(|reason| file_error(key, file, &reason))
-    };
+    let certificates =
+        |key: &str, file: &Path| read_certificates(file).map_err(|reason| file_error(key, file, &reason));
     let chain = certificates("certificate_file", &section.certificate_file)?;
     if chain.first().is_some_and(|certificate| subject::is_version_1(certificate)) {
         return Err(file_error("certificate_file", &section.certificate_file, &VERSION_1));
@@ -183,12 +182,13 @@ fn server_config(
 }
 
 /// Reads a file without its byte order mark. Other bytes are kept, because a comment may be in any encoding.
-pub(crate) fn read_pem(file: &Path) -> io::Result<Vec<u8>> {
+fn read_pem(file: &Path) -> io::Result<Vec<u8>> {
     let bytes = std::fs::read(file)?;
     Ok(decode_text(&bytes).map_or(bytes, String::into_bytes))
 }
 
-fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
+/// Reads the first private key of a PEM file.
+pub(crate) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let pem = read_pem(file).map_err(|error| format!("cannot be read: {error}"))?;
     PrivateKeyDer::from_pem_slice(&pem).map_err(|error| {
         // Matches both the PKCS #8 label and the legacy `Proc-Type` header.
@@ -197,17 +197,24 @@ fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
     })
 }
 
-fn read_all<T: PemObject>(file: &Path) -> Result<Vec<T>, String> {
-    let read = read_pem(file).map_err(pem::Error::Io).and_then(|pem| T::pem_slice_iter(&pem).collect());
-    let all: Vec<T> = read.map_err(|error| describe_pem_error(&error, "certificate"))?;
+/// Reads the certificates of a PEM file, which must have at least one.
+pub(crate) fn read_certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let read =
+        read_pem(file).map_err(pem::Error::Io).and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect());
+    let all: Vec<CertificateDer<'static>> =
+        read.map_err(|error| describe_pem_error(&error, "certificate"))?;
     if all.is_empty() { Err(describe_pem_error(&pem::Error::NoItemsFound, "certificate")) } else { Ok(all) }
 }
 
+/// Replaces the parser's message, which can quote a private key.
 fn describe_pem_error(error: &pem::Error, item: &str) -> String {
     match error {
         pem::Error::Io(error) => format!("cannot be read: {error}"),
         pem::Error::NoItemsFound => format!("does not contain a PEM-encoded {item}"),
-        other => format!("is not valid PEM: {other}"),
+        pem::Error::MissingSectionEnd { .. } | pem::Error::IllegalSectionStart { .. } => {
+            "is not valid PEM: the BEGIN and END markers must each be on their own line".to_owned()
+        }
+        _ => "is not valid PEM: the base64 text is damaged".to_owned(),
     }
 }
 
