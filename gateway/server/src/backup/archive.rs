@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
+use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use framegate_broker::backup::{BackupError, SectionHeader, SectionReader, Summary};
@@ -18,8 +19,14 @@ pub(super) struct Archive {
 }
 
 impl Archive {
+    /// Opens a file, or standard input for `-`.
     pub(super) fn open(path: &Path) -> Result<Self, BackupError> {
-        Ok(Self { input: BufReader::new(File::open(path)?), previous: None })
+        let file = if path == "-" {
+            File::from(std::io::stdin().as_fd().try_clone_to_owned()?)
+        } else {
+            File::open(path)?
+        };
+        Ok(Self { input: BufReader::new(file), previous: None })
     }
 
     /// Opens the next section. The previous one must have been read to its end.

@@ -1,7 +1,10 @@
 //! `framegate backup`: downloads every shard to a temporary file, verifies it and renames it.
+//!
+//! A backup to standard output is verified as it is written, so only the exit code shows that it is complete.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, ErrorKind, Read, Seek as _, Write as _};
+use std::io::{self, BufReader, ErrorKind, IsTerminal as _, Read, Seek as _, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -13,66 +16,114 @@ use crate::cli::Target;
 use crate::client::{Api, print_line};
 use crate::exit::{Exit, FatalError};
 use crate::migrate::CopyProgress;
+use crate::terminal;
 
 const DOWNLOAD_BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// The file to write. An earlier backup is replaced once the new one is verified
+    /// The file to write; `-` is standard output. An earlier backup is replaced once the new one is verified
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
     target: Target,
 }
 
+/// A section that is written to the output as it is read.
+type Download<'a> = SectionReader<BufReader<Tee<'a>>>;
+
 pub(crate) fn backup(args: &BackupArgs) -> Result<Exit, FatalError> {
-    let path = &args.file;
+    let path = args.file.as_path();
+    let to_stdout = path == "-";
+    let reports = if to_stdout { write_stdout(&args.target)? } else { write_file(&args.target, path)? };
+    let summary = if args.target.json {
+        let shards: Value = reports.iter().map(ShardReport::to_json).collect();
+        json!({ "file": path.to_string_lossy(), "shards": shards }).to_string()
+    } else {
+        let shards: Vec<String> = reports.iter().map(|report| report.describe("saved")).collect();
+        format!("{}\nbackup complete: {}", shards.join("\n"), path.display())
+    };
+    if to_stdout {
+        terminal::write_stderr(&format!("{summary}\n"));
+    } else {
+        print_line(&summary)?;
+    }
+    Ok(Exit::Success)
+}
+
+fn write_file(target: &Target, path: &Path) -> Result<Vec<ShardReport>, FatalError> {
     check_replaceable(path)?;
-    let api = Api::new(&args.target)?;
+    let api = Api::new(target)?;
     let partial = PartialFile::create(path).map_err(|error| unusable(path, error))?;
     let failed = |error: BackupError| {
         FatalError::failed(format!("cannot back up {} to {}: {error}", api.display_url(), path.display()))
     };
+    download(&api, &partial.file, &partial.path, &failed, |section| {
+        let mut bar = CopyProgress::new(section.header().shard);
+        section.skip(&mut |progress| bar.update(progress))
+    })?;
+    partial.file.sync_all().map_err(|error| failed(error.into()))?;
+    let reports = verify(&partial.path).map_err(failed)?;
+    partial.rename_to(path).map_err(|error| failed(error.into()))?;
+    Ok(reports)
+}
 
+fn write_stdout(target: &Target) -> Result<Vec<ShardReport>, FatalError> {
+    if io::stdout().is_terminal() {
+        return Err(FatalError::usage("cannot write a backup to a terminal; redirect standard output"));
+    }
+    let api = Api::new(target)?;
+    let failed = |error: BackupError| {
+        FatalError::failed(format!("cannot back up {} to standard output: {error}", api.display_url()))
+    };
+    let output = io::stdout().as_fd().try_clone_to_owned().map_err(|error| failed(error.into()))?;
+    let spool = std::env::temp_dir().join("framegate-backup");
+    let mut reports = Vec::new();
+    download(&api, &File::from(output), &spool, &failed, |section| {
+        reports.push(verify_section(section)?);
+        Ok(())
+    })?;
+    Ok(reports)
+}
+
+/// Writes every shard to `output`, in order. `read` must read each section to its end. The shards after the
+/// first wait in temporary files beside `spool`.
+fn download(
+    api: &Api,
+    output: &File,
+    spool: &Path,
+    failed: &dyn Fn(BackupError) -> FatalError,
+    mut read: impl FnMut(Download<'_>) -> Result<(), BackupError>,
+) -> Result<(), FatalError> {
     let set = jiff::Timestamp::now().as_microsecond();
     let request = |shard: u16| {
         let response = api.open(&format!("/admin/v1/shards/{shard}/backup?set={set}"));
         response.map(|response| response.into_body().into_reader())
     };
-    let first = open_section(request(0)?, &partial.file).map_err(failed)?;
+    let first = open_section(request(0)?, output).map_err(failed)?;
     let shards = first.header().shards;
     // Relays wait until the last shard is requested, so the downloads run concurrently.
     let mut others = Vec::new();
     for shard in 1..shards {
         let response = request(shard)?;
         // Dropping the `PartialFile` unlinks it, so a killed command does not leave it behind.
-        let file = PartialFile::create(&partial.path).and_then(|spool| spool.file.try_clone());
-        let mut file = file.map_err(|error| unusable(path, error))?;
+        let file = PartialFile::create(spool).and_then(|spool| spool.file.try_clone());
+        let mut file = file.map_err(|error| unusable(spool, error))?;
         others.push(std::thread::spawn(move || -> Result<File, BackupError> {
             open_section(response, &file)?.skip(&mut |_| {})?;
             file.rewind()?;
             Ok(file)
         }));
     }
-    download(first, 0, shards).map_err(failed)?;
+    check_position(first.header(), 0, Some(shards)).map_err(failed)?;
+    read(first).map_err(failed)?;
     for (shard, other) in (1..shards).zip(others) {
         let file = other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        file.and_then(|file| download(open_section(file, &partial.file)?, shard, shards)).map_err(failed)?;
+        let section = open_section(file.map_err(failed)?, output).map_err(failed)?;
+        check_position(section.header(), shard, Some(shards)).map_err(failed)?;
+        read(section).map_err(failed)?;
     }
-    partial.file.sync_all().map_err(|error| failed(error.into()))?;
-    let reports = verify(&partial.path).map_err(failed)?;
-    partial.rename_to(path).map_err(|error| failed(error.into()))?;
-
-    if args.target.json {
-        let shards: Value = reports.iter().map(ShardReport::to_json).collect();
-        print_line(&json!({ "file": path.to_string_lossy(), "shards": shards }).to_string())?;
-    } else {
-        for report in &reports {
-            print_line(&report.describe("saved"))?;
-        }
-        print_line(&format!("backup complete: {}", path.display()))?;
-    }
-    Ok(Exit::Success)
+    Ok(())
 }
 
 fn unusable(path: &Path, reason: impl std::fmt::Display) -> FatalError {
@@ -94,37 +145,33 @@ fn check_replaceable(path: &Path) -> Result<(), FatalError> {
 }
 
 /// Opens a section, which is appended to `file` as it is read.
-fn open_section<R: Read>(
-    response: R,
-    file: &File,
-) -> Result<SectionReader<BufReader<Tee<'_, R>>>, BackupError> {
-    SectionReader::open(BufReader::with_capacity(DOWNLOAD_BUFFER_BYTES, Tee { response, file }))
-}
-
-/// Reads the rest of the section of `shard`.
-fn download(section: SectionReader<impl Read>, shard: u16, shards: u16) -> Result<(), BackupError> {
-    check_position(section.header(), shard, Some(shards))?;
-    let mut bar = CopyProgress::new(shard);
-    section.skip(&mut |progress| bar.update(progress))
+fn open_section(response: impl Read + 'static, file: &File) -> Result<Download<'_>, BackupError> {
+    let tee = Tee { response: Box::new(response), file };
+    SectionReader::open(BufReader::with_capacity(DOWNLOAD_BUFFER_BYTES, tee))
 }
 
 fn verify(path: &Path) -> Result<Vec<ShardReport>, BackupError> {
     let (mut archive, mut reports) = (Archive::open(path)?, Vec::new());
     while let Some(section) = archive.next_section()? {
-        let header = section.header();
-        let mut bar = CopyProgress::new(header.shard);
-        reports.push(ShardReport { header, summary: section.verify(&mut |progress| bar.update(progress))? });
+        reports.push(verify_section(section)?);
     }
     Ok(reports)
 }
 
+fn verify_section(section: SectionReader<impl Read>) -> Result<ShardReport, BackupError> {
+    let header = section.header();
+    let mut bar = CopyProgress::new(header.shard);
+    let summary = section.verify(&mut |progress| bar.update(progress))?;
+    Ok(ShardReport { header, summary })
+}
+
 /// Writes everything that is read from a response to a file.
-struct Tee<'a, R> {
-    response: R,
+struct Tee<'a> {
+    response: Box<dyn Read>,
     file: &'a File,
 }
 
-impl<R: Read> Read for Tee<'_, R> {
+impl Read for Tee<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.response.read(buffer).map_err(|error| match error.kind() {
             ErrorKind::Interrupted => error,

@@ -25,7 +25,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// The file that `framegate backup` wrote
+    /// The file that `framegate backup` wrote; `-` is standard input
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The data directory to create. If it exists, it must be empty

@@ -105,6 +105,35 @@ fn a_damaged_backup_or_a_used_directory_is_refused_and_nothing_is_left() {
 }
 
 #[test]
+fn a_backup_to_standard_output_is_restored_from_standard_input() {
+    let mut gateway = two_shards();
+    let (home, url) = (gateway.home().to_owned(), gateway.address("http"));
+    let backup = Command::new(binary())
+        .args(["backup", "-", "--url", &url])
+        .current_dir(&home)
+        .output()
+        .expect("backup starts");
+    let summary = String::from_utf8_lossy(&backup.stderr);
+    assert!(backup.status.success() && summary.contains("shard 1: saved and verified"), "{summary}");
+    assert!(!home.join("-").exists());
+
+    gateway.kill();
+    fs::remove_dir_all(home.join("data")).expect("removal failed");
+    fs::write(home.join("piped.fgb"), &backup.stdout).expect("write failed");
+    let restore = Command::new(binary())
+        .args(["restore", "-", "--data-dir", "data"])
+        .current_dir(&home)
+        .stdin(fs::File::open(home.join("piped.fgb")).expect("a backup"))
+        .output()
+        .expect("restore starts");
+    assert!(restore.status.success(), "{restore:?}");
+    let gateway = gateway.kill_and_restart();
+    for vhost in ["/", "billing"] {
+        assert_eq!(drain(&gateway, vhost, "q"), [vhost.as_bytes()]);
+    }
+}
+
+#[test]
 fn no_server_starts_on_a_restore_that_was_killed() {
     let gateway = two_shards();
     let home = gateway.home();
