@@ -1,7 +1,7 @@
 //! A deserializer of TOML values that accepts enum variants and booleans in any letter case.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{Deserializer, IntoDeserializer, Visitor};
+use serde::de::{Deserializer, IntoDeserializer, Unexpected, Visitor};
 use toml::Value;
 use toml::de::Error;
 
@@ -58,6 +58,19 @@ impl<'de> Deserializer<'de> for AnyCase {
         variant.map_or(self.0, |variant| Value::from(*variant)).deserialize_enum(name, variants, visitor)
     }
 
+    /// Requires a table, because serde would also fill a struct's fields from an array.
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        _fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if !self.0.is_table() {
+            return Err(serde::de::Error::invalid_type(Unexpected::Other(self.0.type_str()), &"a table"));
+        }
+        self.deserialize_any(visitor)
+    }
+
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_some(self)
     }
@@ -72,6 +85,6 @@ impl<'de> Deserializer<'de> for AnyCase {
 
     serde::forward_to_deserialize_any! {
         i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map struct identifier ignored_any
+        tuple_struct map identifier ignored_any
     }
 }

@@ -407,6 +407,17 @@ mod tests {
     }
 
     #[test]
+    fn every_section_must_be_a_table() {
+        for key in ["storage", "auth.jwt", "listeners", "listeners.http", "engines.a", "protocols.toy"] {
+            for value in ["[]", "1"] {
+                let message = error_for(&format!("{key} = {value}"));
+                assert!(message.starts_with(&format!("framegate.toml: {key} = {value}: ")), "{message}");
+                assert!(message.ends_with("expected a table"), "{message}");
+            }
+        }
+    }
+
+    #[test]
     fn errors_name_the_array_element_and_mask_secrets() {
         let text = "[[auth.users]]\nname = \"a\"\n[[auth.users]]\nname = \"b\"\npassword = 7\n";
         let message = error_for(text);
