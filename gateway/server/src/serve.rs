@@ -1,6 +1,8 @@
 //! `framegate serve`: runs a [`Gateway`] with the process's arguments, environment, log and signals.
 
+use std::ffi::OsStr;
 use std::io::Write as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
@@ -144,9 +146,24 @@ async fn reload_configuration(gateway: &Gateway, args: &ServeArgs, log: &LogHand
 
 /// Reports a state to systemd. Does nothing unless `NOTIFY_SOCKET` is set.
 fn notify_service_manager(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    let message: String = state.iter().map(|state| state.to_string() + "\n").collect();
+    // `sd_notify::notify` does not support abstract sockets.
+    let sent = notify_address(&socket)
+        .and_then(|address| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address));
+    if let Err(error) = sent {
         tracing::warn!("cannot notify the service manager: {error}");
     }
+}
+
+/// Parses `NOTIFY_SOCKET`: a path or, on Linux, `@` and the name of an abstract socket.
+fn notify_address(socket: &OsStr) -> std::io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let [b'@', name @ ..] = socket.as_encoded_bytes() {
+        use std::os::linux::net::SocketAddrExt as _;
+        return SocketAddr::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(socket)
 }
 
 /// Prints `name addr` lines and writes the ports file.

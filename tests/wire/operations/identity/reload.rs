@@ -87,14 +87,27 @@ fn renewed_certificate_is_served_to_new_connections() {
 fn service_manager_is_notified_of_each_state() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
-    let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    assert_notified(&UnixDatagram::bind(&path).unwrap(), path.to_str().unwrap());
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn service_manager_is_notified_on_an_abstract_socket() {
+    use std::os::linux::net::SocketAddrExt as _;
+    let name = format!("framegate-test-{}", std::process::id());
+    let address = std::os::unix::net::SocketAddr::from_abstract_name(&name).unwrap();
+    assert_notified(&UnixDatagram::bind_addr(&address).unwrap(), &format!("@{name}"));
+}
+
+/// Starts, reloads and stops a server, and expects each state on `socket`.
+fn assert_notified(socket: &UnixDatagram, address: &str) {
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     let next = || {
         let mut buffer = [0; 256];
-        let length = socket.recv(&mut buffer).unwrap();
+        let length = socket.recv(&mut buffer).expect("a notification");
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
-    let mut gateway = Gateway::start_with(Options::default().env("NOTIFY_SOCKET", path.to_str().unwrap()));
+    let mut gateway = Gateway::start_with(Options::default().env("NOTIFY_SOCKET", address));
     assert_eq!(next(), "READY=1\n");
     for config in ["", "["] {
         reload(&gateway, config);
