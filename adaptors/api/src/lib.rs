@@ -126,6 +126,8 @@ pub use http::clocks::{Clocks, Tick};
 pub use http::openapi;
 pub use http::problem::problem;
 pub use http::websocket::is_origin_allowed;
+#[doc(hidden)]
+pub use json::array::read_array;
 pub use json::compact::CompactJson;
 pub use json::object::read_object;
 pub use json::size::json_tree_bytes;

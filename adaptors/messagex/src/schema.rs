@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use framegate_adaptor_api::read_array;
+
 use crate::errors::{Failure, truncated};
 use crate::json::{self, JsonType};
 use crate::limits::NAME_BYTES_MAX;
@@ -266,9 +268,9 @@ impl Field {
     }
 
     fn parse_strings<'a>(&self, raw: &'a str, items_max: usize) -> Result<Value<'a>, Failure> {
-        let items: Vec<&'a serde_json::value::RawValue> =
-            serde_json::from_str(raw).map_err(|_| self.must("be an array of strings"))?;
-        if items.is_empty() || items.len() > items_max {
+        let (items, count) =
+            read_array(raw.as_bytes(), items_max).map_err(|_| self.must("be an array of strings"))?;
+        if count == 0 || count > items_max {
             return Err(self.must(format_args!("have 1 to {items_max} items")));
         }
         let texts: Option<Vec<_>> = items.iter().map(|item| json::text(item.get())).collect();

@@ -1,5 +1,6 @@
 //! JSON helpers for client input.
 
+pub(crate) mod array;
 pub(crate) mod compact;
 pub(crate) mod object;
 pub(crate) mod size;

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
 use framegate_adaptor_api::payload::MediaClass;
+use framegate_adaptor_api::read_array;
 use framegate_frame::names::DATACONTENTTYPE;
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
@@ -28,7 +29,7 @@ const PAIRWISE_MEMBERS_MAX: usize = 16;
 /// Parses one event, skipping a byte order mark.
 pub(crate) fn read_event(text: &Bytes) -> Result<Event, EventError> {
     let start = bom_len(text);
-    let members: Members<'_> = parse(&text[start..], "", &OBJECT)?;
+    let members = parse_members(&text[start..], "")?;
     from_members(text, members, "")
 }
 
@@ -38,14 +39,15 @@ pub(crate) fn read_batch(
     text: &Bytes,
     events_max: usize,
 ) -> Result<Vec<Result<Event, EventError>>, BatchError> {
-    let start = bom_len(text);
-    let elements: Vec<&RawValue> = parse(&text[start..], "", &ARRAY)?;
-    if elements.len() > events_max {
-        return Err(BatchError::TooMany { events: elements.len(), max: events_max });
+    let json = &text[bom_len(text)..];
+    let (elements, count) =
+        read_array(json, events_max).map_err(|error| parse_error(&error, json, "", &ARRAY))?;
+    if count > events_max {
+        return Err(BatchError::TooMany { events: count, max: events_max });
     }
     let read = |(index, element): (usize, &&RawValue)| {
         let prefix = format!("/{index}");
-        let members: Members<'_> = parse(element.get().as_bytes(), &prefix, &OBJECT)?;
+        let members = parse_members(element.get().as_bytes(), &prefix)?;
         from_members(text, members, &prefix)
     };
     Ok(elements.iter().enumerate().map(read).collect())
@@ -78,21 +80,19 @@ const ARRAY: JsonType = JsonType {
     requirement: "must be inside a JSON array, because the content type announces a batch",
 };
 
-fn parse<'a, T: Deserialize<'a>>(
-    text: &'a [u8],
-    pointer: &str,
-    expected: &JsonType,
-) -> Result<T, EventError> {
-    serde_json::from_slice(text).map_err(|error| {
-        let detail = if !error.is_data() {
-            format!("is not valid JSON: {error}")
-        } else if text.trim_ascii_start().first() == Some(&expected.first_byte) {
-            format!("has an unexpected structure: {error}")
-        } else {
-            expected.requirement.to_owned()
-        };
-        EventError::new(Location::Pointer(pointer.to_owned()), detail)
-    })
+fn parse_members<'a>(text: &'a [u8], pointer: &str) -> Result<Members<'a>, EventError> {
+    serde_json::from_slice(text).map_err(|error| parse_error(&error, text, pointer, &OBJECT))
+}
+
+fn parse_error(error: &serde_json::Error, text: &[u8], pointer: &str, expected: &JsonType) -> EventError {
+    let detail = if !error.is_data() {
+        format!("is not valid JSON: {error}")
+    } else if text.trim_ascii_start().first() == Some(&expected.first_byte) {
+        format!("has an unexpected structure: {error}")
+    } else {
+        expected.requirement.to_owned()
+    };
+    EventError::new(Location::Pointer(pointer.to_owned()), detail)
 }
 
 /// The members of a JSON object in order, with unparsed values.

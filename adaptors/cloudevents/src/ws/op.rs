@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Secret, json_tree_bytes, read_object};
+use framegate_adaptor_api::{Secret, json_tree_bytes, read_array, read_object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -31,7 +31,7 @@ pub(crate) enum Op {
     Hello { token: Option<Secret>, heartbeat_s: Option<u64>, client: Option<Box<str>> },
     Subscribe(Subscribe),
     Control { sub: String, control: Control },
-    Publish { topic: Option<String>, events: Vec<Bytes>, single: bool },
+    Publish { topic: Option<String>, json: Bytes, single: bool },
     Request(CallRequest),
     History(Box<HistoryRequest>, Accept),
     Presence(Box<PresenceRequest>),
@@ -134,7 +134,7 @@ pub(super) struct Members<'a> {
     #[serde(borrow)]
     pub(super) event: Option<&'a RawValue>,
     #[serde(borrow)]
-    pub(super) events: Option<Vec<&'a RawValue>>,
+    pub(super) events: Option<&'a RawValue>,
     pub(super) timeout: Option<u64>,
     pub(super) limit: Option<u64>,
     pub(super) after: Option<String>,
@@ -169,12 +169,12 @@ pub(crate) fn parse(message: &[u8]) -> Result<Vec<Command>, Problem> {
         let object: &RawValue = serde_json::from_slice(message).map_err(invalid)?;
         return Ok(vec![parse_one(object)]);
     }
-    let objects: Vec<&RawValue> = serde_json::from_slice(message).map_err(invalid)?;
-    if objects.len() > OPS_MAX {
+    let (objects, count) = read_array(message, OPS_MAX).map_err(invalid)?;
+    if count > OPS_MAX {
         let op = Err(Problem::new(
             413,
             "too_large",
-            format!("message of {} operations exceeds the limit of {OPS_MAX}", objects.len()),
+            format!("message of {count} operations exceeds the limit of {OPS_MAX}"),
         ));
         return Ok(vec![Command { id: None, op }]);
     }
@@ -245,13 +245,14 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
         }
         "unsubscribe" => control(Control::Unsubscribe)?,
         "publish" => {
-            let copy = |event: &RawValue| Bytes::copy_from_slice(event.get().as_bytes());
-            let (events, single) = match (members.event, members.events) {
-                (Some(event), None) => (vec![copy(event)], true),
-                (None, Some(events)) => (events.into_iter().map(copy).collect(), false),
+            // A batch stays one text until it is published, because its parts take much more memory.
+            let (json, single) = match (members.event, members.events) {
+                (Some(event), None) => (event, true),
+                (None, Some(events)) if events.get().starts_with('[') => (events, false),
+                (None, Some(_)) => return Err(bad_request("invalid events: expected an array")),
                 _ => return Err(bad_request("publish requires either event or events")),
             };
-            Op::Publish { topic: members.topic, events, single }
+            Op::Publish { topic: members.topic, json: Bytes::copy_from_slice(json.get().as_bytes()), single }
         }
         "request" => {
             let event = members.event.ok_or_else(|| bad_request("event is missing"))?;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
-use framegate_adaptor_api::SessionContext;
+use framegate_adaptor_api::{SessionContext, read_array};
 use framegate_broker::Name;
 
+use super::op::bad_request;
 use crate::codec::Codec;
 use crate::event::{BatchError, read_event};
 use crate::http::problem::Problem;
@@ -31,6 +32,24 @@ impl Publisher {
         &self.settings
     }
 
+    /// Returns the events in `json`, which is an array unless `single` is set. Fails with 413 if there are too many.
+    pub(crate) fn split(&self, json: Bytes, single: bool) -> Result<Vec<Bytes>, Problem> {
+        if single {
+            return Ok(vec![json]);
+        }
+        let max = self.settings.batch_events_max;
+        let (events, count) =
+            read_array(&json, max).map_err(|error| bad_request(format!("events: {error}")))?;
+        if count > max {
+            return Err(Problem::new(
+                413,
+                "too_large",
+                BatchError::TooMany { events: count, max }.to_string(),
+            ));
+        }
+        Ok(events.into_iter().map(|event| json.slice_ref(event.get().as_bytes())).collect())
+    }
+
     /// Converts events, failing at the first invalid one.
     ///
     /// Error pointers start with the event's index unless `single` is set. Without `topic`, each event's
@@ -43,10 +62,6 @@ impl Publisher {
         vhost: &str,
         user: &str,
     ) -> Result<Vec<PreparedEvent>, Problem> {
-        if events.len() > self.settings.batch_events_max {
-            let error = BatchError::TooMany { events: events.len(), max: self.settings.batch_events_max };
-            return Err(Problem::new(413, "too_large", error.to_string()));
-        }
         let (settings, headers) = (&self.settings, &self.headers);
         let target = topic.map(Name::topic).transpose()?.map(Target::Topic);
         let context = PublishContext {

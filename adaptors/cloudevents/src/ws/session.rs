@@ -187,14 +187,18 @@ impl JsonSession {
                     Err(problem) => pipeline.fail(ticket, problem),
                 }
             }
-            Op::Publish { topic, events, single } => match self.prepare(topic.as_deref(), &events, single) {
-                Ok(events) if events.is_empty() => self.pipeline.succeed(ticket, json!({"accepted": 0})),
-                Ok(events) => {
-                    let pending = Pending::Publish { ticket, batch_len: (!single).then_some(events.len()) };
-                    self.pipeline.submit(publish_request(events), pending, out);
+            Op::Publish { topic, json, single } => {
+                let events = self.publisher.split(json, single);
+                match events.and_then(|events| self.prepare(topic.as_deref(), &events, single)) {
+                    Ok(events) if events.is_empty() => self.pipeline.succeed(ticket, json!({"accepted": 0})),
+                    Ok(events) => {
+                        let pending =
+                            Pending::Publish { ticket, batch_len: (!single).then_some(events.len()) };
+                        self.pipeline.submit(publish_request(events), pending, out);
+                    }
+                    Err(problem) => self.pipeline.fail(ticket, problem),
                 }
-                Err(problem) => self.pipeline.fail(ticket, problem),
-            },
+            }
             Op::Request(request) => {
                 match self.call(&ticket, request, out) {
                     // The reply is written out of order, so that it delays no other response.

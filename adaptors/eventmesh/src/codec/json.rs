@@ -6,8 +6,12 @@ use std::fmt;
 
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::msgpack::replace_lone_surrogates;
+use framegate_frame::Limits;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
+
+/// The most members of a [`StringMembers`]. It exceeds a frame's limit, because reserved and repeated names are dropped.
+pub(crate) const MEMBERS_MAX: usize = 2 * Limits::EVENTMESH.attributes_max;
 
 /// Appends `text` as a JSON string.
 pub(crate) fn put_json(buffer: &mut BytesMut, text: &str) {
@@ -60,6 +64,10 @@ impl<'de: 'a, 'a> Deserialize<'de> for StringMembers<'a> {
                 let mut members = Vec::new();
                 while let Some((Name(name), value)) = map.next_entry::<Name<'de>, &'de RawValue>()? {
                     members.extend(text_of(value).map(|text| (name, text)));
+                    if members.len() > MEMBERS_MAX {
+                        let reason = format!("too many members: expected at most {MEMBERS_MAX}");
+                        return Err(serde::de::Error::custom(reason));
+                    }
                 }
                 Ok(StringMembers(members))
             }
@@ -80,5 +88,13 @@ mod tests {
         assert_eq!(members, [("b", "x\n"), ("a", "7"), ("c", "true"), ("d", "{\"e\": 1}")]);
         assert_eq!(serde_json::from_str::<StringMembers<'_>>("null").unwrap(), StringMembers::default());
         assert!(serde_json::from_str::<StringMembers<'_>>("[]").is_err());
+    }
+
+    #[test]
+    fn members_are_counted_while_parsing() {
+        for (count, is_valid) in [(MEMBERS_MAX, true), (MEMBERS_MAX + 1, false)] {
+            let json = format!("{{{}}}", vec![r#""a":1"#; count].join(","));
+            assert_eq!(serde_json::from_str::<StringMembers<'_>>(&json).is_ok(), is_valid);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The topic list in the body of `SUBSCRIBE_REQUEST` and `UNSUBSCRIBE_REQUEST`.
 
-use framegate_adaptor_api::ServerState;
+use framegate_adaptor_api::{ServerState, read_array};
 use framegate_broker::Name;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -36,7 +36,7 @@ impl TopicItem {
 struct RawList<'a> {
     /// The topic items, which stay unparsed until their number has been checked.
     #[serde(rename = "topicList", borrow)]
-    topics: Option<Vec<&'a RawValue>>,
+    topics: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -54,9 +54,11 @@ pub(crate) fn parse(body: &[u8]) -> Result<Vec<TopicItem>, String> {
         [] => None,
         body => serde_json::from_slice(body).map_err(|error| format!("topicList: {error}"))?,
     };
-    let items = list.and_then(|list| list.topics).unwrap_or_default();
-    if items.len() > SUBSCRIPTIONS_MAX {
-        return Err(format!("topicList: {} topics exceed the limit of {SUBSCRIPTIONS_MAX}", items.len()));
+    let json = list.and_then(|list| list.topics).map_or("[]", RawValue::get);
+    let (items, count) =
+        read_array(json.as_bytes(), SUBSCRIPTIONS_MAX).map_err(|error| format!("topicList: {error}"))?;
+    if count > SUBSCRIPTIONS_MAX {
+        return Err(format!("topicList: {count} topics exceed the limit of {SUBSCRIPTIONS_MAX}"));
     }
     items.into_iter().map(parse_item).collect()
 }
