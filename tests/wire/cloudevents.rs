@@ -305,6 +305,14 @@ fn credentials_are_checked_before_anything_is_published() {
     assert_eq!(post(&gateway, path, &[STRUCTURED, bearer], body.as_bytes()).status, 202);
     let rejected = post(&gateway, "/v1/topics/closed/events", &[STRUCTURED, bearer], body.as_bytes());
     assert_eq!((rejected.status, &rejected.json()["code"]), (403, &json!("forbidden")));
+    // Parsing this body would give 400.
+    for target in ["topics/closed/events", "queues/closed/events", "exchanges/amq.topic/events?key=closed"] {
+        assert_eq!(
+            post(&gateway, &format!("/v1/{target}"), &[BATCH, bearer], b"[0,").status,
+            403,
+            "{target}"
+        );
+    }
 }
 
 #[test]

@@ -63,7 +63,11 @@ pub(crate) async fn read_request(
 ) -> Result<(HeaderMap, Submission), Problem> {
     let (Parts { headers, .. }, body) = request.into_parts();
     let mode = Mode::from_headers(&headers)?;
-    let body = body::read(&headers, body, mode.bytes_max(&context.settings), &context.http.budget).await?;
+    let permission = target.map_or(Ok(()), |target| target.authorize(client));
+    // A limit of 0 discards a forbidden body without buffering it, so that the connection stays usable.
+    let bytes_max = if permission.is_ok() { mode.bytes_max(&context.settings) } else { 0 };
+    let body = body::read(&headers, body, bytes_max, &context.http.budget).await;
+    let body = permission.and(body)?;
     let publish_context = PublishContext {
         codec: &context.codec,
         headers: &headers,

@@ -1,9 +1,10 @@
 //! The destination of a publish: a topic, a queue or an exchange.
 
-use framegate_adaptor_api::Inbound;
-use framegate_broker::{Answer, BrokerError, Kind, Name, Publish};
+use framegate_adaptor_api::{Client, Inbound};
+use framegate_broker::{Access, Answer, BrokerError, Kind, Name, Publish};
+use framegate_frame::{Frame, FrameKind};
 
-use crate::event::Location;
+use crate::event::{EVENT_LIMITS, Location};
 use crate::http::problem::Problem;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +23,28 @@ impl Target {
         let key = Name::new(key)
             .map_err(|error| Problem::at(Location::Query("key"), &format!("is invalid: {error}")))?;
         Ok(Self::Exchange { name: Name::declared(name)?, key })
+    }
+
+    /// Refuses a client that may not publish here. The broker still authorizes each message.
+    pub(super) fn authorize(&self, client: &Client) -> Result<(), Problem> {
+        let Client { broker, principal, vhost } = client;
+        let permission = match self {
+            Self::Topic(name) => principal.check(Access::Write, Kind::Topic, name, vhost),
+            Self::Queue(name) => principal.check(Access::Write, Kind::Queue, name, vhost),
+            Self::Exchange { name, key } => principal
+                .check(Access::Write, Kind::Exchange, name, vhost)
+                .and_then(|()| principal.check_key(Access::Write, name, Some(key), vhost)),
+        };
+        if permission.is_ok() {
+            return Ok(());
+        }
+        // Other permissions can also allow a publish, such as a reply. Ask the broker about an empty message.
+        principal.check_vhost(vhost)?;
+        let empty = Frame::build(FrameKind::Event, std::iter::empty(), b"", &EVENT_LIMITS)?;
+        match broker.check_publish(principal, vhost, self.clone().publish(Inbound::new(empty))) {
+            Err(error @ BrokerError::Forbidden { .. }) => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn publish(self, message: Inbound) -> Publish {
