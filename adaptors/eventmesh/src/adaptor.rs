@@ -35,7 +35,7 @@ use framegate_frame::{
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::codec::json::{StringMembers, put_json, text_of};
+use crate::codec::json::{MEMBERS_MAX, StringMembers, put_json, text_of};
 use crate::dead_letter;
 use crate::streaming::chunk::Chunk;
 
@@ -103,6 +103,19 @@ struct Head<'a> {
     seq: Option<Cow<'a, str>>,
 }
 
+/// Refuses unknown members in a message without `body`. They probably hold its payload, which would be lost.
+fn check_no_misplaced_payload(json: &str) -> Result<(), AdaptError> {
+    let members: StringMembers<'_> =
+        serde_json::from_str(json).map_err(|error| AdaptError::invalid("body", error.to_string()))?;
+    let unknown = members.0.iter().find(|(name, _)| !matches!(&**name, "topic" | "properties" | "headers"));
+    let Some((name, _)) = unknown else { return Ok(()) };
+    let reason = format!(
+        "has the unknown member '{name:.40}': expected the payload in the member 'body', \
+         or the header property protocoltype=cloudevents for a CloudEvent"
+    );
+    Err(AdaptError::invalid("message", reason))
+}
+
 /// Decodes a message. `seq` comes from the package header and may be empty.
 fn to_inbound(body: &[u8], seq: &str) -> Result<Inbound, AdaptError> {
     let json = std::str::from_utf8(body).map_err(|error| AdaptError::invalid("body", error.to_string()))?;
@@ -115,9 +128,12 @@ fn to_inbound(body: &[u8], seq: &str) -> Result<Inbound, AdaptError> {
     }
     let raw: RawMessage<'_> =
         serde_json::from_str(&unwrapped).map_err(|error| AdaptError::invalid("body", error.to_string()))?;
+    if raw.body.is_none() {
+        check_no_misplaced_payload(&unwrapped)?;
+    }
     let (properties, headers) = (raw.properties.unwrap_or_default(), raw.headers.unwrap_or_default());
     let count = properties.0.len() + headers.0.len();
-    if count > 2 * Limits::EVENTMESH.attributes_max {
+    if count > MEMBERS_MAX {
         return Err(AdaptError::invalid("properties", format!("too many properties and headers: {count}")));
     }
     let mut extensions: Vec<(&str, &str)> = Vec::with_capacity(count);

@@ -148,10 +148,27 @@ fn publish_ack_reports_the_brokers_result() {
 }
 
 #[test]
+fn publish_may_omit_its_body_or_add_members_to_it() {
+    let mut peer = Peer::logged_in(Generation::B);
+    for (message, data) in [
+        (json!({"topic": "t"}), ""),
+        (json!({"topic": "t", "properties": {}, "headers": {}, "body": null, "extra": null}), ""),
+        (json!({"topic": "t", "body": "x", "extra": 1}), "x"),
+    ] {
+        peer.send("ASYNC_MESSAGE_TO_SERVER", "1", message);
+        let (_, Request::Publish(publish)) = peer.request() else { panic!("no publish") };
+        assert_eq!(publish.frame.data(), data.as_bytes());
+    }
+}
+
+#[test]
 fn invalid_publish_error_names_the_value() {
     let mut peer = Peer::logged_in(Generation::B);
     let cases = [
         (json!({}), json!([]), "body"),
+        (json!({}), json!({"topic": "t", "content": "x"}), "'content'"),
+        (json!({}), json!({"topic": "t", "body": null, "payload": "x"}), "'payload'"),
+        (json!({}), json!({"specversion": "1.0", "subject": "t", "data": 1}), "protocoltype=cloudevents"),
         (json!({}), mesh("a.*", "x"), "a.*"),
         (json!({"protocoltype": "openmessage"}), mesh("t", "x"), "'openmessage'"),
         (json!({}), json!({"topic": "t", "properties": {"bodyencoding": "base64"}, "body": "%"}), "base64"),
