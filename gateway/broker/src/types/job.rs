@@ -38,7 +38,7 @@ pub struct Job {
     pub created_ms: u64,
     /// When the job becomes or became ready.
     pub run_ms: u64,
-    /// When the most recent finished attempt started.
+    /// When the most recent finished attempt started. After an outage, it may be the start of the running attempt.
     pub started_ms: Option<u64>,
     /// When the job completed or failed permanently.
     pub finished_ms: Option<u64>,
@@ -378,9 +378,9 @@ pub struct JobLogLine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct JobLock {
     pub(crate) token: Token,
-    /// When the attempt started.
+    /// When the attempt started, plus the outages since then.
     pub(crate) started_ms: u64,
-    /// When the lock was last renewed.
+    /// When the lock was last renewed, plus the outages since then.
     pub(crate) renewed_ms: u64,
     /// The lock duration, measured from the last renewal.
     pub(crate) lock_ms: u64,

@@ -130,21 +130,21 @@ pub(crate) fn record_step(job: &mut Job, step: JobStep) {
     job.steps.push(step);
 }
 
-/// Adds an ended attempt to the timeline. A running attempt is tracked in memory only.
+/// Adds an ended attempt to the timeline, and clears the start that an outage may have stored for it.
 pub(crate) fn record_attempt(job: &mut Job, attempt: Option<Attempt>) {
     if let Some(attempt) = attempt {
         record_step(job, step(JobState::Active, attempt.started_ms));
-        job.heartbeat_ms = attempt.heartbeat_ms;
+        (job.started_ms, job.heartbeat_ms) = (None, attempt.heartbeat_ms);
     }
 }
 
 pub(crate) fn record_completion(job: &mut Job, attempt: Option<Attempt>, result: Option<Bytes>, now_ms: u64) {
     job.phase = JobPhase::Completed;
-    job.started_ms = attempt.map(|attempt| attempt.started_ms);
     job.finished_ms = Some(now_ms);
     // A consumer of another protocol replies before it acknowledges.
     job.result = result.or(job.result.take());
     record_attempt(job, attempt);
+    job.started_ms = attempt.map(|attempt| attempt.started_ms);
     record_step(job, step(JobState::Completed, now_ms));
 }
 

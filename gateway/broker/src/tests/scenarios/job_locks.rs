@@ -191,6 +191,41 @@ fn restart_counts_no_earlier_outage_towards_a_lock() {
 }
 
 #[test]
+fn outage_postpones_a_timeout_but_no_reported_time() {
+    let (mut rig, mut peer) = setup();
+    let terms = JobOptions { timeout_ms: Some(5000), ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { terms, ..new_job("a") }]);
+    let pulled = pull(&mut rig, &mut peer).remove(0);
+    rig.suffer_outage(10_000, 10_000);
+    let (mut rig, mut peer) = kill_and_restart(rig, 1000);
+    let info = get(&mut rig, &mut peer, "a");
+    assert_eq!((info.active_ms, info.heartbeat_ms), (pulled.active_ms, pulled.heartbeat_ms));
+
+    assert_eq!(extend(&mut rig, &mut peer, "a", pulled.token, None), 1);
+    let renewed_ms = rig.now.wall_ms;
+    rig.run_until_idle();
+    let (mut rig, mut peer) = kill_and_restart(rig, 3999);
+    let info = get(&mut rig, &mut peer, "a");
+    assert_eq!((info.active_ms, info.heartbeat_ms), (pulled.active_ms, Some(renewed_ms)));
+
+    rig.wait(1);
+    rig.run_until_idle();
+    assert_eq!(Some(get(&mut rig, &mut peer, "a").job.failures[0].started_ms), pulled.active_ms);
+}
+
+#[test]
+fn job_that_returns_after_an_outage_has_no_start_time() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a")]);
+    let mut worker = rig.connect();
+    pull(&mut rig, &mut worker);
+    rig.suffer_outage(10_000, 10_000);
+    rig.disconnect(worker);
+    let info = get(&mut rig, &mut peer, "a");
+    assert_eq!((info.state, info.job.started_ms), (JobState::Waiting, None));
+}
+
+#[test]
 fn lock_that_expired_during_downtime_counts_as_an_attempt() {
     let (mut rig, mut peer) = setup();
     push(

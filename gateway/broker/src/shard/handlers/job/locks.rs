@@ -4,6 +4,9 @@
 //! with its token, and no other worker receives the job until the lock expires. A lock is written before the
 //! job is sent, but not synced, so it may not survive a power loss. A job pulled without a lock is ready
 //! again after a crash. A graceful stop logs it like a locked job.
+//!
+//! A stored lock has the times from which its deadlines run, and an outage postpones them. The job's own record then
+//! keeps the real start and heartbeat, which clients see, until the attempt ends.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +26,7 @@ use crate::shard::log::ShardLog;
 use crate::sort::insert_all;
 use crate::state::JobEntry;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
-use crate::types::job::JobLock;
+use crate::types::job::{Job, JobLock};
 use crate::types::name::Name;
 use crate::types::request::{JobExtend, JobReply};
 
@@ -31,6 +34,24 @@ use crate::types::request::{JobExtend, JobReply};
 pub(super) fn write_lock(log: &mut ShardLog, (queue, seq): Location, attempt: &Attempt) -> Lsn {
     let lock = attempt.lock().filter(|_| !attempt.is_refused);
     lock.map_or(Lsn(0), |lock| log.append(Record::JobLock { queue, seq, lock: Some(lock) }))
+}
+
+/// Stores the real start and heartbeat of an attempt in its job, if its stored lock has been postponed.
+fn save_reported_times(log: &mut ShardLog, (queue, seq): Location, attempt: &Attempt) {
+    let jobs = &log.logged().jobs;
+    let times = (Some(attempt.started_ms), attempt.heartbeat_ms);
+    if jobs.lock_of(queue, seq.0).is_some_and(|lock| lock.started_ms != attempt.started_ms)
+        && let Some(entry) = jobs.at(queue, seq.0)
+        && (entry.job.started_ms, entry.job.heartbeat_ms) != times
+    {
+        update_job(log, &entry, |job| (job.started_ms, job.heartbeat_ms) = times);
+    }
+}
+
+/// Returns the start and heartbeat that `save_reported_times` stored. A start that precedes the job's due time
+/// belongs to an earlier attempt, as in an imported job.
+fn reported_times(job: &Job) -> Option<(u64, u64)> {
+    Some((job.started_ms.filter(|started_ms| *started_ms >= job.run_ms)?, job.heartbeat_ms))
 }
 
 /// Removes the stored locks of messages that return to their queue without moving.
@@ -41,6 +62,10 @@ pub(crate) fn clear_locks(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     for seq in seqs.iter() {
         if shard.log.logged().jobs.lock_of(queue, seq.0).is_some() {
             shard.log.append(Record::JobLock { queue, seq, lock: None });
+            let entry = shard.log.logged().jobs.at(queue, seq.0);
+            if let Some(entry) = entry.filter(|entry| entry.job.started_ms.is_some()) {
+                update_job(&mut shard.log, &entry, |job| job.started_ms = None);
+            }
         }
     }
 }
@@ -56,6 +81,7 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
             shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
             let attempt = for_next_start(shard, renewal.attempt);
             gate = gate.max(write_lock(&mut shard.log, location, &attempt));
+            save_reported_times(&mut shard.log, location, &renewal.attempt);
         }
         // A worker that sends a heartbeat has received the job.
         shard.consumers.set_excused(renewal.attempt.holder, location.1, renewal.attempt.is_refused);
@@ -198,6 +224,7 @@ pub(crate) fn save_attempts(shard: &mut Shard) {
         let lock = for_next_start(shard, *attempt).lock_for_restart(jobs.policy(queue).silence_ms);
         if lock.is_some() && !attempt.is_refused && lock != jobs.lock_of(queue, seq.0).copied() {
             shard.log.append(Record::JobLock { queue, seq, lock });
+            save_reported_times(&mut shard.log, (queue, seq), attempt);
         }
     }
 }
@@ -211,14 +238,14 @@ pub(crate) fn postpone_stored_locks(shard: &mut Shard) {
         if let Some(stored) = shard.log.logged().jobs.lock_of(queue, seq.0).copied() {
             let lock = attempt.postponed(&shard.ctx).lock_for_restart(stored.lock_ms);
             shard.log.append(Record::JobLock { queue, seq, lock: lock.or(Some(stored)) });
+            save_reported_times(&mut shard.log, (queue, seq), attempt);
         }
     }
 }
 
 /// Returns an attempt as it must be stored. A restart runs its periods from the stored times, unlike a takeover.
 fn for_next_start(shard: &Shard, attempt: Attempt) -> Attempt {
-    let is_unaffected = shard.ctx.timers.outage_ms == 0 || shard.log.store().caps().shared;
-    if is_unaffected { attempt } else { attempt.postponed(&shard.ctx) }
+    if shard.log.store().caps().shared { attempt } else { attempt.postponed(&shard.ctx) }
 }
 
 /// Turns stored locks into leases of the detached connection, which last until they are settled or expire.
@@ -255,12 +282,15 @@ fn recover_attempt(
     if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) {
         queue.restore_lease(state, seq.0);
     }
-    let attempt = Attempt::recovered(consumer, lock, shard.log.delivery_attrs(id, seq).group, takeover_ms);
+    let job = shard.log.logged().jobs.at(id, seq.0).map(|entry| entry.job);
+    let mut attempt =
+        Attempt::recovered(consumer, lock, shard.log.delivery_attrs(id, seq).group, takeover_ms);
+    if let Some(times) = job.as_ref().and_then(reported_times) {
+        (attempt.started_ms, attempt.heartbeat_ms) = times;
+    }
     shard.jobs.start_attempt((id, seq), attempt, now);
     arm_stall_timer(shard, (id, seq), &attempt);
-    if let Some(timeout_ms) =
-        shard.log.logged().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
-    {
+    if let Some(timeout_ms) = job.and_then(|job| job.terms.timeout_ms) {
         let due_ms = monotonic_deadline(attempt.timed_from_ms, timeout_ms, now);
         arm_timeout(shard, (id, seq), attempt.started_ms, due_ms);
     }
