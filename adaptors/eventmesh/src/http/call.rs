@@ -8,8 +8,8 @@ use axum::http::{HeaderMap, StatusCode};
 use framegate_adaptor_api::http::SegmentedBody;
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Call, Client, Inbound};
-use framegate_broker::{AMQ_TOPIC, Access, Delivery, Kind, Name, Publish};
+use framegate_adaptor_api::{Call, CallError, Client, Inbound};
+use framegate_broker::{AMQ_TOPIC, Access, BrokerError, Delivery, Kind, Name, Publish};
 use framegate_frame::{Limits, names};
 use serde::Deserialize;
 use serde_json::json;
@@ -32,8 +32,8 @@ pub(crate) async fn send(
     topic: Name,
     inbound: Inbound,
     wait: Duration,
-) -> Result<Delivery, String> {
-    let call = Call::open(client, "eventmesh request", PREFIX).await.map_err(|error| error.to_string())?;
+) -> Result<Delivery, CallError> {
+    let call = Call::open(client, "eventmesh request", PREFIX).await?;
     let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|supplied| !supplied.is_empty());
     let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::now_v7()), str::to_owned);
     let queue = call.reply_to().clone();
@@ -51,10 +51,11 @@ pub(crate) async fn send(
         .send(inbound.into_topic_publish(topic), &correlation, wait, state.context.stopping.clone())
         .await;
     state.replies.remove(&correlation, &queue, Instant::now());
-    reply.map_err(|error| error.to_string())
+    reply
 }
 
-/// Handles `POST /events/request`. A failed job is a 502, and any other failure a 504, as the SDKs expect.
+/// Handles `POST /events/request`. A forbidden request is a 403 and a failed job a 502. Any other failure is a 504,
+/// as the SDKs expect.
 pub(crate) async fn request(
     state: &HttpState,
     client: &Client,
@@ -66,7 +67,12 @@ pub(crate) async fn request(
     let failed = |error: String| {
         HttpError::new(StatusCode::GATEWAY_TIMEOUT, format!("request timeout/error: {error}"))
     };
-    let reply = send(state, client, topic, inbound, wait).await.map_err(failed)?;
+    let reply = send(state, client, topic, inbound, wait).await.map_err(|error| match error {
+        CallError::Broker(error @ (BrokerError::Forbidden { .. } | BrokerError::Reserved { .. })) => {
+            HttpError::from(error)
+        }
+        error => failed(error.to_string()),
+    })?;
     if let Some(reason) = job_failure(&reply.frame) {
         return Err(HttpError::new(StatusCode::BAD_GATEWAY, reason));
     }

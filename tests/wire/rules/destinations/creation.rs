@@ -134,8 +134,8 @@ fn the_queue_limit_reclaims_only_undeclared_queues_that_the_user_may_delete() {
 fn a_forbidden_eventmesh_publish_leaves_the_rate_limit_alone() {
     let server = Server::start("[protocols.eventmesh.rate_limits]\nt = 0\n", &[READER]);
     let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t"});
-    for (route, refusal) in [("POST /events/publish?topic=t", 403), ("POST /events/request?topic=t", 504)] {
+    for route in ["POST /events/publish?topic=t", "POST /events/request?topic=t"] {
         let status = |user| server.request(user, "eventmesh-http", route, event.clone()).status;
-        assert_eq!(["reader", "root"].map(status), [refusal, 429], "{route}");
+        assert_eq!(["reader", "root"].map(status), [403, 429], "{route}");
     }
 }

@@ -258,9 +258,9 @@ fn another_tenants_eventmesh_request_does_not_block_replies_with_its_id() {
     let ann = "permissions = [{ configure = '', write = 't|amq.default', read = 't' }]";
     let bob = "permissions = [{ configure = '', write = 'other', read = 'other' }]";
     let server = Server::start("", &[("ann", ann), ("bob", bob)]);
-    for topic in ["other", "t"] {
-        let route = format!("POST /events/request?topic={topic}&timeoutMs=1");
-        assert_eq!(server.request("bob", "eventmesh-http", &route, mesh_event("")).status, 504);
+    for (topic, timeout_ms, status) in [("other", 1, 504), ("t", 30_000, 403)] {
+        let route = format!("POST /events/request?topic={topic}&timeoutMs={timeout_ms}");
+        assert_eq!(server.request("bob", "eventmesh-http", &route, mesh_event("")).status, status);
         assert_eq!(mesh_call(&server, "ann", &[("ann", false)]), (vec![200], json!("ann")), "{topic}");
     }
 }

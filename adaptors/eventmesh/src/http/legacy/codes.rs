@@ -208,7 +208,7 @@ impl FormRequest<'_> {
             .check((&self.client.principal, &self.client.vhost), &topic, [&event.frame].into_iter())
             .map_err(|error| Failure::from_http(error, RetCode::PublishFailed))?;
         let result = call::send(self.state, self.client, topic, event, wait).await;
-        let reply = result.map_err(|error| Failure(RetCode::NoReply, error))?;
+        let reply = result.map_err(|error| Failure(RetCode::NoReply, error.to_string()))?;
         if let Some(reason) = job_failure(&reply.frame) {
             return Err(Failure(RetCode::NoReply, reason));
         }
