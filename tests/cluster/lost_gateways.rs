@@ -186,7 +186,8 @@ fn an_http_pull_that_is_answered_through_a_frozen_edge_uses_no_attempt() {
         http::request(&owner.address("bunqueue-http"), method, path, &[], body.as_bytes()).json()
     };
     let path = "/queues/q/jobs?timeout=20000";
-    let _pull = http::open(&edge.address("bunqueue-http"), "GET", path, &[], b"").expect("a response head");
+    let mut pull = TcpStream::connect(edge.address("bunqueue-http")).expect("a connection");
+    write!(pull, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("write");
     wait_for_long_poll(&owner);
     edge.signal(Signal::SIGSTOP);
     call("POST", "/queues/q/jobs", r#"{"jobId": "j", "data": 1, "maxAttempts": 1, "timeout": 4000}"#);

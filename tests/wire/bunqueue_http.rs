@@ -1,9 +1,12 @@
 //! The bunqueue HTTP API: recorded exchanges, invalid requests and long polls.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use harness::bunqueue::Value;
 use harness::bunqueue_compare::{Comparer, Interval};
 use harness::http::{Response, request};
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
 use crate::bunqueue_replay::{Deviation, TOKENS, compare_shape, metric_types, now_ms, without_fields};
@@ -260,13 +263,29 @@ fn fields_of_the_wrong_type_are_rejected() {
 fn long_poll_waits_for_a_job_and_ends_on_disconnect() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");
-    // Headers are sent immediately. A client that disconnects must not be given the job.
-    drop(http::open(&address, "GET", "/queues/q/jobs?timeout=60000", &[], b"").expect("response headers"));
-    let waiting =
-        http::open(&address, "GET", "/queues/q/jobs?timeout=60000", &[], b"").expect("response headers");
+    let wait_for_polls = |count: usize| {
+        wait_until(&format!("{count} long polls"), || {
+            let listed = request(&gateway.address("http"), "GET", "/admin/v1/connections", &[], b"").json();
+            let rows = listed["connections"].as_array()?;
+            let polls = rows.iter().filter(|row| row["transport"] == "long-poll").count();
+            (polls == count).then_some(())
+        });
+    };
+    // A client that disconnects must not be given the job.
+    let path = "/queues/q/jobs?timeout=60000";
+    let mut abandoned = TcpStream::connect(&address).expect("a connection");
+    write!(abandoned, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("write");
+    wait_for_polls(1);
+    drop(abandoned);
+    wait_for_polls(0);
+    let poll_address = address.clone();
+    let waiting = std::thread::spawn(move || {
+        http::open(&poll_address, "GET", path, &[], b"").expect("a response").finish().expect("a body")
+    });
+    wait_for_polls(1);
     let push = request(&address, "POST", "/queues/q/jobs", &[], br#"{"data":{"n":1},"jobId":"own id"}"#);
     assert_eq!(push.json(), json!({"ok": true, "id": "own id"}));
-    let pulled = waiting.finish().expect("a body").json();
+    let pulled = waiting.join().expect("the poll ends").json();
     assert_eq!((&pulled["job"]["id"], &pulled["job"]["data"]), (&json!("own id"), &json!({"n": 1})));
     // The job is not tied to a connection, so it stays active.
     let state = request(&address, "GET", "/jobs/own%20id/state", &[], b"").json();

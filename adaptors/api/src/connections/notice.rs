@@ -10,7 +10,7 @@
 //! | Event stream | The closing message `closed` | `revoked` or `token_expired` |
 //! | Long poll | 503 | 401, or 403 in A2A |
 //!
-//! The long polls of bunqueue answer `"ok": false` instead.
+//! The long polls of bunqueue answer 200 with `"ok": false` instead of 503.
 
 use framegate_broker::{Broker, BrokerError};
 use framegate_storage::StoreError;

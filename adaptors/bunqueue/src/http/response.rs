@@ -23,11 +23,6 @@ pub(crate) fn json(value: &Value, error_status: u16) -> Response {
     response(status, JSON, Body::from(value.to_string()))
 }
 
-/// Builds a JSON response whose body is not known yet, so the status is always 200.
-pub(crate) fn json_streamed(body: Body) -> Response {
-    response(StatusCode::OK, JSON, body)
-}
-
 pub(crate) fn text(status: StatusCode, media_type: &'static str, text: impl Into<Body>) -> Response {
     response(status, HeaderValue::from_static(media_type), text.into())
 }

@@ -34,7 +34,7 @@ pub(crate) struct CommandRunner {
     tracked: Option<Arc<Tracked>>,
     /// The pull whose jobs are waiting for [`finish`](Self::finish).
     pulled: Option<PullConnection>,
-    /// Set if another gateway forwards the request. A long poll runs in the response body, where it cannot look it up.
+    /// Set if another gateway forwards the request.
     link: Option<LinkLeases>,
     /// The signal that ends a pull without jobs.
     stopping: Option<watch::Receiver<bool>>,

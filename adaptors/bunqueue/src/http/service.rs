@@ -1,6 +1,7 @@
 //! Authenticates, routes and answers HTTP requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{FromRequestParts as _, Request, WebSocketUpgrade};
@@ -9,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::{self, HttpPeer, Tracked};
-use framegate_adaptor_api::http::{Query, begin_removal, origin};
+use framegate_adaptor_api::http::{LongPoll, Query, begin_removal, extend_timeout, origin};
 use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
@@ -18,7 +19,7 @@ use super::body::ReplyBody;
 use super::budget::ResponseBudget;
 use super::extract::{command_fields, leading_number};
 use super::openapi::document;
-use super::response::{json, json_streamed, text};
+use super::response::{json, text};
 use super::routing::{RouteMatch, find};
 use super::runner::{CommandRunner, failure};
 use super::table::{Action, Page};
@@ -27,7 +28,9 @@ use crate::adaptor::parse_fields;
 use crate::codec::{Item, JobCodec, MapWriter, Raw, from_json, to_json_value};
 use crate::commands::{Fields, Op};
 use crate::handlers::{Handler, JobSums, render_prometheus};
-use crate::limits::{DASHBOARD_QUEUES, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX, SUBSCRIBERS_MAX};
+use crate::limits::{
+    DASHBOARD_QUEUES, JOB_WAIT_MS_MAX, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX, SUBSCRIBERS_MAX,
+};
 use crate::metrics::Transport;
 use crate::services::Services;
 use crate::session::WsSession;
@@ -103,8 +106,13 @@ impl HttpService {
         let error_status = matched.route.error_status;
         match matched.route.action {
             Action::Command(op) if is_long_poll(op, &fields) => {
+                let checked = LongPoll::cancel_if_ended(&parts.extensions, self.context.state());
+                checked.await;
+                LongPoll::begin(&parts.extensions);
                 match self.track(&parts, &client, connections::Transport::LongPoll) {
-                    Ok(tracked) => self.long_poll(self.runner(client), tracked, op, fields, error_status),
+                    Ok(tracked) => {
+                        Box::pin(self.long_poll(self.runner(client), tracked, op, fields, error_status)).await
+                    }
                     Err(error) => refused(&error),
                 }
             }
@@ -238,7 +246,7 @@ impl HttpService {
         Ok(packed)
     }
 
-    fn long_poll(
+    async fn long_poll(
         &self,
         mut runner: CommandRunner,
         tracked: Tracked,
@@ -248,16 +256,19 @@ impl HttpService {
     ) -> Response {
         let (tracked, stopping) = (Arc::new(tracked), self.context.stopping.clone());
         runner.track(Arc::clone(&tracked));
-        json_streamed(Body::new(ReplyBody::deferred(async move {
-            let reply = tokio::select! {
-                reply = tracked.run(runner.run(op, fields)) => reply.map_err(|disconnect| disconnect.reason),
-                () = stopped(stopping) => Err(BrokerError::Stopping.to_string()),
-            };
-            match reply {
-                Ok(reply) => runner.finish(&reply, error_status).1,
-                Err(reason) => failure(&reason).to_string().into(),
+        // The command has a timeout of its own, which is at most this long.
+        extend_timeout(Duration::from_millis(JOB_WAIT_MS_MAX.unsigned_abs()));
+        let reply = tokio::select! {
+            reply = tracked.run(runner.run(op, fields)) => reply,
+            () = stopped(stopping) => return json(&failure(&BrokerError::Stopping.to_string()), error_status),
+        };
+        match reply {
+            Ok(reply) => respond(runner.finish(&reply, error_status)),
+            Err(disconnect) => {
+                let status = if disconnect.is_access_lost() { 401 } else { error_status };
+                json(&failure(&disconnect.reason), status)
             }
-        })))
+        }
     }
 
     async fn page(

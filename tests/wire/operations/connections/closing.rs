@@ -40,6 +40,18 @@ fn every_kind_of_client_is_listed_and_told_why_it_is_closed() {
 }
 
 #[test]
+fn job_poll_ends_with_401_when_its_token_is_deleted() {
+    let gateway = start("");
+    let address = gateway.address("bunqueue-http");
+    let path = format!("/queues/q/jobs?timeout=60000&access_token={}", create_token(&gateway, "app"));
+    let poll = std::thread::spawn(move || http::request(&address, "GET", &path, &[], b""));
+    wait_for_connections(&gateway, "app", 1);
+    admin(&gateway, "DELETE", "tokens/app", Value::Null);
+    let response = poll.join().unwrap();
+    assert_eq!((response.status, response.json()["ok"].as_bool()), (401, Some(false)));
+}
+
+#[test]
 fn task_stream_and_long_poll_of_an_agent_are_listed_and_closed() {
     let gateway = harness::Gateway::start();
     let (address, _agent) = (gateway.address("http"), Agent::attach(&gateway, "echo"));
