@@ -2,7 +2,8 @@
 //!
 //! While an event waits for a retry, at most 65,536 later ones are sent. After five consecutive failures, delivery
 //! pauses for 5 seconds, doubling up to 5 minutes, which uses no attempts. Changing or pausing a subscription uses
-//! one attempt of each fetched event. Expired events count as failed, but are not dead-lettered.
+//! one attempt of each fetched event. Expired events count as failed. They are dead-lettered only if they reach the
+//! topic's age limit after a failed attempt.
 //!
 //! A retried batch keeps its `webhook-id` unless other events have joined it.
 

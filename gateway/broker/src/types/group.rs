@@ -42,8 +42,8 @@ pub struct GroupSpec {
     pub distribution: Distribution,
     /// The retry policy for failed deliveries.
     pub retry: Retry,
-    /// The topic for events that are rejected or run out of attempts. Without one they are dropped and
-    /// counted, as are events that have been dead-lettered before.
+    /// The topic for events that are rejected, run out of attempts, or reach their topic's age limit after a failed
+    /// attempt. Without one they are dropped and counted, as are events that have been dead-lettered before.
     pub dead_letter_topic: Option<Name>,
     /// The maximum age of an event, checked before each attempt. Older events, and events whose own TTL has
     /// elapsed, are skipped and counted.

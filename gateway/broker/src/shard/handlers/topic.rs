@@ -170,12 +170,14 @@ pub(super) fn apply_retention(shard: &mut Shard) {
         external::awaited_group(&shared, &shard.groups, log, topic).map_or(u64::MAX, |group| group.floor())
     };
     let plan = shard.topics.plan_retention(&mut shard.log, in_use, keep_from, &mut shard.ctx);
-    for (topic, first) in plan.truncate {
-        shard.log.truncate_topic(topic, first);
-        group::on_retention(shard, topic);
-    }
+    // Deletions come first, because an idle topic may be about to receive dead letters.
     for topic in plan.delete {
         remove(shard, topic);
+    }
+    for (topic, first) in plan.truncate {
+        let first = group::dead_letter_expired(shard, topic, first);
+        shard.log.truncate_topic(topic, first);
+        group::on_retention(shard, topic);
     }
 }
 

@@ -96,6 +96,36 @@ fn group_counts_events_lost_to_retention_and_continues() {
 }
 
 #[test]
+fn event_that_reaches_the_age_limit_during_its_retries_is_dead_lettered() {
+    for is_cached in [true, false] {
+        let mut rig = Rig::new();
+        let mut peer = rig.connect();
+        let spec = TopicSpec { name: name("orders"), age_ms_max: Some(10_000), bytes_max: None };
+        rig.call(&mut peer, Request::Define(Define::Topic(spec))).expect("declare failed");
+        declare(&mut rig, &mut peer, GroupSpec { dead_letter_topic: Some(name("dead")), ..group("g") });
+        publish(&mut rig, &mut peer, &["a"]);
+        join(&mut rig, &mut peer, "g", member(1, None));
+        assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["a"]);
+        settle(&mut rig, &mut peer, 1, &[0], Outcome::Requeue { delay_ms: 60_000 });
+        rig.run_until_idle();
+        if !is_cached {
+            let (store, now) = (rig.store.clone(), rig.now);
+            drop(rig);
+            rig = Rig::on(&store, now);
+            peer = rig.connect();
+        }
+        // The first sweep reads the body if necessary.
+        for wait_ms in [11_000, 1000] {
+            rig.wait(wait_ms);
+            rig.run_until_idle();
+        }
+        let status = info(&mut rig, &mut peer, "g");
+        assert_eq!((status.counts.dead_lettered, status.counts.lost, status.lag), (1, 0, 0), "{is_cached}");
+        rig.assert_log_matches_state();
+    }
+}
+
+#[test]
 fn history_returns_a_range_and_the_next_offset() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();

@@ -2,6 +2,8 @@
 //!
 //! An event that is itself a dead letter (a *nested* one) is dropped rather than moved again.
 
+use std::collections::BTreeMap;
+
 use super::bodies::load_bodies;
 use super::settlement::settle;
 use crate::invariant::Invariant as _;
@@ -11,7 +13,7 @@ use crate::shard::group::{Group, GroupView};
 use crate::shard::handlers::{Shard, publish, topic};
 use crate::shard::queue::death_history::record_death;
 use crate::types::error::BrokerError;
-use crate::types::ids::{Offset, QueueId, Seq};
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
 
@@ -66,6 +68,42 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     if needs_bodies {
         load_bodies(shard, id, None);
     }
+}
+
+/// Dead-letters the events below `first` that reach their topic's age limit while a group is retrying them.
+///
+/// Returns the offset below which the caller must truncate the topic at once, which also ends the retries. It is lower
+/// than `first` if a body has to be read first. A topic that is over its size limits cannot wait, and loses the events.
+pub(crate) fn dead_letter_expired(shard: &mut Shard, topic: TopicId, first: Offset) -> Offset {
+    let mut expired: BTreeMap<u64, Vec<QueueId>> = BTreeMap::new();
+    for &id in shard.groups.of_topic(topic) {
+        let Some(view) = GroupView::new(shard.log.logged(), id) else { continue };
+        if view.group.spec.dead_letter_topic.is_none() || view.topic.is_too_large(&shard.ctx.shared.limits) {
+            continue;
+        }
+        let failed = view.group.failed().map(|(offset, _)| offset).take_while(|offset| *offset < first.0);
+        let offsets: Vec<u64> =
+            failed.filter(|offset| !shard.groups.is_dead_letter(view.topic, *offset)).collect();
+        if offsets.iter().any(|offset| !shard.bodies.contains(id, *offset))
+            && !shard.bodies.read(id, offsets.iter().copied(), &shard.log)
+        {
+            continue;
+        }
+        for offset in offsets {
+            expired.entry(offset).or_default().push(id);
+        }
+    }
+    for (offset, ids) in expired {
+        if ids.iter().any(|id| !shard.bodies.contains(*id, offset)) {
+            return Offset(offset);
+        }
+        for id in ids {
+            if matches!(publish_copy(shard, id, offset, DeathReason::Expired), Some(Ok(()))) {
+                settle(shard, id, &SeqSet::one(Seq(offset)), Settled::DeadLettered);
+            }
+        }
+    }
+    first
 }
 
 /// Keeps an event in its group, where it can fail again once there is room for the dead-letter topic.

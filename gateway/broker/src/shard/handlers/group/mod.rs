@@ -10,7 +10,7 @@ mod settlement;
 mod topic_events;
 
 pub(crate) use bodies::on_bodies_discarded;
-pub(crate) use dead_letters::dead_letter;
+pub(crate) use dead_letters::{dead_letter, dead_letter_expired};
 pub(crate) use definition::{declare, delete, on_topic_deleted, recover, seek};
 pub(crate) use delivery::{dispatch, write_delivery_mark};
 pub(crate) use members::{consume, fetch, forget_recipient, join, leave};
