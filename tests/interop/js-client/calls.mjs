@@ -301,6 +301,8 @@ export async function checkCalls(context) {
       [() => client.subscribe({ queue: "q" }, handler), /invalid name "{"queue":"q"}": expected a topic or queue name/],
       [() => client.subscribe("a", handler, { from: { last: 1e6 }, onError: handler }).ready, /1000000.*from 0 to/],
       [() => client.consume({ queue: "a" }, handler, { concurrency: "2" }), /invalid concurrency "2"/],
+      [() => client.subscribe("a", handler, { filters: [{ sql: "true" }] }), /TypeError: invalid option "filters"/],
+      [() => client.consume({ topic: "a", group: "g", filters: [{ sql: "true" }] }, handler), /option "filters"/],
       [() => client.publish("..", 1), /invalid name "\.\."/],
       [() => client.publish("a", 1, { type: "t" }), /invalid option "type"/],
       [() => client.request("a", 1, { subject: "s" }), /invalid option "subject"/],

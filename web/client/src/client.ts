@@ -64,8 +64,9 @@ export class Client {
   subscribe<T = unknown>(
     topic: string,
     handler: (event: CloudEvent<T>) => unknown,
-    { from, filter, onLoss, onPresence, onError }: SubscribeOptions = {},
+    options: SubscribeOptions = {},
   ): Subscription {
+    const { from, filter, onLoss, onPresence, onError } = checkFilter(options);
     if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards");
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
@@ -76,7 +77,7 @@ export class Client {
     handler: (event: CloudEvent<T>, delivery: Delivery) => unknown,
     { concurrency = 1, retryDelay = 1000, onError }: ConsumeOptions = {},
   ): Subscription {
-    const { from, filter, ...names } = source as Source & SubscribeOptions;
+    const { from, filter, ...names } = checkFilter(source as Source & SubscribeOptions);
     if (!names.queue && !names.group) throw invalid("source", source, "{queue} or {topic, group}");
     checkRange("concurrency", concurrency, 1, 1000);
     checkRange("retryDelay", retryDelay, 0, 86_400_000);
@@ -194,11 +195,11 @@ export class Client {
   }
 
   #updateState(error?: FramegateError): void {
-    const states = new Set([...this.#subscribers].map(({ state }) => state));
+    const states = [...this.#subscribers].map(({ state }) => state);
     let state: State = error ? "failed" : "idle";
-    if (states.has("new")) state = "connecting";
-    if (states.has("up")) state = "connected";
-    if (states.has("down")) state = "reconnecting";
+    if (states.includes("new")) state = "connecting";
+    if (states.includes("up")) state = "connected";
+    if (states.includes("down")) state = "reconnecting";
     if (this.#http.isClosed) state = "closed";
     if (state === this.#state) return;
     this.#state = state;
@@ -221,6 +222,15 @@ const unlessMissing =
   (error: FramegateError): undefined => {
     if (error.status !== 404 || !error.message.startsWith(kind)) throw error;
   };
+
+/**
+ * Refuses `filters`, the WebSocket protocol's name for `filter`, because ignoring it would deliver every event. Other
+ * unknown options are ignored, since programs may pass objects that have members of their own.
+ */
+function checkFilter<T extends { filter?: unknown; filters?: unknown }>(options: T): T {
+  if (options.filter || !options.filters) return options;
+  throw invalid("option", "filters", "filter");
+}
 
 function checkName(name: unknown): string {
   // A URL would treat a name of one or two dots as a relative path.
