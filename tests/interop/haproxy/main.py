@@ -94,7 +94,8 @@ class Deployment:
         config = documented("haproxy").replace("send-proxy-v2", f"{option} source {PROXY_IP}")
         tls_check = " check-ssl verify none" if self.tls else ""
         config = config.replace("port 8080", f"port {self.ports['http']}{tls_check}")
-        config = config.replace("inter 2s", "inter 100ms").replace("mode tcp", "mode tcp\n    timeout check 30s")
+        # The documented interval stays, because it is also the time that a check has for its TLS handshake.
+        config = config.replace("mode tcp", "mode tcp\n    timeout check 30s")
         for name, port in {"amqp": 5672, "http": 8080}.items():
             config = config.replace(f"bind :{port}", f"bind fd@{self.frontends[name].fileno()}")
             config = config.replace(f"10.0.0.11:{port}", f"127.0.0.1:{self.ports[name]}")
