@@ -16,6 +16,9 @@ process.on("exit", () => rmSync(home, { recursive: true, force: true }));
 const at = (name: string) => join(home, name);
 const file = at("kept.db"), data = at("data");
 
+// An unoptimised server imports and lists 10,000 jobs while other suites share its cores.
+const IMPORT_SECONDS = 180;
+
 const hashes = () => ["", "-wal"].map((ending) => Bun.hash(readFileSync(file + ending)));
 
 // What the original shows, as framegate is to show it.
@@ -70,7 +73,7 @@ await check("every job, schedule and setting is as the original showed it", asyn
   ]);
   server = await gateway(data);
   same(await everything(server.ask, queues), wanted);
-});
+}, IMPORT_SECONDS);
 
 await check("parents know what became of their children", async () => {
   const values = async (cmd: string, id: string) => { const { data, values } = await server.ask({ cmd, id }); return values ?? data.values; };
@@ -91,7 +94,7 @@ await check("importing twice changes nothing", async () => {
   for (const line of lines) assert.match(line, /^[a-z -]+: 0 imported, \d+ skipped: already present$/);
   server = await gateway(data);
   same(await everything(server.ask, queues), wanted);
-});
+}, IMPORT_SECONDS);
 
 await check("the database and its log are unchanged", async () => assert.deepEqual(hashes(), before));
 
@@ -111,7 +114,7 @@ await check("a database that was closed comes over too, and jobs in the same ord
   await server.stop("SIGKILL");
   server = await gateway(at("second"));
   assert.deepEqual(await firstOf(server, "waiting"), order);
-});
+}, IMPORT_SECONDS);
 
 const refused = (name: string, spoil: (path: string) => void, reason: RegExp) =>
   check(`refused: ${name}`, async () => {
