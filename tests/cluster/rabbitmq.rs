@@ -1,7 +1,7 @@
 //! RabbitMQ's management API and its handling of errors, through a node that does not own the shard.
 
-use harness::amqp_spec::{CHANNEL_CLOSE, CONNECTION_OPEN_OK, NO_PROPERTIES, QUEUE_DELETE};
-use harness::peers::amqp::{Amqp, args};
+use harness::amqp_spec::{CHANNEL_CLOSE, CONNECTION_OPEN_OK, DURABLE, NO_PROPERTIES, QUEUE_DELETE};
+use harness::peers::amqp::{Amqp, Field, args};
 use harness::peers::stomp::Stomp;
 use harness::sharding::TWO_SHARDS;
 use harness::{Gateway, http, wait_until};
@@ -73,15 +73,24 @@ fn node_with_unchanged_definitions_starts_although_one_stream_is_full() {
     let file = directory.path().join("definitions.json");
     let config =
         format!("{TWO_SHARDS}[listeners.amqp-http]\naddr = '127.0.0.1:0'\n[definitions]\npath = {file:?}\n");
-    let queue =
-        json!({"vhost": "billing", "name": "q", "durable": true, "arguments": {"note": "x".repeat(4000)}});
+    let queue = json!({"vhost": "billing", "name": "q", "durable": true});
     std::fs::write(&file, json!({"queues": [queue]}).to_string()).expect("a file");
     let owner = Gateway::start_with(options(&nats, "g0", &config));
     call(&owner, "DELETE", "queues/billing/q", Value::Null);
+    let mut client = Amqp::login(&owner.address("amqp"), "billing");
+    client.expect_method(CONNECTION_OPEN_OK);
+    client.open(1);
     let mut info = nats.request("$JS.API.STREAM.INFO.FG_framegate_1", b"").expect("stream info");
-    info["config"]["max_bytes"] = json!(info["state"]["bytes"].as_u64().expect("a size") + 2000);
+    let bytes_max = info["state"]["bytes"].as_u64().expect("a size") + 2000;
+    info["config"]["max_bytes"] = json!(bytes_max);
     nats.request("$JS.API.STREAM.UPDATE.FG_framegate_1", info["config"].to_string().as_bytes())
         .expect("a reply");
+    // These queues exceed the whole limit, so compaction cannot make room for them.
+    let note = [("note", Field::Text("x".repeat(4000).leak()))];
+    for number in 0..=bytes_max / 4000 {
+        client.send_declare(1, &format!("large-{number}"), DURABLE, &note);
+    }
+    wait_until("a full stream", || (owner.metric("framegate_held_disk_full") > 0.0).then_some(()));
 
     let standby = Gateway::start_with(options(&nats, "g1", &config));
     assert!(owner.metric("framegate_held_disk_full") > 0.0);
