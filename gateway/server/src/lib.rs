@@ -11,6 +11,7 @@
 //! }
 //! ```
 
+mod allocator;
 mod auth;
 mod backup;
 mod cli;

@@ -11,6 +11,7 @@ use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::allocator;
 use crate::cli::ServeArgs;
 use crate::config::{Config, Flags, Origins, load};
 use crate::exit::{Exit, FatalError};
@@ -38,11 +39,13 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
         tracing::warn!("this is a slow debug build; for production and benchmarks, build with `--release`");
     }
     OpenFileLimit::raise();
+    let thread_error = |e| FatalError::failed(format!("cannot start threads: {e}"));
+    allocator::start_purging().map_err(thread_error)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("framegate-io")
         .build()
-        .map_err(|e| FatalError::failed(format!("cannot start threads: {e}")))?;
+        .map_err(thread_error)?;
     let result = runtime.block_on(run(builder, args, &log));
     runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
     result
