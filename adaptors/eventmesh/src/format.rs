@@ -4,7 +4,7 @@
 //! or else the configured format, or else the format in which the message was published.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 use framegate_broker::lock::LockExt as _;
 use framegate_frame::{Frame, Limits, names};
@@ -83,7 +83,7 @@ struct Inner {
 
 impl FormatHints {
     pub(crate) fn record(&self, process: &str, format: Format) {
-        let Inner { by_process, order } = &mut *self.lock();
+        let Inner { by_process, order } = &mut *self.0.locked();
         if let Some(hint) = by_process.get_mut(process) {
             *hint = format;
             return;
@@ -98,11 +98,7 @@ impl FormatHints {
     }
 
     pub(crate) fn get(&self, process: &str) -> Option<Format> {
-        self.lock().by_process.get(process).copied()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.locked()
+        self.0.locked().by_process.get(process).copied()
     }
 }
 
@@ -118,7 +114,7 @@ mod tests {
             hints.record(&process.to_string(), Format::CloudEvents);
         }
         assert_eq!((hints.get("0"), hints.get("1")), (None, Some(Format::CloudEvents)));
-        let inner = hints.lock();
+        let inner = hints.0.locked();
         assert_eq!((inner.by_process.len(), inner.order.len()), (FORMAT_HINTS_MAX, FORMAT_HINTS_MAX));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use framegate_broker::lock::LockExt as _;
@@ -100,16 +100,16 @@ impl Stats {
     }
 
     pub(crate) fn update_engine(&self, change: impl FnOnce(&mut EngineStatus)) {
-        change(&mut self.lock().engine);
+        change(&mut self.0.locked().engine);
     }
 
     pub(crate) fn update_partition(&self, partition: &Partition, change: impl FnOnce(&mut PartitionStatus)) {
-        change(self.lock().partition(partition));
+        change(self.0.locked().partition(partition));
     }
 
     /// Records the ends of the partitions, and forgets those that were deleted.
     pub(crate) fn on_discovered(&self, topics: &[TopicInfo]) {
-        let mut state = self.lock();
+        let mut state = self.0.locked();
         state.engine.available = true;
         if state.engine.error.take().is_some() {
             tracing::info!(engine = state.engine.name, "the engine is available again");
@@ -127,7 +127,7 @@ impl Stats {
     }
 
     pub(crate) fn on_unavailable(&self, error: &EngineError) {
-        let mut state = self.lock();
+        let mut state = self.0.locked();
         state.engine.available = false;
         if state.engine.error.replace(error.to_string()).is_none() {
             tracing::warn!(engine = state.engine.name, %error, "the engine is unavailable");
@@ -136,7 +136,7 @@ impl Stats {
 
     /// Counts and logs a failed read of a partition, or of the whole engine.
     pub(crate) fn on_read_error(&self, partition: Option<&Partition>, error: &EngineError) {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let (mut state, now) = (self.0.locked(), Instant::now());
         state.engine.read_errors += 1;
         if let Some(partition) = partition {
             state.partition(partition).errors += 1;
@@ -157,7 +157,7 @@ impl Stats {
 
     /// Ends the failures that a successful read of a partition disproves.
     pub(crate) fn on_read(&self, partition: &Partition) {
-        let failures = &mut self.lock().failures;
+        let failures = &mut self.0.locked().failures;
         if !failures.is_empty() {
             failures.remove(&None);
             failures.remove(&Some(partition.clone()));
@@ -165,12 +165,12 @@ impl Stats {
     }
 
     pub(crate) fn is_available(&self) -> bool {
-        self.lock().engine.available
+        self.0.locked().engine.available
     }
 
     /// Logs a warning, unless the same text was logged recently.
     pub(crate) fn warn(&self, text: &'static str, subject: &dyn Display, error: &dyn Display) {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let (mut state, now) = (self.0.locked(), Instant::now());
         if state.warned_at.get(text).is_none_or(|at| now - *at >= WARNING_INTERVAL) {
             state.warned_at.insert(text, now);
             tracing::warn!(engine = state.engine.name, %subject, %error, "{text}");
@@ -179,7 +179,7 @@ impl Stats {
 
     /// Computes the rates since the last call, and ends the read failures that have passed.
     pub(crate) fn sample_rates(&self) {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let (mut state, now) = (self.0.locked(), Instant::now());
         let mut failures = std::mem::take(&mut state.failures);
         failures
             .retain(|at, failure| now - failure.last_at < FAILURE_QUIET_TIME || state.has_lag(at.as_ref()));
@@ -193,7 +193,7 @@ impl Stats {
     }
 
     pub(crate) fn snapshot(&self) -> EngineStatus {
-        let state = self.lock();
+        let state = self.0.locked();
         let partitions = state.partitions.iter().map(|(partition, PartitionStats { status, .. })| {
             // Reading may have passed the end that was measured last.
             let end_offset = status.end_offset.max(status.next_offset);
@@ -208,9 +208,5 @@ impl Stats {
             }
         });
         EngineStatus { partitions: partitions.collect(), ..state.engine_status() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.locked()
     }
 }

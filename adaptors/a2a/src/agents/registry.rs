@@ -1,7 +1,7 @@
 //! The in-memory table of registered agents and their heartbeats.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use framegate_broker::lock::LockExt as _;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub(crate) struct AgentRegistry(Mutex<BTreeMap<String, Entry>>);
 
 impl AgentRegistry {
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Agent>> {
-        self.lock().get(name).map(|entry| Arc::clone(&entry.agent))
+        self.0.locked().get(name).map(|entry| Arc::clone(&entry.agent))
     }
 
     /// Returns the first agent whose card has the name `title`.
@@ -30,12 +30,12 @@ impl AgentRegistry {
 
     /// Returns all agents, sorted by name.
     pub(crate) fn list(&self) -> Vec<Arc<Agent>> {
-        self.lock().values().map(|entry| Arc::clone(&entry.agent)).collect()
+        self.0.locked().values().map(|entry| Arc::clone(&entry.agent)).collect()
     }
 
     /// Adds a stored agent, regardless of the agent limit.
     pub(crate) fn restore(&self, agent: Agent) {
-        self.lock().insert(agent.name.clone(), Entry { agent: Arc::new(agent), last_heartbeat: None });
+        self.0.locked().insert(agent.name.clone(), Entry { agent: Arc::new(agent), last_heartbeat: None });
     }
 
     /// Atomically replaces a registration with the result of `change`. `None` removes the agent.
@@ -44,7 +44,7 @@ impl AgentRegistry {
         name: &str,
         change: impl FnOnce(Option<&Agent>) -> Result<Option<Agent>, Fault>,
     ) -> Result<(), Fault> {
-        let mut entries = self.lock();
+        let mut entries = self.0.locked();
         let existing = entries.get(name);
         let Some(agent) = change(existing.map(|entry| &*entry.agent))? else {
             entries.remove(name);
@@ -60,7 +60,7 @@ impl AgentRegistry {
 
     /// Replaces `refused` with `previous`, unless the agent has changed again.
     pub(crate) fn revert(&self, refused: &Arc<Agent>, previous: Option<Arc<Agent>>) {
-        let mut entries = self.lock();
+        let mut entries = self.0.locked();
         let entry = entries.get_mut(&refused.name).filter(|entry| Arc::ptr_eq(&entry.agent, refused));
         match (entry, previous) {
             (Some(entry), Some(previous)) => entry.agent = previous,
@@ -70,21 +70,18 @@ impl AgentRegistry {
     }
 
     pub(crate) fn heartbeat(&self, name: &str) {
-        if let Some(entry) = self.lock().get_mut(name) {
+        if let Some(entry) = self.0.locked().get_mut(name) {
             entry.last_heartbeat = Some(Instant::now());
         }
     }
 
     /// Returns whether the agent has sent a heartbeat within the last `LEASE`.
     pub(crate) fn has_recent_heartbeat(&self, name: &str) -> bool {
-        self.lock()
+        self.0
+            .locked()
             .get(name)
             .and_then(|entry| entry.last_heartbeat)
             .is_some_and(|time| time.elapsed() < LEASE)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        self.0.locked()
     }
 }
 

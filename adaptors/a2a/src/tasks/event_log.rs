@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use framegate_broker::lock::LockExt as _;
@@ -29,20 +29,16 @@ impl EventLog {
         Self(Mutex::new(Inner { next, ..Inner::default() }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.locked()
-    }
-
     pub(super) fn next(&self) -> u64 {
-        self.lock().next
+        self.0.locked().next
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.lock().bytes
+        self.0.locked().bytes
     }
 
     pub(super) fn push(&self, body: EventBody, last: bool, resolution: Resolution) {
-        let mut inner = self.lock();
+        let mut inner = self.0.locked();
         let event = Event::new(inner.next, body, last, resolution);
         inner.next += 1;
         inner.bytes += event.bytes();
@@ -75,13 +71,13 @@ pub(crate) struct EventReader {
 impl EventReader {
     /// Creates a reader that starts at sequence number `next`.
     pub(super) fn new(log: &Arc<EventLog>, next: u64) -> Self {
-        let mut inner = log.lock();
+        let mut inner = log.0.locked();
         inner.last_reader_id += 1;
         Self { log: Arc::clone(log), next, id: inner.last_reader_id }
     }
 
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<LogItem> {
-        let mut inner = self.log.lock();
+        let mut inner = self.log.0.locked();
         let first = inner.events.front().map_or(inner.next, |event| event.seq);
         if self.next < first {
             self.next = first;
@@ -115,7 +111,7 @@ impl EventReader {
 impl Drop for EventReader {
     /// Unregisters the waker, so that an idle task does not accumulate them.
     fn drop(&mut self) {
-        self.log.lock().waiting.remove(&self.id);
+        self.log.0.locked().waiting.remove(&self.id);
     }
 }
 
@@ -128,7 +124,7 @@ mod tests {
         let log = Arc::new(EventLog::new(0));
         let active = EventReader::new(&log, 0);
         let pending = tokio::spawn(async move { { active }.next().await });
-        while log.lock().waiting.is_empty() {
+        while log.0.locked().waiting.is_empty() {
             tokio::task::yield_now().await;
         }
         for _ in 0..3 {
@@ -136,9 +132,9 @@ mod tests {
             for _ in 0..2 {
                 assert!(tokio::time::timeout(std::time::Duration::ZERO, dropped.next()).await.is_err());
             }
-            assert_eq!(log.lock().waiting.len(), 2);
+            assert_eq!(log.0.locked().waiting.len(), 2);
         }
-        assert_eq!(log.lock().waiting.len(), 1);
+        assert_eq!(log.0.locked().waiting.len(), 1);
         log.push(EventBody::End, false, Resolution::Pending);
         assert!(matches!(pending.await, Ok(LogItem::Event(_))));
     }
@@ -153,7 +149,7 @@ mod tests {
         })
         .await;
         drop(dropped);
-        assert_eq!(log.lock().waiting.len(), 1);
+        assert_eq!(log.0.locked().waiting.len(), 1);
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! Correlates `GetTask` and `CancelTask` requests with their replies. Queries do not survive a restart.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 use framegate_broker::lock::LockExt as _;
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ impl PendingQueries {
     pub(crate) fn register(&self) -> (String, oneshot::Receiver<ReplyContent>) {
         let (sender, receiver) = oneshot::channel();
         let call = Uuid::new_v4().to_string();
-        let mut pending = self.lock();
+        let mut pending = self.0.locked();
         pending.retain(|_, sender| !sender.is_closed());
         pending.insert(call.clone(), sender);
         (call, receiver)
@@ -25,13 +25,9 @@ impl PendingQueries {
 
     /// Passes a reply to its query. Returns `false` if there is none.
     pub(crate) fn complete(&self, reply: AgentReply) -> bool {
-        let Some(sender) = self.lock().remove(&reply.call) else { return false };
+        let Some(sender) = self.0.locked().remove(&reply.call) else { return false };
         // The caller may have timed out.
         let _ = sender.send(reply.content);
         true
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, oneshot::Sender<ReplyContent>>> {
-        self.0.locked()
     }
 }

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
@@ -129,14 +129,10 @@ impl TaskTable {
         Self { inner: Mutex::new(inner), settings }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.locked()
-    }
-
     /// Gives `owner` the tasks of the earlier accounts of its name that it `continues`. The change need not be
     /// stored, because it is repeated after a restart.
     pub(crate) fn inherit(&self, owner: Owner<'_>, continues: &dyn Fn(u64) -> bool) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         let accounts: Vec<_> =
             inner.accounts.namesakes(owner).filter(|id| continues(*id)).map(Some).collect();
         if accounts.is_empty() {
@@ -148,7 +144,7 @@ impl TaskTable {
     /// Returns the value of [`Owner::has_legacy_tasks`]. The successor of an account that was deleted at `deleted_ms`
     /// instead takes over those tasks that are newer.
     pub(crate) fn resolve_legacy_tasks(&self, owner: Owner<'_>, deleted_ms: &dyn Fn() -> u64) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         let Some(newest_ms) = inner.accounts.newest_legacy_ms(owner) else { return false };
         let deleted_ms = deleted_ms();
         if deleted_ms != 0 && newest_ms > deleted_ms {
@@ -168,7 +164,7 @@ impl TaskTable {
         let sent = SentMessage { message_id: message_id.to_owned(), content, at_ms: now.steady_ms, from: 0 };
         let bytes = document::heap_bytes(message);
 
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         for account in owner.accounts() {
             if let Some(snapshot) =
                 inner.find_duplicate(identity(account), &sent, millis(self.settings.dedup))
@@ -219,7 +215,7 @@ impl TaskTable {
 
     /// Undoes a submission that could not be enqueued, so that a retry is not treated as a duplicate.
     pub(crate) fn abort(&self, record: &TaskRecord, call: &str) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         if record.sent.len() == 1 {
             inner.remove(&record.key);
         } else if let Some((call, sent)) =
@@ -237,37 +233,37 @@ impl TaskTable {
         id: &str,
         view: View,
     ) -> Result<TaskSnapshot, Fault> {
-        Ok(self.lock().find(owner, agent, id)?.snapshot(view))
+        Ok(self.inner.locked().find(owner, agent, id)?.snapshot(view))
     }
 
     /// Returns whether `id` is a task of `owner`, or `None` if `agent` has no task with this ID.
     pub(crate) fn is_owner(&self, owner: Owner<'_>, agent: &str, id: &str) -> Option<bool> {
-        let inner = self.lock();
+        let inner = self.inner.locked();
         let record = inner.entries.get(inner.by_id.get(id)?)?.task.record();
         (record.agent == agent).then(|| owner.owns(record))
     }
 
     pub(crate) fn snapshot(&self, key: &str, view: View) -> Option<TaskSnapshot> {
-        Some(self.lock().entries.get_mut(key)?.task.snapshot(view))
+        Some(self.inner.locked().entries.get_mut(key)?.task.snapshot(view))
     }
 
     pub(crate) fn contains(&self, key: &str) -> bool {
-        self.lock().entries.contains_key(key)
+        self.inner.locked().entries.contains_key(key)
     }
 
     /// Whether a task exists and has not ended.
     pub(crate) fn is_open(&self, key: &str) -> bool {
-        self.lock().entries.get(key).is_some_and(|entry| !entry.task.has_ended())
+        self.inner.locked().entries.get(key).is_some_and(|entry| !entry.task.has_ended())
     }
 
     /// Changes a task and updates the indexes. `change` must not alter the task's ID or requests.
     pub(crate) fn modify<T>(&self, key: &str, change: impl FnOnce(&mut Task) -> T) -> Result<T, Fault> {
-        self.lock().modify(key, change).ok_or_else(Fault::task_not_found)
+        self.inner.locked().modify(key, change).ok_or_else(Fault::task_not_found)
     }
 
     /// Lists the owner's tasks, most recently changed first.
     pub(crate) fn page(&self, owner: Owner<'_>, filter: &Filter) -> Page<Value> {
-        let Inner { lists, entries, .. } = &mut *self.lock();
+        let Inner { lists, entries, .. } = &mut *self.inner.locked();
         lists.by_change(owner, filter).resolve(|key| Some(entries.get_mut(key)?.task.render(filter.view)))
     }
 
@@ -282,7 +278,7 @@ impl TaskTable {
         limit: usize,
         render: impl Fn(&TaskRecord) -> T,
     ) -> Page<T> {
-        let Inner { lists, entries, .. } = &*self.lock();
+        let Inner { lists, entries, .. } = &*self.inner.locked();
         lists
             .by_creation(owner, may_call, state, offset, limit)
             .resolve(|key| Some(render(entries.get(key)?.task.record())))
@@ -290,7 +286,7 @@ impl TaskTable {
 
     /// Lists the most recently changed tasks of all users, for the console. This scans the table.
     pub(crate) fn overview<T>(&self, limit: usize, render: impl Fn(&TaskRecord) -> T) -> Page<T> {
-        let inner = self.lock();
+        let inner = self.inner.locked();
         let mut records: Vec<_> = inner.records().filter(|record| record.answer.is_none()).collect();
         let total = records.len();
         let newest = |record: &&TaskRecord| Reverse((record.changed_ms, record.created_ms));
@@ -303,17 +299,17 @@ impl TaskTable {
     }
 
     pub(crate) fn open_tasks(&self, agent: &str) -> usize {
-        self.lock().usage.open_tasks(agent)
+        self.inner.locked().usage.open_tasks(agent)
     }
 
     /// Evicts ended tasks until `bytes` of client input fit the memory budget. Fails if they do not fit.
     pub(crate) fn reserve(&self, owner: Owner<'_>, bytes: usize, now: Now) -> Result<(), Fault> {
-        self.lock().reserve((owner.name, Some(owner.account)), bytes, now)
+        self.inner.locked().reserve((owner.name, Some(owner.account)), bytes, now)
     }
 
     /// Returns a push configuration and a reader of its undelivered events.
     pub(crate) fn push_config(&self, key: &str, name: &str) -> Option<(PushConfig, EventReader)> {
-        let inner = self.lock();
+        let inner = self.inner.locked();
         let task = &inner.entries.get(key)?.task;
         let push = task.record().push.iter().find(|push| push.name == name)?;
         Some((push.clone(), task.events_from(push.next)))
@@ -322,7 +318,7 @@ impl TaskTable {
     /// Returns the task key and name of every push configuration that may still have events to deliver.
     pub(crate) fn active_push_configs(&self) -> Vec<(String, String)> {
         let mut active = Vec::new();
-        for record in self.lock().records() {
+        for record in self.inner.locked().records() {
             let configs = record.push.iter().filter(|push| !record.has_ended() || push.next < record.next);
             active.extend(configs.map(|push| (record.key.clone(), push.name.clone())));
         }
@@ -330,7 +326,7 @@ impl TaskTable {
     }
 
     pub(crate) fn call_state(&self, call: &str) -> CallState {
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         let Some(task) = inner.find_by_call(call) else { return CallState::New };
         let record = task.record();
         if record.has_ended() {
@@ -344,7 +340,7 @@ impl TaskTable {
 
     /// Resets the silence timeout of the task that a request belongs to.
     pub(crate) fn touch(&self, call: &str, now: Now) {
-        if let Some(task) = self.lock().find_by_call(call) {
+        if let Some(task) = self.inner.locked().find_by_call(call) {
             task.touch(now);
         }
     }
@@ -359,7 +355,7 @@ impl TaskTable {
         queries: &PendingQueries,
         now: Now,
     ) -> (Option<String>, ReplyOutcome) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         let Inner { entries, by_id, by_call, usage, lists, contexts, .. } = &mut *inner;
         let Some(entry) = by_call.get(&reply.call).and_then(|key| entries.get_mut(key)) else {
             return (None, if queries.complete(reply) { ReplyOutcome::Applied } else { ReplyOutcome::Late });
@@ -391,14 +387,14 @@ impl TaskTable {
 
     /// Extends the idle timeouts by the length of an outage.
     pub(crate) fn excuse(&self, unserved_ms: u64, now: Now) {
-        for entry in self.lock().entries.values_mut() {
+        for entry in self.inner.locked().entries.values_mut() {
             entry.task.excuse(unserved_ms, now);
         }
     }
 
     /// Ends tasks that have timed out and removes old ones. Returns the keys that must be stored or deleted.
     pub(crate) fn expire(&self, now: Now) -> Vec<String> {
-        let inner = &mut *self.lock();
+        let inner = &mut *self.inner.locked();
         let (mut changed, mut expired) = (std::mem::take(&mut inner.evicted), Vec::new());
         for (key, entry) in &mut inner.entries {
             if entry.task.has_ended() {
@@ -422,18 +418,18 @@ impl TaskTable {
 
     /// Encodes what has changed since the last call. Returns `None` if the task no longer exists.
     pub(crate) fn take_delta(&self, key: &str) -> serde_json::Result<Option<TaskDelta>> {
-        self.lock().modify(key, Task::take_delta).transpose()
+        self.inner.locked().modify(key, Task::take_delta).transpose()
     }
 
     /// Makes the next delta a full rewrite, because the previous one may not have been stored.
     pub(crate) fn invalidate(&self, key: &str) {
-        self.lock().modify(key, Task::invalidate);
+        self.inner.locked().modify(key, Task::invalidate);
     }
 
     /// Adds a stored task. Limits do not apply to it.
     pub(crate) fn restore(&self, mut record: TaskRecord, merge_state: MergeState, now: Now) {
         record.limit_age(now);
-        let mut inner = self.lock();
+        let mut inner = self.inner.locked();
         inner.remove(&record.key);
         inner.insert(Task::new(record, merge_state, now));
     }

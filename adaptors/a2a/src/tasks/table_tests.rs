@@ -326,7 +326,7 @@ fn bytes_written_per_turn_do_not_grow_with_the_conversation() {
         assert!(written < 10_000, "turn {turn} wrote {written} bytes");
     }
     assert!(task_json(&disk.load(Settings::default()), &task.key) == task_json(&table, &task.key));
-    assert_eq!(table.lock().by_message.len(), crate::limits::CALLS_MAX);
+    assert_eq!(table.inner.locked().by_message.len(), crate::limits::CALLS_MAX);
 }
 
 #[test]
@@ -363,7 +363,7 @@ fn every_sequence_of_changes_is_restored_exactly() {
                 }
             }
         }
-        table.lock().remove(&task.key);
+        table.inner.locked().remove(&task.key);
         disk.save(&table, &task.key);
         assert!(disk.entries.is_empty());
     }

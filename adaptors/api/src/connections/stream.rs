@@ -1,7 +1,7 @@
 //! Ties the body of an event stream to its registration, so that other tasks can close or renew it.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
@@ -147,7 +147,7 @@ impl OpenStream {
     /// Disconnects the body and leaves the registry, if `entry` has been ordered to close.
     pub(super) fn release(&self, entry: &Entry) {
         let Some(disconnect) = entry.state().disconnect.clone() else { return };
-        let mut state = self.lock();
+        let mut state = self.0.locked();
         if let Some(registration) = state.registration.take() {
             state.body.disconnect(&disconnect);
             drop(state);
@@ -156,7 +156,7 @@ impl OpenStream {
     }
 
     fn renew(&self, principal: &Principal) -> Result<(), RenewalError> {
-        let StreamState { body, registration } = &mut *self.lock();
+        let StreamState { body, registration } = &mut *self.0.locked();
         let registration = registration.as_mut().filter(|registration| registration.handle().is_open());
         let registration = registration.ok_or(RenewalError::UnknownStream)?;
         let login = registration.entry.state().login.clone();
@@ -172,10 +172,6 @@ impl OpenStream {
         })?;
         body.renew(principal);
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, StreamState> {
-        self.0.locked()
     }
 }
 
@@ -199,12 +195,12 @@ impl HttpBody for TrackedBody {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
         let this = self.get_mut();
-        let mut state = this.stream.lock();
+        let mut state = this.stream.0.locked();
         let signals = state.registration.as_mut().and_then(|registration| registration.poll_signals(cx));
         if signals.is_some_and(|signals| signals.disconnect.is_some()) {
             drop(state);
             this.stream.release(&this.handle.0);
-            state = this.stream.lock();
+            state = this.stream.0.locked();
         }
         let frame = ready!(Pin::new(&mut *state.body).poll_frame(cx));
         if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {

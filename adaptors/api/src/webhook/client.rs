@@ -1,7 +1,7 @@
 //! The outbound HTTP/1.1 client. It follows no redirects and ignores proxy environment variables.
 
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
@@ -40,15 +40,11 @@ impl ConnectionPool {
     ///
     /// This is not part of an `async fn`, whose body would compile hyper's client into every calling crate.
     fn request(&self, connector: &Arc<Connector>, request: Request<SegmentedBody>) -> ResponseFuture {
-        let mut slot = self.lock();
+        let mut slot = self.0.locked();
         slot.take_if(|(current, _)| !Arc::ptr_eq(current, connector));
         let (_, client) =
             slot.get_or_insert_with(|| (Arc::clone(connector), pooled_client(Arc::clone(connector))));
         client.request(request)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(Arc<Connector>, PooledClient)>> {
-        self.0.locked()
     }
 }
 
@@ -163,7 +159,7 @@ impl HttpClient {
         let request = build_request(sink, method, headers, body).map_err(SendError::broken)?;
         let result = timeout(self.timeout, pool.request(&self.connector, request)).await;
         if !self.connector.allows_idle() {
-            *pool.lock() = None;
+            *pool.0.locked() = None;
         }
         let response = result.map_err(|_| SendError::timeout(self.timeout))?.map_err(|error| {
             let cause = error.source().unwrap_or(&error);

@@ -103,7 +103,7 @@ impl Hub {
     /// Creates a subscription that starts with the retained job events after the id `after`.
     fn join(&self, after: Option<u64>) -> Subscription {
         // Publishing takes the same lock, so no event is duplicated or lost.
-        let state = self.lock();
+        let state = self.state.locked();
         let missed = state.jobs.iter().filter(|event| after.is_some_and(|after| event.number > after));
         Subscription { missed: missed.cloned().collect(), receiver: self.sender.subscribe() }
     }
@@ -115,7 +115,7 @@ impl Hub {
     /// Deactivates the hub unless it has a subscriber. Returns whether it did.
     pub(super) fn try_deactivate(&self) -> bool {
         // Hold the lock, so that nobody can subscribe between the check and the deactivation.
-        let state = self.lock();
+        let state = self.state.locked();
         let is_unused = self.sender.receiver_count() == 0;
         if is_unused {
             self.ready.send_replace(false);
@@ -146,7 +146,7 @@ impl Hub {
     }
 
     pub(super) fn publish(&self, mut event: DashboardEvent) {
-        let mut state = self.lock();
+        let mut state = self.state.locked();
         // Ids are based on the time in microseconds, so that they keep increasing after a restart.
         state.last_id = (state.last_id + 1).max(now_ms().saturating_mul(1000));
         event.number = state.last_id;
@@ -172,35 +172,31 @@ impl Hub {
 
     /// Sets the queues and schedules that already exist.
     pub(super) fn set_known(&self, queues: HashSet<Name>, schedules: HashSet<Arc<str>>) {
-        let mut state = self.lock();
+        let mut state = self.state.locked();
         (state.queues, state.schedules) = (queues, schedules);
     }
 
     /// Records a queue and returns whether it is new.
     pub(super) fn is_new_queue(&self, queue: &Name) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.locked();
         !state.queues.contains(queue) && state.queues.insert(queue.clone())
     }
 
     pub(super) fn forget_queue(&self, queue: &str) {
-        self.lock().queues.retain(|name| name.as_str() != queue);
+        self.state.locked().queues.retain(|name| name.as_str() != queue);
     }
 
     /// Records a schedule and returns whether it is new.
     pub(super) fn is_new_schedule(&self, name: &Arc<str>) -> bool {
-        self.lock().schedules.insert(Arc::clone(name))
+        self.state.locked().schedules.insert(Arc::clone(name))
     }
 
     pub(super) fn forget_schedule(&self, name: &str) {
-        self.lock().schedules.remove(name);
+        self.state.locked().schedules.remove(name);
     }
 
     pub(crate) fn vhost(&self) -> &Name {
         &self.vhost
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HubState> {
-        self.state.locked()
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -49,10 +49,6 @@ pub(crate) struct Sessions {
     subscribed: Mutex<HashSet<String>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
-}
-
 impl Sessions {
     pub(crate) fn new(stale: Duration) -> Self {
         Self { agents: Mutex::new(AgentPool::new(stale)), subscribed: Mutex::default() }
@@ -72,7 +68,7 @@ pub(crate) async fn agent(state: &HttpState, action: &str, request: Request) -> 
     }
     let id = info.agent_id.clone();
     check_agent_topic(&client, Access::Read, &id)?;
-    let mut agents = lock(&state.sessions.agents);
+    let mut agents = state.sessions.agents.locked();
     if agents
         .owner(&id)
         .is_some_and(|(owner, account)| !client.principal.may_manage_owned(owner, Some(account)))
@@ -140,7 +136,7 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             check_client_topic(&client, &client_id)?;
             let may_use = |agent: &str| check_agent_topic(&client, Access::Write, agent).is_ok();
             let (key, account) = (client_key(&client, &client_id), client.principal.account());
-            let opened = lock(&state.sessions.agents).open(key, account, model, may_use);
+            let opened = state.sessions.agents.locked().open(key, account, model, may_use);
             let no_agent =
                 || HttpError::new(StatusCode::TOO_MANY_REQUESTS, "no READY agent fits this session");
             let id = opened.ok_or_else(no_agent)?;
@@ -148,7 +144,7 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             Ok(ok(&json!({"sessionId": id, "agentId": agent, "instanceUrl": instance})))
         }
         ["close", id] => {
-            let (client, mut agents) = (&request.client, lock(&state.sessions.agents));
+            let (client, mut agents) = (&request.client, state.sessions.agents.locked());
             let Some(session) = agents.session(id, &client.principal) else {
                 return Ok(status_response(false));
             };
@@ -160,7 +156,7 @@ pub(crate) async fn session(state: Arc<HttpState>, path: &[&str], request: Reque
             Ok(status_response(true))
         }
         ["stream", id] => {
-            let session = lock(&state.sessions.agents).session(id, &request.client.principal);
+            let session = state.sessions.agents.locked().session(id, &request.client.principal);
             let unknown = || HttpError::new(StatusCode::NOT_FOUND, format!("unknown session: {id}"));
             let session = session.ok_or_else(unknown)?;
             let tracked = request.track(Transport::EventStream)?;
@@ -262,7 +258,7 @@ async fn relay_turn(
             }
             () = sleep_until(deadline) => return Some("timeout"),
             () = sleep(LIVENESS_INTERVAL) => {
-                if !lock(&state.sessions.agents).is_alive(agent) {
+                if !state.sessions.agents.locked().is_alive(agent) {
                     return Some("the agent is gone");
                 }
             }
@@ -293,14 +289,14 @@ struct SubscriberGuard {
 
 impl Drop for SubscriberGuard {
     fn drop(&mut self) {
-        lock(&self.state.sessions.subscribed).remove(&self.id);
+        self.state.sessions.subscribed.locked().remove(&self.id);
     }
 }
 
 /// Streams a session's chunks from the first to the last.
 async fn subscribe(state: Arc<HttpState>, client: &Client, id: &str) -> HttpResult {
     let chunks = listen(client, lite::topic(SESSIONS, &format!("session.{id}"))?, From::Earliest).await?;
-    if !lock(&state.sessions.subscribed).insert(id.to_owned()) {
+    if !state.sessions.subscribed.locked().insert(id.to_owned()) {
         return Err(HttpError::new(StatusCode::CONFLICT, "the session already has a subscriber"));
     }
     let guard = SubscriberGuard { state: Arc::clone(&state), id: id.to_owned() };

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use framegate_adaptor_api::webhook::owner_is_authorized;
@@ -36,10 +36,6 @@ pub(crate) struct Mailbox {
     last_seen: Mutex<Instant>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
-}
-
 impl Mailbox {
     fn new(client_key: ClientKey, number: u64, signer: Signer) -> Self {
         Self {
@@ -65,27 +61,27 @@ impl Mailbox {
 
     /// Resets the idle timeout.
     pub(crate) fn touch(&self) {
-        *lock(&self.last_seen) = Instant::now();
+        *self.last_seen.locked() = Instant::now();
     }
 
     /// Claims the fetch for a subscription. Returns `false` if one is already in flight.
     pub(crate) fn begin_pull(&self, subscription: &str) -> bool {
-        lock(&self.pulling).insert(subscription.to_owned())
+        self.pulling.locked().insert(subscription.to_owned())
     }
 
     /// Buffers the result of a fetch for the next poll.
     pub(crate) fn end_pull(&self, subscription: &Subscription, deliveries: Vec<Delivery>) {
         // The name was validated at the subscription.
         let (now, topic) = (Instant::now(), Name::topic(&subscription.topic).unwrap_or_default());
-        lock(&self.buffered).extend(deliveries.into_iter().map(|delivery| (now, topic.clone(), delivery)));
-        lock(&self.pulling).remove(&subscription.id);
+        self.buffered.locked().extend(deliveries.into_iter().map(|delivery| (now, topic.clone(), delivery)));
+        self.pulling.locked().remove(&subscription.id);
         self.arrived.notify_waiters();
     }
 
     /// Takes the buffered deliveries that the client may read, and drops those whose lease has expired. They may
     /// have been fetched with more rights than the client has.
     pub(crate) fn take(&self, client: &Client, max: usize) -> Vec<Delivery> {
-        let mut buffered = lock(&self.buffered);
+        let mut buffered = self.buffered.locked();
         let lease = Duration::from_millis(ACK_TIMEOUT_MS);
         buffered.retain(|(since, ..)| since.elapsed() < lease);
         let (reader, mut taken, mut skipped) = (client.principal.own_rights(), Vec::new(), 0);
@@ -103,7 +99,7 @@ impl Mailbox {
 
     /// Requeues the deliveries that no poll has taken for `BUFFERED_TIME_MAX`.
     fn return_stale(&self, broker: &Broker) {
-        let (mut buffered, mut tokens) = (lock(&self.buffered), Vec::new());
+        let (mut buffered, mut tokens) = (self.buffered.locked(), Vec::new());
         while let Some((.., delivery)) =
             buffered.pop_front_if(|(since, ..)| since.elapsed() >= BUFFERED_TIME_MAX)
         {
@@ -175,7 +171,7 @@ impl Mailboxes {
         let table = Arc::<Mutex<Table>>::default();
         let shared = Arc::clone(&table);
         let activate = move |subscription: Subscription| {
-            let mailbox = lock(&shared).open(&subscription.client_key);
+            let mailbox = shared.locked().open(&subscription.client_key);
             if let Some(account) = subscription.account {
                 mailbox.account.get_or_init(|| account);
             }
@@ -187,7 +183,7 @@ impl Mailboxes {
         let (broker, vhost) = (context.broker.clone(), context.vhost.clone());
         let shared = Arc::clone(&table);
         let deactivate = move |subscription: &Subscription| {
-            if let Some(mailbox) = lock(&shared).by_client.get(&subscription.client_key) {
+            if let Some(mailbox) = shared.locked().by_client.get(&subscription.client_key) {
                 mailbox
                     .subscriptions
                     .send_modify(|list| list.retain(|other| other.topic != subscription.topic));
@@ -202,7 +198,8 @@ impl Mailboxes {
     /// Returns whether another user has the private group that `new` needs. Its name joins the user and the client
     /// ID with a dot, which both may contain.
     pub(crate) fn is_group_taken(&self, new: &Subscription) -> bool {
-        let (name, table) = (format!("{}.{}", new.client_key.user, new.client_key.client), lock(&self.table));
+        let (name, table) =
+            (format!("{}.{}", new.client_key.user, new.client_key.client), self.table.locked());
         let has_group = |at: usize| {
             let key = ClientKey { user: name[..at].to_owned(), client: name[at + 1..].to_owned() };
             table.by_client.get(&key).is_some_and(|mailbox| {
@@ -222,13 +219,13 @@ impl Mailboxes {
     /// same name, this removes its mailbox.
     pub(crate) async fn claim(&self, context: &HttpContext, key: &ClientKey, principal: &Principal) -> bool {
         self.store.loaded().await;
-        let mailbox = lock(&self.table).by_client.get(key).cloned();
+        let mailbox = self.table.locked().by_client.get(key).cloned();
         let Some(mailbox) = mailbox.filter(|mailbox| !mailbox.belongs_to(principal)) else { return true };
         if owner_is_authorized(context, &key.user, |owner| mailbox.belongs_to(owner)) {
             return false;
         }
         self.remove_all(key).await;
-        let mut table = lock(&self.table);
+        let mut table = self.table.locked();
         // A concurrent claim may have replaced the mailbox already.
         if table.by_number.remove(&mailbox.number).is_some() {
             table.by_client.remove(key);
@@ -238,14 +235,14 @@ impl Mailboxes {
 
     pub(crate) async fn get(&self, client_key: &ClientKey) -> Option<Arc<Mailbox>> {
         self.store.loaded().await;
-        let mailbox = lock(&self.table).by_client.get(client_key).cloned()?;
+        let mailbox = self.table.locked().by_client.get(client_key).cloned()?;
         mailbox.touch();
         Some(mailbox)
     }
 
     /// Waits until `deadline` for a client to have a mailbox. Creating one would let polls fill the table.
     pub(crate) async fn wait_for(&self, client_key: &ClientKey, deadline: Instant) -> Option<Arc<Mailbox>> {
-        let opened = Arc::clone(&lock(&self.table).opened);
+        let opened = Arc::clone(&self.table.locked().opened);
         loop {
             let changed = opened.notified();
             let mailbox = self.get(client_key).await;
@@ -262,7 +259,7 @@ impl Mailboxes {
     /// Returns a client's mailbox, creating it if needed.
     pub(crate) async fn open(&self, client_key: &ClientKey, account: u64) -> Arc<Mailbox> {
         self.store.loaded().await;
-        let mailbox = lock(&self.table).open(client_key);
+        let mailbox = self.table.locked().open(client_key);
         if mailbox.subscriptions.borrow().is_empty() {
             mailbox.account.get_or_init(|| account);
         }
@@ -271,13 +268,13 @@ impl Mailboxes {
 
     pub(crate) async fn all(&self) -> Vec<Arc<Subscription>> {
         self.store.loaded().await;
-        let table = lock(&self.table);
+        let table = self.table.locked();
         table.by_client.values().flat_map(|mailbox| mailbox.subscriptions.borrow().clone()).collect()
     }
 
     /// Resolves a delivery ID, if the delivery belongs to `user`.
     pub(crate) fn token(&self, id: &str, user: &Principal) -> Option<Token> {
-        let table = lock(&self.table);
+        let table = self.table.locked();
         let (token, number) = table.signer.verify(id)?;
         let mailbox = table.by_number.get(&number)?;
         mailbox.touch();
@@ -293,7 +290,7 @@ impl Mailboxes {
     ) -> Result<String, BrokerError> {
         self.store.loaded().await;
         let (existing, clients) = {
-            let table = lock(&self.table);
+            let table = self.table.locked();
             // Subscribing counts as activity, so the idle sweep cannot remove the new subscription.
             let mailbox = table.by_client.get(&subscription.client_key).inspect(|mailbox| mailbox.touch());
             let list = mailbox.map(|mailbox| mailbox.subscriptions.borrow().clone()).unwrap_or_default();
@@ -339,7 +336,7 @@ impl Mailboxes {
         is_match: &(dyn Fn(&Subscription) -> bool + Sync),
     ) -> bool {
         self.store.loaded().await;
-        let Some(mailbox) = lock(&self.table).by_client.get(client_key).cloned() else { return false };
+        let Some(mailbox) = self.table.locked().by_client.get(client_key).cloned() else { return false };
         let mut removed = Vec::new();
         mailbox.subscriptions.send_modify(|list| {
             removed.extend(list.extract_if(.., |existing| is_match(existing)));
@@ -373,17 +370,17 @@ impl Mailboxes {
             }
             let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
             let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
-            for mailbox in lock(&self.table).by_client.values() {
+            for mailbox in self.table.locked().by_client.values() {
                 mailbox.return_stale(&self.broker);
-                let mut last_seen = lock(&mailbox.last_seen);
+                let mut last_seen = mailbox.last_seen.locked();
                 *last_seen = now.min(*last_seen + unserved);
             }
             let is_idle = |mailbox: &Arc<Mailbox>| {
                 // The table holds two references. An open stream or poll holds another.
-                Arc::strong_count(mailbox) <= 2 && now.duration_since(*lock(&mailbox.last_seen)) >= idle
+                Arc::strong_count(mailbox) <= 2 && now.duration_since(*mailbox.last_seen.locked()) >= idle
             };
             let removed: Vec<ClientKey> = {
-                let table = lock(&self.table);
+                let table = self.table.locked();
                 table
                     .by_client
                     .values()
@@ -393,11 +390,11 @@ impl Mailboxes {
             };
             for client_key in removed {
                 // The client may have returned while earlier ones were being removed.
-                if !lock(&self.table).by_client.get(&client_key).is_some_and(is_idle) {
+                if !self.table.locked().by_client.get(&client_key).is_some_and(is_idle) {
                     continue;
                 }
                 self.remove_all(&client_key).await;
-                let mut table = lock(&self.table);
+                let mut table = self.table.locked();
                 let is_empty =
                     |mailbox: &Arc<Mailbox>| is_idle(mailbox) && mailbox.subscriptions.borrow().is_empty();
                 if table.by_client.get(&client_key).is_some_and(is_empty)

@@ -9,7 +9,7 @@
 mod delivery;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Accept;
@@ -127,7 +127,7 @@ impl Running {
         (status.owner, status.account) = (Some(hook.user.clone()), hook.account);
         status.source = Some(hook.topic.clone());
         status.group = hook.group().ok().map(|group| group.name.to_string());
-        status.error.clone_from(&lock(&self.last_error));
+        status.error.clone_from(&self.last_error.locked());
         json!(status)
     }
 }
@@ -153,10 +153,6 @@ pub(crate) struct Webhooks {
     vhost: Name,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
-}
-
 impl Webhooks {
     /// Loads the stored subscriptions and starts their workers.
     pub(crate) fn start(context: &HttpContext, settings: &Settings, replies: Arc<ReplyRoutes>) -> Arc<Self> {
@@ -169,7 +165,7 @@ impl Webhooks {
             move |hook: Webhook| {
                 let hook = Arc::new(hook);
                 // Restarting the worker at the first heartbeat would repeat its requests.
-                if let Some(current) = lock(&running).get_mut(&hook.id)
+                if let Some(current) = running.locked().get_mut(&hook.id)
                     && *hook == (Webhook { has_heartbeats: true, ..Webhook::clone(&current.hook) })
                 {
                     current.hook = hook;
@@ -182,17 +178,18 @@ impl Webhooks {
                     })
                 };
                 let worker = if hook.is_expired { None } else { spawn().ok() };
-                lock(&running)
+                running
+                    .locked()
                     .insert(hook.id.clone(), Running { hook, last_seen: Instant::now(), last_error, worker });
             }
         };
         let weak = Arc::downgrade(&running);
         context.state().get::<StatusLists>().provide(&vhost, StatusLists::WEBHOOKS, "eventmesh", move || {
-            let rows = weak.upgrade().map(|running| lock(&running).values().map(Running::status).collect());
+            let rows = weak.upgrade().map(|running| running.locked().values().map(Running::status).collect());
             std::future::ready(rows.unwrap_or_default())
         });
         let shared = Arc::clone(&running);
-        let deactivate = move |hook: &Webhook| drop(lock(&shared).remove(&hook.id));
+        let deactivate = move |hook: &Webhook| drop(shared.locked().remove(&hook.id));
         let store = RecordStore::start(context, activate, deactivate);
         let (changes, server) = (RwLock::default(), context.state().clone());
         let webhooks = Arc::new(Self { running, store, changes, http, server, broker, vhost });
@@ -269,7 +266,7 @@ impl Webhooks {
 
     /// Renews and returns the subscription that `hook` repeats. If there is none, checks the limit.
     fn renew(&self, hook: &Webhook, user: &Principal) -> Result<Option<Arc<Webhook>>, BrokerError> {
-        let mut running = lock(&self.running);
+        let mut running = self.running.locked();
         if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_repeated_by(hook, user))
         {
             existing.last_seen = Instant::now();
@@ -299,7 +296,9 @@ impl Webhooks {
     }
 
     async fn remove_where(&self, should_remove: impl Fn(&Running) -> bool) -> usize {
-        let removed: Vec<_> = lock(&self.running)
+        let removed: Vec<_> = self
+            .running
+            .locked()
             .extract_if(|_, running| should_remove(running))
             .map(|(_, running)| Arc::clone(&running.hook))
             .collect();
@@ -331,12 +330,12 @@ impl Webhooks {
             })
         };
         // Most heartbeats change no record, and need not wait for other requests.
-        let changed = lock(&self.running).values_mut().filter_map(renew).count();
+        let changed = self.running.locked().values_mut().filter_map(renew).count();
         if changed == 0 {
             return Ok(());
         }
         let _changing = self.changes.write().await;
-        let hooks = lock(&self.running).values_mut().filter_map(renew).collect();
+        let hooks = self.running.locked().values_mut().filter_map(renew).collect();
         self.put_all(hooks).await
     }
 
@@ -360,10 +359,10 @@ impl Webhooks {
             let _changing = self.changes.write().await;
             let earlier = std::mem::replace(&mut outage_time, self.broker.outage_time());
             let (unserved, now) = (outage_time.saturating_sub(earlier), Instant::now());
-            for running in lock(&self.running).values_mut() {
+            for running in self.running.locked().values_mut() {
                 running.last_seen = now.min(running.last_seen + unserved);
             }
-            let expired = lock(&self.running).values().filter_map(expire).collect();
+            let expired = self.running.locked().values().filter_map(expire).collect();
             if let Err(error) = self.put_all(expired).await {
                 tracing::warn!(%error, "failed to expire EventMesh webhooks");
             }

@@ -18,11 +18,3 @@ pub use watcher::PresenceWatcher;
 pub(crate) use attendance::Attendance;
 pub(crate) use rooms::Registry;
 pub(crate) use watcher::RemotePresence;
-
-use std::sync::{Mutex, MutexGuard};
-
-use crate::lock::LockExt as _;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
-}

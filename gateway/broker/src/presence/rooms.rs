@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::changes::{Changes, Waiting};
 use super::event::{PresenceChange, PresentUser, UserPage};
-use super::lock;
 use super::room::Room;
 use crate::limits::PRESENCE_USERS_MAX;
+use crate::lock::LockExt as _;
 use crate::types::error::{Access, Kind};
 use crate::types::fence::Fence;
 use crate::types::name::Name;
@@ -29,7 +29,7 @@ pub(crate) struct Registry {
 impl Registry {
     /// Returns the rooms of a vhost, which are dropped with their last reference.
     pub(super) fn rooms(&self, vhost: &Name, fence: &Fence) -> Arc<Rooms> {
-        let mut vhosts = lock(&self.vhosts);
+        let mut vhosts = self.vhosts.locked();
         if let Some(rooms) = vhosts.get(vhost).and_then(Weak::upgrade) {
             return rooms;
         }
@@ -53,12 +53,12 @@ impl Registry {
         after: Option<&str>,
         limit: usize,
     ) -> UserPage {
-        let rooms = lock(&self.vhosts).get(vhost).and_then(Weak::upgrade);
+        let rooms = self.vhosts.locked().get(vhost).and_then(Weak::upgrade);
         let Some(rooms) = rooms.filter(|_| principal.allows(Access::Read, Kind::Topic, topic, vhost)) else {
             return UserPage::default();
         };
         let limit = if principal.is_anonymous_reader() { 0 } else { limit.min(PRESENCE_USERS_MAX) };
-        lock(rooms.stripe(topic)).get(topic).map(|room| room.users.page(after, limit)).unwrap_or_default()
+        rooms.stripe(topic).locked().get(topic).map(|room| room.users.page(after, limit)).unwrap_or_default()
     }
 }
 
@@ -93,7 +93,7 @@ impl Rooms {
 
     /// Runs `edit` on a room, which is created before and removed afterwards as necessary.
     pub(super) fn edit<T>(&self, topic: &Name, edit: impl FnOnce(&mut Room) -> T) -> T {
-        let mut rooms = lock(self.stripe(topic));
+        let mut rooms = self.stripe(topic).locked();
         let room = rooms.entry(topic.clone()).or_default();
         let result = edit(room);
         if room.is_unused() {
@@ -112,7 +112,7 @@ impl Rooms {
 
     #[cfg(test)]
     pub(super) fn count(&self) -> usize {
-        self.stripes.iter().map(|stripe| lock(stripe).len()).sum()
+        self.stripes.iter().map(|stripe| stripe.locked().len()).sum()
     }
 }
 

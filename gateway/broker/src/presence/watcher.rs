@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 
 use super::event::{PresenceChange, PresenceEvent};
-use super::lock;
 use super::rooms::Rooms;
 use crate::invariant::Invariant as _;
+use crate::lock::LockExt as _;
 use crate::types::fence::Wait;
 use crate::types::name::Name;
 
@@ -56,7 +56,7 @@ pub(super) struct Signal(Mutex<(VecDeque<usize>, Option<Waker>)>);
 
 impl Signal {
     pub(super) fn notify(&self, index: usize) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.locked();
         state.0.push_back(index);
         let waker = state.1.take();
         drop(state);
@@ -66,7 +66,7 @@ impl Signal {
     }
 
     fn poll_index(&self, context: &Context<'_>) -> Poll<usize> {
-        let (indexes, waker) = &mut *lock(&self.0);
+        let (indexes, waker) = &mut *self.0.locked();
         if let Some(index) = indexes.pop_front() {
             return Poll::Ready(index);
         }
@@ -128,7 +128,7 @@ impl RoomWatcher {
             let Some((change, is_waiting)) = read else { continue };
             *is_synced = true;
             if !is_waiting {
-                lock(&self.signal.0).0.push_back(index);
+                self.signal.0.locked().0.push_back(index);
             }
             return Poll::Ready(PresenceEvent { topic: topic.clone(), change });
         }

@@ -1,8 +1,8 @@
 //! The records of declared arguments. Only the shard changes them.
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
 
 use super::ObjectKind;
 use crate::lock::LockExt as _;
@@ -28,12 +28,15 @@ pub(crate) struct ArgumentRecords {
 
 impl ArgumentRecords {
     pub(crate) fn get(&self, vhost: &Name, kind: ObjectKind, name: &Name) -> Option<String> {
-        self.lock().get(&(vhost.clone(), kind, name.clone())).map(|record| record.json.clone())
+        self.records.locked().get(&(vhost.clone(), kind, name.clone())).map(|record| record.json.clone())
     }
 
     /// Returns `true` the first time that it is called for a record.
     pub(crate) fn should_report(&self, key: &ObjectKey) -> bool {
-        self.lock().get_mut(key).is_some_and(|record| !std::mem::replace(&mut record.is_reported, true))
+        self.records
+            .locked()
+            .get_mut(key)
+            .is_some_and(|record| !std::mem::replace(&mut record.is_reported, true))
     }
 
     /// Sets or removes a record, and returns the previous one.
@@ -41,8 +44,8 @@ impl ArgumentRecords {
         let len = |record: &Option<ArgumentRecord>| record.as_ref().map_or(0, |record| record.json.len());
         self.bytes.fetch_add(len(&record), Ordering::Relaxed);
         let previous = match record {
-            Some(record) => self.lock().insert(key, record),
-            None => self.lock().remove(&key),
+            Some(record) => self.records.locked().insert(key, record),
+            None => self.records.locked().remove(&key),
         };
         self.bytes.fetch_sub(len(&previous), Ordering::Relaxed);
         previous
@@ -51,9 +54,5 @@ impl ArgumentRecords {
     /// Returns the total length of the records.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed) as u64
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ObjectKey, ArgumentRecord>> {
-        self.records.locked()
     }
 }

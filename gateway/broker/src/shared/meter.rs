@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use foldhash::HashMap;
 
@@ -91,7 +91,7 @@ impl Tally<'_> {
 impl Meter {
     /// Counts a batch of a connection under one lock.
     pub(crate) fn count(&self, connection: ConnectionId, scope: Scope, count: impl FnOnce(&mut Tally<'_>)) {
-        let mut stripe = lock(&self.stripes[connection.0 as usize % STRIPES]);
+        let mut stripe = self.stripes[connection.0 as usize % STRIPES].locked();
         let Stripe { scopes, paths } = &mut *stripe;
         count(&mut Tally { counts: scopes.entry(scope).or_default(), paths });
     }
@@ -104,7 +104,7 @@ impl Meter {
     /// Returns a counter whose path is reported for as long as it is held, even without messages.
     pub(crate) fn counter(&self, scope: Scope, path: TransferPath) -> Arc<AtomicU64> {
         let mut key = (scope, path);
-        let mut counters = lock(&self.subscriptions);
+        let mut counters = self.subscriptions.locked();
         if counters.len() >= PATHS_MAX && !counters.contains_key(&key) {
             key.1 = TransferPath::FromOther;
         }
@@ -113,19 +113,19 @@ impl Meter {
 
     /// Returns the number of paths that have counters.
     pub(crate) fn paths(&self) -> usize {
-        let counted: usize = self.stripes.iter().map(|stripe| lock(stripe).paths).sum();
-        counted + lock(&self.subscriptions).len()
+        let counted: usize = self.stripes.iter().map(|stripe| stripe.locked().paths).sum();
+        counted + self.subscriptions.locked().len()
     }
 
     /// Passes the counts to `visit` and resets them. A path can occur more than once.
     pub(crate) fn take(&self, visit: &mut dyn FnMut(Scope, Path, u64)) {
         for stripe in &self.stripes {
-            let stripe = std::mem::take(&mut *lock(stripe));
+            let stripe = std::mem::take(&mut *stripe.locked());
             for (scope, counts) in stripe.scopes {
                 counts.into_iter().for_each(|(path, messages)| visit(scope.clone(), path, messages));
             }
         }
-        lock(&self.subscriptions).retain(|(scope, path), counter| {
+        self.subscriptions.locked().retain(|(scope, path), counter| {
             // Checked first, so that a subscription that is just ending loses no count.
             let is_live = Arc::get_mut(counter).is_none();
             let messages = counter.swap(0, Ordering::Relaxed);
@@ -135,10 +135,6 @@ impl Meter {
             is_live
         });
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.locked()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The policies in force, and the objects that they apply to. Only the shard changes them.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use crate::lock::LockExt as _;
 use crate::types::definition::TopicSpec;
@@ -30,15 +30,15 @@ pub(crate) struct PolicyTable(Mutex<HashMap<Name, VhostEntry>>);
 impl PolicyTable {
     /// Returns the policies of a vhost, or `None` if it never had any.
     pub(crate) fn set(&self, vhost: &Name) -> Option<Arc<PolicySet>> {
-        self.lock().get(vhost).map(|entry| Arc::clone(&entry.set))
+        self.0.locked().get(vhost).map(|entry| Arc::clone(&entry.set))
     }
 
     pub(crate) fn edit<T>(&self, vhost: &Name, edit: impl FnOnce(&mut PolicySet) -> T) -> T {
-        edit(Arc::make_mut(&mut self.lock().entry(vhost.clone()).or_default().set))
+        edit(Arc::make_mut(&mut self.0.locked().entry(vhost.clone()).or_default().set))
     }
 
     pub(crate) fn selection(&self, vhost: &Name, kind: ObjectKind, name: &Name) -> Option<Selection> {
-        self.lock().get(vhost)?.selections.get(&(kind, name.clone())).cloned()
+        self.0.locked().get(vhost)?.selections.get(&(kind, name.clone())).cloned()
     }
 
     /// Records the policies of an object. Returns whether they differ from the previous ones.
@@ -49,7 +49,7 @@ impl PolicyTable {
         name: &Name,
         new: Option<&Selection>,
     ) -> bool {
-        let mut vhosts = self.lock();
+        let mut vhosts = self.0.locked();
         let Some(entry) = vhosts.get_mut(vhost) else { return false };
         let old = match new {
             Some(new) => entry.selections.insert((kind, name.clone()), new.clone()),
@@ -59,15 +59,20 @@ impl PolicyTable {
     }
 
     pub(crate) fn declared_topic(&self, vhost: &Name, name: &Name) -> Option<TopicSpec> {
-        self.lock().get(vhost)?.declared_topics.get(name).cloned()
+        self.0.locked().get(vhost)?.declared_topics.get(name).cloned()
     }
 
     pub(crate) fn declare_topic(&self, vhost: &Name, spec: &TopicSpec) {
-        self.lock().entry(vhost.clone()).or_default().declared_topics.insert(spec.name.clone(), spec.clone());
+        self.0
+            .locked()
+            .entry(vhost.clone())
+            .or_default()
+            .declared_topics
+            .insert(spec.name.clone(), spec.clone());
     }
 
     pub(crate) fn remove_object(&self, vhost: &Name, kind: ObjectKind, name: &Name) {
-        if let Some(entry) = self.lock().get_mut(vhost) {
+        if let Some(entry) = self.0.locked().get_mut(vhost) {
             entry.selections.remove(&(kind, name.clone()));
             if kind == ObjectKind::Topic {
                 entry.declared_topics.remove(name);
@@ -76,10 +81,6 @@ impl PolicyTable {
     }
 
     pub(crate) fn remove_vhost(&self, vhost: &Name) {
-        self.lock().remove(vhost);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, VhostEntry>> {
-        self.0.locked()
+        self.0.locked().remove(vhost);
     }
 }

@@ -1,7 +1,7 @@
 //! Counts and logs the requests and logins that a limit refuses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::lock::LockExt as _;
@@ -23,7 +23,7 @@ struct Tally {
 impl LimitRefusals {
     /// Counts a refusal by the limit of `max` times `what`, and logs it at most once in 10 s.
     pub fn record(&self, what: &'static str, max: u64) {
-        let mut tallies = self.lock();
+        let mut tallies = self.0.locked();
         let tally = tallies.entry(what).or_default();
         tally.count += 1;
         if tally.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
@@ -44,10 +44,6 @@ impl LimitRefusals {
     /// Returns each limit that has refused a client, with its number of refusals.
     #[must_use]
     pub fn counts(&self) -> Vec<(&'static str, u64)> {
-        self.lock().iter().map(|(what, tally)| (*what, tally.count)).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Tally>> {
-        self.0.locked()
+        self.0.locked().iter().map(|(what, tally)| (*what, tally.count)).collect()
     }
 }

@@ -4,7 +4,7 @@ mod series;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use framegate_broker::lock::LockExt as _;
@@ -86,7 +86,7 @@ impl HistoryTable {
     /// Appends a sample, and forgets the vhosts that are not in `vhosts`.
     pub(crate) fn record(&self, sample: &Sample, vhosts: &[Name], elapsed: Duration, time_ms: u64) {
         let (mut totals, leaders) = (totals(sample), leaders(sample));
-        let table = &mut *self.lock();
+        let table = &mut *self.0.locked();
         let number = table.push_time(elapsed, time_ms);
         let served: HashSet<_> = vhosts.iter().collect();
         table.vhosts.retain(|vhost, _| served.contains(vhost));
@@ -112,7 +112,7 @@ impl HistoryTable {
 
     /// Returns the samples of a vhost after `since_ms`.
     pub(crate) fn of_vhost(&self, vhost: &Name, since_ms: u64) -> History {
-        let table = self.lock();
+        let table = self.0.locked();
         let Some(series) = table.vhosts.get(vhost) else { return History::default() };
         let (mut history, numbers) = table.read(&series.totals, since_ms);
         for (name, series) in &series.protocols {
@@ -126,7 +126,7 @@ impl HistoryTable {
 
     /// Returns the samples of an object after `since_ms`, and follows it from now on.
     pub(crate) fn of_object(&self, object: &Object, since_ms: u64) -> History {
-        let mut table = self.lock();
+        let mut table = self.0.locked();
         table.follow(object);
         table.objects.get(object).map(|followed| table.read(&followed.series, since_ms).0).unwrap_or_default()
     }
@@ -137,11 +137,7 @@ impl HistoryTable {
             Object::Topic(of, name) if of == vhost => Some(name.clone()),
             _ => None,
         };
-        self.lock().objects.keys().filter_map(name).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.locked()
+        self.0.locked().objects.keys().filter_map(name).collect()
     }
 }
 
@@ -288,7 +284,7 @@ mod tests {
         assert_eq!(history.ready, (281..=1000).collect::<Vec<_>>());
         assert_eq!(history.time_ms[0], START_MS + 281 * 5000);
         assert_eq!(table.of_vhost(&vhost(), START_MS + 998 * 5000).ready, [999, 1000]);
-        assert_eq!(table.lock().objects.len(), FOLLOWED_MAX);
+        assert_eq!(table.0.locked().objects.len(), FOLLOWED_MAX);
     }
 
     #[test]
@@ -304,7 +300,7 @@ mod tests {
     fn deepest_and_requested_objects_are_followed() {
         let table = HistoryTable::default();
         record(&table, 1..=10_000, START_MS);
-        assert_eq!(table.lock().objects.len(), LEADERS);
+        assert_eq!(table.0.locked().objects.len(), LEADERS);
         assert!(table.of_object(&queue(7), 0).ready.is_empty());
         record(&table, 1..=10_000, START_MS + 5000);
         assert_eq!(table.of_object(&queue(7), 0).ready, [7]);

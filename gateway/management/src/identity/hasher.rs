@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
@@ -147,20 +147,16 @@ struct QueuedLogin<'a> {
 
 impl NameQueues {
     fn join(&self, name: &str) -> QueuedLogin<'_> {
-        let (key, mut queues) = (digest(name), self.lock());
+        let (key, mut queues) = (digest(name), self.0.locked());
         let (turn, logins) = queues.entry(key.clone()).or_default();
         *logins += 1;
         QueuedLogin { queues: self, key, turn: Arc::clone(turn) }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, (Turn, usize)>> {
-        self.0.locked()
     }
 }
 
 impl Drop for QueuedLogin<'_> {
     fn drop(&mut self) {
-        let mut queues = self.queues.lock();
+        let mut queues = self.queues.0.locked();
         match queues.get_mut(&self.key) {
             Some((_, logins)) if *logins > 1 => *logins -= 1,
             _ => drop(queues.remove(&self.key)),

@@ -1,7 +1,7 @@
 //! Compares this node's settings with those of the standbys that are linked to it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 use framegate_broker::lock::LockExt as _;
 
@@ -35,17 +35,17 @@ impl Peers {
 
     /// Returns the fingerprint for a link that this node opens.
     pub(super) fn own_fingerprint(&self) -> Fingerprint {
-        self.lock().own.clone()
+        self.0.locked().own.clone()
     }
 
     /// Records that an owner has accepted this node.
     pub(super) fn mark_joined(&self) {
-        self.lock().own.mark_joined();
+        self.0.locked().own.mark_joined();
     }
 
     /// Replaces this node's fingerprint after a reload.
     pub(super) fn reconfigure(&self, mut own: Fingerprint) {
-        let mut state = self.lock();
+        let mut state = self.0.locked();
         if state.own.has_joined() {
             own.mark_joined();
         }
@@ -55,7 +55,7 @@ impl Peers {
 
     /// Decides whether a node may link to this one, and takes note if it has reloaded its settings.
     pub(super) fn admit(&self, fingerprint: &Fingerprint) -> Result<(), LinkError> {
-        let mut state = self.lock();
+        let mut state = self.0.locked();
         state.own.admit(fingerprint).map_err(LinkError::Refused)?;
         state.own.mark_joined();
         let mut has_reloaded = false;
@@ -72,7 +72,7 @@ impl Peers {
     /// Adds the standby that has opened a heartbeat link with `preamble`.
     pub(crate) fn register(&self, name: &str, preamble: &Preamble) -> PeerRegistration<'_> {
         let (name, shard, fingerprint) = (name.to_owned(), preamble.shard, preamble.fingerprint.clone());
-        let mut state = self.lock();
+        let mut state = self.0.locked();
         state.last_id += 1;
         let id = state.last_id;
         state.standbys.insert(id, Standby { name, shard, fingerprint, differences: Vec::new() });
@@ -82,14 +82,14 @@ impl Peers {
 
     /// Returns the number of settings in which any standby differs from this node.
     pub(crate) fn differing_settings(&self) -> usize {
-        let (state, mut keys) = (self.lock(), BTreeSet::new());
+        let (state, mut keys) = (self.0.locked(), BTreeSet::new());
         keys.extend(state.standbys.values().flat_map(|standby| &standby.differences));
         keys.len()
     }
 
     /// Returns the settings in which the standby `name` differs from this node.
     pub(crate) fn differences_of(&self, name: &str) -> Vec<String> {
-        let state = self.lock();
+        let state = self.0.locked();
         let newest_link = state.standbys.values().rfind(|standby| standby.name == name);
         newest_link.map(|standby| standby.differences.clone()).unwrap_or_default()
     }
@@ -97,7 +97,7 @@ impl Peers {
     /// Returns whether `shard` has a standby, and all of its standbys have this node's routes. Edges do not
     /// count.
     pub(crate) fn agree_on_routes(&self, shard: u16) -> bool {
-        let state = self.lock();
+        let state = self.0.locked();
         let could_own = |standby: &&Standby| standby.shard == shard && !standby.fingerprint.is_edge();
         let mut standbys = state.standbys.values().filter(could_own).peekable();
         standbys.peek().is_some() && standbys.all(|standby| state.own.has_routes_of(&standby.fingerprint))
@@ -105,13 +105,9 @@ impl Peers {
 
     /// Fails if the standby `name` would remove data that this node keeps.
     pub(crate) fn check_retention(&self, name: &str) -> Result<(), String> {
-        let state = self.lock();
+        let state = self.0.locked();
         let mut links = state.standbys.values().filter(|standby| standby.name == name);
         links.try_for_each(|standby| state.own.check_retention_of(&standby.fingerprint))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.locked()
     }
 }
 
@@ -139,6 +135,6 @@ impl State {
 
 impl Drop for PeerRegistration<'_> {
     fn drop(&mut self) {
-        self.0.lock().standbys.remove(&self.1);
+        self.0.0.locked().standbys.remove(&self.1);
     }
 }

@@ -2,7 +2,7 @@
 //! the permissions of a JWT user who owns a webhook.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
@@ -30,7 +30,7 @@ fn expiry(login: &(Digest, Principal)) -> u64 {
 
 impl RecentLogins {
     pub(super) fn get(&self, user: &Name, id: &Digest) -> Option<Principal> {
-        let table = self.lock();
+        let table = self.0.locked();
         table.by_user.get(user)?.iter().find(|(known, _)| known == id).map(|(_, login)| login.clone())
     }
 
@@ -42,14 +42,14 @@ impl RecentLogins {
     }
 
     pub(super) fn unexpired(&self, user: &str, now_ms: u64) -> Vec<Principal> {
-        let table = self.lock();
+        let table = self.0.locked();
         let logins = Name::new(user).ok().and_then(|user| table.by_user.get(&user)).into_iter().flatten();
         logins.filter(|login| expiry(login) > now_ms).map(|(_, login)| login.clone()).collect()
     }
 
     /// Adds a login. At a limit, those that expire first make room.
     pub(super) fn insert(&self, id: Digest, principal: Principal, now_ms: u64) {
-        let mut table = self.lock();
+        let mut table = self.0.locked();
         let Table { by_user, by_expiry } = &mut *table;
         let user = principal.name().clone();
         let logins = by_user.entry(user.clone()).or_default();
@@ -65,9 +65,5 @@ impl RecentLogins {
                 by_user.remove(&user);
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.locked()
     }
 }
