@@ -66,7 +66,7 @@ pub(crate) fn round(rate: f64) -> f64 {
 
 /// The messages in an object. A topic's retained events count as ready.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Backlog {
+pub(crate) struct MessageCounts {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
 }
@@ -85,7 +85,7 @@ pub(crate) struct Sample {
     /// The time until the next sample.
     pub(crate) interval: Duration,
     pub(crate) rates: HashMap<Object, Rates>,
-    pub(crate) backlogs: Arc<HashMap<Object, Backlog>>,
+    pub(crate) backlogs: Arc<HashMap<Object, MessageCounts>>,
     /// By vhost.
     pub(crate) paths: HashMap<Name, Vec<PathRate>>,
 }
@@ -101,7 +101,7 @@ impl Sample {
         self.rates.get(object).copied().unwrap_or_default()
     }
 
-    pub(crate) fn backlog(&self, object: &Object) -> Backlog {
+    pub(crate) fn backlog(&self, object: &Object) -> MessageCounts {
         self.backlogs.get(object).copied().unwrap_or_default()
     }
 

@@ -17,7 +17,7 @@ use framegate_broker::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::history::HistoryTable;
-use crate::rates::{Backlog, INTERVAL, Object, PathRate, RateTable, Sample, counts, per_second, round};
+use crate::rates::{INTERVAL, MessageCounts, Object, PathRate, RateTable, Sample, counts, per_second, round};
 use crate::{Counts, Management, Rates};
 
 /// The interval grows with every such number of objects, which bounds the share of the shard's time.
@@ -95,7 +95,7 @@ impl Sampler {
     async fn read_objects(
         &mut self,
         elapsed: Duration,
-    ) -> Result<(HashMap<Object, Rates>, Arc<HashMap<Object, Backlog>>), BrokerError> {
+    ) -> Result<(HashMap<Object, Rates>, Arc<HashMap<Object, MessageCounts>>), BrokerError> {
         let statistics = self.broker.summary(&self.principal, None).await?;
         let objects = statistics.queues.len() + statistics.topics.len() + statistics.groups.len();
         self.interval = INTERVAL * u32::try_from(objects.div_ceil(OBJECTS_PER_INTERVAL)).unwrap_or(1).max(1);
@@ -205,7 +205,7 @@ fn read_activity(broker: &Broker) -> u64 {
 }
 
 /// Returns the backlog of every object that has one.
-fn backlogs(statistics: &Statistics) -> HashMap<Object, Backlog> {
+fn backlogs(statistics: &Statistics) -> HashMap<Object, MessageCounts> {
     let queues = statistics
         .queues
         .iter()
@@ -214,17 +214,17 @@ fn backlogs(statistics: &Statistics) -> HashMap<Object, Backlog> {
         let object = Object::Group(group.vhost.clone(), group.topic.clone(), group.name.clone());
         (object, group.lag.saturating_sub(group.unacked), group.unacked)
     });
-    let all = queues.chain(groups).map(|(object, ready, unacked)| (object, Backlog { ready, unacked }));
+    let all = queues.chain(groups).map(|(object, ready, unacked)| (object, MessageCounts { ready, unacked }));
     let all = all.chain(statistics.topics.iter().map(topic_backlog));
-    let all = all.filter(|(_, backlog)| *backlog != Backlog::default());
+    let all = all.filter(|(_, backlog)| *backlog != MessageCounts::default());
     let mut backlogs = HashMap::with_capacity(all.clone().count());
     backlogs.extend(all);
     backlogs
 }
 
-fn topic_backlog(topic: &TopicStats) -> (Object, Backlog) {
+fn topic_backlog(topic: &TopicStats) -> (Object, MessageCounts) {
     let ready = topic.next.0.saturating_sub(topic.first.0);
-    (Object::Topic(topic.vhost.clone(), topic.name.clone()), Backlog { ready, unacked: 0 })
+    (Object::Topic(topic.vhost.clone(), topic.name.clone()), MessageCounts { ready, unacked: 0 })
 }
 
 /// The counts of the previous sample, and whether the current one has replaced them. An object that is missing

@@ -56,12 +56,12 @@ impl Drop for PendingSend {
 }
 
 /// Records in the order of their `send` calls, and so of their deadlines. The caller bounds their total size.
-struct Backlog {
+struct PendingSends {
     input: UnboundedReceiver<PendingSend>,
     sends: VecDeque<PendingSend>,
 }
 
-impl Backlog {
+impl PendingSends {
     fn new() -> (UnboundedSender<PendingSend>, Self) {
         let (sender, input) = unbounded_channel();
         (sender, Self { input, sends: VecDeque::new() })
@@ -119,7 +119,7 @@ impl Producer {
     }
 
     fn start_topic(&self, topic: &str) -> UnboundedSender<PendingSend> {
-        let (sender, backlog) = Backlog::new();
+        let (sender, backlog) = PendingSends::new();
         let task = TopicSender {
             cluster: self.cluster.clone(),
             topics: Arc::downgrade(&self.topics),
@@ -147,7 +147,7 @@ struct TopicSender {
     cluster: Arc<Cluster>,
     topics: Weak<Topics>,
     topic: String,
-    backlog: Backlog,
+    backlog: PendingSends,
     queues: HashMap<Partition, UnboundedSender<PendingSend>>,
     /// Selects the queue of a record without a key.
     rotation: i32,
@@ -197,7 +197,7 @@ impl TopicSender {
             });
             let Some(queue) = route.queue_for_hash(hash) else { continue };
             let sender = self.queues.entry(queue.clone()).or_insert_with(|| {
-                let (sender, backlog) = Backlog::new();
+                let (sender, backlog) = PendingSends::new();
                 let task = QueueSender { cluster: self.cluster.clone(), queue: queue.clone(), backlog };
                 tokio::spawn(until_closed(self.alive.clone(), task.run()));
                 sender
@@ -228,7 +228,7 @@ enum Failure {
 struct QueueSender {
     cluster: Arc<Cluster>,
     queue: Partition,
-    backlog: Backlog,
+    backlog: PendingSends,
 }
 
 impl QueueSender {

@@ -93,7 +93,7 @@ struct SourceState {
 enum Stored {
     Nothing,
     /// Only that it takes one message at a time, and waits for bindings.
-    Caution,
+    SinglePrefetch,
     /// The message of the window that has this id.
     Probe(u64),
 }
@@ -110,7 +110,7 @@ struct Pump {
     stored: Stored,
     /// How many messages to take one at a time, because they returned to the source while the route was
     /// blocked, or before it had forwarded any. Another interruption then counts against the delivery limit of only one.
-    cautious: usize,
+    single_prefetch_remaining: usize,
     /// The returns whose confirms are still to come.
     returned: u64,
     /// The messages that were forwarded and skipped since the last report.
@@ -134,7 +134,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         queue: SourceState::default(),
         window: Window::default(),
         stored: Stored::Nothing,
-        cautious: 0,
+        single_prefetch_remaining: 0,
         returned: 0,
         counts: (0, 0),
         next_warning: Instant::now(),
@@ -174,7 +174,7 @@ impl Pump {
 
     fn restore(&mut self) {
         let Some(probe) = self.relay.probe.borrow().as_deref().map(probe::decode) else { return };
-        (self.stored, self.cautious) = (Stored::Caution, self.relay.prefetch.into());
+        (self.stored, self.single_prefetch_remaining) = (Stored::SinglePrefetch, self.relay.prefetch.into());
         // The route was blocked, and its target may still be incomplete.
         if !self.relay.target.exchange.is_empty() {
             self.window.expect_bindings();
@@ -192,7 +192,9 @@ impl Pump {
         let probe = self.window.first().filter(|(id, _)| has_failed || self.stored == Stored::Probe(*id));
         let stored = match probe {
             Some((id, _)) => Stored::Probe(id),
-            None if self.cautious > 0 || self.window.expects_bindings() => Stored::Caution,
+            None if self.single_prefetch_remaining > 0 || self.window.expects_bindings() => {
+                Stored::SinglePrefetch
+            }
             None => Stored::Nothing,
         };
         if stored != self.stored {
@@ -222,7 +224,7 @@ impl Pump {
             && self.target.connection.as_ref().is_some_and(|target| target.blocker().is_none())
             && let Some(source) = &mut self.source.connection
         {
-            self.queue.prefetch = if self.cautious > 0 { 1 } else { self.relay.prefetch };
+            self.queue.prefetch = if self.single_prefetch_remaining > 0 { 1 } else { self.relay.prefetch };
             consume(source, &self.relay.source.queue, self.queue.prefetch);
         }
     }
@@ -239,8 +241,8 @@ impl Pump {
         if let Some(remaining) = &mut self.queue.remaining {
             *remaining = remaining.saturating_sub(leased - self.window.leased());
         }
-        self.cautious = self.cautious.saturating_sub(1);
-        if self.cautious == 0 && self.queue.prefetch < self.relay.prefetch {
+        self.single_prefetch_remaining = self.single_prefetch_remaining.saturating_sub(1);
+        if self.single_prefetch_remaining == 0 && self.queue.prefetch < self.relay.prefetch {
             // A prefetch applies only to a new consumer. That starts first, or an auto-delete queue would be
             // deleted. The old one has no credit before the acknowledgement, so no delivery is on its way.
             consume(source, &self.relay.source.queue, self.relay.prefetch);
@@ -283,7 +285,7 @@ impl Pump {
         // The source may have sent more than was read. A lasting route that made progress keeps its speed.
         let may_have_held = self.queue.prefetch > 0 && self.queue.empty_since.is_none();
         if may_have_held && (self.relay.until_empty || is_blocked || !self.queue.has_acknowledged) {
-            self.cautious = self.relay.prefetch.into();
+            self.single_prefetch_remaining = self.relay.prefetch.into();
         }
         self.queue = SourceState {
             ready: self.queue.ready + returned as u64,
@@ -292,7 +294,8 @@ impl Pump {
         };
         self.window.lose_source(is_blocked);
         if let Some((id, _)) = self.window.first() {
-            (self.stored, self.cautious) = (Stored::Probe(id), self.cautious.max(returned));
+            (self.stored, self.single_prefetch_remaining) =
+                (Stored::Probe(id), self.single_prefetch_remaining.max(returned));
         }
     }
 
@@ -334,7 +337,7 @@ impl Pump {
                     }
                     if message_count == 0 {
                         (queue.withheld_since, self.source.error) = (None, None);
-                        self.cautious = self.cautious.min(1);
+                        self.single_prefetch_remaining = self.single_prefetch_remaining.min(1);
                     } else if self.relay.until_empty
                         && self.window.is_empty()
                         && queue.withheld_since.get_or_insert_with(Instant::now).elapsed() >= WITHHELD_WAIT

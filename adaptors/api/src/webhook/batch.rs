@@ -34,7 +34,7 @@ impl Batching {
 
 /// Deliveries that have not been sent yet.
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct UnsentDeliveries {
     /// Events of rejected batches, which are resent individually to find the one at fault.
     singles: VecDeque<Delivery>,
     pending: VecDeque<(Delivery, Instant)>,
@@ -46,7 +46,7 @@ pub(super) enum NextBatch {
     Empty,
 }
 
-impl Backlog {
+impl UnsentDeliveries {
     pub(super) fn push(&mut self, delivery: Delivery) {
         self.pending.push_back((delivery, Instant::now()));
     }

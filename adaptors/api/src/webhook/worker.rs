@@ -14,7 +14,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::batch::{Backlog, Batching, NextBatch};
+use super::batch::{Batching, NextBatch, UnsentDeliveries};
 use super::endpoint::{Attempt, Endpoint, Payload, random};
 use super::owner::OwnerAccess;
 use super::retry::{RetryPolicy, Verdict};
@@ -178,7 +178,7 @@ impl<H: Handler> Worker<H> {
                     warned_at: None,
                     connection,
                     last_request: CONSUME,
-                    backlog: Backlog::default(),
+                    backlog: UnsentDeliveries::default(),
                     throttle: throttle.as_mut(),
                     state: State::Running,
                 };
@@ -262,7 +262,7 @@ struct Session<'a, H> {
     warned_at: Option<Instant>,
     connection: Connection,
     last_request: RequestId,
-    backlog: Backlog,
+    backlog: UnsentDeliveries,
     throttle: Option<&'a mut Throttle>,
     state: State,
 }

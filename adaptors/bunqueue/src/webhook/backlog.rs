@@ -9,9 +9,9 @@ pub(super) const WEBHOOK_BYTES_MAX: u32 = 64 * 1024 * 1024;
 /// Bytes that may wait in one vhost. An event counts once, however many webhooks receive it.
 pub(super) const VHOST_BYTES_MAX: u32 = 4 * WEBHOOK_BYTES_MAX;
 
-pub(super) struct Backlog(Arc<Semaphore>);
+pub(super) struct BacklogBudget(Arc<Semaphore>);
 
-impl Backlog {
+impl BacklogBudget {
     pub(super) fn new(bytes_max: u32) -> Self {
         Self(Arc::new(Semaphore::new(bytes_max as usize)))
     }
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn a_full_backlog_refuses_events_until_one_is_delivered() {
-        let backlog = Backlog::new(WEBHOOK_BYTES_MAX);
+        let backlog = BacklogBudget::new(WEBHOOK_BYTES_MAX);
         let oversized = backlog.reserve(usize::MAX).unwrap();
         assert!(backlog.reserve(1).is_none());
         drop(oversized);

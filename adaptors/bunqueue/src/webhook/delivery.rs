@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::Webhook;
-use super::backlog::{Backlog, WEBHOOK_BYTES_MAX};
+use super::backlog::{BacklogBudget, WEBHOOK_BYTES_MAX};
 use crate::codec::{JobCodec, Raw, to_json_lossy};
 use crate::events::{Audience, Hub};
 use crate::limits::{
@@ -34,7 +34,7 @@ pub(super) struct Notification {
 
 impl Notification {
     /// Returns `None` if webhooks cannot subscribe to this kind of event.
-    pub(super) fn new(codec: &JobCodec, vhost_backlog: &Backlog, event: &JobEvent) -> Option<Self> {
+    pub(super) fn new(codec: &JobCodec, vhost_backlog: &BacklogBudget, event: &JobEvent) -> Option<Self> {
         let value = |bytes: &[u8]| Raw::parse(bytes).and_then(|raw| to_json_lossy(raw, JSON_BYTES_MAX));
         let mut extra_fields = Vec::new();
         let mut put = |name: &'static str, value: Option<String>| {
@@ -92,7 +92,7 @@ pub(crate) struct DeliveryStats {
 /// The handle of a delivery task. After it is dropped, the task delivers the queued events and exits.
 pub(super) struct DeliveryQueue {
     target: Arc<Target>,
-    backlog: Backlog,
+    backlog: BacklogBudget,
     sender: mpsc::Sender<(Arc<Notification>, OwnedSemaphorePermit)>,
 }
 
@@ -107,7 +107,8 @@ impl DeliveryQueue {
         let (stats, is_cancelled) = Default::default();
         let target = Arc::new(Target { webhook, endpoint, signature, policy, hub, stats, is_cancelled });
         let (sender, mut receiver) = mpsc::channel(WEBHOOK_BACKLOG_MAX);
-        let queue = Self { target: Arc::clone(&target), backlog: Backlog::new(WEBHOOK_BYTES_MAX), sender };
+        let queue =
+            Self { target: Arc::clone(&target), backlog: BacklogBudget::new(WEBHOOK_BYTES_MAX), sender };
         let events = stream::poll_fn(move |cx| receiver.poll_recv(cx));
         task::spawn(events.for_each_concurrent(WEBHOOK_REQUESTS_MAX, move |(notification, permit)| {
             Arc::clone(&target).deliver(notification, permit)
@@ -188,7 +189,7 @@ mod tests {
     #[test]
     fn body_describes_the_event() {
         let codec = JobCodec::new(&framegate_adaptor_api::Adaptors::collect().unwrap());
-        let backlog = Backlog::new(WEBHOOK_BYTES_MAX);
+        let backlog = BacklogBudget::new(WEBHOOK_BYTES_MAX);
         let result = Some(bytes::Bytes::from_static(b"\x81\xA2ok\xC3"));
         let notification =
             Notification::new(&codec, &backlog, &event(JobEventKind::Completed(result))).unwrap();

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::backlog::{Backlog, VHOST_BYTES_MAX};
+use super::backlog::{BacklogBudget, VHOST_BYTES_MAX};
 use super::command::{WebhookCommand, WebhookReply, WebhookResult};
 use super::delivery::{DeliveryQueue, Notification};
 use super::store::WebhookStore;
@@ -130,7 +130,7 @@ struct Service {
     http: HttpClient,
     hub: Arc<Hub>,
     metrics: Arc<Metrics>,
-    backlog: Backlog,
+    backlog: BacklogBudget,
     /// Keyed by UUIDv7, and therefore in creation order.
     webhooks: BTreeMap<String, Registration>,
     /// Whether the connection is subscribed to the broker's job events.
@@ -151,7 +151,7 @@ impl Service {
             address_filter,
             hub,
             metrics,
-            backlog: Backlog::new(VHOST_BYTES_MAX),
+            backlog: BacklogBudget::new(VHOST_BYTES_MAX),
             webhooks: BTreeMap::new(),
             is_watching: false,
         }

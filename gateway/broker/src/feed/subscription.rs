@@ -33,7 +33,7 @@ use super::runs::Runs;
 use super::slow::{SlowConsumerPolicy, latest_per_topic};
 use super::waiters::Slot;
 use super::watch::Watch;
-use crate::presence::{Attendance, PresenceWatcher};
+use crate::presence::{PresenceGuard, PresenceWatcher};
 use crate::types::cursor::Cursor;
 use crate::types::feed_event::FeedItem;
 use crate::types::fence::{Fence, Wait};
@@ -77,7 +77,7 @@ pub struct Subscription {
     /// Counts the events returned.
     counter: Option<Arc<AtomicU64>>,
     /// Lists the subscriber as present until the subscription ends.
-    attendance: Attendance,
+    presence_guard: PresenceGuard,
     fence: Fence,
     /// Set while the subscription waits for the fence to open.
     fence_wait: Option<Wait>,
@@ -145,7 +145,7 @@ impl Subscription {
             policy: SlowConsumerPolicy::default(),
             authorizer: authorizer.map(Box::new),
             counter: None,
-            attendance: Attendance::default(),
+            presence_guard: PresenceGuard::default(),
             fence: Fence::default(),
             fence_wait: None,
             on_drop,
@@ -164,8 +164,8 @@ impl Subscription {
         self
     }
 
-    pub(crate) fn with_attendance(mut self, attendance: Attendance) -> Self {
-        self.attendance = attendance;
+    pub(crate) fn with_presence_guard(mut self, presence_guard: PresenceGuard) -> Self {
+        self.presence_guard = presence_guard;
         self
     }
 
@@ -174,7 +174,7 @@ impl Subscription {
     pub fn watch_presence(&self) -> PresenceWatcher {
         match self.replay.watch_presence() {
             Some(remote) => PresenceWatcher::remote(remote),
-            None => self.attendance.watch(),
+            None => self.presence_guard.watch(),
         }
     }
 

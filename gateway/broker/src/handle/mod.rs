@@ -298,7 +298,7 @@ impl Broker {
         }
         let topics = request.topics().cloned().collect();
         let subscription = self.start_subscription(vhost, request).await?.with_counter(counter);
-        Ok(subscription.with_attendance(self.attend(principal, vhost, topics)))
+        Ok(subscription.with_presence_guard(self.join_presence(principal, vhost, topics)))
     }
 
     async fn start_subscription(

@@ -2,7 +2,7 @@
 
 use super::{Broker, PublishCheck};
 use crate::clock::system_time_ms;
-use crate::presence::{Attendance, UserPage};
+use crate::presence::{PresenceGuard, UserPage};
 use crate::shared::UserQuery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -26,8 +26,13 @@ impl Broker {
     }
 
     /// Lists a subscriber as present in `topics`, which it must be allowed to read.
-    pub(crate) fn attend(&self, principal: &Principal, vhost: &Name, topics: Vec<Name>) -> Attendance {
-        self.shared().presence.attend(principal, vhost, topics, self.fence(), system_time_ms())
+    pub(crate) fn join_presence(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        topics: Vec<Name>,
+    ) -> PresenceGuard {
+        self.shared().presence.join(principal, vhost, topics, self.fence(), system_time_ms())
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::{Attendance, PresenceChange, PresenceWatcher, Registry, UserPage};
+use super::{PresenceChange, PresenceGuard, PresenceWatcher, Registry, UserPage};
 use crate::limits::{PRESENCE_CHANGES_MAX, PRESENCE_CHANGES_TOTAL_MAX, PRESENCE_USERS_MAX};
 use crate::types::fence::Fence;
 use crate::types::name::Name;
@@ -19,13 +19,13 @@ fn user(login: &str) -> Principal {
     Principal::reader(name(login), name("/"), "^room")
 }
 
-fn attend(registry: &Registry, principal: &Principal, topics: &[&str]) -> Attendance {
+fn join_topics(registry: &Registry, principal: &Principal, topics: &[&str]) -> PresenceGuard {
     let topics = topics.iter().copied().map(name).collect();
-    registry.attend(principal, &name("/"), topics, &Fence::default(), 7)
+    registry.join(principal, &name("/"), topics, &Fence::default(), 7)
 }
 
-fn join(registry: &Registry, login: &str) -> Attendance {
-    attend(registry, &Principal::new(name(login), Vec::new(), Vec::new()), &["room"])
+fn join(registry: &Registry, login: &str) -> PresenceGuard {
+    join_topics(registry, &Principal::new(name(login), Vec::new(), Vec::new()), &["room"])
 }
 
 fn page(registry: &Registry, after: Option<&str>, limit: usize) -> UserPage {
@@ -47,7 +47,7 @@ fn drain(watcher: &mut PresenceWatcher) -> Vec<String> {
 #[test]
 fn a_user_joins_with_the_first_subscription_and_leaves_with_the_last() {
     let registry = Registry::default();
-    let ann = attend(&registry, &user("ann"), &["room", "room.b", "room"]);
+    let ann = join_topics(&registry, &user("ann"), &["room", "room.b", "room"]);
     let mut watcher = ann.watch();
     assert_eq!(drain(&mut watcher), ["room sync 1/1", "room.b sync 1/1"]);
     let (first, second) = (join(&registry, "bob"), join(&registry, "bob"));
@@ -124,10 +124,10 @@ fn a_room_keeps_only_its_newest_change_while_the_shared_budget_is_used_up() {
 fn anonymous_clients_are_not_listed_and_anonymous_readers_see_no_names() {
     let registry = Registry::default();
     let visitor = user("visitor").anonymous_reader();
-    let (reader, _open) = (attend(&registry, &visitor, &["room"]), join(&registry, "anonymous"));
+    let (reader, _open) = (join_topics(&registry, &visitor, &["room"]), join(&registry, "anonymous"));
     let mut watcher = reader.watch();
     assert_eq!(drain(&mut watcher), ["room sync 0/0"]);
-    let _ann = attend(&registry, &user("ann"), &["room", "secret"]);
+    let _ann = join_topics(&registry, &user("ann"), &["room", "secret"]);
     assert_eq!(drain(&mut watcher), ["room sync 0/1"]);
     let users = |principal, vhost, topic| registry.users(principal, &name(vhost), &name(topic), None, 10);
     assert_eq!(users(&visitor, "/", "room"), UserPage { total: 1, ..UserPage::default() });

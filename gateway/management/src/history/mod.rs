@@ -11,7 +11,7 @@ use framegate_broker::lock::LockExt as _;
 use framegate_broker::{Name, TransferPath};
 
 use self::series::Series;
-use crate::rates::{Backlog, INTERVAL, Object, Sample, round};
+use crate::rates::{INTERVAL, MessageCounts, Object, Sample, round};
 use crate::{History, ProtocolHistory, Rates};
 
 const RETENTION_MS: u64 = 60 * 60 * 1000;
@@ -25,7 +25,7 @@ const CLOCK_STEP_MS: u64 = 1000;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Point {
-    backlog: Backlog,
+    backlog: MessageCounts,
     published: f64,
     delivered: f64,
     acked: f64,
@@ -271,7 +271,7 @@ mod tests {
 
     /// Records a sample in which each of `queues` has as many messages as its name says.
     fn record(table: &HistoryTable, queues: impl IntoIterator<Item = u64>, time_ms: u64) {
-        let backlogs = queues.into_iter().map(|ready| (queue(ready), Backlog { ready, unacked: 0 }));
+        let backlogs = queues.into_iter().map(|ready| (queue(ready), MessageCounts { ready, unacked: 0 }));
         let sample = Sample { backlogs: Arc::new(backlogs.collect()), ..Sample::default() };
         table.record(&sample, &[vhost()], INTERVAL, time_ms);
     }

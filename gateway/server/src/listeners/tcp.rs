@@ -24,7 +24,7 @@ use crate::shutdown::signalled;
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) struct Tcp(State, Option<Box<Cutoff>>, Backlog, WriteRetry);
+pub(crate) struct Tcp(State, Option<Box<Cutoff>>, EarlyInput, WriteRetry);
 
 /// Repeats a blocked write without a readiness event.
 ///
@@ -59,7 +59,7 @@ fn must_wait(error: &io::Error) -> bool {
 
 /// Whether input may remain from before the socket was accepted.
 #[derive(Debug)]
-enum Backlog {
+enum EarlyInput {
     Unread,
     Drained,
 }
@@ -100,7 +100,7 @@ fn failed() -> io::Error {
 
 impl From<TcpStream> for Tcp {
     fn from(stream: TcpStream) -> Self {
-        Self(State::Watched(stream), None, Backlog::Unread, WriteRetry::default())
+        Self(State::Watched(stream), None, EarlyInput::Unread, WriteRetry::default())
     }
 }
 
@@ -177,11 +177,11 @@ impl Tcp {
 
     /// Reads a new socket until that would block. After a short read, tokio would wait for the reactor, and so
     /// hide for a moment that a client has already closed.
-    fn read_backlog(&mut self, buffer: &mut ReadBuf<'_>) -> Option<io::Result<()>> {
-        let (State::Watched(stream), Backlog::Unread) = (&self.0, &self.2) else { return None };
+    fn read_early_input(&mut self, buffer: &mut ReadBuf<'_>) -> Option<io::Result<()>> {
+        let (State::Watched(stream), EarlyInput::Unread) = (&self.0, &self.2) else { return None };
         match stream.try_read_buf(buffer) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.2 = Backlog::Drained;
+                self.2 = EarlyInput::Drained;
                 None
             }
             read => Some(read.map(drop)),
@@ -230,7 +230,7 @@ impl AsyncRead for Tcp {
         let space = buffer.remaining();
         let direct = self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled()));
         let direct = direct.map(|read| read.map(|bytes| buffer.advance(bytes)));
-        let read = match direct.or_else(|| self.read_backlog(buffer)) {
+        let read = match direct.or_else(|| self.read_early_input(buffer)) {
             Some(read) => Poll::Ready(read),
             None => self.watched()?.poll_read(cx, buffer),
         };

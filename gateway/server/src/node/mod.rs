@@ -1,9 +1,9 @@
 //! A node: the process-wide state, and the shards that the process currently owns.
 
-mod doorbell;
 mod exclusive;
 mod freshness;
 pub(crate) mod identity;
+mod pipe_waker;
 pub(crate) mod relays;
 mod shard;
 mod stalls;

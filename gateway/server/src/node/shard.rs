@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::ShardIdentity;
-use super::{Node, collect_adaptors, doorbell, relays};
+use super::{Node, collect_adaptors, pipe_waker, relays};
 use crate::cluster::Standbys;
 use crate::engines;
 use crate::exit::FatalError;
@@ -79,7 +79,7 @@ impl LocalShard {
         let (waker, mut on_stop) = (Box::pin(broker.wake_subscribers()), stopped.subscribe());
         task::spawn(async move { until_signalled(&mut on_stop, waker).await });
         let (batches, mut on_stop) =
-            (Box::pin(doorbell::run(Box::pin(broker.batch_calls()))), stopped.subscribe());
+            (Box::pin(pipe_waker::run(Box::pin(broker.batch_calls()))), stopped.subscribe());
         task::spawn(async move { until_signalled(&mut on_stop, batches).await });
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());

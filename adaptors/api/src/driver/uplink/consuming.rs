@@ -46,7 +46,7 @@ fn step_consumes(step: &Step) -> bool {
 
 /// Makes a request of a peer that has left remove no message. It is still submitted, because the session awaits its
 /// reply. A consumer gets no credit, and what a fetch leases returns when the connection closes.
-fn disarm(request: &mut Request) {
+fn remove_credit(request: &mut Request) {
     match request {
         Request::Consume(consume) | Request::ConsumeGroup(consume, _) => {
             (consume.auto_ack, consume.prefetch) = (false, Some(0));
@@ -57,9 +57,9 @@ fn disarm(request: &mut Request) {
     }
 }
 
-fn disarm_step(step: &mut Step) {
+fn remove_step_credit(step: &mut Step) {
     match step {
-        Step::Requests(requests) => requests.iter_mut().for_each(|(_, request)| disarm(request)),
+        Step::Requests(requests) => requests.iter_mut().for_each(|(_, request)| remove_credit(request)),
         Step::Store(_, StoreRequest::Session(SessionRequest::Consume(consume, _))) => {
             (consume.auto_ack, consume.prefetch) = (false, Some(0));
         }
@@ -98,8 +98,8 @@ impl<P: Port> Uplink<P> {
             }
             // The leases then do not count against a delivery limit.
             self.report(ConnectionEvent::AcksOnWrite);
-            self.store.for_each_step(disarm_step);
-            self.queued.iter_mut().for_each(|(_, request)| disarm(request));
+            self.store.for_each_step(remove_step_credit);
+            self.queued.iter_mut().for_each(|(_, request)| remove_credit(request));
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::feed::{
 use crate::handle::Broker;
 use crate::mirror::wire::Reader;
 use crate::mirror::{Channel, error};
-use crate::presence::{Attendance, PresenceWatcher};
+use crate::presence::{PresenceGuard, PresenceWatcher};
 use crate::shard::command::Command;
 use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
@@ -113,7 +113,7 @@ struct Upstream {
 struct Seat {
     watch: u32,
     /// `None` until the shard has answered.
-    taken: Option<(Membership, Arc<dyn Replay>, Attendance)>,
+    taken: Option<(Membership, Arc<dyn Replay>, PresenceGuard)>,
     /// The plan of a replay, and whether it has been used since the last upkeep.
     plan: Option<(Arc<Mutex<Option<Plan>>>, bool)>,
     presence: Option<Box<Presence>>,
@@ -263,13 +263,13 @@ impl Server {
     }
 
     fn request_presence(&mut self, seat: u64, is_new: bool) {
-        let Some(Seat { taken: Some((.., attendance)), presence, .. }) = self.seats.get_mut(&seat) else {
+        let Some(Seat { taken: Some((.., presence_guard)), presence, .. }) = self.seats.get_mut(&seat) else {
             return;
         };
         presence.take_if(|_| is_new);
         let presence = presence.get_or_insert_with(|| {
             let waker = self.ready.waker(Key::Presence(seat));
-            Box::new(Presence { watcher: attendance.watch(), waker, is_requested: false })
+            Box::new(Presence { watcher: presence_guard.watch(), waker, is_requested: false })
         });
         presence.is_requested = true;
         presence.waker.wake_by_ref();
@@ -361,8 +361,8 @@ impl Server {
         upstream.spare = None;
         upstream.waker.wake_by_ref();
         let topics = upstream.patterns.iter().filter(|pattern| !pattern.contains(['*', '#']));
-        let attendance = self.broker.attend(principal, &upstream.vhost, topics.cloned().collect());
-        seat.taken = Some((membership, parts.replay, attendance));
+        let presence_guard = self.broker.join_presence(principal, &upstream.vhost, topics.cloned().collect());
+        seat.taken = Some((membership, parts.replay, presence_guard));
     }
 
     /// Reads what has been woken, until there is enough for a message. Returns `None` if the broker has stopped.

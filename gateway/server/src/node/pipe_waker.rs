@@ -14,19 +14,19 @@ use std::task::{Context, Wake, Waker};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 
-struct Doorbell {
+struct PipeWaker {
     pipe: File,
     /// Whether the pipe was written to since the last poll began.
-    has_rung: AtomicBool,
+    is_woken: AtomicBool,
 }
 
-impl Wake for Doorbell {
+impl Wake for PipeWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.has_rung.swap(true, Ordering::AcqRel) {
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
             // The pipe cannot fill up, so this fails only after the task has ended.
             let _ = (&self.pipe).write_all(&[0]);
         }
@@ -43,14 +43,15 @@ pub(super) async fn run(mut future: Pin<Box<dyn Future<Output = ()> + Send>>) {
 
 async fn run_with_pipe(mut future: Pin<&mut (dyn Future<Output = ()> + Send)>) -> io::Result<()> {
     let (sender, mut receiver) = pipe::pipe()?;
-    let bell = Arc::new(Doorbell { pipe: sender.into_nonblocking_fd()?.into(), has_rung: false.into() });
-    let waker = Waker::from(Arc::clone(&bell));
+    let pipe_waker =
+        Arc::new(PipeWaker { pipe: sender.into_nonblocking_fd()?.into(), is_woken: false.into() });
+    let waker = Waker::from(Arc::clone(&pipe_waker));
     while future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
         // A read that does not fill the buffer tells tokio that the pipe is empty, which saves a second one.
         if receiver.read(&mut [0; 8]).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        bell.has_rung.swap(false, Ordering::AcqRel);
+        pipe_waker.is_woken.swap(false, Ordering::AcqRel);
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ const ANONYMOUS: &str = "anonymous";
 
 /// Lists a user in the rooms of some topics until it is dropped. The default has no topics.
 #[derive(Default)]
-pub(crate) struct Attendance {
+pub(crate) struct PresenceGuard {
     rooms: Option<Arc<Rooms>>,
     /// Sorted and distinct.
     topics: SmallVec<[Name; 1]>,
@@ -29,16 +29,16 @@ pub(crate) struct Attendance {
 
 impl Registry {
     /// Joins the rooms of `topics`, which `principal` must be allowed to read.
-    pub(crate) fn attend(
+    pub(crate) fn join(
         &self,
         principal: &Principal,
         vhost: &Name,
         mut topics: Vec<Name>,
         fence: &Fence,
         now_ms: u64,
-    ) -> Attendance {
+    ) -> PresenceGuard {
         if topics.is_empty() {
-            return Attendance::default();
+            return PresenceGuard::default();
         }
         topics.shared_sort();
         topics.dedup();
@@ -58,11 +58,11 @@ impl Registry {
         }
         let mut topics = SmallVec::from_vec(topics);
         topics.shrink_to_fit();
-        Attendance { rooms: Some(rooms), topics, user, sees_names }
+        PresenceGuard { rooms: Some(rooms), topics, user, sees_names }
     }
 }
 
-impl Attendance {
+impl PresenceGuard {
     /// Starts watching the rooms.
     pub(crate) fn watch(&self) -> PresenceWatcher {
         let users_max = if self.sees_names { PRESENCE_USERS_MAX } else { 0 };
@@ -70,7 +70,7 @@ impl Attendance {
     }
 }
 
-impl Drop for Attendance {
+impl Drop for PresenceGuard {
     fn drop(&mut self) {
         if let Some(rooms) = self.rooms.as_ref().filter(|_| !self.user.is_empty()) {
             for topic in &self.topics {
