@@ -5,6 +5,7 @@
 
 mod amplification;
 mod crowd;
+mod resident;
 mod size_limits;
 
 use std::io::{BufRead, BufReader, Write};
