@@ -77,6 +77,7 @@
 //!   queues, [`Held`] for transactions, and [`read_section`] for settings.
 //! - Listing, waking and closing clients: [`connections`].
 //! - HTTP: [`http`], [`openapi`], [`webhook`], [`read_body`], [`problem()`] and [`Call`].
+//! - Likely mistakes in a request: [`Warnings`].
 //! - Messages of other protocols: [`payload`] and [`metadata`].
 //! - Encoding: [`msgpack`], [`read_object`] and [`CompactJson`].
 //! - Records of topic engines: [`codec`].
@@ -147,6 +148,7 @@ pub use plugin::retention::RetentionPlugin;
 pub use plugin::section::{Setting, read_section};
 pub use plugin::state::ServerState;
 pub use plugin::views::Views;
+pub use plugin::warnings::Warnings;
 pub use plugin::wire_ref::{WireField, WireRef};
 pub use session::auth::Authenticator;
 pub use session::budget::{Reservation, UNFINISHED_BYTES_MAX, UnfinishedBudget};

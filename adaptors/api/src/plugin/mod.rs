@@ -17,4 +17,5 @@ pub(crate) mod section;
 pub(crate) mod state;
 mod vhost_queues;
 pub(crate) mod views;
+pub(crate) mod warnings;
 pub(crate) mod wire_ref;

@@ -67,7 +67,7 @@ impl Admin {
 
     /// Sends a POST request without a body.
     pub(super) fn trigger(&self, path: &str) -> Result<Value, FatalError> {
-        self.api.read_json(self.api.post(&full(path)).send_empty())
+        self.api.read_reply(self.api.post(&full(path)).send_empty())
     }
 
     pub(super) fn put(&self, path: &str, body: &Value) -> Result<Value, FatalError> {
@@ -79,7 +79,7 @@ impl Admin {
     }
 
     pub(super) fn delete(&self, path: &str) -> Result<Value, FatalError> {
-        self.api.read_json(self.api.delete(&full(path)).call())
+        self.api.read_reply(self.api.delete(&full(path)).call())
     }
 
     pub(super) fn delete_with(&self, path: &str, body: &Value) -> Result<Value, FatalError> {
@@ -88,7 +88,7 @@ impl Admin {
 
     fn send(&self, request: RequestBuilder<WithBody>, body: &impl Serialize) -> Result<Value, FatalError> {
         let body = serde_json::to_string(body).map_err(FatalError::usage)?;
-        self.api.read_json(request.content_type("application/json").send(body))
+        self.api.read_reply(request.content_type("application/json").send(body))
     }
 
     /// Prints `response` as JSON, or else the lines that `format` returns.
@@ -137,7 +137,7 @@ impl Admin {
     }
 }
 
-/// Returns the rows of a list, which are its only array.
+/// Returns the rows of a list, which are its first array.
 pub(super) fn rows(list: &Value) -> &[Value] {
     list.as_object().and_then(|list| list.values().find(|member| member.is_array())).map_or(&[], items)
 }

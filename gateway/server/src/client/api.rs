@@ -13,7 +13,7 @@ use ureq::tls::TlsConfig;
 use ureq::typestate::{WithBody, WithoutBody};
 use ureq::{Agent, Body, Proxy, RequestBuilder};
 
-use super::output::escape;
+use super::output::{escape, print_warnings};
 use super::target::{DEFAULT_URL, Target, VhostTarget, selected_vhost};
 use super::tls;
 use crate::exit::FatalError;
@@ -100,14 +100,14 @@ impl Api {
 
     /// Sends a GET request and parses the response.
     pub(crate) fn get_json(&self, path: &str) -> Result<Value, FatalError> {
-        self.read_json(self.get(path).call())
+        self.read_reply(self.get(path).call())
     }
 
     /// Like [`Self::get_json`], but returns `None` for status 404.
     pub(super) fn find_json(&self, path: &str) -> Result<Option<Value>, FatalError> {
         match self.get(path).call() {
             Ok(response) if response.status() == 404 => Ok(None),
-            sent => self.read_json(sent),
+            sent => self.read_reply(sent).map(Some),
         }
     }
 
@@ -142,12 +142,20 @@ impl Api {
         }
     }
 
-    /// Returns the whole body of a successful response.
+    /// Returns the whole body of a successful response, and prints its warnings.
     pub(super) fn read_body(&self, sent: Sent) -> Result<String, FatalError> {
-        self.check(sent)?.body_mut().read_to_string().map_err(|error| self.transport_error(&error))
+        let body =
+            self.check(sent)?.body_mut().read_to_string().map_err(|error| self.transport_error(&error))?;
+        print_warnings(&serde_json::from_str::<Value>(&body).unwrap_or_default());
+        Ok(body)
     }
 
-    /// Parses the body of a successful response.
+    /// Parses the JSON object of a successful response, and prints its warnings.
+    pub(super) fn read_reply(&self, sent: Sent) -> Result<Value, FatalError> {
+        self.read_json::<Value>(sent).inspect(print_warnings)
+    }
+
+    /// Parses a successful response that cannot have warnings, such as an array.
     pub(super) fn read_json<T: DeserializeOwned>(&self, sent: Sent) -> Result<T, FatalError> {
         serde_json::from_reader(BufReader::new(self.check(sent)?.into_body().into_reader())).map_err(
             |error| FatalError::failed(format!("invalid response from {}: {error}", self.display_url)),

@@ -98,11 +98,7 @@ pub(super) fn send(
     keep_policies: bool,
 ) -> Result<Value, FatalError> {
     let query = [("dry_run", flag(dry_run)), ("keep_policies", flag(keep_policies))];
-    let report = admin.post(&with_query("definitions", &query), definitions)?;
-    for warning in items(&report["warnings"]) {
-        terminal::warn(text(warning));
-    }
-    Ok(report)
+    admin.post(&with_query("definitions", &query), definitions)
 }
 
 pub(super) fn format_report(report: &Value, dry_run: bool) -> Vec<String> {

@@ -81,6 +81,11 @@ pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Prints the `warnings` of a server's reply to standard error.
+pub(super) fn print_warnings(reply: &Value) {
+    items(&reply["warnings"]).iter().map(text).for_each(crate::terminal::warn);
+}
+
 /// Returns the members of a JSON object, or none for any other value.
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
 use super::api::segment;
 use super::{Api, print_line};
@@ -61,7 +61,7 @@ fn print_and_settle(api: &Api, events: &[Box<RawValue>]) -> Result<bool, FatalEr
     }
     let request = api.post("/v1/acks");
     let body = json!({"acks": acks, "nacks": nacks}).to_string();
-    let failure = match api.read_json::<Value>(request.content_type("application/json").send(body)) {
+    let failure = match api.read_reply(request.content_type("application/json").send(body)) {
         Ok(receipt) => receipt["unknown"].get(0).map(|_| "their lease expired".to_owned()),
         Err(error) => Some(error.message),
     };

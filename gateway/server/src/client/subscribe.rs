@@ -9,6 +9,7 @@ use framegate_adaptor_api::payload::has_media_prefix;
 use serde_json::Value;
 use ureq::http::header::CONTENT_TYPE;
 
+use super::output::print_warnings;
 use super::{Api, VhostTarget, peek, print_line, queue};
 use crate::exit::{Exit, FatalError};
 use crate::terminal;
@@ -162,9 +163,10 @@ impl Subscriber<'_> {
     }
 }
 
-/// Prints loss notices and errors to standard error. Fails if the error is not retryable.
+/// Prints warnings, loss notices and errors to standard error. Fails if the error is not retryable.
 fn report_control_event(data: &str) -> Result<(), FatalError> {
     let event: Value = serde_json::from_str(data).unwrap_or_default();
+    print_warnings(&event);
     if event["lost"] == true {
         terminal::report(format_args!("events were lost: {data}"));
     }
