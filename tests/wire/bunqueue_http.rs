@@ -260,6 +260,16 @@ fn fields_of_the_wrong_type_are_rejected() {
 }
 
 #[test]
+fn a_poll_timeout_with_a_unit_gets_a_warning() {
+    let gateway = Gateway::start();
+    let poll = |path| request(&gateway.address("bunqueue-http"), "GET", path, &[], b"").json();
+    let warning = "timeout=30s is read as 30 ms; write milliseconds without a unit, such as timeout=30000";
+    assert_eq!(poll("/queues/q/jobs?timeout=30"), json!({"ok": true, "job": null}));
+    assert_eq!(poll("/queues/q/jobs?timeout=30s"), json!({"ok": true, "job": null, "warnings": [warning]}));
+    wait_until("the warning in the log", || gateway.log().contains(warning).then_some(()));
+}
+
+#[test]
 fn long_poll_waits_for_a_job_and_ends_on_disconnect() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");

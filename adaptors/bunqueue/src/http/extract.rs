@@ -1,8 +1,8 @@
 //! Builds a command's fields from the path, query and body of an HTTP request.
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::ServerState;
 use framegate_adaptor_api::http::Query;
+use framegate_adaptor_api::{ServerState, Warnings};
 
 use super::field::{Field, JOB, Kind, Location};
 use super::routing::RouteMatch;
@@ -72,6 +72,20 @@ fn put_query(map: &mut MapWriter<'_>, field: &Field, query: &Query) {
         Kind::Flag => put_bool(map.name(field.maps_to), text == "true"),
         _ => put_text(map.name(field.maps_to), text),
     }
+}
+
+/// Warns of a pull's `timeout` with a unit, such as `30s`. As in bunqueue, the unit is ignored.
+pub(crate) fn pull_warnings(query: &Query) -> Warnings {
+    let mut warnings = Warnings::default();
+    if let Some(text) = query.get("timeout")
+        && text.ends_with(char::is_alphabetic)
+    {
+        let ms = leading_number(text);
+        warnings.push(format_args!(
+            "timeout={text:.32} is read as {ms} ms; write milliseconds without a unit, such as timeout=30000"
+        ));
+    }
+    warnings
 }
 
 /// Parses a leading integer like JavaScript's `parseInt`, returning NaN if there is none.

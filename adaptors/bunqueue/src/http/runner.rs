@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::http::LinkLeases;
-use framegate_adaptor_api::{Client, Outbound};
+use framegate_adaptor_api::{Client, Outbound, Warnings};
 use framegate_broker::{
     BrokerError, Connection, ConnectionEvent, ConsumerId, Effect, JobId, JobInfo, JobPull, JobReply,
     JobRequest, JobStats, Reply, Request, RequestId, SentLease,
@@ -38,6 +38,7 @@ pub(crate) struct CommandRunner {
     link: Option<LinkLeases>,
     /// The signal that ends a pull without jobs.
     stopping: Option<watch::Receiver<bool>>,
+    warnings: Warnings,
 }
 
 /// The temporary connection of a pull. Dropping it requeues the jobs, unless the response has them.
@@ -60,6 +61,16 @@ pub(crate) fn failure(error: &str) -> Value {
     json!({"ok": false, "error": error})
 }
 
+/// Appends the member `warnings` to an encoded JSON object, without parsing the job in it.
+fn with_warnings(body: String, warnings: &Warnings) -> String {
+    match body.strip_suffix('}') {
+        Some(members) if !warnings.as_slice().is_empty() => {
+            format!("{members},\"warnings\":{}}}", json!(warnings.as_slice()))
+        }
+        _ => body,
+    }
+}
+
 impl CommandRunner {
     pub(crate) fn new(client: Client, mut handler: Handler, budget: Arc<ResponseBudget>) -> Self {
         handler.set_principal(&client.principal);
@@ -74,6 +85,7 @@ impl CommandRunner {
             pulled: None,
             link,
             stopping: None,
+            warnings: Warnings::default(),
         }
     }
 
@@ -85,6 +97,11 @@ impl CommandRunner {
     /// Ends an unanswered pull without jobs once `stopping` is set, while the broker can still requeue them.
     pub(crate) fn end_pull_at(&mut self, stopping: watch::Receiver<bool>) {
         self.stopping = Some(stopping);
+    }
+
+    /// Sets the warnings for the reply to a successful pull.
+    pub(crate) fn set_warnings(&mut self, warnings: Warnings) {
+        self.warnings = warnings;
     }
 
     /// Runs a command. `fields` and the reply are MessagePack maps, as over TCP.
@@ -121,7 +138,7 @@ impl CommandRunner {
             Ok(body) if !parse_fields(reply).is_truthy("ok") => (error_status, body.into()),
             // The command has already taken effect, so send its reply even if the response budget is
             // exhausted.
-            Ok(body) if !self.is_query => (200, body.into()),
+            Ok(body) if !self.is_query => (200, with_warnings(body, &self.warnings).into()),
             Ok(body) => self.budget.share(body).map(|body| (200, body)).unwrap_or_else(|| {
                 let error = format!("Unread responses exceed {HTTP_RESPONSE_BYTES_MAX} bytes; retry later");
                 (503, failure(&error).to_string().into())

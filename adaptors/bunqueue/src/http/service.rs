@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::body::ReplyBody;
 use super::budget::ResponseBudget;
-use super::extract::{command_fields, leading_number};
+use super::extract::{command_fields, leading_number, pull_warnings};
 use super::openapi::document;
 use super::response::{json, text};
 use super::routing::{RouteMatch, find};
@@ -111,7 +111,13 @@ impl HttpService {
                 LongPoll::begin(&parts.extensions);
                 match self.track(&parts, &client, connections::Transport::LongPoll) {
                     Ok(tracked) => {
-                        Box::pin(self.long_poll(self.runner(client), tracked, op, fields, error_status)).await
+                        let mut runner = self.runner(client);
+                        if op == Op::Pull {
+                            let warnings = pull_warnings(&query);
+                            warnings.log(self.context.state());
+                            runner.set_warnings(warnings);
+                        }
+                        Box::pin(self.long_poll(runner, tracked, op, fields, error_status)).await
                     }
                     Err(error) => refused(&error),
                 }

@@ -20,7 +20,7 @@ pub(super) fn reply(op: Op) -> Value {
         Op::ListQueues => json!({"queues": string_list()}),
         Op::Push => json!({"id": text()}),
         Op::PushBatch => json!({"ids": string_list()}),
-        Op::Pull => json!({"job": or_null(schema("Job"))}),
+        Op::Pull => json!({"job": or_null(schema("Job")), "warnings?": string_list()}),
         Op::PullBatch => json!({"jobs": list(schema("Job")), "tokens?": list(or_null(text()))}),
         Op::GetJobs => json!({"jobs": list(schema("Job"))}),
         Op::GetJob | Op::GetJobByCustomId => json!({"job": schema("Job")}),
