@@ -63,11 +63,7 @@ pub(crate) async fn open(
             let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
             let mut subscription = client.subscribe(subscribe).await?;
             tracked.set_subscriptions(patterns);
-            if let Some(warning) = request.warning()
-                && context.http.state().should_warn(crate::adaptor::NAME, "topic ends with a dot")
-            {
-                tracing::warn!("{warning}");
-            }
+            request.warnings().log(context.http.state());
             subscription.set_slow_consumer_policy(*slow);
             let resumed = resume::header_value(from, subscription.resumed_exactly());
             let (start, presence) =

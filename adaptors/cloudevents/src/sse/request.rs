@@ -13,6 +13,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 use bytes::Bytes;
+use framegate_adaptor_api::Warnings;
 use framegate_adaptor_api::http::sse;
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::Cursor;
@@ -103,12 +104,17 @@ impl StreamRequest {
         Ok(Self { source, filters, credit, format, has_presence, announces_live, pad, accept })
     }
 
-    /// Returns a warning if a pattern ends with a dot, which is what an unescaped `#` leaves of `orders.#`.
+    /// Warns of each pattern that ends with a dot, which is what an unescaped `#` leaves of `orders.#`.
     /// Such a name is valid, so it cannot be refused.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let Source::Topics(patterns, ..) = &self.source else { return None };
-        let pattern = patterns.iter().find(|pattern| pattern.ends_with('.'))?;
-        Some(format!("topic '{pattern}' ends with a dot; in a URL, write the wildcard # as %23"))
+    pub(crate) fn warnings(&self) -> Warnings {
+        let mut warnings = Warnings::default();
+        let Source::Topics(patterns, ..) = &self.source else { return warnings };
+        for pattern in patterns.iter().filter(|pattern| pattern.ends_with('.')) {
+            warnings.push(format_args!(
+                "topic '{pattern}' ends with a dot; in a URL, write the wildcard # as %23"
+            ));
+        }
+        warnings
     }
 
     /// Returns the first bytes of the stream.
@@ -121,8 +127,9 @@ impl StreamRequest {
         if let Some(cursor) = start {
             out.extend_from_slice(&control(Some(&cursor.to_string()), &json!({"subscribed": true})));
         }
-        if let Some(warning) = self.warning() {
-            out.extend_from_slice(&control(None, &json!({"warning": warning})));
+        if let all @ [first, ..] = self.warnings().as_slice() {
+            // Earlier releases sent only `warning`, which clients may still read.
+            out.extend_from_slice(&control(None, &json!({"warning": first, "warnings": all})));
         }
         out.into()
     }
