@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use framegate_broker::lock::LockExt as _;
+use framegate_broker::rate_limit::LogLimit;
 use framegate_engine::{EngineError, Partition, TopicInfo};
 
 use crate::settings::BridgeSettings;
@@ -46,7 +47,7 @@ struct State {
     /// The failures of partitions and, under `None`, of the whole engine.
     failures: BTreeMap<Option<Partition>, ReadFailure>,
     sampled_at: Instant,
-    warned_at: BTreeMap<&'static str, Instant>,
+    warnings: BTreeMap<&'static str, LogLimit>,
 }
 
 impl State {
@@ -95,8 +96,8 @@ impl Stats {
             read: if settings.group.is_some() { "shared" } else { "all" },
             ..EngineStatus::default()
         };
-        let (partitions, failures, warned_at) = Default::default();
-        Self(Mutex::new(State { engine, partitions, failures, sampled_at: Instant::now(), warned_at }))
+        let (partitions, failures, warnings) = Default::default();
+        Self(Mutex::new(State { engine, partitions, failures, sampled_at: Instant::now(), warnings }))
     }
 
     pub(crate) fn update_engine(&self, change: impl FnOnce(&mut EngineStatus)) {
@@ -170,9 +171,9 @@ impl Stats {
 
     /// Logs a warning, unless the same text was logged recently.
     pub(crate) fn warn(&self, text: &'static str, subject: &dyn Display, error: &dyn Display) {
-        let (mut state, now) = (self.0.locked(), Instant::now());
-        if state.warned_at.get(text).is_none_or(|at| now - *at >= WARNING_INTERVAL) {
-            state.warned_at.insert(text, now);
+        let mut state = self.0.locked();
+        let limit = state.warnings.entry(text).or_insert_with(|| LogLimit::new(WARNING_INTERVAL, 1));
+        if limit.acquire().is_some() {
             tracing::warn!(engine = state.engine.name, %subject, %error, "{text}");
         }
     }

@@ -33,6 +33,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use framegate_broker::rate_limit::LogLimit;
 use framegate_broker::routes::relay::{AS_PUBLISHED, Location, NO_PROBE, Relay, Task};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -115,7 +116,7 @@ struct Pump {
     returned: u64,
     /// The messages that were forwarded and skipped since the last report.
     counts: (u64, u64),
-    next_warning: Instant,
+    warnings: LogLimit,
 }
 
 /// Runs until the route is stopped, or returns `true` once it has finished.
@@ -137,7 +138,7 @@ pub(super) async fn run(relay: Relay) -> bool {
         single_prefetch_remaining: 0,
         returned: 0,
         counts: (0, 0),
-        next_warning: Instant::now(),
+        warnings: LogLimit::new(WARNING_INTERVAL, 1),
     };
     pump.restore();
     while !(pump.is_finished() || (is_stopping && !pump.window.awaits_confirms())) {
@@ -570,8 +571,7 @@ impl Pump {
         let (forwarded, skipped) = std::mem::take(&mut self.counts);
         let unrouted =
             (skipped > 0).then_some("target: no binding of the exchange matches, so it is discarded");
-        if let Some(reason) = error.as_deref().or(unrouted).filter(|_| Instant::now() >= self.next_warning) {
-            self.next_warning = Instant::now() + WARNING_INTERVAL;
+        if let Some(reason) = error.as_deref().or(unrouted).filter(|_| self.warnings.acquire().is_some()) {
             let (vhost, route) = (self.relay.vhost.as_str(), self.relay.name.as_str());
             tracing::warn!(vhost, route, reason, "cannot forward a message");
         }

@@ -1,11 +1,9 @@
 //! Logs the events of connections at a bounded rate, so that clients cannot flood the log.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::lock::LockExt as _;
-use framegate_broker::rate_limit::RateLimiter;
-use tokio::time::Instant;
+use framegate_broker::rate_limit::LogLimit;
 use tracing::Level;
 
 use super::entry::Entry;
@@ -31,43 +29,6 @@ pub(super) struct ConnectionLog {
     info: LogLimit,
     warnings: LogLimit,
     pub(super) refusals: Arc<LogLimit>,
-}
-
-/// Limits the rate of one kind of log line. The default allows 100 lines at once, and then 5 per second.
-#[derive(Debug)]
-pub struct LogLimit {
-    started: Instant,
-    /// The limiter, and the number of lines that it has refused since the last one that it allowed.
-    state: Mutex<(RateLimiter, u64)>,
-}
-
-impl LogLimit {
-    /// Allows `burst` lines at once, and then one per `interval`.
-    #[must_use]
-    pub fn new(interval: Duration, burst: u64) -> Self {
-        Self { started: Instant::now(), state: Mutex::new((RateLimiter::new(1, interval, burst), 0)) }
-    }
-
-    /// Returns the number of suppressed lines to report, or `None` if this line is suppressed too.
-    #[must_use]
-    pub fn acquire(&self) -> Option<u64> {
-        self.acquire_at(self.started.elapsed())
-    }
-
-    fn acquire_at(&self, now: Duration) -> Option<u64> {
-        let (limiter, suppressed) = &mut *self.state.locked();
-        if limiter.try_acquire(1, now) {
-            return Some(std::mem::take(suppressed));
-        }
-        *suppressed += 1;
-        None
-    }
-}
-
-impl Default for LogLimit {
-    fn default() -> Self {
-        Self::new(Duration::from_millis(200), 100)
-    }
 }
 
 impl Default for ConnectionLog {
@@ -120,18 +81,5 @@ impl ConnectionLog {
             Severity::Info => line!(Level::INFO),
             Severity::Warning | Severity::Refusal => line!(Level::WARN),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_above_the_rate_are_counted_in_the_next_line() {
-        let budget = LogLimit::default();
-        assert_eq!((0..1000).filter_map(|_| budget.acquire_at(Duration::ZERO)).count(), 100);
-        assert_eq!(budget.acquire_at(Duration::from_secs(1)), Some(900));
-        assert_eq!(budget.acquire_at(Duration::from_secs(1)), Some(0));
     }
 }

@@ -33,8 +33,8 @@ mod stream;
 
 pub use details::ConnectionDetails;
 pub use entry::ConnectionHandle;
+pub use framegate_broker::rate_limit::LogLimit;
 pub use http::{HttpPeer, Tracked};
-pub use log::LogLimit;
 pub(crate) use log::Severity;
 #[doc(hidden)]
 pub use mirror::MirrorHost;

@@ -12,9 +12,10 @@ use futures_util::future::BoxFuture;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, timeout_at};
 
+use super::LogLimit;
 use super::ending_links::EndingLinks;
 use super::entry::{Entry, State};
-use super::log::{ConnectionLog, LogLimit};
+use super::log::ConnectionLog;
 use super::losses::Losses;
 use super::mirror::Unreported;
 use super::remote::Gateway;

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use super::cycle::{Graph, is_dead_letter_loop};
 use super::error::RouteError;
@@ -22,6 +21,7 @@ use super::session::Session;
 use super::spec::RouteSpec;
 use super::status::Progress;
 use super::store::{RouteStore, StoredRoute};
+use crate::rate_limit::LogLimit;
 use crate::types::callback::contain;
 use crate::types::error::BrokerError;
 use crate::types::message::Delivery;
@@ -75,7 +75,7 @@ pub(super) struct Forwarder {
     progress: watch::Sender<Progress>,
     /// The number of messages per pull. It shrinks when the target is full, to avoid needless requeues.
     batch_size: u32,
-    next_warning: Instant,
+    warnings: LogLimit,
 }
 
 impl Forwarder {
@@ -98,7 +98,7 @@ impl Forwarder {
             active,
             progress,
             batch_size: BATCH_MAX,
-            next_warning: Instant::now(),
+            warnings: LogLimit::new(WARNING_INTERVAL, 1),
         };
         let task = tokio::spawn(async move {
             // The shard applies each step atomically, so the loop can be cancelled anywhere.
@@ -201,9 +201,8 @@ impl Forwarder {
         Ok(RouteAction::Forward)
     }
 
-    fn warn(&mut self, reason: &str) {
-        if Instant::now() >= self.next_warning {
-            self.next_warning = Instant::now() + WARNING_INTERVAL;
+    fn warn(&self, reason: &str) {
+        if self.warnings.acquire().is_some() {
             let spec = &self.route.spec;
             tracing::warn!(vhost = spec.vhost(), route = spec.name(), reason, "cannot forward a message");
         }

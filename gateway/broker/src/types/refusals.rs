@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::lock::LockExt as _;
+use crate::rate_limit::LogLimit;
 use crate::types::error::BrokerError;
 
 /// The shortest time between two log lines about one limit.
@@ -14,20 +15,20 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Default)]
 pub struct LimitRefusals(Arc<Mutex<BTreeMap<&'static str, Tally>>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Tally {
     count: u64,
-    logged_at: Option<Instant>,
+    log: LogLimit,
 }
 
 impl LimitRefusals {
     /// Counts a refusal by the limit of `max` times `what`, and logs it at most once in 10 s.
     pub fn record(&self, what: &'static str, max: u64) {
         let mut tallies = self.0.locked();
-        let tally = tallies.entry(what).or_default();
+        let tally =
+            tallies.entry(what).or_insert_with(|| Tally { count: 0, log: LogLimit::new(LOG_INTERVAL, 1) });
         tally.count += 1;
-        if tally.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            tally.logged_at = Some(Instant::now());
+        if tally.log.acquire().is_some() {
             let refusals = tally.count;
             drop(tallies);
             tracing::warn!(limit = what, max, refusals, "a limit refused a client");
