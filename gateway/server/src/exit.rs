@@ -37,9 +37,9 @@ pub(crate) struct FatalError {
 }
 
 impl FatalError {
-    /// Exit code 2.
+    /// Exit code 2. The message may quote a setting or a flag, so a private key that was pasted there is masked.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
-        Self { exit: Exit::Usage, message: message.to_string() }
+        Self { exit: Exit::Usage, message: mask_private_key(message.to_string()) }
     }
 
     /// Exit code 1.
@@ -50,5 +50,38 @@ impl FatalError {
     /// Exit code 70.
     pub(crate) fn storage(message: impl fmt::Display) -> Self {
         Self { exit: Exit::Storage, message: message.to_string() }
+    }
+}
+
+/// Masks the text from the first marker of a PEM private key to the last. A truncated key has no end marker, so the
+/// mask extends to the next colon or comma, which base64 does not contain.
+fn mask_private_key(message: String) -> String {
+    const MARKER: &str = "PRIVATE KEY-----";
+    let Some(((before, _), (_, after))) = message.split_once(MARKER).zip(message.rsplit_once(MARKER)) else {
+        return message;
+    };
+    let before = before.split_once("-----BEGIN").map_or(before, |(before, _)| before);
+    let before = before.trim_end_matches(['"', '\n']);
+    format!("{before}***{}", after.trim_start_matches(|c: char| !matches!(c, ':' | ',')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_errors_mask_private_keys() {
+        let start = "-----BEGIN EC PRIVATE KEY-----\nMC4C";
+        let key = format!("{start}AQAw\n-----END EC PRIVATE KEY-----\n");
+        for (message, masked) in [
+            (format!("cannot read key_file {key}: not found"), "cannot read key_file ***: not found"),
+            (format!("key_file = {start:?}: not found"), "key_file = ***: not found"),
+            (
+                format!("tls = \"{start}: invalid type: string {key:?}, expected a table"),
+                "tls = ***, expected a table",
+            ),
+        ] {
+            assert_eq!(FatalError::usage(message).message, masked);
+        }
     }
 }

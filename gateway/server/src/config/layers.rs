@@ -14,7 +14,6 @@ use toml::{Table, Value};
 use super::backend::Backend;
 use super::deserialize::deserialize;
 use super::error::{ConfigError, Origin};
-use super::secrets::MASK;
 use super::sections::Config;
 use super::text::read_text;
 use super::{client_options, engines, validate, warnings};
@@ -87,12 +86,10 @@ impl Origins {
         value: impl std::fmt::Display,
         detail: impl Into<String>,
     ) -> ConfigError {
-        let value = value.to_string();
         ConfigError::Value {
             origin: self.of(key),
             key: key.to_owned(),
-            // A private key may have been pasted in place of its path.
-            value: if value.contains("PRIVATE KEY-----") { MASK.to_owned() } else { value },
+            value: value.to_string(),
             detail: detail.into(),
         }
     }
