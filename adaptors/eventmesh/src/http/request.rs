@@ -14,7 +14,7 @@ use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{
     Client, Credentials, HttpContext, Secret, credentials_of, read_body, read_object,
 };
-use framegate_broker::Name;
+use framegate_broker::{Access, Kind, Name};
 use serde::de::DeserializeOwned;
 
 use super::response::HttpError;
@@ -123,6 +123,23 @@ impl RequestContext {
         let bytes_max = bytes_max.min(self.context.message_bytes_max);
         let body = read_body(&self.head.headers, self.body, bytes_max, &self.context.budget).await?;
         Ok((self.client, self.head, body))
+    }
+
+    /// Like [`Self::read`], for a publish. A client that may publish nowhere gets 403, and its body is discarded.
+    pub(crate) async fn read_publish(
+        self,
+        topic: &Name,
+        bytes_max: usize,
+    ) -> Result<(Client, Parts, Bytes), HttpError> {
+        let Client { principal, vhost, .. } = &self.client;
+        let permission = if principal.may_write(vhost) {
+            Ok(())
+        } else {
+            principal.check(Access::Write, Kind::Topic, topic, vhost)
+        };
+        let read = self.read(if permission.is_ok() { bytes_max } else { 0 }).await;
+        permission?;
+        read
     }
 
     /// Parses the body as a JSON object. An empty body counts as `{}`.

@@ -131,6 +131,21 @@ fn the_queue_limit_reclaims_only_undeclared_queues_that_the_user_may_delete() {
 }
 
 #[test]
+fn a_reader_is_refused_by_topic_before_its_body_is_parsed() {
+    let server = Server::start("", &[READER]);
+    for (listener, route) in [
+        ("http", "POST /v1/events?topic=orders"),
+        ("eventmesh-http", "POST /events/publish?topic=orders"),
+        ("eventmesh-http", "POST /events/request?topic=orders"),
+    ] {
+        let response = server.request("reader", listener, route, json!(0));
+        assert!(response.status == 403 && response.text().contains("orders"), "{route}: {}", response.text());
+    }
+    // Parsing would give 400, because the event names no topic.
+    assert_eq!(server.status("reader", "POST /v1/events", json!(0)), 403);
+}
+
+#[test]
 fn a_forbidden_eventmesh_publish_leaves_the_rate_limit_alone() {
     let server = Server::start("[protocols.eventmesh.rate_limits]\nt = 0\n", &[READER]);
     let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t"});

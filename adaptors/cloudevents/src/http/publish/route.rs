@@ -63,7 +63,10 @@ pub(crate) async fn read_request(
 ) -> Result<(HeaderMap, Submission), Problem> {
     let (Parts { headers, .. }, body) = request.into_parts();
     let mode = Mode::from_headers(&headers)?;
-    let permission = target.map_or(Ok(()), |target| target.authorize(client));
+    let permission = match target {
+        Some(target) => target.authorize(client),
+        None => Target::authorize_any(client, query.get("topic")),
+    };
     // A limit of 0 discards a forbidden body without buffering it, so that the connection stays usable.
     let bytes_max = if permission.is_ok() { mode.bytes_max(&context.settings) } else { 0 };
     let body = body::read(&headers, body, bytes_max, &context.http.budget).await;

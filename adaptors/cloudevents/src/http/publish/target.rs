@@ -47,6 +47,17 @@ impl Target {
         }
     }
 
+    /// Refuses a client that may publish nowhere, for a request whose events name their own topics.
+    pub(super) fn authorize_any(client: &Client, fallback: Option<&str>) -> Result<(), Problem> {
+        let Client { principal, vhost, .. } = client;
+        if principal.may_write(vhost) {
+            return Ok(());
+        }
+        principal.check_vhost(vhost)?;
+        let topic = fallback.map(Name::topic).transpose()?.unwrap_or_else(|| Name::from_static("#"));
+        Ok(principal.check(Access::Write, Kind::Topic, &topic, vhost)?)
+    }
+
     pub(super) fn publish(self, message: Inbound) -> Publish {
         let publish = match self {
             Self::Topic(topic) => return message.into_topic_publish(topic),

@@ -69,7 +69,7 @@ async fn dispatch(state: Arc<HttpState>, path: &[&str], request: RequestContext)
             let topic = request.query.topic()?;
             let accept = request.query.accept()?;
             let wait = request.query.timeout(CALL_TIMEOUT, CALL_TIMEOUT_MAX)?;
-            let (client, head, body) = request.read(PUBLISH_BYTES_MAX).await?;
+            let (client, head, body) = request.read_publish(&topic, PUBLISH_BYTES_MAX).await?;
             let converter = &state.converter;
             let inbound = event::read(converter, &head.headers, &body)?;
             state.guard.check((&client.principal, &client.vhost), &topic, [&inbound.frame].into_iter())?;
@@ -91,7 +91,7 @@ async fn dispatch(state: Arc<HttpState>, path: &[&str], request: RequestContext)
 
 async fn publish(state: &HttpState, request: RequestContext) -> HttpResult {
     let topic = request.query.topic()?;
-    let (client, head, body) = request.read(PUBLISH_BYTES_MAX).await?;
+    let (client, head, body) = request.read_publish(&topic, PUBLISH_BYTES_MAX).await?;
     let event = event::read(&state.converter, &head.headers, &body)?;
     state.publish(&client, &topic, vec![event]).await?;
     Ok(json_response(StatusCode::ACCEPTED, &json!({"status": "accepted"})))
@@ -99,7 +99,7 @@ async fn publish(state: &HttpState, request: RequestContext) -> HttpResult {
 
 async fn publish_batch(state: &HttpState, request: RequestContext) -> HttpResult {
     let topic = request.query.topic()?;
-    let (client, head, body) = request.read(PUBLISH_BYTES_MAX).await?;
+    let (client, head, body) = request.read_publish(&topic, PUBLISH_BYTES_MAX).await?;
     let events: Vec<&RawValue> = serde_json::from_slice(&body)
         .map_err(|_| HttpError::bad_request("expected a CloudEvent JSON array"))?;
     let read =

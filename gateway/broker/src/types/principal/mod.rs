@@ -329,7 +329,8 @@ impl Principal {
     }
 
     /// Returns whether the user has a write pattern in the vhost, other than RabbitMQ's `^$` for none.
-    pub(crate) fn may_write(&self, vhost: &str) -> bool {
+    #[must_use]
+    pub fn may_write(&self, vhost: &str) -> bool {
         let allows_any = |rules: &AccessRules| {
             rules.pattern(Access::Write).is_some_and(|pattern| !matches!(pattern.as_str(), "^$" | "^(?:^$)$"))
         };
