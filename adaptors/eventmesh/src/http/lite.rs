@@ -59,7 +59,7 @@ pub(crate) async fn handle(state: &HttpState, action: &str, request: RequestCont
             Ok(ok(&json!({"status": "created"})))
         }
         "publish" | "publish-bytes" => {
-            let (client, head, body) = request.read_publish(&topic, PUBLISH_BYTES_MAX).await?;
+            let (client, head, body) = request.read(PUBLISH_BYTES_MAX).await?;
             let publish = if action == "publish" {
                 event::read(converter, &head.headers, &body)?.into_topic_publish(topic.clone())
             } else if body.is_empty() {
