@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use framegate_storage::{ShardId, ShardStore as _};
-use framegate_storage_jetstream::JetStreamStore;
 use harness::gateway::run;
 use harness::messagex::MessageX;
 use harness::peers::amqp::Amqp;
@@ -208,18 +206,6 @@ fn an_edge_has_no_say_in_routes_or_retention() {
     assert_eq!(owner.metric("framegate_cluster_settings_differing"), 0.0);
     edge.wait_until_ready();
     log_in(&edge, "/").declare("served");
-}
-
-#[test]
-fn an_edge_is_not_ready_while_an_owner_runs_the_previous_release() {
-    let nats = Nats::single();
-    // Release 0.1.1 stores no settings in its claims.
-    let mut claimant = nats.options();
-    claimant.node = "old".to_owned();
-    let store = JetStreamStore::open(claimant).expect("the store opens");
-    store.claim(ShardId(0), Box::new(drop)).expect("claimed");
-    let edge = Gateway::spawn(edge(&nats, ""));
-    wait_until_unready(&edge, "node old: it runs release 0.1.1, which cannot serve edge gateways");
 }
 
 #[test]

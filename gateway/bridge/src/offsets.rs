@@ -2,7 +2,7 @@
 //!
 //! A key is the JSON array `[engine, topic, broker, partition]`, and its value is a decimal offset. The key
 //! `[engine]` records that the engine has been reached before. The partition's [`History`] has the same key
-//! after `history:`, where release 0.1.1 does not look.
+//! after `history:`.
 
 use std::collections::BTreeMap;
 

@@ -111,7 +111,7 @@ impl Shards {
     }
 }
 
-/// Derives the role from the shards, because a report may be out of date, and release 0.1.1 sends no role.
+/// Derives the role from the shards, because a report may be out of date.
 fn with_current_role(mut node: Node) -> Node {
     if node.role != "edge" {
         node.role = if node.shards.is_empty() { "standby" } else { "owner" }.to_owned();

@@ -13,8 +13,6 @@ use crate::{Caller, Error, Management, ShardCall, ShardService, Topic};
 
 /// The busiest topics that an incomplete list includes, so that sorting by rate finds them.
 const BUSIEST_MAX: usize = 100;
-/// The status with which a node of release 0.1.1 answers the calls of this module.
-const NOT_IMPLEMENTED: u16 = 501;
 
 /// The totals of the topics that a user may see in one vhost.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -155,12 +153,7 @@ impl Caller {
     ) -> BoxFuture<'a, Result<Vec<TopicCount>, Error>> {
         Box::pin(async move {
             let call = CountTopics { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
-            let mut counts: Vec<_> = match self.gather(vhost, call).await {
-                Err(error) if error.status() == NOT_IMPLEMENTED => {
-                    self.topics(vhost).await?.chunk_by(|a, b| a.vhost == b.vhost).map(sum).collect()
-                }
-                shards => shards?.into_iter().flatten().collect(),
-            };
+            let mut counts: Vec<_> = self.gather(vhost, call).await?.into_iter().flatten().collect();
             counts.shared_sort_by(|a, b| a.vhost.cmp(&b.vhost));
             Ok(counts)
         })
@@ -242,15 +235,5 @@ impl Caller {
 impl TopicCount {
     fn is_large(&self) -> bool {
         self.subscribers.is_none()
-    }
-}
-
-fn sum(topics: &[Topic]) -> TopicCount {
-    TopicCount {
-        vhost: topics.first().map(|topic| topic.vhost.clone()).unwrap_or_default(),
-        topics: topics.len() as u64,
-        events: topics.iter().map(|topic| topic.events).sum(),
-        subscribers: Some(topics.iter().map(|topic| u64::from(topic.subscribers)).sum()),
-        is_incomplete: false,
     }
 }

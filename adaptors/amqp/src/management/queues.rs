@@ -177,10 +177,7 @@ pub(super) fn parse_queue(
 }
 
 fn queue_row(call: &Call, queue: &Queue) -> Value {
-    let properties = queue.properties();
-    let kind = if properties.is_quorum() { QueueType::Quorum } else { QueueType::Classic };
-    // A node of release 0.1.1 does not report the declared arguments.
-    let reported = Some(queue.declared_arguments.clone()).filter(|arguments| !arguments.is_empty());
+    let kind = if queue.properties().is_quorum() { QueueType::Quorum } else { QueueType::Classic };
     let mut row = json!({
         "name": queue.name,
         "vhost": queue.vhost,
@@ -188,7 +185,7 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
         "durable": queue.durable,
         "auto_delete": queue.auto_delete,
         "exclusive": queue.exclusive,
-        "arguments": reported.unwrap_or_else(|| properties.declared_arguments()),
+        "arguments": queue.declared_arguments,
         "node": queue.node,
         "state": "running",
         "consumers": queue.consumers,

@@ -69,7 +69,7 @@ pub(super) async fn overview(call: Call) -> ApiResult {
     call.object(overview)
 }
 
-/// Sums up the counters of the shards that answer. One of release 0.1.1 does not.
+/// Sums up the counters of the shards that answer.
 async fn churn(management: &Management) -> Map<String, Value> {
     const NAMES: [&str; 7] = [
         "connection_created",

@@ -70,7 +70,7 @@ pub(crate) enum Record {
     Ack { queue: QueueId, seqs: SeqSet },
     /// Increments the attempt count of requeued messages.
     Return { queue: QueueId, seqs: SeqSet },
-    /// Marks a message as a dead letter that waits for its target. Release 0.1.1 skips this record.
+    /// Marks a message as a dead letter that waits for its target.
     Park { queue: QueueId, seq: Seq, reason: DeathReason },
     /// Records that messages up to and including `upto` may have been delivered.
     Delivered { queue: QueueId, upto: Seq },

@@ -3,7 +3,7 @@
 //! A *backlog* is the internal queue that collects the events of a route from a topic. A definition is
 //! written before its backlog is created and deleted after it, so a crash leaves no orphan.
 //!
-//! Relays have a namespace of their own, which release 0.1.1 does not read.
+//! Relays have a namespace of their own.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 //! is a criterion, null equals only null, values are compared as JSON, and a binding without criteria matches
 //! everything. In a topic exchange, the empty key has one empty word.
 //!
-//! The criteria are ordinary arguments too. Release 0.1.1 ignores `x-literal-match`, and routes by those.
+//! The criteria are ordinary arguments too.
 
 use serde_json::{Map, Value};
 

@@ -2,7 +2,6 @@
 //!
 //! A key ends early when its *owner* is deleted: the topic that stored the message, or else the oldest of its
 //! queues. In a snapshot, a `Dedup` record with [`OWNER_KEY`] names the owner of the entries after it.
-//! Version 0.1.1 reads that record as an expired entry.
 
 use std::hash::BuildHasher as _;
 

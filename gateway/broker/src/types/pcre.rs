@@ -38,7 +38,7 @@ const POSIX_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",
     "upper", "word", "xdigit",
 ];
-/// The escapes of `regex_lite` that PCRE reads differently. Release 0.1.1 also understands their replacements.
+/// The escapes of `regex_lite` that PCRE reads differently.
 const LITE_ESCAPES: [(&str, &str); 7] = [
     (r"\<", r"\b(?=\w)"),
     (r"\>", r"\b(?<=\w)"),

@@ -7,7 +7,6 @@
 //! shards in order, within 60 s, and with the same unique number as `?set=`.
 
 use std::future::ready;
-use std::ops::Range;
 use std::time::Duration;
 
 use framegate_broker::routes::relay::ack_holds;
@@ -22,30 +21,18 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum RelayAcks {
     Hold(u64),
     Release(u64),
-    /// Does nothing, but fails on a release without relays.
+    /// Does nothing. Release 0.1.2 sends it during a backup.
     Probe,
 }
 
 inventory::submit! { ShardService::of::<RelayAcks>() }
 
 impl RelayAcks {
-    /// Runs the call on every shard, even if one fails, unless it is left to the capture of one of `others`.
-    ///
-    /// An owner of release 0.1.1 neither starts nor ends a hold, so those of the first and last other shards do.
-    pub(super) async fn apply_unless(self, shards: &Shards, others: Range<u16>) -> Result<(), Error> {
-        for shard in others {
-            match shards.call(shard, Self::Probe).await {
-                Err(error) if error.status() == 501 => {}
-                outcome => return outcome,
-            }
-        }
+    /// Runs the call on every shard, even if one fails.
+    pub(super) async fn apply(self, shards: &Shards) -> Result<(), Error> {
         let mut result = Ok(());
         for shard in 0..shards.count() {
-            match shards.call(shard, self).await {
-                // A release without this service runs no relays.
-                Err(error) if error.status() == 501 => {}
-                outcome => result = result.and(outcome),
-            }
+            result = result.and(shards.call(shard, self).await);
         }
         result
     }

@@ -76,8 +76,8 @@ async fn serve(
     let set =
         set.map_err(|_| Error::new(400, "invalid", "invalid set: expected an unsigned integer".to_owned()))?;
     let set = set.filter(|_| shards > 1);
-    if let Some(id) = set {
-        RelayAcks::Hold(id).apply_unless(management.shards(), 0..shard).await?;
+    if let Some(id) = set.filter(|_| shard == 0) {
+        RelayAcks::Hold(id).apply(management.shards()).await?;
     }
     let writer = match timeout(START_TIMEOUT, SectionWriter::start(management.broker(), shard, shards)).await
     {
@@ -92,8 +92,8 @@ async fn serve(
             )));
         }
     };
-    if let Some(id) = set {
-        RelayAcks::Release(id).apply_unless(management.shards(), shard + 1..shards).await?;
+    if let Some(id) = set.filter(|_| shard + 1 == shards) {
+        RelayAcks::Release(id).apply(management.shards()).await?;
     }
     caller.audit("back up", None, &format!("shard {shard}"));
 

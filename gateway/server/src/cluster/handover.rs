@@ -166,11 +166,10 @@ pub(crate) async fn hand_over(node: &Node, index: u16, successor: &str) -> Resul
                 .map_err(|error| HandoverError::Unavailable(format!("the owner did not answer: {error}")))?
         }
     };
-    // An owner of release 0.1.1 rejects its own name, but never gives a shard away by itself.
+    answer.map_err(HandoverError::Rejected)?;
     if current_owner == successor {
         return Ok(current_epoch);
     }
-    answer.map_err(HandoverError::Rejected)?;
     match ready_owner(node, index, Epoch(current_epoch.0 + 1)).await? {
         (owner, epoch) if owner == successor => Ok(epoch),
         (owner, _) => Err(HandoverError::Rejected(format!(

@@ -58,7 +58,7 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
     };
     // Before the reply, because the standby may then report at once that the client has left.
     let signals = match (&preamble.purpose, preamble.id) {
-        (Purpose::Client(Client { standby: Some(standby), has_stalled, .. }), Some(link)) => {
+        (Purpose::Client(Client { standby, has_stalled, .. }), Some(link)) => {
             if *has_stalled {
                 shard.standbys().client_links.record_stall(standby);
             }
@@ -163,14 +163,14 @@ async fn serve_until(
             server.with_stopping(stopping).serve(stream, client.address, client.certified, handshake).await;
         }
         Some(Service::Http(routes)) => {
-            let (router, to_link) = (routes.router().clone(), to_link_response(&client));
+            let router = routes.router().clone();
             let service = tower::service_fn(move |request: Request| {
                 // A standby sends the next HTTP/1 request only after it has forwarded the previous response.
                 if let Some(leases) = leases.as_ref().filter(|_| request.version() != Version::HTTP_2) {
                     leases.clear();
                 }
                 let response = LinkLeases::scope(leases.clone(), router.clone().oneshot(request));
-                with_client_stopping(stopping.clone(), response).map_ok(to_link)
+                with_client_stopping(stopping.clone(), response).map_ok(to_link_response)
             });
             // The connection stays open for the requests that a stopping standby still forwards.
             let routes = routes.with_router(Router::new().fallback_service(service));

@@ -13,7 +13,6 @@ use super::placement::PlacementGuard;
 use super::{FAILOVER_INTERVAL, POLLS_PER_LEASE};
 use crate::link::{LinkError, Purpose};
 use crate::node::{LinkStatus, Location, Node, RemoteShard};
-use crate::rolling::is_previous_release;
 use crate::shutdown::blocking;
 
 /// A short lease must still leave enough time for a TLS handshake.
@@ -203,11 +202,6 @@ async fn monitor(node: &Node, remote: &RemoteShard) -> Infallible {
 async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infallible, LinkError> {
     let links =
         node.links.as_ref().ok_or_else(|| LinkError::Refused("listeners.cluster is off".to_owned()))?;
-    let is_older = is_previous_release(&remote.owner);
-    // Such an owner would take the edge for a standby, and could not send it the users.
-    if node.config.cluster.edge && is_older {
-        return Err(LinkError::Refused("it runs release 0.1.1, which cannot serve edge gateways".to_owned()));
-    }
     let (lease, purpose) =
         (remote.owner.lease, Purpose::Heartbeat { standby: node.name.clone(), is_stopping: false });
     let open = links.open(remote.index, &remote.owner, &purpose);
@@ -216,9 +210,6 @@ async fn receive_heartbeats(node: &Node, remote: &RemoteShard) -> Result<Infalli
         let heartbeat = timeout(lease, link.io.read_u8()).await??;
         node.shards.set_status(remote.index, LinkStatus::Up { holds_lease: heartbeat == 1 });
         let mut echo = links.ended().take_report(remote.index);
-        if is_older {
-            echo.clear();
-        }
         echo.push(heartbeat);
         link.io.write_all(&echo).await?;
         link.io.flush().await?;

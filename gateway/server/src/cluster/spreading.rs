@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::link::{HANDSHAKE_TIMEOUT, LinkError, Purpose, read_json};
 use crate::node::{LocalShard, Location, Node, RemoteShard};
-use crate::rolling::{check_takeover, is_previous_release};
+use crate::rolling::check_takeover;
 use crate::shutdown::until_signalled;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -147,10 +147,8 @@ impl View {
 /// `None` if the node should ask again soon.
 async fn take_shard(node: &Node, view: &View) -> Option<Vec<(u16, String)>> {
     let mut refusals = Vec::new();
-    let has_old_owner = view.remote.iter().any(|shard| is_previous_release(&shard.owner));
     for shard in view.candidates() {
         let answer = match check_takeover(&node.config, shard.index, &shard.owner) {
-            _ if has_old_owner => Answer::Declined("an owner runs release 0.1.1".to_owned()),
             Err(reason) => Answer::Declined(reason),
             Ok(()) if node.shards.is_leaving() => Answer::Later,
             Ok(()) => match request(node, shard, view.owned).await {

@@ -40,16 +40,12 @@ const ATTEMPTS_MAX: usize = 3;
 /// Carries [`AcksOnWrite`] over a link.
 const ACKS_ON_WRITE: &str = "framegate-acks-on-write";
 
-/// Returns the function that prepares the owner's responses for the link of `client`.
-pub(crate) fn to_link_response(client: &Client) -> impl Fn(Response) -> Response + Copy + use<> {
-    // A gateway of release 0.1.1, which does not name itself, would pass the header on to its client.
-    let removes_header = client.standby.is_some();
-    move |mut response: Response| {
-        if removes_header && response.extensions().get::<AcksOnWrite>().is_some() {
-            response.headers_mut().insert(ACKS_ON_WRITE, HeaderValue::from_static("1"));
-        }
-        response
+/// Prepares a response of the owner for a link.
+pub(crate) fn to_link_response(mut response: Response) -> Response {
+    if response.extensions().get::<AcksOnWrite>().is_some() {
+        response.headers_mut().insert(ACKS_ON_WRITE, HeaderValue::from_static("1"));
     }
+    response
 }
 
 /// Returns whether the request is a poll with automatic acks, or the `get` of a management API. The owner stores
@@ -160,7 +156,7 @@ impl Forwarder {
                     address: self.peer,
                     certified: None,
                     logins: 0,
-                    standby: Some(node.name.clone()),
+                    standby: node.name.clone(),
                     has_stalled: false,
                     arrival: None,
                 };
@@ -341,25 +337,5 @@ impl AsyncWrite for LinkIo {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.link.io).poll_shutdown(context).map(|result| ignore_close(result, ()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_a_gateway_that_removes_the_internal_header_gets_it() {
-        let released = json!({"listener": "http", "address": "127.0.0.1:1", "certified": null, "logins": 0});
-        let released: Client = serde_json::from_value(released).unwrap();
-        let current = Client { standby: Some("g1".to_owned()), ..released.clone() };
-        let has_header = [released, current].map(|client| {
-            let mut response = Response::new(Body::empty());
-            response.extensions_mut().insert(AcksOnWrite);
-            to_link_response(&client)(response).headers().contains_key(ACKS_ON_WRITE)
-        });
-        assert_eq!(has_header, [false, true]);
     }
 }

@@ -10,7 +10,7 @@ use super::Purpose;
 use crate::node::{Location, Node, RemoteShard};
 use crate::shutdown::signalled;
 
-/// The owner's answer to the notice. Release 0.1.1 takes the notice for a heartbeat link, and sends 0 or 1.
+/// The owner's answer to the notice.
 pub(crate) const DEPARTURE_ACCEPTED: u8 = 2;
 /// How long a stopping standby waits for that answer.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);

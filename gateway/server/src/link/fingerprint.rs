@@ -13,8 +13,6 @@ use crate::config::Config;
 use crate::listeners::{CLUSTER, ListenerPlan};
 use crate::rolling::{Retention, describe_engine};
 
-/// How many replaced digests a node remembers per setting.
-const EARLIER_MAX: usize = 16;
 /// The settings that cannot change one node at a time.
 const FIXED: [&str; 4] = ["shards", "placement", "engines", "auth.allow_anonymous"];
 
@@ -22,11 +20,10 @@ const FIXED: [&str; 4] = ["shards", "placement", "engines", "auth.allow_anonymou
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Fingerprint {
     current: BTreeMap<String, u64>,
-    /// The digests that reloads have replaced, oldest first. They keep a node linked to one of release 0.1.1
-    /// while both reload, one after the other.
+    /// Unused, and sent empty. Release 0.1.2 refuses a fingerprint without this member.
+    #[serde(default)]
     earlier: BTreeMap<String, Vec<u64>>,
-    /// `None` from release 0.1.1, whose nodes must have equal settings.
-    details: Option<Details>,
+    details: Details,
 }
 
 /// What decides whether nodes with different settings can work together.
@@ -48,7 +45,6 @@ struct Details {
     /// Whether the file has a user, a token or JWT settings.
     has_logins: bool,
     /// An edge never owns a shard, so its routes and retention never apply.
-    #[serde(default)]
     is_edge: bool,
 }
 
@@ -113,45 +109,35 @@ impl Fingerprint {
             has_logins: false,
             is_edge: config.cluster.edge,
         };
-        Self { current: insert_all(current), earlier: BTreeMap::new(), details: Some(details) }
-            .with_auth(key, auth)
+        Self { current: insert_all(current), earlier: BTreeMap::new(), details }.with_auth(key, auth)
     }
 
     /// Sets the digests of the settings that can be reloaded.
     pub(super) fn with_auth(mut self, key: &hmac::Key, auth: &AuthDigests) -> Self {
         for (name, value) in auth {
-            let new = digest(key, vec![json!(value)]);
-            if let Some(old) = self.current.insert((*name).to_owned(), new).filter(|old| *old != new) {
-                let earlier = self.earlier.entry((*name).to_owned()).or_default();
-                earlier.push(old);
-                earlier.drain(..earlier.len().saturating_sub(EARLIER_MAX));
-            }
+            self.current.insert((*name).to_owned(), digest(key, vec![json!(value)]));
         }
-        if let Some(details) = &mut self.details {
-            details.revision += 1;
-            // A running node goes on requiring a login after its last credential is removed.
-            details.has_logins |= defines_logins(auth);
-        }
+        self.details.revision += 1;
+        // A running node goes on requiring a login after its last credential is removed.
+        self.details.has_logins |= defines_logins(auth);
         self
     }
 
     pub(super) fn has_joined(&self) -> bool {
-        self.details.as_ref().is_some_and(|details| details.has_joined)
+        self.details.has_joined
     }
 
     pub(super) fn is_edge(&self) -> bool {
-        self.details.as_ref().is_some_and(|details| details.is_edge)
+        self.details.is_edge
     }
 
     pub(super) fn mark_joined(&mut self) {
-        if let Some(details) = &mut self.details {
-            details.has_joined = true;
-        }
+        self.details.has_joined = true;
     }
 
     /// Returns whether this is the fingerprint of the same node as `other`, after a reload.
     pub(super) fn replaces(&self, other: &Self) -> bool {
-        self.details_with(other).is_some_and(|(new, old)| new.node == old.node && new.revision > old.revision)
+        self.details.node == other.details.node && self.details.revision > other.details.revision
     }
 
     pub(super) fn has_routes_of(&self, other: &Self) -> bool {
@@ -163,7 +149,8 @@ impl Fingerprint {
         let mut keys: Vec<String> = self.differing_digests(other).map(str::to_owned).collect();
         if other.is_edge() {
             keys.retain(|key| key != "routes");
-        } else if let Some((ours, theirs)) = self.details_with(other) {
+        } else {
+            let (ours, theirs) = (&self.details, &other.details);
             keys.extend(ours.retention.differences(&theirs.retention).map(|(key, ..)| key.to_owned()));
         }
         keys
@@ -171,22 +158,17 @@ impl Fingerprint {
 
     /// Fails if `standby` would remove data that this node keeps.
     pub(super) fn check_retention_of(&self, standby: &Self) -> Result<(), String> {
-        match self.details_with(standby) {
-            Some((ours, theirs)) if !theirs.allows_lower_retention && !theirs.is_edge => {
-                theirs.retention.check_covers(&ours.retention)
-            }
-            _ => Ok(()),
+        if standby.details.allows_lower_retention || standby.is_edge() {
+            return Ok(());
         }
+        standby.details.retention.check_covers(&self.details.retention)
     }
 
     /// Fails with the reason if this node, as an owner, must refuse the links of `standby`.
     pub(super) fn admit(&self, standby: &Self) -> Result<(), String> {
         let differ_in = |keys: &[&str]| format!("the nodes' configurations differ in {}", keys.join(", "));
-        let mut keys: Vec<&str> = self.differing_digests(standby).collect();
-        let Some((ours, theirs)) = self.details_with(standby) else {
-            keys.retain(|key| !self.has_had_digest_of(standby, key) && !standby.has_had_digest_of(self, key));
-            return if keys.is_empty() { Ok(()) } else { Err(differ_in(&keys)) };
-        };
+        let keys: Vec<&str> = self.differing_digests(standby).collect();
+        let (ours, theirs) = (&self.details, &standby.details);
         let mut fixed: Vec<String> =
             FIXED.into_iter().filter(|key| keys.contains(key)).map(str::to_owned).collect();
         // The owner would serve a forwarded client with another protocol, vhost or proof of identity.
@@ -200,16 +182,8 @@ impl Fingerprint {
         if theirs.has_joined { Ok(()) } else { self.check_retention_of(standby) }
     }
 
-    fn details_with<'a>(&'a self, other: &'a Self) -> Option<(&'a Details, &'a Details)> {
-        self.details.as_ref().zip(other.details.as_ref())
-    }
-
     fn differing_digests<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
         differing(&self.current, &other.current)
-    }
-
-    fn has_had_digest_of(&self, other: &Self, key: &str) -> bool {
-        self.earlier.get(key).zip(other.current.get(key)).is_some_and(|(ours, theirs)| ours.contains(theirs))
     }
 }
 

@@ -59,8 +59,7 @@ pub(crate) struct Preamble {
     /// The epoch in which the sender believes the receiver to own the shard.
     pub(crate) epoch: u64,
     pub(crate) purpose: Purpose,
-    /// The random id of a client's link. Release 0.1.1 sends none.
-    #[serde(default)]
+    /// The random id of a client's link.
     pub(crate) id: Option<NonZeroU64>,
     fingerprint: Fingerprint,
 }
@@ -83,7 +82,6 @@ pub(crate) enum Purpose {
         standby: String,
         /// The link only announces that the standby is stopping, and carries one byte:
         /// [`DEPARTURE_ACCEPTED`].
-        #[serde(default)]
         is_stopping: bool,
     },
     /// One frame with the owner's answer to a handover request.
@@ -91,7 +89,7 @@ pub(crate) enum Purpose {
     /// No data. The owner emits the failed-login event for a client that was never forwarded to it.
     FailedLogin(FailedLogin),
     /// One request to a management service and its outcome; see [`call`]. The services of mirrors then go on
-    /// with a [`channel`]. They are calls, because an owner that lacks one refuses it without a warning.
+    /// with a [`channel`].
     Call { service: String },
     /// Like `Call`, but any number of requests, one after the other.
     Calls { service: String },
@@ -110,14 +108,12 @@ pub(crate) struct Client {
     pub(crate) certified: Option<String>,
     /// The number of logins in the input to replay.
     pub(crate) logins: u32,
-    /// The name of the forwarding node. Release 0.1.1 sends none.
-    #[serde(default)]
-    pub(crate) standby: Option<String>,
+    /// The name of the forwarding node.
+    pub(crate) standby: String,
     /// Whether the forwarding node has just stalled or waited for an owner. It is set when the link is opened.
-    #[serde(default)]
     pub(crate) has_stalled: bool,
-    /// When the client reached the forwarding node. Release 0.1.1 sends none.
-    #[serde(default, with = "arrival")]
+    /// When the client reached the forwarding node.
+    #[serde(with = "arrival")]
     pub(crate) arrival: Option<Arrival>,
 }
 

@@ -80,7 +80,7 @@ impl StreamDispatcher {
             address: peer,
             certified: certificate_name.clone(),
             logins: handshake.logins,
-            standby: Some(node.name.clone()),
+            standby: node.name.clone(),
             has_stalled: false,
             arrival: stream.arrival(),
         });

@@ -1,7 +1,7 @@
 //! Mirrors, with which a gateway serves the subscribers of a shard that another gateway owns.
 //!
-//! A mirror starts with its first client and outlives the shard's owners. It ends when the node stops, when it has
-//! been unable to serve its clients for as long as a new client would wait, or when an owner cannot feed it.
+//! A mirror starts with its first client and outlives the shard's owners. It ends when the node stops, or when it has
+//! been unable to serve its clients for as long as a new client would wait.
 //!
 //! Presence, connection lists, limits and closing cover all gateways, except just after a takeover or a broken link.
 //! Clients that were already admitted then stay, so a connection limit can be exceeded until they leave.
@@ -41,8 +41,6 @@ struct State {
     mirror: Option<Arc<MirrorShard>>,
     /// Whether the mirror has its channels to an owner.
     is_linked: bool,
-    /// The epoch of an owner that cannot feed a mirror. Its clients are forwarded instead.
-    refused_epoch: Option<u64>,
 }
 
 impl Mirrors {

@@ -40,11 +40,10 @@ async fn wait_for_mirror(node: &Arc<Node>, index: u16) -> Result<Option<Arc<Mirr
     let (mut locations, mut states) = (node.shards.watch(index), node.mirrors.slot(index).state.subscribe());
     loop {
         let location = locations.borrow_and_update().clone();
-        let State { mirror, is_linked, refused_epoch } = states.borrow_and_update().clone();
+        let State { mirror, is_linked } = states.borrow_and_update().clone();
         match (&location, mirror) {
             (Location::Local(shard), _) if !shard.is_draining() => return Ok(None),
             (Location::Remote(_, LinkStatus::Refused(_)), _) => return Ok(None),
-            (Location::Remote(..), _) if refused_epoch == Some(location.epoch().0) => return Ok(None),
             (Location::Remote(..), Some(mirror)) if is_linked => {
                 // A change of users waits only for the owners of shards, so this node may not know of it yet.
                 while !node.update_directory(node.owner_timeout()).await {}

@@ -23,33 +23,25 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the clients of an ended mirror may take to close, unless the node is stopping.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why channels could not be opened.
-enum Failure {
-    /// The owner of this epoch does not know them.
-    Unsupported(u64),
-    Interrupted,
-}
-
 /// Runs until the mirror has ended.
 pub(super) async fn run(node: Arc<Node>, mirror: Arc<MirrorShard>) {
     let (index, mut stopping) = (mirror.index(), node.stopping.clone());
     let mut linked = Box::pin(stay_linked(&node, &mirror));
-    let refused_epoch = tokio::select! {
-        epoch = &mut linked => Some(epoch),
+    tokio::select! {
+        never = &mut linked => match never {},
         () = wait_for_outage(&node, &mirror) => {
             tracing::warn!(shard = index, "closing this node's subscribers: the owner or the users are unavailable");
-            None
         }
         never = mirror.follow_directory() => match never {},
         () = signalled(&mut stopping) => {
             mirror.mirror().set_node_stopping();
             // The channels stay up for the replies to the clients' last requests.
             mirror.drain();
-            until_signalled(&mut node.abort.clone(), &mut linked).await
+            until_signalled(&mut node.abort.clone(), &mut linked).await;
         }
-    };
+    }
     drop(linked);
-    node.mirrors.slot(index).state.send_replace(State { refused_epoch, ..State::default() });
+    node.mirrors.slot(index).state.send_replace(State::default());
     mirror.drain();
     if !*stopping.borrow() {
         sleep(CLOSE_TIMEOUT).await;
@@ -69,27 +61,17 @@ async fn wait_for_outage(node: &Node, mirror: &MirrorShard) {
     }
 }
 
-/// Runs the channels with one owner after another. Returns the epoch of the first that does not support them.
-async fn stay_linked(node: &Node, mirror: &MirrorShard) -> u64 {
+/// Runs the channels with one owner after another.
+async fn stay_linked(node: &Node, mirror: &MirrorShard) -> Infallible {
     let state = &node.mirrors.slot(mirror.index()).state;
     loop {
-        match open_all(node, mirror).await {
-            Ok(channels) => {
-                state.send_modify(|state| state.is_linked = true);
-                tokio::select! {
-                    _ = select_all(channels) => {}
-                    () = wait_for_silence(node, mirror.index()) => {}
-                }
-                state.send_modify(|state| state.is_linked = false);
+        if let Some(channels) = open_all(node, mirror).await {
+            state.send_modify(|state| state.is_linked = true);
+            tokio::select! {
+                _ = select_all(channels) => {}
+                () = wait_for_silence(node, mirror.index()) => {}
             }
-            Err(Failure::Unsupported(epoch)) => {
-                tracing::info!(
-                    shard = mirror.index(),
-                    "the owner cannot feed this node; forwarding subscribers"
-                );
-                return epoch;
-            }
-            Err(Failure::Interrupted) => {}
+            state.send_modify(|state| state.is_linked = false);
         }
         sleep(RETRY_DELAY).await;
     }
@@ -109,31 +91,26 @@ async fn wait_for_silence(node: &Node, index: u16) {
 }
 
 /// Opens one channel of each kind. Each future runs until its channel ends.
-async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Result<Vec<BoxFuture<'a, ()>>, Failure> {
+async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Option<Vec<BoxFuture<'a, ()>>> {
     let mut opened = Vec::new();
     for &kind in Kind::ALL {
         let purpose = Purpose::Call { service: kind.service().to_owned() };
-        let upstream = connect(node, mirror.index(), &purpose).await.map_err(|_| Failure::Interrupted)?;
+        let upstream = connect(node, mirror.index(), &purpose).await.ok()?;
         let (near, far) = Channel::pair();
         let far_end = match upstream {
             Upstream::Local(shard) => {
                 async move { channels::serve(kind, node, &shard, &node.name, far).await }.boxed()
             }
             Upstream::Remote(link, mut replaced) => {
-                let (epoch, mut io) = (node.shards.get(mirror.index()).epoch().0, link.io);
+                let mut io = link.io;
                 let request = Box::pin(timeout(HANDSHAKE_TIMEOUT, call::send(&mut io, node.name.as_bytes())));
-                match until_signalled(&mut replaced, request).await {
-                    Some(Ok(Ok(Ok(reply)))) => {
-                        if let Some(time) = reply.first_chunk::<8>() {
-                            mirror.mirror().set_owner_time(u64::from_be_bytes(*time));
-                        }
-                        carry_until(io, far, replaced).boxed()
-                    }
-                    Some(Ok(Ok(Err(error)))) if error.status() != 503 && !*replaced.borrow() => {
-                        return Err(Failure::Unsupported(epoch));
-                    }
-                    _ => return Err(Failure::Interrupted),
+                let Some(Ok(Ok(Ok(reply)))) = until_signalled(&mut replaced, request).await else {
+                    return None;
+                };
+                if let Some(time) = reply.first_chunk::<8>() {
+                    mirror.mirror().set_owner_time(u64::from_be_bytes(*time));
                 }
+                carry_until(io, far, replaced).boxed()
             }
         };
         let near_end = channels::run(kind, node, mirror, near);
@@ -149,7 +126,7 @@ async fn open_all<'a>(node: &'a Node, mirror: &'a MirrorShard) -> Result<Vec<Box
             .boxed(),
         );
     }
-    Ok(opened)
+    Some(opened)
 }
 
 async fn carry_until(io: impl Io, channel: Channel, mut replaced: watch::Receiver<bool>) {

@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout};
 
 use super::{Location, Node};
 use crate::config::Backend;
-use crate::rolling::is_previous_release;
 use crate::shutdown::signalled;
 
 /// The age at which a directory is stale. It outlasts a usual NATS election.
@@ -88,14 +87,8 @@ impl Node {
         if !self.is_clustered() || self.poll_identity.as_of().is_some_and(is_fresh) {
             return Ok(());
         }
-        let cause = match self.shards.get(0) {
-            Location::Remote(shard, _) if self.config.cluster.edge && is_previous_release(&shard.owner) => {
-                ", whose owner runs release 0.1.1; upgrade the other gateways before adding an edge"
-            }
-            _ => "",
-        };
         Err(format!(
-            "the users and vhosts of node {} are stale: it has not caught up with shard 0 for {} s{cause}",
+            "the users and vhosts of node {} are stale: it has not caught up with shard 0 for {} s",
             self.name,
             DIRECTORY_AGE_MAX.as_secs()
         ))

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::retention::Retention;
 pub(crate) use self::routes::{release_routes, start_routes};
 pub(crate) use self::succession::{
-    ClaimSettings, Succession, check_successor, check_takeover, describe_engine, is_previous_release,
+    ClaimSettings, Succession, check_successor, check_takeover, describe_engine,
 };
 use crate::node::Node;
 

@@ -54,11 +54,6 @@ pub(crate) fn describe_engine(config: &Config, name: &str, engine: &EngineSectio
     json!([name, engine.kind, engine.vhost, topics, engine.codec(config), reading])
 }
 
-/// Returns whether a node of release 0.1.1, which stores no settings, wrote the claim.
-pub(crate) fn is_previous_release(owner: &Owner) -> bool {
-    !owner.node.is_empty() && owner.settings.is_empty()
-}
-
 /// Fails with the reason if a node with `config` would lose data that `previous` has kept.
 pub(crate) fn check_takeover(config: &Config, shard: u16, previous: &Owner) -> Result<(), String> {
     // The claims of release 0.1.1 have no settings.

@@ -28,7 +28,7 @@ const PATTERNS: [&str; 5] = ["/pattern", "/value/pattern", "/configure", "/write
 const DELIVERY_LIMITS: [&str; 3] =
     ["/arguments/x-delivery-limit", "/definition/delivery-limit", "/value/definition/delivery-limit"];
 
-/// Rewrites the patterns and delivery limits of an entry to equivalents that release 0.1.1 can load too, and
+/// Rewrites the patterns and delivery limits of an entry to equivalents that the broker accepts, and
 /// undoes [`export_policy`].
 pub(super) fn normalize(original: &Value) -> Cow<'_, Value> {
     let mut entry = Cow::Borrowed(original);

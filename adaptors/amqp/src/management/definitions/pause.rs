@@ -24,11 +24,7 @@ impl RelayPause {
     pub(super) async fn start(shards: &Shards, paused: Vec<u16>) -> Result<Self, Error> {
         let pause = Self { id: RandomState::new().hash_one(0), shards: shards.clone(), paused };
         for shard in &pause.paused {
-            match shards.call(*shard, RelayConnects::Hold(pause.id)).await {
-                // A release without this service serves no relays.
-                Err(error) if error.status() == 501 => {}
-                result => result?,
-            }
+            shards.call(*shard, RelayConnects::Hold(pause.id)).await?;
         }
         Ok(pause)
     }

@@ -23,11 +23,10 @@ pub const BACKTRACKING_POLICIES_MAX: usize = 16;
 pub const DEFINITION_BYTES_MAX: usize = 16 * 1024;
 /// The length at which a value is cut in an error message.
 const QUOTED_CHARS_MAX: usize = 80;
-/// The member that marks a stored policy as [strict](Policy::strict). Release 0.1.1 ignores it.
+/// The member that marks a stored policy as [strict](Policy::strict).
 const STRICT: &str = "strict";
 const DELIVERY_LIMIT: &str = "delivery-limit";
-/// Release 0.1.1 refuses to load a delivery limit above 65,534. A stored policy has such a limit in this member,
-/// and -1, which has the same effect, in its definition.
+/// The member in which release 0.1.2 stored a delivery limit above 65,534, with -1 in the definition.
 const LARGE_DELIVERY_LIMIT: &str = "large-delivery-limit";
 
 /// The two sets of policies in a vhost. One policy of each kind can apply to an object.
@@ -221,10 +220,6 @@ impl Policy {
         if self.is_strict {
             stored[STRICT] = true.into();
         }
-        if let Some(limit) = self.unreachable_delivery_limit() {
-            stored[LARGE_DELIVERY_LIMIT] = limit.into();
-            stored["definition"][DELIVERY_LIMIT] = (-1).into();
-        }
         stored
     }
 
@@ -362,13 +357,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_delivery_limit_is_stored_so_that_release_0_1_1_can_load_it() {
+    fn a_large_delivery_limit_loads_from_both_stored_forms() {
         let entry = json!({"pattern": "", "definition": {"delivery-limit": 100_000}});
         let stored = Policy::from_json(PolicyKind::Regular, "p", &entry).unwrap().to_stored();
-        assert_eq!(stored["definition"], json!({"delivery-limit": -1}));
-        let loaded = Policy::from_stored(PolicyKind::Regular, "p", &stored).unwrap();
-        assert_eq!(loaded.to_json()["definition"], entry["definition"]);
-        assert_eq!(loaded.ignored_keys(), ["delivery-limit"]);
+        let released =
+            json!({"pattern": "", "definition": {"delivery-limit": -1}, "large-delivery-limit": 100_000});
+        for stored in [stored, released] {
+            let loaded = Policy::from_stored(PolicyKind::Regular, "p", &stored).unwrap();
+            assert_eq!(loaded.to_json()["definition"], entry["definition"]);
+            assert_eq!(loaded.ignored_keys(), ["delivery-limit"]);
+        }
     }
 
     #[test]

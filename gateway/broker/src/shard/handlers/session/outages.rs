@@ -1,6 +1,6 @@
 //! Logs the length of outages, so that the next start does not count them towards an expiry or a will delay.
 //!
-//! Each vhost with sessions has one total, which moves with its data and which release 0.1.1 keeps. An offline
+//! Each vhost with sessions has one total, which moves with its data. An offline
 //! session stores the total at which it began to wait, so an outage rewrites no session.
 
 use super::super::{Shard, kv};
