@@ -9,6 +9,10 @@ pub(crate) enum Exit {
     Success,
     /// A client command failed, or connections were aborted at the end of the grace period.
     Failed,
+    /// The server answered a client command with this HTTP error status. The code is that of `Failed`.
+    Refused {
+        status: u16,
+    },
     /// An invalid flag, configuration, address or data directory.
     Usage,
     /// Storage failed. Unconfirmed messages may be lost.
@@ -21,7 +25,7 @@ impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         Self::from(match exit {
             Exit::Success => 0,
-            Exit::Failed => 1,
+            Exit::Failed | Exit::Refused { .. } => 1,
             Exit::Usage => 2,
             Exit::Storage | Exit::Unavailable => 70,
         })

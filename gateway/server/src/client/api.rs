@@ -16,7 +16,7 @@ use ureq::{Agent, Body, Proxy, RequestBuilder};
 use super::output::{escape, print_warnings};
 use super::target::{DEFAULT_URL, Target, VhostTarget, selected_vhost};
 use super::tls;
-use crate::exit::FatalError;
+use crate::exit::{Exit, FatalError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -197,7 +197,8 @@ impl Api {
             _ => "",
         };
         let reason = detail.unwrap_or_else(|| status.canonical_reason().unwrap_or("refused").to_lowercase());
-        FatalError::failed(format!("{} answered {}: {reason}{hint}", self.display_url, status.as_u16()))
+        let message = format!("{} answered {}: {reason}{hint}", self.display_url, status.as_u16());
+        FatalError { exit: Exit::Refused { status: status.as_u16() }, message }
     }
 }
 

@@ -363,7 +363,10 @@ fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
         let mut is_hopeless = false;
         for queue in queues.iter_mut().filter(|queue| queue.result.is_none()).take(PARALLEL_MAX) {
             let moved = queue.moved;
-            let error = queue.poll(&admin.in_vhost(&queue.vhost), url).err().map(|error| error.message);
+            let error = queue.poll(&admin.in_vhost(&queue.vhost), url).err();
+            let is_refused =
+                matches!(error, Some(FatalError { exit: Exit::Refused { status: 400..500 }, .. }));
+            let error = error.map(|error| error.message);
             if queue.moved > moved || queue.result.is_some() {
                 (queue.stalled_since, queue.has_warned) = (None, false);
                 continue;
@@ -376,9 +379,9 @@ fn move_queues(admin: &Admin, url: &str, queues: &mut [Queue]) {
             let error = error.unwrap_or_else(|| "no message has arrived for two minutes".to_owned());
             // Waiting cannot help if the route was refused, the queue or the permission is missing, or another
             // consumer is the active one.
-            let is_final =
-                ["answered 4", "ACCESS_REFUSED", "NOT_ALLOWED"].iter().any(|sign| error.contains(sign))
-                    || (queue.has_single_active_consumer && error.contains("withholds its messages"));
+            let is_final = is_refused
+                || ["ACCESS_REFUSED", "NOT_ALLOWED"].iter().any(|sign| error.contains(sign))
+                || (queue.has_single_active_consumer && error.contains("withholds its messages"));
             let is_overdue = queue.stalled_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE;
             if is_final || is_overdue {
                 is_hopeless |= is_overdue && !queue.is_started;
@@ -500,10 +503,10 @@ impl Queue {
                         (self.is_started, self.counted) = (true, forwarded);
                         return Ok(route);
                     }
-                    Err(error) if !error.message.contains("answered 409") => return Err(error),
+                    Err(error) if !matches!(error.exit, Exit::Refused { status: 409 }) => return Err(error),
                     Err(error) if pending > 0 && !has_lost_source => {
                         let hint = "it has other settings and is still moving messages";
-                        return Err(FatalError::failed(format!("{}; {hint}", error.message)));
+                        return Err(FatalError { message: format!("{}; {hint}", error.message), ..error });
                     }
                     Err(_) => {}
                 }

@@ -2,6 +2,8 @@
 //!
 //! Any difference counts, because too many settings can lose a dead letter to list the harmful ones.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use framegate_broker::QueueType;
 use framegate_broker::policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
@@ -29,31 +31,31 @@ impl Comparison<'_> {
     /// Refuses each queue that dead-letters or that a shovel reads from, if it or anything that its messages can reach
     /// differs or is unfit. Routing keys are ignored, because those of the messages are unknown.
     ///
-    /// Returns an object that maps each such [`node`] to its fault.
-    pub(super) fn check(&self, queues: &mut [Queue], shovels: &[Shovel]) -> Value {
+    /// Returns the fault of each such [`node`].
+    pub(super) fn check(&self, queues: &mut [Queue], shovels: &[Shovel]) -> BTreeMap<String, String> {
         let mut graph = Graph::default();
         for queues in queues.chunk_by_mut(|a, b| a.vhost == b.vhost) {
             self.add_vhost(&mut graph, queues);
         }
-        let mut shovelled = Value::Null;
+        let mut shovelled = BTreeSet::new();
         for shovel in shovels {
             if let (true, Some(target)) = (shovel.leaves_scope, &shovel.target) {
                 graph.mark(target.clone(), "can be checked only without --vhost");
             }
             if let (Some(source), Some(target)) = (&shovel.source, &shovel.target) {
                 graph.link(source.clone(), target.clone());
-                shovelled[source] = true.into();
+                shovelled.insert(source.clone());
             }
         }
         let blamed = graph.blame();
         for queue in queues {
             let name = node(&queue.vhost, "queue", &queue.name);
-            let messages = match (&queue.dead_letter_target[0], shovelled[&name].is_null()) {
+            let messages = match (&queue.dead_letter_target[0], shovelled.contains(&name)) {
                 (Some(_), _) => "dead letters",
-                (None, false) => "shovelled messages",
-                (None, true) => continue,
+                (None, true) => "shovelled messages",
+                (None, false) => continue,
             };
-            queue.refusal = blamed[name].as_str().map(|fault| {
+            queue.refusal = blamed.get(&name).map(|fault| {
                 format!(
                     "its {messages} depend on {fault}; make both servers equal and repeat or, if the difference \
                      is harmless, move the queue with `framegate routes add --until-empty`"
@@ -83,15 +85,15 @@ impl Comparison<'_> {
         };
         // No export has the built-in exchanges.
         let mut exchanges = vec!["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
-        let mut known = Value::Null;
+        let mut known = BTreeSet::new();
         for binding in self.bindings.iter().filter(is_own) {
-            known[binding_id(binding)] = true.into();
+            known.insert(binding_id(binding));
             let destination = node(text(binding, "destination_type"), text(binding, "destination"));
             graph.link(node("exchange", text(binding, "source")), destination);
         }
         // An import removes no binding, so framegate may route where RabbitMQ no longer does.
         for binding in items(&self.existing["bindings"]) {
-            if binding["vhost"] == vhost && known[binding_id(binding)].is_null() {
+            if binding["vhost"] == vhost && !known.contains(&binding_id(binding)) {
                 let reason = format!("is bound to {:?} only in framegate", text(binding, "destination"));
                 graph.mark(node("exchange", text(binding, "source")), &reason);
             }
@@ -178,38 +180,31 @@ pub(super) fn node(vhost: &str, kind: &str, name: &str) -> String {
 /// The paths that messages can take.
 #[derive(Default)]
 struct Graph {
-    /// An object with the array of each node's sources.
-    sources: Value,
-    /// The nodes that would lose messages.
-    faults: Vec<String>,
-    /// An object with the description of each fault.
-    reasons: Value,
+    /// The nodes from which each node receives messages.
+    sources: BTreeMap<String, Vec<String>>,
+    /// The nodes that would lose messages, each with a description.
+    faults: Vec<(String, String)>,
 }
 
 impl Graph {
     fn link(&mut self, from: String, to: String) {
-        match &mut self.sources[to] {
-            Value::Array(sources) => sources.push(from.into()),
-            empty => *empty = Value::Array(vec![from.into()]),
-        }
+        self.sources.entry(to).or_default().push(from);
     }
 
     fn mark(&mut self, node: String, reason: &str) {
-        if self.reasons[&node].is_null() {
-            self.reasons[&node] = format!("{node}, which {reason}").into();
-            self.faults.push(node);
-        }
+        let description = format!("{node}, which {reason}");
+        self.faults.push((node, description));
     }
 
-    /// Returns an object that maps each node to the description of a fault that it leads to.
-    fn blame(&self) -> Value {
-        let mut blamed = Value::Null;
-        for fault in &self.faults {
-            let mut pending = vec![fault.as_str()];
+    /// Maps each node to the description of the first fault that it leads to.
+    fn blame(&self) -> BTreeMap<String, String> {
+        let mut blamed = BTreeMap::<String, String>::new();
+        for (fault, description) in &self.faults {
+            let mut pending = vec![fault];
             while let Some(node) = pending.pop() {
-                if blamed[node].is_null() {
-                    blamed[node] = self.reasons[fault].clone();
-                    pending.extend(items(&self.sources[node]).iter().filter_map(Value::as_str));
+                if !blamed.contains_key(node) {
+                    blamed.insert(node.clone(), description.clone());
+                    pending.extend(self.sources.get(node).into_iter().flatten());
                 }
             }
         }

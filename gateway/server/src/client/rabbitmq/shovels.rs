@@ -2,6 +2,8 @@
 //!
 //! One that reads from a host takes messages from RabbitMQ's own shovel, so framegate must be ready for them.
 
+use std::collections::BTreeMap;
+
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -66,7 +68,7 @@ impl Shovel {
 
 /// Returns the entries of the shovels that were held back and may start, and warns of each shovel that has a host.
 /// `blamed` maps nodes to their faults, and is `None` before the cutover.
-pub(super) fn select(shovels: &[Shovel], blamed: Option<&Value>) -> Vec<Value> {
+pub(super) fn select(shovels: &[Shovel], blamed: Option<&BTreeMap<String, String>>) -> Vec<Value> {
     let mut due = Vec::new();
     for Shovel { entry, label, leaves_scope, source, target } in shovels {
         if *leaves_scope {
@@ -74,7 +76,7 @@ pub(super) fn select(shovels: &[Shovel], blamed: Option<&Value>) -> Vec<Value> {
                 "{label}: it delivers into framegate's copy of another vhost; move both together"
             ));
         }
-        let fault = blamed.zip(target.as_ref()).and_then(|(blamed, target)| blamed[target].as_str());
+        let fault = blamed.zip(target.as_ref()).and_then(|(blamed, target)| blamed.get(target));
         let advice = match (source, fault) {
             (Some(_), _) if target.is_some() => continue,
             (None, _) if blamed.is_none() => {
