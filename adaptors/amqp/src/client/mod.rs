@@ -2,7 +2,7 @@
 //!
 //! `url` and `tls` open a stream, `connection` speaks the protocol on it, `end` renews it, and `endpoints` prepares
 //! a source or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
-//! `probe` tests a target that has refused a message, `original` renames what it would refuse, and `place`
+//! `refused_message` tests a blocked target, `original` renames what it would refuse, and `place`
 //! recognizes a vhost behind different URLs.
 
 mod connection;
@@ -10,8 +10,8 @@ mod end;
 mod endpoints;
 mod original;
 pub(crate) mod place;
-mod probe;
 mod pump;
+mod refused_message;
 mod tls;
 mod url;
 mod window;

@@ -34,7 +34,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::rate_limit::LogLimit;
-use framegate_broker::routes::relay::{AS_PUBLISHED, Location, NO_PROBE, Relay, Task};
+use framegate_broker::routes::relay::{
+    AS_PUBLISHED, ForwardError, Location, NO_REFUSED_MESSAGE, Relay, Task,
+};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::connection::{BODY_BYTES_MAX, Closed, Connection, Input};
@@ -42,7 +44,7 @@ use super::end::End;
 use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
 use super::original::{adapt, repair_name};
 use super::window::{Message, Window};
-use super::{place, probe};
+use super::{place, refused_message};
 use crate::codec::{Method, Short, properties_bytes_max};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +98,7 @@ enum Stored {
     /// Only that it takes one message at a time, and waits for bindings.
     SinglePrefetch,
     /// The message of the window that has this id.
-    Probe(u64),
+    RefusedMessage(u64),
 }
 
 struct Pump {
@@ -174,33 +176,38 @@ impl Pump {
     }
 
     fn restore(&mut self) {
-        let Some(probe) = self.relay.probe.borrow().as_deref().map(probe::decode) else { return };
+        let Some(refused) = self.relay.refused_message.borrow().as_deref().map(refused_message::decode)
+        else {
+            return;
+        };
         (self.stored, self.single_prefetch_remaining) = (Stored::SinglePrefetch, self.relay.prefetch.into());
         // The route was blocked, and its target may still be incomplete.
         if !self.relay.target.exchange.is_empty() {
             self.window.expect_bindings();
         }
-        if let Some(probe) = probe {
-            self.window.push(probe);
-            self.stored = Stored::Probe(0);
+        if let Some(refused) = refused {
+            self.window.push(refused);
+            self.stored = Stored::RefusedMessage(0);
         }
     }
 
-    /// Stores the oldest message as the probe, from its first failure until the target confirms it.
+    /// Stores a copy of the oldest message, from its first failure until the target confirms it.
     fn store(&mut self) {
         let has_failed = self.target.error.is_some()
             || self.target.connection.as_ref().is_some_and(|target| target.blocker().is_some());
-        let probe = self.window.first().filter(|(id, _)| has_failed || self.stored == Stored::Probe(*id));
-        let stored = match probe {
-            Some((id, _)) => Stored::Probe(id),
+        let refused =
+            self.window.first().filter(|(id, _)| has_failed || self.stored == Stored::RefusedMessage(*id));
+        let stored = match refused {
+            Some((id, _)) => Stored::RefusedMessage(id),
             None if self.single_prefetch_remaining > 0 || self.window.expects_bindings() => {
                 Stored::SinglePrefetch
             }
             None => Stored::Nothing,
         };
         if stored != self.stored {
-            let encoded = probe.map_or_else(|| NO_PROBE.to_vec(), |(_, message)| probe::encode(message));
-            self.relay.probe.send_replace((stored != Stored::Nothing).then_some(encoded));
+            let encoded = refused
+                .map_or_else(|| NO_REFUSED_MESSAGE.to_vec(), |(_, message)| refused_message::encode(message));
+            self.relay.refused_message.send_replace((stored != Stored::Nothing).then_some(encoded));
             self.stored = stored;
         }
     }
@@ -217,7 +224,7 @@ impl Pump {
         });
     }
 
-    /// Starts consuming once the target is ready: connected, not blocking publishers, and past the probe.
+    /// Starts consuming once the target is ready: connected, not blocking publishers, and past the refused message.
     fn consume(&mut self) {
         if self.queue.prefetch == 0
             && (!self.relay.only_existing || self.queue.remaining.is_some())
@@ -255,7 +262,7 @@ impl Pump {
     }
 
     fn poll_source(&mut self, cx: &mut Context<'_>) -> bool {
-        // A large probe fills the window, but without a consumer only replies arrive.
+        // A large refused message fills the window, but without a consumer only replies arrive.
         let reads = self.queue.prefetch == 0 || (!self.window.is_full() && !self.queue.is_stalled);
         let Poll::Ready(result) = self.source.poll(cx, reads) else { return false };
         if let Ok(Some(may_inspect)) = result {
@@ -281,7 +288,7 @@ impl Pump {
     fn lose_source(&mut self, closed: Closed) {
         self.source.fail(source_error(closed, &self.relay.source.queue));
         let returned = self.window.leased();
-        let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::Probe(id));
+        let is_blocked = self.window.first().is_some_and(|(id, _)| self.stored == Stored::RefusedMessage(id));
         // One message may end every connection, and must not use up the delivery limit of those that follow it.
         // The source may have sent more than was read. A lasting route that made progress keeps its speed.
         let may_have_held = self.queue.prefetch > 0 && self.queue.empty_since.is_none();
@@ -296,7 +303,7 @@ impl Pump {
         self.window.lose_source(is_blocked);
         if let Some((id, _)) = self.window.first() {
             (self.stored, self.single_prefetch_remaining) =
-                (Stored::Probe(id), self.single_prefetch_remaining.max(returned));
+                (Stored::RefusedMessage(id), self.single_prefetch_remaining.max(returned));
         }
     }
 
@@ -564,14 +571,17 @@ impl Pump {
     fn report(&mut self) {
         let blocked = self.target.connection.as_ref().and_then(Connection::blocker);
         let error = match (&self.target.error, blocked, &self.source.error) {
-            (Some(error), ..) => Some(format!("target: {error}")),
-            (_, Some(reason), _) => Some(format!("target: the broker blocks publishers: {reason}")),
-            (_, _, error) => error.as_ref().map(|error| format!("source: {error}")),
+            (Some(error), ..) => Some(ForwardError::Target(error.clone())),
+            (_, Some(reason), _) => {
+                Some(ForwardError::Target(format!("the broker blocks publishers: {reason}")))
+            }
+            (_, _, error) => error.clone().map(ForwardError::Source),
         };
         let (forwarded, skipped) = std::mem::take(&mut self.counts);
+        let text = error.as_ref().map(ToString::to_string);
         let unrouted =
             (skipped > 0).then_some("target: no binding of the exchange matches, so it is discarded");
-        if let Some(reason) = error.as_deref().or(unrouted).filter(|_| self.warnings.acquire().is_some()) {
+        if let Some(reason) = text.as_deref().or(unrouted).filter(|_| self.warnings.acquire().is_some()) {
             let (vhost, route) = (self.relay.vhost.as_str(), self.relay.name.as_str());
             tracing::warn!(vhost, route, reason, "cannot forward a message");
         }

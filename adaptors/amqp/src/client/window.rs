@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::probe;
+use super::refused_message;
 
 /// Reading from the source pauses at this size. One larger message is still accepted.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -16,7 +16,7 @@ const BINDING_WAIT: Duration = Duration::from_secs(60);
 /// A message as the source delivered it.
 #[derive(Default)]
 pub(super) struct Message {
-    /// The delivery tag, or 0 for a probe, which the source does not know about.
+    /// The delivery tag, or 0 for the copy of a refused message, which the source does not know about.
     pub(super) tag: u64,
     pub(super) exchange: Vec<u8>,
     pub(super) key: Vec<u8>,
@@ -64,8 +64,8 @@ pub(super) struct Window {
     binding_wait: Duration,
     /// Whether the target has returned that publish.
     is_returned: bool,
-    /// A probe that the target has confirmed. Its original is usually the next delivery.
-    confirmed_probe: Option<Message>,
+    /// The copy of a refused message that the target has confirmed. Its original is usually the next delivery.
+    confirmed_refused_message: Option<Message>,
 }
 
 impl Window {
@@ -75,11 +75,11 @@ impl Window {
 
     /// Returns the number of messages that the source has leased to the route.
     pub(super) fn leased(&self) -> usize {
-        self.messages.len() - usize::from(self.has_probe())
+        self.messages.len() - usize::from(self.has_refused_message())
     }
 
-    /// A probe is always the only message.
-    fn has_probe(&self) -> bool {
+    /// The copy of a refused message is always the only message.
+    fn has_refused_message(&self) -> bool {
         self.first().is_some_and(|(_, message)| message.tag == 0)
     }
 
@@ -98,7 +98,10 @@ impl Window {
 
     pub(super) fn push(&mut self, message: Message) {
         self.bytes += message.bytes();
-        let has_arrived = self.confirmed_probe.take().is_some_and(|copy| probe::matches(&copy, &message));
+        let has_arrived = self
+            .confirmed_refused_message
+            .take()
+            .is_some_and(|copy| refused_message::matches(&copy, &message));
         self.messages.push_back((message, if has_arrived { State::Confirmed } else { State::Unsent }));
     }
 
@@ -203,7 +206,7 @@ impl Window {
         {
             self.bytes -= message.bytes();
             match message.tag {
-                0 => self.confirmed_probe = Some(message),
+                0 => self.confirmed_refused_message = Some(message),
                 leased => tag = Some(leased),
             }
             self.removed += 1;
@@ -219,13 +222,13 @@ impl Window {
     }
 
     /// Forgets the messages of a lost connection to the source, which will deliver them again. With
-    /// `keeps_probe`, the oldest one stays as the probe.
-    pub(super) fn lose_source(&mut self, keeps_probe: bool) {
-        if self.has_probe() {
+    /// `keeps_refused message`, the oldest one stays as the refused message.
+    pub(super) fn lose_source(&mut self, keeps_refused_message: bool) {
+        if self.has_refused_message() {
             return;
         }
         self.removed += self.messages.len() as u64;
-        let first = self.messages.pop_front().filter(|_| keeps_probe);
+        let first = self.messages.pop_front().filter(|_| keeps_refused_message);
         self.messages.clear();
         (self.bytes, self.cursor) = (0, 0);
         if let Some((message, _)) = first {

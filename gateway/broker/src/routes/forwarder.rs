@@ -19,7 +19,7 @@ use super::error::RouteError;
 use super::filter::{self, Predicate};
 use super::session::Session;
 use super::spec::RouteSpec;
-use super::status::Progress;
+use super::status::{ForwardError, Progress};
 use super::store::{RouteStore, StoredRoute};
 use crate::rate_limit::LogLimit;
 use crate::types::callback::contain;
@@ -47,7 +47,15 @@ impl ForwarderHandle {
         let task = tokio::spawn(async move {
             let _ = stopped.await;
         });
-        Self { stop, task, progress: watch::channel(Progress { error, ..Progress::default() }).1 }
+        Self {
+            stop,
+            task,
+            progress: watch::channel(Progress {
+                error: error.map(ForwardError::Other),
+                ..Progress::default()
+            })
+            .1,
+        }
     }
 
     pub(super) fn progress(&self) -> Progress {
@@ -125,7 +133,9 @@ impl Forwarder {
                 Err(RouteError::Broker(BrokerError::Stopping | BrokerError::StorageFailed)) => return,
                 Err(error) => {
                     self.warn(&error.to_string());
-                    self.progress.send_modify(|progress| progress.error = Some(error.to_string()));
+                    self.progress.send_modify(|progress| {
+                        progress.error = Some(ForwardError::Other(error.to_string()))
+                    });
                     self.batch_size = 1;
                     tokio::time::sleep(retry_delay).await;
                     retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
@@ -175,7 +185,7 @@ impl Forwarder {
         self.progress.send_modify(|progress| {
             progress.forwarded += forwarded as u64;
             progress.skipped += (applied - forwarded) as u64;
-            progress.error = result.as_ref().err().map(ToString::to_string);
+            progress.error = result.as_ref().err().map(|error| ForwardError::Other(error.to_string()));
         });
         result
     }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 pub use super::cycle::check_relays;
 use super::error::RouteError;
-pub use super::status::Progress;
+pub use super::status::{ForwardError, Progress};
 use super::url::RemoteUrl;
 use crate::handle::Broker;
 pub use crate::shared::{AckHolds, DefaultQueueType};
@@ -45,8 +45,8 @@ pub const ROUTES_MAX: usize = crate::limits::ROUTES_MAX;
 
 pub(super) const PLUGIN_FAILED: &str = "the relay plugin failed";
 
-/// The value of [`Relay::probe`] that stands for a message which could not be stored.
-pub const NO_PROBE: &[u8] = &[0];
+/// The value of [`Relay::refused_message`] that stands for a message which could not be stored.
+pub const NO_REFUSED_MESSAGE: &[u8] = &[0];
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -117,7 +117,7 @@ pub struct Relay {
     pub progress: watch::Sender<Progress>,
     /// A message that the target has refused, in the plugin's format. Changes are stored, so that after a
     /// restart the relay can test the target with it before it takes messages from the source.
-    pub probe: watch::Sender<Option<Vec<u8>>>,
+    pub refused_message: watch::Sender<Option<Vec<u8>>>,
 }
 
 /// Returns the holds on the relays that `broker` runs.

@@ -20,10 +20,12 @@ use tokio::time::{sleep, timeout};
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
 use super::places::Places;
-use super::relay::{Dialer, Location, NO_PROBE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task};
+use super::relay::{
+    Dialer, Location, NO_REFUSED_MESSAGE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task,
+};
 use super::session::Session;
 use super::spec::End;
-use super::status::Progress;
+use super::status::{ForwardError, Progress};
 use super::store::{RouteStore, StoredRoute};
 use crate::AMQ_TOPIC;
 use crate::types::callback::contain;
@@ -63,8 +65,8 @@ pub(super) fn spawn(
     let (stop_relay, stopping) = watch::channel(false);
     let mut dialer = dialer.subscribe();
     let rebind = Box::pin(keep_bound(route.clone(), store.clone(), progress.clone()));
-    let (probe, probes) = watch::channel(None);
-    let save_probes = Box::pin(save_probes(route.clone(), store.clone(), probes));
+    let (refused_message, changes) = watch::channel(None);
+    let save_refused_messages = Box::pin(save_refused_messages(route.clone(), store.clone(), changes));
     let ack_holds = session.shared().ack_holds.clone();
     let (id, locate) = (route.id, places.locator(&route));
     let run = async move {
@@ -77,9 +79,10 @@ pub(super) fn spawn(
         }
         let dialer = dialer.wait_for(Option::is_some).await.ok().and_then(|dialer| dialer.clone());
         let Some(dialer) = dialer.filter(|_| !is_finished) else { return };
-        let stored = store.load_probe(&route).await.unwrap_or_else(|_| Some(NO_PROBE.to_vec()));
-        probe.send_if_modified(|probe| {
-            *probe = stored;
+        let stored =
+            store.load_refused_message(&route).await.unwrap_or_else(|_| Some(NO_REFUSED_MESSAGE.to_vec()));
+        refused_message.send_if_modified(|refused_message| {
+            *refused_message = stored;
             false
         });
         let relay = Relay {
@@ -95,7 +98,7 @@ pub(super) fn spawn(
             ack_holds,
             stopping,
             progress: progress.clone(),
-            probe,
+            refused_message,
         };
         if route.draining && route.bound_queue.is_some() {
             while release_source(plugin, relay.source.clone(), relay.dialer.clone(), false).await.is_err() {
@@ -129,7 +132,7 @@ pub(super) fn spawn(
         tokio::select! {
             () = &mut run => {}
             () = rebind => {}
-            () = save_probes => {}
+            () = save_refused_messages => {}
             // Another node may run the route from now on.
             () = session.closed() => {}
             _ = stopped => {
@@ -148,7 +151,9 @@ async fn run_plugin(plugin: &RelayPlugin, mut relay: Relay) -> bool {
     if let Some(is_finished) = contain_task(|| (plugin.run)(relay.clone())).await {
         return is_finished;
     }
-    relay.progress.send_modify(|progress| progress.error = Some(PLUGIN_FAILED.to_owned()));
+    relay
+        .progress
+        .send_modify(|progress| progress.error = Some(ForwardError::Other(PLUGIN_FAILED.to_owned())));
     let _ = relay.stopping.wait_for(|is_stopping| *is_stopping).await;
     false
 }
@@ -159,13 +164,17 @@ async fn contain_task<T>(start: impl FnOnce() -> Task<T>) -> Option<T> {
     poll_fn(|cx| contain("relay", || task.as_mut().poll(cx).map(Some)).unwrap_or(Poll::Ready(None))).await
 }
 
-/// Stores each change of a relay's probe. Returns only after the relay has.
-async fn save_probes(route: StoredRoute, store: RouteStore, mut probes: watch::Receiver<Option<Vec<u8>>>) {
-    while probes.changed().await.is_ok() {
-        let probe = probes.borrow_and_update().clone();
+/// Stores each change of a relay's refused message. Returns only after the relay has.
+async fn save_refused_messages(
+    route: StoredRoute,
+    store: RouteStore,
+    mut changes: watch::Receiver<Option<Vec<u8>>>,
+) {
+    while changes.changed().await.is_ok() {
+        let refused_message = changes.borrow_and_update().clone();
         // The message may exceed a limit of this server. Otherwise a write fails only if the broker has stopped.
-        if store.save_probe(&route, probe.as_deref()).await.is_err() {
-            let _ = store.save_probe(&route, Some(NO_PROBE)).await;
+        if store.save_refused_message(&route, refused_message.as_deref()).await.is_err() {
+            let _ = store.save_refused_message(&route, Some(NO_REFUSED_MESSAGE)).await;
         }
     }
 }
@@ -176,7 +185,7 @@ async fn keep_bound(route: StoredRoute, store: RouteStore, progress: watch::Send
         return std::future::pending().await;
     }
     loop {
-        let error = store.bind_backlog(&route).await.err().map(|error| format!("source: {error}"));
+        let error = store.bind_backlog(&route).await.err().map(|error| error.to_string());
         progress.send_modify(|progress| progress.bind_error = error);
         sleep(BIND_INTERVAL).await;
     }
@@ -186,7 +195,8 @@ async fn keep_bound(route: StoredRoute, store: RouteStore, progress: watch::Send
 pub(super) async fn wait_until_bound(mut progress: watch::Receiver<Progress>) -> Progress {
     // An error of the target says nothing about the source.
     let has_tried = |progress: &Progress| {
-        !progress.is_unbound || progress.error.as_ref().is_some_and(|error| !error.starts_with("target:"))
+        !progress.is_unbound
+            || matches!(progress.error, Some(ForwardError::Source(_) | ForwardError::Other(_)))
     };
     let _ = timeout(BIND_TIMEOUT, progress.wait_for(has_tried)).await;
     progress.borrow().clone()

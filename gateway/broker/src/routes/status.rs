@@ -54,6 +54,20 @@ pub struct RouteInfo {
     pub pending: u64,
 }
 
+/// Why a route cannot forward its next message.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ForwardError {
+    /// A relay's source has failed.
+    #[error("source: {0}")]
+    Source(String),
+    /// A relay's target has failed.
+    #[error("target: {0}")]
+    Target(String),
+    /// Any other failure.
+    #[error("{0}")]
+    Other(String),
+}
+
 /// The part of the status that a forwarder updates.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
@@ -62,7 +76,7 @@ pub struct Progress {
     /// Messages passed over.
     pub skipped: u64,
     /// Why the next message cannot be forwarded.
-    pub error: Option<String>,
+    pub error: Option<ForwardError>,
     /// The messages that were last seen in a source outside the route's vhost.
     pub pending: u64,
     /// Whether a relay has yet to bind its queue outside the route's vhost, since it was started.
@@ -75,7 +89,8 @@ pub struct Progress {
 impl Progress {
     /// Returns why the route is blocked.
     pub(super) fn blocker(&self) -> Option<String> {
-        let unbound = || self.is_unbound.then(|| "source: not connected yet".to_owned());
-        self.bind_error.clone().or_else(|| self.error.clone()).or_else(unbound)
+        let unbound = || self.is_unbound.then(|| ForwardError::Source("not connected yet".to_owned()));
+        let error = self.bind_error.clone().map(ForwardError::Source).or_else(|| self.error.clone());
+        error.or_else(unbound).map(|error| error.to_string())
     }
 }

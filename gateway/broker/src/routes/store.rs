@@ -21,7 +21,7 @@ use crate::types::request::{Define, Query, QueueInfo, Reply, Request};
 
 const NAMESPACE: &str = "routes";
 const RELAY_NAMESPACE: &str = "relays";
-const PROBE_NAMESPACE: &str = "relays.probes";
+const REFUSED_MESSAGE_NAMESPACE: &str = "relays.probes";
 const RELAY_VERSION: u32 = 1;
 /// The ids of relays start above this, so that release 0.1.1 cannot give one of them to a route.
 pub(super) const RELAY_ID_BASE: u64 = 1 << 48;
@@ -117,7 +117,7 @@ pub(super) struct RouteStore {
     principal: Principal,
     definitions: KvStore,
     relays: KvStore,
-    probes: KvStore,
+    refused_messages: KvStore,
 }
 
 impl RouteStore {
@@ -128,7 +128,7 @@ impl RouteStore {
             principal,
             definitions: broker.kv_store(vhost, NAMESPACE),
             relays: broker.kv_store(vhost, RELAY_NAMESPACE),
-            probes: broker.kv_store(vhost, PROBE_NAMESPACE),
+            refused_messages: broker.kv_store(vhost, REFUSED_MESSAGE_NAMESPACE),
         }
     }
 
@@ -155,18 +155,21 @@ impl RouteStore {
         Ok(self.namespace_of(route).put(&route.key(), &value).await?)
     }
 
-    pub(super) async fn load_probe(&self, route: &StoredRoute) -> Result<Option<Vec<u8>>, BrokerError> {
-        Ok(self.probes.get(&route.key()).await?.map(|probe| probe.to_vec()))
-    }
-
-    pub(super) async fn save_probe(
+    pub(super) async fn load_refused_message(
         &self,
         route: &StoredRoute,
-        probe: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, BrokerError> {
+        Ok(self.refused_messages.get(&route.key()).await?.map(|refused_message| refused_message.to_vec()))
+    }
+
+    pub(super) async fn save_refused_message(
+        &self,
+        route: &StoredRoute,
+        refused_message: Option<&[u8]>,
     ) -> Result<(), BrokerError> {
-        match probe {
-            Some(probe) => self.probes.put(&route.key(), probe).await,
-            None => self.probes.delete(&route.key()).await,
+        match refused_message {
+            Some(refused_message) => self.refused_messages.put(&route.key(), refused_message).await,
+            None => self.refused_messages.delete(&route.key()).await,
         }
     }
 
@@ -178,7 +181,7 @@ impl RouteStore {
         }
         // A later relay may get the same id.
         if route.spec.is_relay() {
-            self.save_probe(route, None).await?;
+            self.save_refused_message(route, None).await?;
         }
         self.namespace_of(route).delete(&route.key()).await
     }

@@ -1,4 +1,4 @@
-//! The mirror's end of the feeds channel: the rings, and the seats that it has or wants at the owner.
+//! The mirror's end of the feeds channel: the rings, and the subscriptions that it has or wants at the owner.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +8,8 @@ use bytes::Bytes;
 use framegate_storage::{Generation, Lsn};
 use tokio::sync::{Notify, oneshot};
 
-use super::messages::{Change, Item, Notice, Order, PageOrder, Position, Seated};
-use super::seat::{PresenceInbox, SeatHandle};
+use super::handle::{PresenceInbox, RemoteSubscriptionHandle};
+use super::messages::{Change, Item, Joined, Notice, Order, PageOrder, Position};
 use crate::feed::{
     Cursor, FeedSource, From, Hub, Page, Plan, RingBudget, Run, Runs, Subscribe, SubscribeFuture,
     Subscription, SubscriptionParts, TopicAuthorizer, Watch,
@@ -28,7 +28,7 @@ use crate::types::principal::Principal;
 
 /// A message ends with the order that takes it to this size.
 const MESSAGE_BYTES: usize = 64 * 1024;
-/// Subscriptions are refused while this many orders are unsent, besides the two that register each seat.
+/// Subscriptions are refused while this many orders are unsent, besides the two that register each of them.
 const UNSENT_ORDERS_MAX: usize = 16_384;
 
 /// The subscriptions of a mirror.
@@ -44,9 +44,9 @@ pub(crate) struct MirroredFeeds {
 pub(super) struct Table {
     feeds: HashMap<WatchId, Feed>,
     by_patterns: HashMap<Arc<Patterns>, WatchId>,
-    pub(super) seats: BTreeMap<u64, Seat>,
+    pub(super) subscriptions: BTreeMap<u64, RemoteSubscription>,
     last_watch: u32,
-    last_seat: u64,
+    last_subscription: u64,
     /// The runs of the log, according to the latest owner.
     pub(super) runs: Option<Runs>,
     /// The orders to send. `None` without a channel, because the next one starts from the table.
@@ -62,18 +62,18 @@ type PageReply = oneshot::Sender<Result<Page, BrokerError>>;
 /// The mirror's side of an upstream subscription.
 struct Feed {
     patterns: Arc<Patterns>,
-    seats: usize,
+    subscriptions: usize,
     /// The ring, and the cursor from which the next owner continues it. `None` until an owner has answered.
     ring: Option<(Arc<Watch>, Cursor)>,
     /// The position to which idle subscriptions advance.
     renewed_to: Arc<AtomicU64>,
 }
 
-pub(super) struct Seat {
+pub(super) struct RemoteSubscription {
     watch: WatchId,
     principal: Principal,
-    /// Whether the current owner has confirmed the seat. Until then, its requests are held back.
-    pub(super) is_taken: bool,
+    /// Whether the current owner has confirmed the remote subscription. Until then, its requests are held back.
+    pub(super) is_joined: bool,
     starting: Option<Box<Starting>>,
     pub(super) page: Option<Box<(PageOrder, PageReply)>>,
     /// Identifies the replay that asked for the previous page.
@@ -85,7 +85,7 @@ pub(super) struct Seat {
 struct Starting {
     from: From,
     authorizer: Option<TopicAuthorizer>,
-    handle: Weak<SeatHandle>,
+    handle: Weak<RemoteSubscriptionHandle>,
     reply: oneshot::Sender<Result<Subscription, BrokerError>>,
 }
 
@@ -104,27 +104,28 @@ impl FeedSource for Arc<MirroredFeeds> {
         if table.is_closed {
             return Box::pin(std::future::ready(Err(BrokerError::Stopping)));
         }
-        if table.orders.as_ref().map_or(0, VecDeque::len) >= UNSENT_ORDERS_MAX + 2 * table.seats.len() {
+        if table.orders.as_ref().map_or(0, VecDeque::len) >= UNSENT_ORDERS_MAX + 2 * table.subscriptions.len()
+        {
             let (what, max) = ("unsent requests to the shard's owner", UNSENT_ORDERS_MAX as u64);
             return Box::pin(std::future::ready(Err(BrokerError::Limit { what, max })));
         }
         let (watch, renewed_to) = table.add_to_feed((vhost.clone(), patterns));
-        table.last_seat += 1;
-        let id = table.last_seat;
-        let handle = Arc::new(SeatHandle { feeds: Self::clone(self), id, renewed_to });
-        let seat = Seat {
+        table.last_subscription += 1;
+        let id = table.last_subscription;
+        let handle = Arc::new(RemoteSubscriptionHandle { feeds: Self::clone(self), id, renewed_to });
+        let remote = RemoteSubscription {
             watch,
             principal: principal.clone(),
-            is_taken: false,
+            is_joined: false,
             starting: Some(Box::new(Starting { from, authorizer, handle: Arc::downgrade(&handle), reply })),
             page: None,
             plan: Weak::new(),
             presence: None,
         };
-        self.send(&mut table, seat.join(id));
-        table.seats.insert(id, seat);
+        self.send(&mut table, remote.join(id));
+        table.subscriptions.insert(id, remote);
         Box::pin(async move {
-            // Dropping the future gives up the seat.
+            // Dropping the future gives up the remote subscription.
             let _handle = handle;
             started.await.unwrap_or(Err(BrokerError::Stopping))
         })
@@ -138,7 +139,7 @@ impl MirroredFeeds {
     }
 
     pub(crate) fn subscriptions(&self) -> usize {
-        self.table().seats.len()
+        self.table().subscriptions.len()
     }
 
     /// Registers all subscriptions with an owner, and then feeds them until the channel ends.
@@ -191,15 +192,15 @@ impl MirroredFeeds {
         self.has_orders.notify_one();
     }
 
-    /// Gives up a seat, and the feed with its last one.
+    /// Gives up a remote subscription, and the feed with its last one.
     pub(super) fn leave(&self, id: u64) {
         let mut table = self.table();
-        let Some(seat) = table.seats.remove(&id) else { return };
-        self.send(&mut table, Order::Leave { seat: id });
-        let Some(feed) = table.feeds.get_mut(&seat.watch) else { return };
-        feed.seats -= 1;
-        if feed.seats == 0 {
-            table.remove_feed(seat.watch);
+        let Some(remote) = table.subscriptions.remove(&id) else { return };
+        self.send(&mut table, Order::Leave { id });
+        let Some(feed) = table.feeds.get_mut(&remote.watch) else { return };
+        feed.subscriptions -= 1;
+        if feed.subscriptions == 0 {
+            table.remove_feed(remote.watch);
         }
     }
 
@@ -290,32 +291,34 @@ impl MirroredFeeds {
                     renewed_to.store(renewed.position.0, Ordering::Release);
                 }
             }
-            Notice::Seated(seated) => return self.take_seat(table, seated),
-            Notice::Failed { seat, error } => {
+            Notice::Joined(joined) => return self.complete_join(table, joined),
+            Notice::Failed { id, error } => {
                 let error = error::decode(&error)?;
-                if let Some(seat) = table.seats.get_mut(&seat)
-                    && !seat.fail(&error)
+                if let Some(remote) = table.subscriptions.get_mut(&id)
+                    && !remote.fail(&error)
                 {
-                    // A running subscription has lost its seat. Its client must subscribe again to learn why.
-                    let watch = seat.watch;
+                    // The owner has refused a running subscription. Its client must subscribe again to learn why.
+                    let watch = remote.watch;
                     table.close_feeds(&[watch], &error);
                     self.has_orders.notify_one();
                 }
             }
-            Notice::Page { seat, complete_to, trimmed_to, reported_to } => {
+            Notice::Page { id, complete_to, trimmed_to, reported_to } => {
                 let page = Page {
                     events: std::mem::take(events),
                     complete_to: Lsn(complete_to),
                     trimmed_to: trimmed_to.map(Lsn),
                     reported_to: Lsn(reported_to),
                 };
-                if let Some(request) = table.seats.get_mut(&seat).and_then(|seat| seat.page.take()) {
+                if let Some(request) = table.subscriptions.get_mut(&id).and_then(|remote| remote.page.take())
+                {
                     drop(request.1.send(Ok(page)));
                 }
             }
-            Notice::Presence { seat, events } => {
+            Notice::Presence { id, events } => {
                 let events = events.into_iter().map(Change::decode).collect::<Option<_>>()?;
-                if let Some(inbox) = table.seats.get(&seat).and_then(|seat| seat.presence.as_ref()) {
+                if let Some(inbox) = table.subscriptions.get(&id).and_then(|remote| remote.presence.as_ref())
+                {
                     inbox.deliver(events);
                 }
             }
@@ -323,41 +326,39 @@ impl MirroredFeeds {
         Some(())
     }
 
-    /// Starts the seat's subscription, or repeats the requests that the previous owner did not answer.
-    fn take_seat(&self, mut table: MutexGuard<'_, Table>, seated: Seated) -> Option<()> {
-        let id = seated.seat;
-        let Some(seat) = table.seats.get_mut(&id) else { return Some(()) };
-        seat.is_taken = true;
-        let Some(starting) = seat.starting.take() else {
-            let page = seat.page.as_ref().map(|request| Order::Page(request.0.clone()));
-            let is_waiting = seat.presence.as_ref().is_some_and(|inbox| inbox.is_requested());
-            for order in
-                page.into_iter().chain(is_waiting.then_some(Order::Presence { seat: id, is_new: true }))
-            {
+    /// Starts the subscription, or repeats the requests that the previous owner did not answer.
+    fn complete_join(&self, mut table: MutexGuard<'_, Table>, joined: Joined) -> Option<()> {
+        let id = joined.id;
+        let Some(remote) = table.subscriptions.get_mut(&id) else { return Some(()) };
+        remote.is_joined = true;
+        let Some(starting) = remote.starting.take() else {
+            let page = remote.page.as_ref().map(|request| Order::Page(request.0.clone()));
+            let is_waiting = remote.presence.as_ref().is_some_and(|inbox| inbox.is_requested());
+            for order in page.into_iter().chain(is_waiting.then_some(Order::Presence { id, is_new: true })) {
                 self.send(&mut table, order);
             }
             return Some(());
         };
-        let watch = seat.watch;
+        let watch = remote.watch;
         let (watch, runs) = (Arc::clone(&table.ring(watch)?.0), table.runs.clone()?);
         // Dropping the handle takes the lock.
         drop(table);
         let Starting { authorizer, handle, reply, .. } = *starting;
         let Some(replay) = handle.upgrade() else { return Some(()) };
-        let lost = match &seated.lost {
+        let lost = match &joined.lost {
             Some((requested, cursor)) => Some((requested.clone(), cursor.parse().ok()?)),
             None => None,
         };
         // Here rather than on the subscriber's task, so that it joins the ring before the next event.
         let subscription = Subscription::new(SubscriptionParts {
-            start: seated.start(watch.head()),
+            start: joined.start(watch.head()),
             watch,
             replay,
             authorizer,
             lost,
-            reported_to: Lsn(seated.reported_to),
+            reported_to: Lsn(joined.reported_to),
             runs,
-            generation: Generation(seated.generation),
+            generation: Generation(joined.generation),
             on_drop: Box::new(drop),
         });
         drop(reply.send(Ok(subscription)));
@@ -375,9 +376,9 @@ impl Table {
     /// Replaces the orders with those that register everything with a new owner.
     fn restart(&mut self) {
         let watches = self.feeds.iter().map(|(id, feed)| feed.watch(*id));
-        let joins = self.seats.iter_mut().map(|(id, seat)| {
-            seat.is_taken = false;
-            seat.join(*id)
+        let joins = self.subscriptions.iter_mut().map(|(id, remote)| {
+            remote.is_joined = false;
+            remote.join(*id)
         });
         self.orders = Some(watches.chain(joins).collect());
     }
@@ -386,12 +387,12 @@ impl Table {
         self.feeds.get_mut(&id)?.ring.as_mut()
     }
 
-    /// Counts a seat in the feed of these patterns, which is started if it is the first.
+    /// Counts a remote subscription in the feed of these patterns, which is started if it is the first.
     fn add_to_feed(&mut self, patterns: Patterns) -> (WatchId, Arc<AtomicU64>) {
         if let Some(id) = self.by_patterns.get(&patterns)
             && let Some(feed) = self.feeds.get_mut(id)
         {
-            feed.seats += 1;
+            feed.subscriptions += 1;
             return (*id, Arc::clone(&feed.renewed_to));
         }
         let id = loop {
@@ -402,7 +403,7 @@ impl Table {
         };
         let (patterns, renewed_to) = (Arc::new(patterns), Arc::<AtomicU64>::default());
         self.by_patterns.insert(Arc::clone(&patterns), id);
-        let feed = Feed { patterns, seats: 1, ring: None, renewed_to: Arc::clone(&renewed_to) };
+        let feed = Feed { patterns, subscriptions: 1, ring: None, renewed_to: Arc::clone(&renewed_to) };
         self.order(feed.watch(id));
         self.feeds.insert(id, feed);
         (id, renewed_to)
@@ -420,10 +421,10 @@ impl Table {
     /// Ends the subscriptions of some feeds.
     fn close_feeds(&mut self, watches: &[WatchId], error: &BrokerError) {
         watches.iter().for_each(|id| self.remove_feed(*id));
-        let closed = self.seats.extract_if(.., |_, seat| !self.feeds.contains_key(&seat.watch));
-        for (id, mut seat) in closed.collect::<Vec<_>>() {
-            seat.fail(error);
-            self.order(Order::Leave { seat: id });
+        let closed = self.subscriptions.extract_if(.., |_, remote| !self.feeds.contains_key(&remote.watch));
+        for (id, mut remote) in closed.collect::<Vec<_>>() {
+            remote.fail(error);
+            self.order(Order::Leave { id });
         }
     }
 }
@@ -440,13 +441,13 @@ impl Feed {
     }
 }
 
-impl Seat {
+impl RemoteSubscription {
     fn join(&self, id: u64) -> Order {
         let from = Position(self.starting.as_ref().map_or(From::Latest, |starting| starting.from.clone()));
-        Order::Join { seat: id, watch: self.watch.0, principal: encode_principal(&self.principal), from }
+        Order::Join { id, watch: self.watch.0, principal: encode_principal(&self.principal), from }
     }
 
-    /// Fails the start or the page that the seat waits for. Returns whether there was one.
+    /// Fails the start or the page that the remote subscription waits for. Returns whether there was one.
     fn fail(&mut self, error: &BrokerError) -> bool {
         let start = self.starting.take().map(|starting| drop(starting.reply.send(Err(error.clone()))));
         start.or_else(|| self.page.take().map(|request| drop(request.1.send(Err(error.clone()))))).is_some()

@@ -25,7 +25,7 @@ const EVENT: u8 = 0;
 const LIVE: u8 = 1;
 const NOTICE: u8 = 2;
 
-/// A request of the mirror. Watches and seats have the mirror's numbers.
+/// A request of the mirror. Watches and remote subscriptions have the mirror's numbers.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
     /// Starts an upstream subscription, at the next event or `after` a cursor.
@@ -40,18 +40,21 @@ pub(super) enum Order {
     },
     /// `principal` is JSON, so that the owner can compile each distinct one once.
     Join {
-        seat: u64,
+        #[serde(rename = "seat")]
+        id: u64,
         watch: u32,
         principal: String,
         from: Position,
     },
     Leave {
-        seat: u64,
+        #[serde(rename = "seat")]
+        id: u64,
     },
     Page(PageOrder),
     /// Asks for the next presence events. A new watcher starts with the current lists.
     Presence {
-        seat: u64,
+        #[serde(rename = "seat")]
+        id: u64,
         is_new: bool,
     },
 }
@@ -59,7 +62,8 @@ pub(super) enum Order {
 /// A [`PageQuery`](crate::feed::PageQuery).
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct PageOrder {
-    pub(super) seat: u64,
+    #[serde(rename = "seat")]
+    pub(super) id: u64,
     pub(super) after: u64,
     pub(super) reported_to: u64,
     pub(super) last_events_at: Option<u64>,
@@ -97,48 +101,41 @@ pub(super) enum Notice {
     /// The id and first position of each run of the log. It precedes every cursor of the channel.
     Runs(Vec<(u64, u64)>),
     /// The upstream subscription has started, and will send every event after `cursor`.
-    Opened {
-        watch: u32,
-        cursor: String,
-    },
+    Opened { watch: u32, cursor: String },
     /// The upstream subscription has ended or cannot start.
-    Closed {
-        watch: u32,
-        error: Vec<u8>,
-    },
+    Closed { watch: u32, error: Vec<u8> },
     /// Events up to `cursor` were lost.
-    Lost {
-        watch: u32,
-        cursor: String,
-    },
+    Lost { watch: u32, cursor: String },
     /// There has been no further event up to `cursor`, and earlier cursors are getting too old to resume from.
-    Renewed {
-        watch: u32,
-        cursor: String,
-    },
-    Seated(Seated),
-    /// A seat could not be taken, or its page could not be read.
+    Renewed { watch: u32, cursor: String },
+    #[serde(rename = "Seated")]
+    Joined(Joined),
+    /// A remote subscription could not start, or its page could not be read.
     Failed {
-        seat: u64,
+        #[serde(rename = "seat")]
+        id: u64,
         error: Vec<u8>,
     },
     /// Completes a page, which consists of the preceding events.
     Page {
-        seat: u64,
+        #[serde(rename = "seat")]
+        id: u64,
         complete_to: u64,
         trimmed_to: Option<u64>,
         reported_to: u64,
     },
     Presence {
-        seat: u64,
+        #[serde(rename = "seat")]
+        id: u64,
         events: Vec<Change>,
     },
 }
 
-/// Where a seat's subscription starts.
+/// Where a subscription starts.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Seated {
-    pub(super) seat: u64,
+pub(super) struct Joined {
+    #[serde(rename = "seat")]
+    pub(super) id: u64,
     pub(super) generation: u64,
     pub(super) position: u64,
     pub(super) is_live: bool,
@@ -147,7 +144,7 @@ pub(super) struct Seated {
     pub(super) reported_to: u64,
 }
 
-impl Seated {
+impl Joined {
     /// Returns the start in a ring whose newest event is at `head`.
     pub(super) fn start(&self, head: Lsn) -> Start {
         let after = Lsn(self.position);

@@ -10,7 +10,7 @@ use framegate_storage::Lsn;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::messages::{Change, Notice, Order, Output, PageOrder, Position, Seated};
+use super::messages::{Change, Joined, Notice, Order, Output, PageOrder, Position};
 use super::ready::{Key, ReadyQueue};
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::{
@@ -91,8 +91,8 @@ type Started = Result<(SubscriptionParts, Membership), BrokerError>;
 /// The result of a request to the shard.
 enum Outcome {
     Watch { watch: u32, after: Option<Cursor>, started: Started },
-    Join { seat: u64, principal: Principal, started: Started },
-    Page { seat: u64, page: Result<Page, BrokerError> },
+    Join { id: u64, principal: Principal, started: Started },
+    Page { id: u64, page: Result<Page, BrokerError> },
 }
 
 struct Upstream {
@@ -103,17 +103,17 @@ struct Upstream {
     waker: Waker,
     /// The position of the latest cursor that was sent.
     sent_to: Lsn,
-    /// The number of seats that have a membership. The subscription needs none of its own while there is one.
+    /// The number of remote subscriptions with a membership. The upstream one needs none while there is one.
     members: usize,
     spare: Option<Membership>,
     /// The starts to report after the events that precede them.
-    seated: Vec<Seated>,
+    joined: Vec<Joined>,
 }
 
-struct Seat {
+struct RemoteSubscription {
     watch: u32,
     /// `None` until the shard has answered.
-    taken: Option<(Membership, Arc<dyn Replay>, PresenceGuard)>,
+    joined: Option<(Membership, Arc<dyn Replay>, PresenceGuard)>,
     /// The plan of a replay, and whether it has been used since the last upkeep.
     plan: Option<(Arc<Mutex<Option<Plan>>>, bool)>,
     presence: Option<Box<Presence>>,
@@ -128,10 +128,10 @@ struct Presence {
 struct Server {
     broker: Broker,
     upstreams: HashMap<u32, Upstream>,
-    seats: HashMap<u64, Seat>,
+    subscriptions: HashMap<u64, RemoteSubscription>,
     principals: HashMap<String, Principal>,
     ready: Arc<ReadyQueue>,
-    /// At most one for each upstream subscription and seat.
+    /// At most one for each upstream subscription and remote subscription.
     tasks: JoinSet<Outcome>,
     output: Output,
     has_sent_runs: bool,
@@ -149,7 +149,7 @@ impl Server {
         Self {
             broker,
             upstreams: HashMap::new(),
-            seats: HashMap::new(),
+            subscriptions: HashMap::new(),
             principals: HashMap::new(),
             ready: Arc::default(),
             tasks: JoinSet::new(),
@@ -167,13 +167,13 @@ impl Server {
                     self.watch(watch, &vhost, &patterns, after)?;
                 }
                 Order::Unwatch { watch } => drop(self.upstreams.remove(&watch)),
-                Order::Join { seat, watch, principal, from: Position(from) } => {
+                Order::Join { id, watch, principal, from: Position(from) } => {
                     let principal = self.principal(principal)?;
-                    self.join(seat, watch, principal, from);
+                    self.join(id, watch, principal, from);
                 }
-                Order::Leave { seat } => self.leave(seat),
+                Order::Leave { id } => self.leave(id),
                 Order::Page(order) => self.read_page(order)?,
-                Order::Presence { seat, is_new } => self.request_presence(seat, is_new),
+                Order::Presence { id, is_new } => self.request_presence(id, is_new),
             }
         }
         Some(())
@@ -195,7 +195,7 @@ impl Server {
         let vhost = Name::new(vhost).ok()?;
         let patterns: Vec<_> =
             patterns.iter().map(|pattern| Name::new(pattern).ok()).collect::<Option<_>>()?;
-        // It reads every topic, but only the seats may create one.
+        // It reads every topic, but only the remote subscriptions may create one.
         let reader = Principal::reader(Name::from_static("gateway"), vhost.clone(), "").anonymous_reader();
         let cursor = after.as_deref().map(str::parse).transpose().ok()?;
         let request = Subscribe::new(patterns.clone(), after.map_or(From::Latest, From::After));
@@ -209,22 +209,24 @@ impl Server {
             sent_to: Lsn(0),
             members: 0,
             spare: None,
-            seated: Vec::new(),
+            joined: Vec::new(),
         };
         self.upstreams.insert(watch, upstream);
         Some(())
     }
 
-    fn join(&mut self, seat: u64, watch: u32, principal: Principal, from: From) {
+    fn join(&mut self, id: u64, watch: u32, principal: Principal, from: From) {
         // Without it, a notice that the watch has closed is on its way.
         let Some(Upstream { vhost, patterns, .. }) = self.upstreams.get(&watch) else { return };
         let started = subscribe(&self.broker, &principal, vhost, Subscribe::new(patterns.clone(), from));
-        self.tasks.spawn(async move { Outcome::Join { seat, principal, started: started.await } });
-        self.seats.insert(seat, Seat { watch, taken: None, plan: None, presence: None });
+        self.tasks.spawn(async move { Outcome::Join { id, principal, started: started.await } });
+        self.subscriptions.insert(id, RemoteSubscription { watch, joined: None, plan: None, presence: None });
     }
 
-    fn leave(&mut self, seat: u64) {
-        let Some(Seat { watch, taken: Some((membership, ..)), .. }) = self.seats.remove(&seat) else {
+    fn leave(&mut self, id: u64) {
+        let Some(RemoteSubscription { watch, joined: Some((membership, ..)), .. }) =
+            self.subscriptions.remove(&id)
+        else {
             return;
         };
         let Some(upstream) = self.upstreams.get_mut(&watch) else { return };
@@ -235,13 +237,14 @@ impl Server {
     }
 
     fn read_page(&mut self, order: PageOrder) -> Option<()> {
-        let PageOrder { seat, after, reported_to, last_events_at, events_max, bytes_max, principal, is_new } =
+        let PageOrder { id, after, reported_to, last_events_at, events_max, bytes_max, principal, is_new } =
             order;
         let principal = match principal {
             Some(json) => Some(self.principal(json)?),
             None => None,
         };
-        let Some(Seat { watch, taken: Some((membership, replay, _)), plan, .. }) = self.seats.get_mut(&seat)
+        let Some(RemoteSubscription { watch, joined: Some((membership, replay, _)), plan, .. }) =
+            self.subscriptions.get_mut(&id)
         else {
             return Some(());
         };
@@ -258,17 +261,19 @@ impl Server {
             authorizer: principal.map(|principal| Box::new(TopicAuthorizer::new(principal, vhost.clone()))),
             plan: kept,
         });
-        self.tasks.spawn(async move { Outcome::Page { seat, page: page.await } });
+        self.tasks.spawn(async move { Outcome::Page { id, page: page.await } });
         Some(())
     }
 
-    fn request_presence(&mut self, seat: u64, is_new: bool) {
-        let Some(Seat { taken: Some((.., presence_guard)), presence, .. }) = self.seats.get_mut(&seat) else {
+    fn request_presence(&mut self, id: u64, is_new: bool) {
+        let Some(RemoteSubscription { joined: Some((.., presence_guard)), presence, .. }) =
+            self.subscriptions.get_mut(&id)
+        else {
             return;
         };
         presence.take_if(|_| is_new);
         let presence = presence.get_or_insert_with(|| {
-            let waker = self.ready.waker(Key::Presence(seat));
+            let waker = self.ready.waker(Key::Presence(id));
             Box::new(Presence { watcher: presence_guard.watch(), waker, is_requested: false })
         });
         presence.is_requested = true;
@@ -287,16 +292,16 @@ impl Server {
                 return None;
             }
             Outcome::Watch { watch, after, started } => self.open(watch, after, started),
-            Outcome::Join { seat, principal, started: Ok((parts, membership)) } => {
-                self.take_seat(seat, &principal, parts, membership);
+            Outcome::Join { id, principal, started: Ok((parts, membership)) } => {
+                self.complete_join(id, &principal, parts, membership);
             }
-            Outcome::Join { seat, started: Err(error), .. } | Outcome::Page { seat, page: Err(error) } => {
-                self.output.notice(&Notice::Failed { seat, error: error::encode(&error) });
+            Outcome::Join { id, started: Err(error), .. } | Outcome::Page { id, page: Err(error) } => {
+                self.output.notice(&Notice::Failed { id, error: error::encode(&error) });
             }
-            Outcome::Page { seat, page: Ok(page) } => {
+            Outcome::Page { id, page: Ok(page) } => {
                 page.events.iter().for_each(|event| self.output.event(event));
                 self.output.notice(&Notice::Page {
-                    seat,
+                    id,
                     complete_to: page.complete_to.0,
                     trimmed_to: page.trimmed_to.map(|position| position.0),
                     reported_to: page.reported_to.0,
@@ -334,22 +339,22 @@ impl Server {
         self.output.notice(&Notice::Closed { watch, error: error::encode(error) });
     }
 
-    fn take_seat(
+    fn complete_join(
         &mut self,
         id: u64,
         principal: &Principal,
         parts: SubscriptionParts,
         membership: Membership,
     ) {
-        let Some(seat) = self.seats.get_mut(&id) else { return };
-        let Some(upstream) = self.upstreams.get_mut(&seat.watch) else { return };
+        let Some(remote) = self.subscriptions.get_mut(&id) else { return };
+        let Some(upstream) = self.upstreams.get_mut(&remote.watch) else { return };
         let (position, last_events_at) = match parts.start {
             Start::Live => (parts.watch.head(), None),
             Start::After(after) => (after, None),
             Start::LastEvents { after, at } => (after, Some(at.0)),
         };
-        upstream.seated.push(Seated {
-            seat: id,
+        upstream.joined.push(Joined {
+            id,
             generation: parts.generation.0,
             position: position.0,
             is_live: parts.start == Start::Live,
@@ -362,7 +367,7 @@ impl Server {
         upstream.waker.wake_by_ref();
         let topics = upstream.patterns.iter().filter(|pattern| !pattern.contains(['*', '#']));
         let presence_guard = self.broker.join_presence(principal, &upstream.vhost, topics.cloned().collect());
-        seat.taken = Some((membership, parts.replay, presence_guard));
+        remote.joined = Some((membership, parts.replay, presence_guard));
     }
 
     /// Reads what has been woken, until there is enough for a message. Returns `None` if the broker has stopped.
@@ -371,7 +376,7 @@ impl Server {
         for _ in 0..BATCH_MAX {
             match self.ready.pop() {
                 Some(Key::Upstream(watch)) => self.read_upstream(watch, &mut items)?,
-                Some(Key::Presence(seat)) => self.read_presence(seat),
+                Some(Key::Presence(id)) => self.read_presence(id),
                 None => break,
             }
             if self.output.is_full() {
@@ -382,7 +387,7 @@ impl Server {
     }
 
     fn read_upstream(&mut self, watch: u32, items: &mut Vec<FeedItem>) -> Option<()> {
-        let Some(Upstream { subscription: Some(subscription), waker, sent_to, seated, vhost, .. }) =
+        let Some(Upstream { subscription: Some(subscription), waker, sent_to, joined, vhost, .. }) =
             self.upstreams.get_mut(&watch)
         else {
             return Some(());
@@ -416,14 +421,14 @@ impl Server {
         if has_events {
             self.output.live(watch);
         }
-        for seated in std::mem::take(seated) {
-            self.output.notice(&Notice::Seated(seated));
+        for joined in std::mem::take(joined) {
+            self.output.notice(&Notice::Joined(joined));
         }
         Some(())
     }
 
-    fn read_presence(&mut self, seat: u64) {
-        let presence = self.seats.get_mut(&seat).and_then(|seat| seat.presence.as_deref_mut());
+    fn read_presence(&mut self, id: u64) {
+        let presence = self.subscriptions.get_mut(&id).and_then(|remote| remote.presence.as_deref_mut());
         let Some(Presence { watcher, waker, is_requested: is_requested @ true }) = presence else { return };
         let (mut events, mut context) = (Vec::new(), Context::from_waker(waker));
         while events.len() < BATCH_MAX
@@ -437,7 +442,7 @@ impl Server {
         }
         if !events.is_empty() {
             *is_requested = false;
-            self.output.notice(&Notice::Presence { seat, events });
+            self.output.notice(&Notice::Presence { id, events });
         }
     }
 
@@ -449,8 +454,8 @@ impl Server {
                 self.output.notice(&Notice::Renewed { watch: *watch, cursor: cursor.to_string() });
             }
         }
-        for seat in self.seats.values_mut() {
-            seat.plan.take_if(|(_, is_used)| !std::mem::take(is_used));
+        for remote in self.subscriptions.values_mut() {
+            remote.plan.take_if(|(_, is_used)| !std::mem::take(is_used));
         }
     }
 }

@@ -1,17 +1,17 @@
-//! The *probe*: a copy of the message that a route's target has refused.
+//! A copy of the message that a route's target has refused.
 //!
 //! A broker counts each message that a lost connection held against its queue's delivery limit, and AMQP cannot
-//! ask whether a target has space. A route that has lost its source while blocked therefore retries the probe,
+//! ask whether a target has space. A route that has lost its source while blocked therefore retries this copy,
 //! and consumes again only after the target has confirmed it.
 //!
 //! RabbitMQ ends the connection of a blocked relay after 30 seconds if more than 8 MiB wait. It renews a
-//! quorum queue only for a consumer, so that queue can expire while the relay retries its probe. A refused
+//! quorum queue only for a consumer, so that queue can expire while the relay retries the copy. A refused
 //! message above 64 MiB is not stored, so every restart counts against its limit. Deleting the route discards
-//! the probe.
+//! the copy.
 
 use std::collections::BTreeSet;
 
-use framegate_broker::routes::relay::NO_PROBE;
+use framegate_broker::routes::relay::NO_REFUSED_MESSAGE;
 
 use super::window::Message;
 use crate::codec::{Properties, Table};
@@ -25,7 +25,7 @@ const DELIVERY_HEADERS: [&[u8]; 2] = [b"x-delivery-count", b"x-acquired-count"];
 /// Encodes the version, and then the exchange, key, properties and body, each after its 32-bit length.
 pub(super) fn encode(message: &Message) -> Vec<u8> {
     if message.bytes() > BYTES_MAX {
-        return NO_PROBE.to_vec();
+        return NO_REFUSED_MESSAGE.to_vec();
     }
     let mut encoded = vec![VERSION];
     for part in [&message.exchange, &message.key, &message.properties, &message.body] {
@@ -47,16 +47,16 @@ pub(super) fn decode(encoded: &[u8]) -> Option<Message> {
     Some(Message { tag: 0, exchange: next()?, key: next()?, properties: next()?, body: next()? })
 }
 
-/// Returns whether a delivery has the same address and content as the probe.
-pub(super) fn matches(probe: &Message, delivery: &Message) -> bool {
+/// Returns whether a delivery has the same address and content as the refused message.
+pub(super) fn matches(copy: &Message, delivery: &Message) -> bool {
     let (Ok(mut ours), Ok(mut theirs)) =
-        (Properties::parse(&probe.properties), Properties::parse(&delivery.properties))
+        (Properties::parse(&copy.properties), Properties::parse(&delivery.properties))
     else {
         return false;
     };
     own_headers(ours.headers.take()) == own_headers(theirs.headers.take())
         && ours == theirs
-        && (&probe.exchange, &probe.key, &probe.body) == (&delivery.exchange, &delivery.key, &delivery.body)
+        && (&copy.exchange, &copy.key, &copy.body) == (&delivery.exchange, &delivery.key, &delivery.body)
 }
 
 /// Returns the encoded headers that a redelivery does not change. RabbitMQ may reorder them.
@@ -81,7 +81,7 @@ mod tests {
             ["e", "k", "body"].map(str::as_bytes)
         );
         assert_eq!(encode(&message), VERSION_1);
-        assert!(decode(NO_PROBE).is_none());
+        assert!(decode(NO_REFUSED_MESSAGE).is_none());
         assert!(decode(&VERSION_1[..VERSION_1.len() - 1]).is_none());
     }
 

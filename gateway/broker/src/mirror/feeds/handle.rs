@@ -1,4 +1,4 @@
-//! What a subscription on a mirror asks of its seat at the owner: pages, cursors and presence events.
+//! What a subscription on a mirror asks of the owner: pages, cursors and presence events.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,37 +16,37 @@ use crate::presence::{PresenceEvent, RemotePresence};
 use crate::types::error::BrokerError;
 use crate::types::fence::Wait;
 
-/// Holds a seat until it is dropped.
-pub(super) struct SeatHandle {
+/// Holds a remote subscription until it is dropped.
+pub(super) struct RemoteSubscriptionHandle {
     pub(super) feeds: Arc<MirroredFeeds>,
     pub(super) id: u64,
     pub(super) renewed_to: Arc<AtomicU64>,
 }
 
-impl Drop for SeatHandle {
+impl Drop for RemoteSubscriptionHandle {
     fn drop(&mut self) {
         self.feeds.leave(self.id);
     }
 }
 
-impl Replay for SeatHandle {
+impl Replay for RemoteSubscriptionHandle {
     fn page(&self, query: PageQuery) -> PageFuture {
         let (reply, page) = oneshot::channel();
         let principal = query.authorizer.as_ref().map(|authorizer| encode_principal(authorizer.principal()));
         let (plan, mut table) = (Arc::downgrade(&query.plan), self.feeds.table());
-        if let Some(seat) = table.seats.get_mut(&self.id) {
+        if let Some(remote) = table.subscriptions.get_mut(&self.id) {
             let order = PageOrder {
-                seat: self.id,
+                id: self.id,
                 after: query.after.0,
                 reported_to: query.reported_to.0,
                 last_events_at: query.last_events_at.map(|position| position.0),
                 events_max: query.events_max,
                 bytes_max: query.bytes_max,
                 principal,
-                is_new: !seat.plan.ptr_eq(&plan),
+                is_new: !remote.plan.ptr_eq(&plan),
             };
-            (seat.page, seat.plan) = (Some(Box::new((order.clone(), reply))), plan);
-            if seat.is_taken {
+            (remote.page, remote.plan) = (Some(Box::new((order.clone(), reply))), plan);
+            if remote.is_joined {
                 self.feeds.send(&mut table, Order::Page(order));
             }
         }
@@ -63,11 +63,11 @@ impl Replay for SeatHandle {
 
     fn watch_presence(&self) -> Option<Box<dyn RemotePresence>> {
         let inbox = Arc::<PresenceInbox>::default();
-        if let Some(seat) = self.feeds.table().seats.get_mut(&self.id) {
-            seat.presence = Some(Arc::clone(&inbox));
+        if let Some(remote) = self.feeds.table().subscriptions.get_mut(&self.id) {
+            remote.presence = Some(Arc::clone(&inbox));
         }
         let feeds = Arc::clone(&self.feeds);
-        Some(Box::new(SeatPresence { feeds, seat: self.id, inbox, is_new: true, fence_wait: None }))
+        Some(Box::new(MirroredPresence { feeds, id: self.id, inbox, is_new: true, fence_wait: None }))
     }
 }
 
@@ -98,16 +98,16 @@ impl PresenceInbox {
     }
 }
 
-struct SeatPresence {
+struct MirroredPresence {
     feeds: Arc<MirroredFeeds>,
-    seat: u64,
+    id: u64,
     inbox: Arc<PresenceInbox>,
     is_new: bool,
     /// Set while the watcher waits for the fence to open.
     fence_wait: Option<Wait>,
 }
 
-impl RemotePresence for SeatPresence {
+impl RemotePresence for MirroredPresence {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<PresenceEvent> {
         let fence = &self.feeds.fence;
         if self.fence_wait.is_some() || !fence.is_open() {
@@ -130,8 +130,8 @@ impl RemotePresence for SeatPresence {
         let mut table = self.feeds.table();
         self.inbox.0.locked().is_requested = true;
         let is_new = std::mem::take(&mut self.is_new);
-        if table.seats.get(&self.seat).is_some_and(|seat| seat.is_taken) {
-            self.feeds.send(&mut table, Order::Presence { seat: self.seat, is_new });
+        if table.subscriptions.get(&self.id).is_some_and(|remote| remote.is_joined) {
+            self.feeds.send(&mut table, Order::Presence { id: self.id, is_new });
         }
         Poll::Pending
     }
