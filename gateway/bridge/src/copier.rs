@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use framegate_broker::BrokerError;
 use framegate_broker::external::ExternalMessage;
 use framegate_engine::{Partition, Record, RecordPosition};
@@ -40,10 +39,10 @@ enum Content {
     Poison(ExternalMessage),
 }
 
-/// A decoded record. Its original `value` is kept in case it has to become a poison event.
+/// A decoded record. The original is kept in case it has to become a poison event.
 struct Entry {
     position: RecordPosition,
-    value: Bytes,
+    record: Record,
     size: usize,
     mark: Mark,
     content: Content,
@@ -98,7 +97,6 @@ impl Copier {
     }
 
     fn decode(&self, position: RecordPosition, record: Record) -> Entry {
-        let value = record.value.clone().unwrap_or_default();
         let content =
             if !self.context.settings.delivers_tombstones && RecordFormat::is_bare_tombstone(&record) {
                 let hint = "set tombstones = \"deliver\" to receive them";
@@ -107,30 +105,34 @@ impl Copier {
             } else {
                 match self.context.format.decode(&position, &record) {
                     Ok(message) => Content::Event(message),
-                    Err(error) => self.poison(&position, &value, &error.to_string()),
+                    Err(error) => self.poison(&position, &record, &error.to_string()),
                 }
             };
-        Entry { mark: Mark::new(position.offset, &record), position, size: record.size(), value, content }
+        Entry { mark: Mark::new(position.offset, &record), position, size: record.size(), record, content }
     }
 
-    /// Turns an event that can never be stored into a poison event, and then into one without its value.
-    /// Returns `false` if nothing is left to try.
+    /// Turns an event that can never be stored into a poison event, and then into one without its value, and
+    /// then without its key and headers. Returns `false` if nothing is left to try.
     fn replace_refused(&self, entry: &mut Entry, error: &BrokerError) -> bool {
         let reason = match entry.content {
             Content::Event(_) => error.to_string(),
-            Content::Poison(_) if !entry.value.is_empty() => {
-                let omitted = std::mem::take(&mut entry.value).len();
+            Content::Poison(_) if entry.record.value.is_some() => {
+                let omitted = entry.record.value.take().unwrap_or_default().len();
                 format!("{error}; the value of {omitted} bytes is omitted")
+            }
+            Content::Poison(_) if entry.record.size() > 0 => {
+                entry.record = Record::default();
+                format!("{error}; the record of {} bytes is omitted", entry.size)
             }
             Content::Poison(_) | Content::Tombstone => return false,
         };
-        entry.content = self.poison(&entry.position, &entry.value, &reason);
+        entry.content = self.poison(&entry.position, &entry.record, &reason);
         true
     }
 
-    fn poison(&self, position: &RecordPosition, value: &[u8], reason: &str) -> Content {
+    fn poison(&self, position: &RecordPosition, record: &Record, reason: &str) -> Content {
         self.context.stats.warn("moving a record to the poison topic", &position.partition, &reason);
-        let frame = RecordFormat::poison_event(position, value, reason);
+        let frame = RecordFormat::poison_event(position, record, reason);
         Content::Poison(ExternalMessage::new(self.context.settings.poison_topic.clone(), frame))
     }
 

@@ -53,8 +53,9 @@ impl RecordFormat {
         let (value, kind) =
             (record.value.clone().unwrap_or_default(), envelope.kind.unwrap_or(FrameKind::Event));
         let codecs = self.codecs.as_ref().filter(|_| !Self::is_bare_tombstone(record));
-        let decoded =
-            codecs.filter(|_| record.value.is_some()).and_then(|codecs| codecs.decode(&value, kind));
+        let decoded = codecs
+            .filter(|_| record.value.is_some() && !headers::is_binary_mode(record))
+            .and_then(|codecs| codecs.decode(&value, kind));
         let mut content = match (codecs, &decoded) {
             (None, _) => Content::raw(record, &envelope, &value),
             (Some(_), Some(frame)) => Content::decoded(record, frame),

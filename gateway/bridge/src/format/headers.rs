@@ -147,6 +147,15 @@ pub(super) fn has_event_prefixes(record: &Record) -> bool {
     record.headers.iter().any(|(name, _)| strip_event_prefix(name) == Some(SPECVERSION))
 }
 
+/// Returns whether the headers hold a whole CloudEvent, so that the value is its data. A structured event may repeat
+/// its attributes as headers, and is recognized by its content type.
+pub(super) fn is_binary_mode(record: &Record) -> bool {
+    let is_structured =
+        |content_type: &str| content_type.to_ascii_lowercase().starts_with("application/cloudevents");
+    has_event_prefixes(record)
+        && read_binary_mode(record).is_ok_and(|event| !event.get(DATACONTENTTYPE).is_some_and(is_structured))
+}
+
 /// Reads every header as an attribute.
 pub(super) fn read_raw(record: &Record) -> Attributes<'_> {
     let mut attributes = Attributes::new();

@@ -45,13 +45,17 @@
 //!
 //! # Reading
 //!
-//! Except in raw mode, a reader tries the configured codec, a frame, CloudEvents JSON and other fallback codecs, and
-//! then CloudEvents in binary mode. Each event gets the attributes `emmqpartition` and `emmqoffset`, and the id
-//! `<topic>/<partition>/<offset>` if it has none. Reserved attributes are removed, and protocol-specific data is
-//! dropped unless its adaptor's `PrivateFilterPlugin` accepts it.
+//! Except in raw mode, a record with the required `ce_` headers is a CloudEvent in binary mode, unless its content type
+//! starts with `application/cloudevents`. Otherwise, a reader tries the configured codec, a frame, CloudEvents JSON and
+//! other fallback codecs, and then binary mode, also without prefixes.
+//!
+//! Each event gets the attributes `emmqpartition` and `emmqoffset`, and the id `<topic>/<partition>/<offset>` if it has
+//! none. Reserved attributes are removed, and protocol-specific data is dropped unless its adaptor's
+//! `PrivateFilterPlugin` accepts it.
 //!
 //! An undecodable record becomes an event of type `framegate.undecodable`. That event has the value, up to 64 MiB, and
-//! the attributes `topic`, `partition`, `offset` and `reason`.
+//! the attributes `topic`, `partition`, `offset`, `reason`, `key` and `headers`, each cut at 1 KiB. `headers` is a URL
+//! query string. A binary `key` is base64, and is listed in `framegatebase64`.
 
 mod attributes;
 mod binary;
@@ -76,7 +80,7 @@ use framegate_adaptor_api::codec::RAW;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{Adaptors, WireCodecPlugin};
 use framegate_broker::{Broker, HeaderTable, Name};
-use framegate_engine::RecordPosition;
+use framegate_engine::{Record, RecordPosition};
 use framegate_frame::Frame;
 
 use self::codec::Codecs;
@@ -154,8 +158,8 @@ impl RecordFormat {
     }
 
     /// Returns the event that reports an undecodable record.
-    pub(crate) fn poison_event(position: &RecordPosition, value: &[u8], reason: &str) -> Frame {
-        poison::event(position, value, reason)
+    pub(crate) fn poison_event(position: &RecordPosition, record: &Record, reason: &str) -> Frame {
+        poison::event(position, record, reason)
     }
 }
 

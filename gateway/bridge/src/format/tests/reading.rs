@@ -16,11 +16,19 @@ fn assert_reads(record: &Record, expected: &str, data: &[u8]) {
 }
 
 #[test]
-fn frames_and_json_take_precedence_over_binary_mode() {
-    assert_reads(&record(&KAFKA, event(&[("id", "f")], b"x").as_bytes()), "id=f", b"x");
+fn binary_mode_keeps_its_envelope_when_the_data_is_an_event() {
+    let (outer, frame) = ("specversion=1.0 id=b source=/s type=t", event(&[("id", "f")], b"x"));
+    assert_reads(&record(&KAFKA, EVENT), outer, EVENT);
+    assert_reads(&record(&KAFKA, frame.as_bytes()), outer, frame.as_bytes());
+    assert_reads(&record(&KAFKA[..3], frame.as_bytes()), "id=f", b"x");
+}
+
+#[test]
+fn structured_content_type_takes_precedence_over_event_headers() {
+    let headers = [&KAFKA[..], &[("content-type", "application/cloudevents+json; charset=utf-8")]].concat();
     let expected =
         "~cloudevents=j;in specversion=1.0 id=j source=/s type=t datacontenttype=application/json n=5";
-    assert_reads(&record(&KAFKA, EVENT), expected, b"[1]");
+    assert_reads(&record(&headers, EVENT), expected, b"[1]");
 }
 
 #[test]
@@ -74,15 +82,27 @@ fn undecodable_record_reports_the_reason_of_each_reader() {
 
 #[test]
 fn poison_event_has_the_value_position_and_reason() {
-    let frame = RecordFormat::poison_event(&position(), b"\xFF", "bad\nvalue");
+    let frame = RecordFormat::poison_event(&position(), &record(&[], b"\xFF"), "bad\nvalue");
     let expected = "id=orders/2/17 type=framegate.undecodable datacontenttype=application/octet-stream \
                     topic=orders partition=2 offset=17 reason=bad value";
     assert_eq!((attributes(&frame).as_str(), frame.data()), (expected, &b"\xFF"[..]));
 }
 
 #[test]
+fn poison_event_has_the_key_and_headers() {
+    let mut record = record(&[("type", "a&b"), ("trace", "\0")], b"x");
+    for (key, text, binary) in [("user:1", "user:1", None), ("\0", "AA==", Some("key"))] {
+        record.key = Some(Bytes::from(key));
+        let frame = RecordFormat::poison_event(&position(), &record, "bad");
+        assert_eq!((frame.attr("key"), frame.attr("framegatebase64")), (Some(text), binary));
+        assert_eq!(frame.attr("headers"), Some("type=a%26b&trace=%00"));
+    }
+}
+
+#[test]
 fn poison_event_omits_a_value_that_exceeds_the_frame_limit() {
-    let frame = RecordFormat::poison_event(&position(), &vec![0; (64 << 20) + 1], &"é".repeat(1 << 20));
+    let frame =
+        RecordFormat::poison_event(&position(), &record(&[], &vec![0; (64 << 20) + 1]), &"é".repeat(1 << 20));
     assert!(frame.data().is_empty());
     assert!(frame.attr("reason").unwrap().starts_with("the value is omitted because its 67108865 bytes"));
 }
