@@ -65,7 +65,7 @@ pub(super) struct Window {
     /// Whether the target has returned that publish.
     is_returned: bool,
     /// The copy of a refused message that the target has confirmed. Its original is usually the next delivery.
-    confirmed_refused_message: Option<Message>,
+    confirmed_copy: Option<Message>,
 }
 
 impl Window {
@@ -98,10 +98,8 @@ impl Window {
 
     pub(super) fn push(&mut self, message: Message) {
         self.bytes += message.bytes();
-        let has_arrived = self
-            .confirmed_refused_message
-            .take()
-            .is_some_and(|copy| refused_message::matches(&copy, &message));
+        let has_arrived =
+            self.confirmed_copy.take().is_some_and(|copy| refused_message::matches(&copy, &message));
         self.messages.push_back((message, if has_arrived { State::Confirmed } else { State::Unsent }));
     }
 
@@ -206,7 +204,7 @@ impl Window {
         {
             self.bytes -= message.bytes();
             match message.tag {
-                0 => self.confirmed_refused_message = Some(message),
+                0 => self.confirmed_copy = Some(message),
                 leased => tag = Some(leased),
             }
             self.removed += 1;
@@ -222,7 +220,7 @@ impl Window {
     }
 
     /// Forgets the messages of a lost connection to the source, which will deliver them again. With
-    /// `keeps_refused message`, the oldest one stays as the refused message.
+    /// `keeps_refused_message`, a copy of the oldest one stays.
     pub(super) fn lose_source(&mut self, keeps_refused_message: bool) {
         if self.has_refused_message() {
             return;

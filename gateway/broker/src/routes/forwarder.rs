@@ -47,15 +47,8 @@ impl ForwarderHandle {
         let task = tokio::spawn(async move {
             let _ = stopped.await;
         });
-        Self {
-            stop,
-            task,
-            progress: watch::channel(Progress {
-                error: error.map(ForwardError::Other),
-                ..Progress::default()
-            })
-            .1,
-        }
+        let progress = Progress { error: error.map(ForwardError::Other), ..Progress::default() };
+        Self { stop, task, progress: watch::channel(progress).1 }
     }
 
     pub(super) fn progress(&self) -> Progress {
@@ -134,7 +127,7 @@ impl Forwarder {
                 Err(error) => {
                     self.warn(&error.to_string());
                     self.progress.send_modify(|progress| {
-                        progress.error = Some(ForwardError::Other(error.to_string()))
+                        progress.error = Some(ForwardError::Other(error.to_string()));
                     });
                     self.batch_size = 1;
                     tokio::time::sleep(retry_delay).await;

@@ -151,9 +151,8 @@ async fn run_plugin(plugin: &RelayPlugin, mut relay: Relay) -> bool {
     if let Some(is_finished) = contain_task(|| (plugin.run)(relay.clone())).await {
         return is_finished;
     }
-    relay
-        .progress
-        .send_modify(|progress| progress.error = Some(ForwardError::Other(PLUGIN_FAILED.to_owned())));
+    let error = ForwardError::Other(PLUGIN_FAILED.to_owned());
+    relay.progress.send_modify(|progress| progress.error = Some(error));
     let _ = relay.stopping.wait_for(|is_stopping| *is_stopping).await;
     false
 }

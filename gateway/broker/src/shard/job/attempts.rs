@@ -104,8 +104,7 @@ impl Attempt {
         self.may_stall || self.lock().is_some()
     }
 
-    /// Returns the lock that carries a resumable attempt across a graceful stop. Release 0.1.1 takes the one
-    /// of an attempt without a lock for an ordinary lock, which expires after `stall_ms`.
+    /// Returns the lock that carries a resumable attempt across a graceful stop.
     pub(crate) fn lock_for_restart(&self, stall_ms: u64) -> Option<JobLock> {
         let (started_ms, renewed_ms) = (self.started_ms, self.heartbeat_ms);
         let placeholder = JobLock { token: NO_TOKEN, started_ms, renewed_ms, lock_ms: stall_ms };
