@@ -38,7 +38,7 @@ use smallvec::SmallVec;
 
 use crate::AMQ_TOPIC;
 use crate::routing::{Targets, Topology};
-use crate::shared::{Place, Shared};
+use crate::shared::{Hop, Shared};
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError};
 use crate::types::ids::QueueId;
@@ -93,12 +93,12 @@ impl Forwarding<'_> {
         if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }
-        self.follow_places(KeySet::Known(keys), &self.places(keys, targets))
+        self.follow_hops(KeySet::Known(keys), &self.hops(keys, targets))
     }
 
     /// Like `check_targets`, for one queue.
     pub(crate) fn check_queue(&self, keys: &[Name], queue: Option<QueueId>) -> Result<(), BrokerError> {
-        self.follow_places(KeySet::Known(keys), queue.map(Place::Queue).as_slice())
+        self.follow_hops(KeySet::Known(keys), queue.map(Hop::Queue).as_slice())
     }
 
     /// Checks the keys of a publish against what the delayed exchanges that hold it are bound to now.
@@ -140,7 +140,7 @@ impl Forwarding<'_> {
         let keys = key.map_or(KeySet::Any { source }, |key| KeySet::Known(slice::from_ref(key)));
         match target {
             Endpoint::Queue(name) | Endpoint::Jobs(name) => {
-                self.follow_places(keys, &[Place::Named(name.clone())])
+                self.follow_hops(keys, &[Hop::Named(name.clone())])
             }
             Endpoint::Topic(name) => self.check_fixed_key(Some(&Name::from_static(AMQ_TOPIC)), name),
             Endpoint::Exchange(name) => match key {
@@ -170,9 +170,9 @@ impl Forwarding<'_> {
                 BindTarget::Exchange(target) => {
                     self.follow_exchange(KeySet::Any { source: Some(&binding.exchange) }, target)
                 }
-                BindTarget::Topic(topic) => self.follow_places(
+                BindTarget::Topic(topic) => self.follow_hops(
                     KeySet::Any { source: Some(&binding.exchange) },
-                    &[Place::Topic(topic.clone())],
+                    &[Hop::Topic(topic.clone())],
                 ),
             },
             _ => Ok(()),
@@ -246,32 +246,32 @@ impl Forwarding<'_> {
 
     fn follow_queue(&self, keys: KeySet<'_>, name: &Name) -> Result<(), BrokerError> {
         let queue = self.topology.queue(self.vhost, name);
-        self.follow_places(keys, &[queue.map_or_else(|| Place::Named(name.clone()), Place::Queue)])
+        self.follow_hops(keys, &[queue.map_or_else(|| Hop::Named(name.clone()), Hop::Queue)])
     }
 
-    fn follow_places(&self, keys: KeySet<'_>, places: &[Place]) -> Result<(), BrokerError> {
+    fn follow_hops(&self, keys: KeySet<'_>, hops: &[Hop]) -> Result<(), BrokerError> {
         if !self.principal.has_key_rules(self.vhost) {
             return Ok(());
         }
         let mut exchanges = Vec::new();
-        self.add_exchanges(places, &mut exchanges);
+        self.add_exchanges(hops, &mut exchanges);
         self.follow(keys, exchanges)
     }
 
     /// Returns the targets that keep a message's keys. `keys` is empty if they are not known.
-    fn places(&self, keys: &[Name], targets: &Targets) -> SmallVec<[Place; 4]> {
-        let mut places = SmallVec::new();
+    fn hops(&self, keys: &[Name], targets: &Targets) -> SmallVec<[Hop; 4]> {
+        let mut hops = SmallVec::new();
         for queue in &targets.queues {
-            places.push(Place::Queue(*queue));
+            hops.push(Hop::Queue(*queue));
         }
         // Keys that pass through `amq.topic` are checked there.
         for topic in targets.topics.iter().filter(|_| !targets.via_amq_topic) {
             let by_key = || keys.iter().find(|key| self.topology.topic(self.vhost, key) == Some(*topic));
             if let Some(name) = self.topology.topic_name(self.vhost, *topic).or_else(by_key) {
-                places.push(Place::Topic(name.clone()));
+                hops.push(Hop::Topic(name.clone()));
             }
         }
-        places
+        hops
     }
 
     /// Adds the exchanges to which a new queue of this name would forward keys.
@@ -351,26 +351,26 @@ impl Forwarding<'_> {
                 None => check(None)?,
             }
             let keys = known.unwrap_or_default();
-            let mut places = there.places(keys, &targets);
+            let mut hops = there.hops(keys, &targets);
             for key in keys.iter().filter(|_| exchange.is_empty()) {
-                places.push(Place::Named(key.clone()));
+                hops.push(Hop::Named(key.clone()));
             }
             for name in alternates.iter().chain([exchange]).filter(|name| !name.is_empty()) {
-                places.push(Place::Exchange(name.clone()));
+                hops.push(Hop::Exchange(name.clone()));
             }
-            there.add_exchanges(&places, &mut exchanges);
+            there.add_exchanges(&hops, &mut exchanges);
         }
         Ok(())
     }
 
-    /// Adds the exchanges to which `places` forward keys, directly or through routes.
-    fn add_exchanges(&self, places: &[Place], exchanges: &mut Vec<Exchange>) {
-        for place in places {
-            self.add_next_exchanges(place, exchanges);
+    /// Adds the exchanges to which `hops` forward keys, directly or through routes.
+    fn add_exchanges(&self, hops: &[Hop], exchanges: &mut Vec<Exchange>) {
+        for hop in hops {
+            self.add_next_exchanges(hop, exchanges);
         }
-        let routed = self.shared.route_links.downstream(self.topology, self.vhost, places);
+        let routed = self.shared.route_links.downstream(self.topology, self.vhost, hops);
         for (vhost, queue) in routed.queues {
-            Forwarding { vhost: &vhost, ..*self }.add_next_exchanges(&Place::Named(queue), exchanges);
+            Forwarding { vhost: &vhost, ..*self }.add_next_exchanges(&Hop::Named(queue), exchanges);
         }
         for exchange in routed.exchanges {
             add(exchanges, exchange);
@@ -378,15 +378,15 @@ impl Forwarding<'_> {
     }
 
     /// What is found by name may be deleted, and declared again without the arguments that override its policy.
-    fn add_next_exchanges(&self, place: &Place, exchanges: &mut Vec<Exchange>) {
-        let queue = match place {
-            Place::Queue(queue) => Some(*queue),
-            Place::Named(name) => {
+    fn add_next_exchanges(&self, hop: &Hop, exchanges: &mut Vec<Exchange>) {
+        let queue = match hop {
+            Hop::Queue(queue) => Some(*queue),
+            Hop::Named(name) => {
                 self.add_policy_exchanges(name, exchanges);
                 self.topology.queue(self.vhost, name)
             }
-            Place::Exchange(name) => return self.add_policy_alternates(name, exchanges),
-            Place::Topic(_) => None,
+            Hop::Exchange(name) => return self.add_policy_alternates(name, exchanges),
+            Hop::Topic(_) => None,
         };
         if let Some(exchange) = queue.and_then(|queue| self.topology.forwarding_exchange(self.vhost, queue)) {
             add(exchanges, (self.vhost.clone(), exchange.clone()));

@@ -25,7 +25,7 @@ use framegate_frame::Frame;
 use framegate_storage::{Generation, StoreError};
 use tokio::sync::watch;
 
-pub(crate) use self::route_links::{Place, RouteLink};
+pub(crate) use self::route_links::{Hop, RouteLink};
 use self::route_links::{RouteLinks, RouteTargets};
 use self::space::Space;
 use self::vhosts::ServedVhosts;

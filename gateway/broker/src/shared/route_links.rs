@@ -24,24 +24,24 @@ pub(crate) struct RouteLink {
 
 impl RouteLink {
     /// `from` is the id of the route's queue, if that exists.
-    fn takes_from(&self, topology: &Topology, from: Option<QueueId>, place: &Place) -> bool {
+    fn takes_from(&self, topology: &Topology, from: Option<QueueId>, hop: &Hop) -> bool {
         let copies_topic = |name: &Name| {
             self.from_exchange.as_deref() == Some(AMQ_TOPIC)
                 && topology.bound_queues(&self.from_vhost, name).any(|queue| Some(queue) == from)
         };
-        match place {
-            Place::Queue(queue) => from == Some(*queue),
-            Place::Named(name) => self.from == *name || copies_topic(name),
-            Place::Topic(name) => copies_topic(name),
+        match hop {
+            Hop::Queue(queue) => from == Some(*queue),
+            Hop::Named(name) => self.from == *name || copies_topic(name),
+            Hop::Topic(name) => copies_topic(name),
             // `amq.topic` cannot be deleted, so routing already finds the queues that are bound to it.
-            Place::Exchange(name) => *name != AMQ_TOPIC && self.from_exchange.as_ref() == Some(name),
+            Hop::Exchange(name) => *name != AMQ_TOPIC && self.from_exchange.as_ref() == Some(name),
         }
     }
 }
 
-/// A place on a message's way. Those with a name need not exist, because they may be declared later.
+/// A step on a message's way. Those with a name need not exist, because they may be declared later.
 #[derive(Clone)]
-pub(crate) enum Place {
+pub(crate) enum Hop {
     Queue(QueueId),
     /// Any queue or stream of this name.
     Named(Name),
@@ -84,15 +84,15 @@ impl RouteLinks {
         self.0.locked().get(vhost).cloned()
     }
 
-    /// Returns where routes move the messages of `places` with their keys, whatever the filters.
-    pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, places: &[Place]) -> Downstream {
+    /// Returns where routes move the messages of `hops` with their keys, whatever the filters.
+    pub(crate) fn downstream(&self, topology: &Topology, vhost: &Name, hops: &[Hop]) -> Downstream {
         let mut found = Downstream::default();
-        if places.is_empty() || self.leaving(vhost).is_none() {
+        if hops.is_empty() || self.leaving(vhost).is_none() {
             return found;
         }
         let (mut entered, mut unused) = (Vec::new(), Vec::new());
-        let mut pending: Vec<_> = places.iter().map(|place| (vhost.clone(), place.clone())).collect();
-        while let Some((vhost, place)) = pending.pop() {
+        let mut pending: Vec<_> = hops.iter().map(|hop| (vhost.clone(), hop.clone())).collect();
+        while let Some((vhost, hop)) = pending.pop() {
             if !entered.contains(&vhost) {
                 let by_owner = self.leaving(&vhost).unwrap_or_default();
                 for link in by_owner.values().flatten().filter(|link| !link.has_own_key) {
@@ -101,13 +101,13 @@ impl RouteLinks {
                 entered.push(vhost.clone());
             }
             let leaves = |(from, link): &mut (Option<QueueId>, Arc<RouteLink>)| {
-                link.from_vhost == vhost && link.takes_from(topology, *from, &place)
+                link.from_vhost == vhost && link.takes_from(topology, *from, &hop)
             };
             for (_, link) in unused.extract_if(.., leaves) {
                 match &link.to {
                     Endpoint::Queue(name) | Endpoint::Jobs(name) => {
                         found.queues.push((link.to_vhost.clone(), name.clone()));
-                        pending.push((link.to_vhost.clone(), Place::Named(name.clone())));
+                        pending.push((link.to_vhost.clone(), Hop::Named(name.clone())));
                     }
                     Endpoint::Exchange(name) => found.exchanges.push((link.to_vhost.clone(), name.clone())),
                     // The topic's name replaces the keys.
