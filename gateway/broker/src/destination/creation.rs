@@ -14,30 +14,38 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::reply_address::has_reply_prefix;
 
-/// The user on whose behalf a publish creates its queue, if it asks for that.
+/// What the shard creates for a publish if nothing has the name of its first key.
 #[derive(Debug, Clone)]
-pub(crate) struct Creator(pub(super) Option<Principal>);
+pub(crate) enum Creation {
+    Nothing,
+    Topic,
+    /// A queue, on behalf of this user.
+    Queue(Principal),
+}
 
-impl Creator {
-    /// Returns the definition of the missing queue, if the publisher could also have declared it.
-    pub(crate) fn new_queue(&self, name: &Name, vhost: &Name) -> Result<QueueSpec, BrokerError> {
-        // A missing reply queue means that its caller has disconnected, so a new one would have no consumer.
-        let may_create = |principal: &&Principal| principal.is_internal() || !has_reply_prefix(name);
-        let Some(principal) = self.0.as_ref().filter(may_create) else {
-            return Err(BrokerError::NotFound {
-                kind: Kind::Queue,
-                name: name.clone(),
-                vhost: vhost.clone(),
-            });
-        };
-        principal.check(Access::Configure, Kind::Queue, name, vhost)?;
-        if name.starts_with(RESERVED_PREFIX) {
-            return Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() });
-        }
-        let mut spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
-        restrict_queue(principal, vhost, &mut spec);
-        Ok(spec)
+impl Creation {
+    pub(crate) fn is_topic(&self) -> bool {
+        matches!(self, Self::Topic)
     }
+
+    pub(crate) fn is_queue(&self) -> bool {
+        matches!(self, Self::Queue(_))
+    }
+}
+
+/// Returns the definition of a missing queue, if its publisher could also have declared it.
+pub(crate) fn new_queue(principal: &Principal, name: &Name, vhost: &Name) -> Result<QueueSpec, BrokerError> {
+    // A missing reply queue means that its caller has disconnected, so a new one would have no consumer.
+    if !principal.is_internal() && has_reply_prefix(name) {
+        return Err(BrokerError::NotFound { kind: Kind::Queue, name: name.clone(), vhost: vhost.clone() });
+    }
+    principal.check(Access::Configure, Kind::Queue, name, vhost)?;
+    if name.starts_with(RESERVED_PREFIX) {
+        return Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() });
+    }
+    let mut spec = QueueSpec { name: name.clone(), durable: true, ..QueueSpec::default() };
+    restrict_queue(principal, vhost, &mut spec);
+    Ok(spec)
 }
 
 /// Marks the ways in which a queue could later connect to a topic that its declarer's topic permission

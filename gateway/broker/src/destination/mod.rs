@@ -19,10 +19,10 @@ mod subscription;
 
 use std::ops::Deref;
 
-pub(crate) use creation::{Creator, Usage, check_reader_creation};
+pub(crate) use creation::{Creation, Usage, check_reader_creation, new_queue};
 pub(crate) use forwarding::Forwarding;
 pub(crate) use identity::identify_jobs;
-pub(crate) use publish::{RoutedPublish, check_kept_route, resolve_external, resolve_publish};
+pub(crate) use publish::{Address, RoutedPublish, check_kept_route, resolve_external, resolve_publish};
 pub(crate) use repeat::RepeatedRoute;
 pub(crate) use request::{authorize, filter_error, filter_list, may_settle};
 pub(crate) use route::{authorize_route_task, check_route_endpoint};

@@ -1,18 +1,16 @@
 //! Reuses the permission check and the routing of a publish for those that follow it in a batch.
 
-use super::creation::Creator;
+use super::creation::Creation;
 use super::identity::identify;
-use super::publish::RoutedPublish;
+use super::publish::{Address, RoutedPublish};
 use crate::AMQ_TOPIC;
 use crate::routing::Targets;
 use crate::shared::Shared;
-use crate::types::external::MessageSource;
 use crate::types::ids::QueueId;
 use crate::types::internal::check_publisher;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Publish;
-use crate::types::session::Retain;
 
 /// An authorized route to a single queue, which depends only on the exchange and the routing key. It is valid
 /// for the principal that it was resolved for, until the caller next waits.
@@ -27,7 +25,9 @@ pub(crate) struct RepeatedRoute {
 impl RepeatedRoute {
     /// Returns the route of a publish if `next` has the same address and can follow it.
     pub(crate) fn of(routed: &RoutedPublish, next: &Publish) -> Option<Self> {
-        let RoutedPublish { publish, targets, relayed: None, .. } = routed else { return None };
+        let RoutedPublish { publish, targets, address: Address::Exchange, relayed: None, .. } = routed else {
+            return None;
+        };
         // On `amq.topic`, the content decides whether a message is a reply.
         let is_fixed = !targets.depends_on_content && !targets.via_amq_topic && publish.exchange != AMQ_TOPIC;
         let queue = targets.only_queue().filter(|_| is_fixed && targets.external.is_empty())?;
@@ -53,17 +53,8 @@ impl RepeatedRoute {
     #[inline(always)]
     pub(crate) fn resolve(&self, publish: Publish) -> RoutedPublish {
         let queues = smallvec::SmallVec::from_buf_and_len([self.queue; 4], 1);
-        RoutedPublish {
-            publish,
-            targets: Targets { queues, version: self.version, ..Targets::default() },
-            creator: Creator(None),
-            blob: None,
-            receipt: None,
-            deaths: Vec::new(),
-            source: MessageSource::Publish,
-            retain: Retain::Unchanged,
-            relayed: None,
-        }
+        let targets = Targets { queues, version: self.version, ..Targets::default() };
+        RoutedPublish::new(publish, targets, Address::Exchange, Creation::Nothing)
     }
 }
 

@@ -56,13 +56,13 @@ fn persistent_bodies<'t>(vhost: &Name, task: &'t mut Task) -> Vec<(&'t Frame, &'
 }
 
 /// Returns whether a publish will be written to the log. Queues that an engine send bypasses do not count.
-fn is_persisted(RoutedPublish { publish, targets, retain, .. }: &RoutedPublish) -> bool {
+fn is_persisted(RoutedPublish { publish, targets, creation, retain, .. }: &RoutedPublish) -> bool {
     let is_bypassed = |queue| targets.external.iter().any(|target| target.outbound_queue == Some(queue));
-    let has_durable_queue = publish.create_queue
+    let has_durable_queue = creation.is_queue()
         || !targets.delayed_exchanges.is_empty()
         || targets.sessions.iter().any(|queue| !is_volatile(*queue))
         || targets.queues.iter().any(|queue| !is_volatile(*queue) && !is_bypassed(*queue));
-    publish.create_topic
+    creation.is_topic()
         || *retain == Retain::Replace
         || !targets.topics.is_empty()
         || (publish.persistent && has_durable_queue)

@@ -97,6 +97,6 @@ impl PublishCheck {
 /// The default exchange has no bindings, so its route serves only to detect a deleted queue or topic. Volatile queues
 /// are exempt, because a reply to a caller that has left must not fail a commit.
 fn keeps_route(routed: &RoutedPublish) -> bool {
-    let RoutedPublish { publish, targets, .. } = routed;
-    !publish.exchange.is_empty() || (has_durable_target(targets) && !publish.create_queue)
+    let RoutedPublish { publish, targets, creation, .. } = routed;
+    !publish.exchange.is_empty() || (has_durable_target(targets) && !creation.is_queue())
 }

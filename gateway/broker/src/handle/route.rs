@@ -176,7 +176,7 @@ pub(super) fn fanout_bytes(task: &Task) -> usize {
 /// Returns false for the frequent tasks that never create a queue.
 pub(super) fn may_create_queue(task: &Task) -> bool {
     match task {
-        Task::Publish(routed) => routed.publish.create_queue,
+        Task::Publish(routed) => routed.creation.is_queue(),
         Task::KvWrite(..) | Task::SettleToken(..) => false,
         _ => true,
     }

@@ -185,8 +185,8 @@ fn same_path(a: &RoutedPublish, b: &RoutedPublish) -> bool {
 }
 
 /// Returns the topic or queue that the shard creates for a publish, and that therefore has no id yet.
-fn created(RoutedPublish { publish, targets, .. }: &RoutedPublish) -> Option<&Name> {
-    let creates = publish.create_topic || (publish.create_queue && targets.queues.is_empty());
+fn created(RoutedPublish { publish, targets, creation, .. }: &RoutedPublish) -> Option<&Name> {
+    let creates = creation.is_topic() || (creation.is_queue() && targets.queues.is_empty());
     publish.keys.first().filter(|_| creates && targets.topics.is_empty())
 }
 
@@ -204,7 +204,7 @@ fn add_publishes(tally: &mut Tally<'_>, routed: &RoutedPublish, messages: usize)
             .add(Path::Named(TransferPath::ToSessions(exchange())), messages * routed.targets.sessions.len());
     }
     if let Some(name) = created(routed).cloned() {
-        let path = match routed.publish.create_topic {
+        let path = match routed.creation.is_topic() {
             true => TransferPath::ToTopic { exchange: exchange(), topic: name },
             false => TransferPath::ToQueue { exchange: exchange(), queue: name },
         };

@@ -36,12 +36,12 @@ impl Urgency {
         };
         let (mut bytes, mut copies, mut urgency) = (0, 0, Self::NextSync);
         for task in tasks {
-            let Task::Publish(RoutedPublish { publish, targets, .. }) = task else { return None };
+            let Task::Publish(RoutedPublish { publish, targets, creation, .. }) = task else { return None };
             bytes += publish.frame.as_bytes().len();
             copies += (targets.queues.len() + targets.sessions.len() + targets.topics.len()).max(1);
             if !targets.queues.is_empty()
                 || !targets.sessions.is_empty()
-                || (targets.topics.is_empty() && !publish.create_topic)
+                || (targets.topics.is_empty() && !creation.is_topic())
             {
                 urgency = Self::NextTurn;
             }

@@ -59,8 +59,6 @@ pub(crate) struct Targets {
     /// Whether the last queue was added only because the message may be a reply addressed to it. The shard
     /// decides whether that queue receives the message.
     pub(crate) has_reply_candidate: bool,
-    /// Whether that message comes from a stored session, whose events need no topic.
-    pub(crate) is_from_session: bool,
     /// Whether the shard has already found space for the message in the queues.
     pub(crate) has_space: bool,
     /// Topics that retain the message.
@@ -118,7 +116,6 @@ impl Targets {
     pub(crate) fn clear(&mut self) {
         self.queues.clear();
         self.has_reply_candidate = false;
-        self.is_from_session = false;
         self.has_space = false;
         self.topics.clear();
         self.watches.clear();

@@ -219,10 +219,10 @@ fn create_targets(
     tasks: &mut [Task],
 ) -> Result<(), BrokerError> {
     for task in tasks {
-        if let Task::Publish(RoutedPublish { publish, targets, creator, .. }) = task
+        if let Task::Publish(RoutedPublish { publish, targets, creation, .. }) = task
             && original_content(shard, publish).is_none()
         {
-            publish::create_targets(shard, connection, vhost, publish, creator, targets)?;
+            publish::create_targets(shard, connection, vhost, publish, creation, targets)?;
         }
     }
     Ok(())

@@ -11,7 +11,7 @@ use super::{
     Shard, define, delayed_exchange, enqueue, failure, group, job, overflow, reply, reply_copy, route,
     session, storage, topic,
 };
-use crate::destination::Creator;
+use crate::destination::{Address, Creation, new_queue};
 use crate::metrics::{Metrics, add_in_pass};
 use crate::record::{Body, Record};
 use crate::routing::{RoutingInput, Targets};
@@ -103,13 +103,13 @@ pub(super) fn handle(
 /// the queues that have space, as in RabbitMQ, unless it comes from a relay.
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
     reply_copy::resolve_candidate(shard, routed);
-    let RoutedPublish { publish, targets, relayed, .. } = routed;
+    let RoutedPublish { publish, targets, creation, relayed, .. } = routed;
     if let Some(relayed) = relayed {
         return overflow::require_space(shard, targets, &publish.frame, relayed.may_drop_head);
     }
     let is_new_event = match &publish.dedup {
         Some(dedup) => shard.log.logged().original_publish(&dedup.key, shard.ctx.now.wall_ms).is_none(),
-        None => publish.create_topic && matches!(to, AnswerTo::Call(_)),
+        None => creation.is_topic() && matches!(to, AnswerTo::Call(_)),
     };
     if !is_new_event {
         return Ok(());
@@ -125,7 +125,8 @@ pub(super) fn apply(
     vhost: &Name,
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
-    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source, relayed, .. } = routed;
+    let is_mandatory = routed.publish.mandatory && routed.address != Address::Reply;
+    let RoutedPublish { publish, targets, creation, blob, receipt, deaths, source, relayed, .. } = routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
         let mut outcome = PublishOutcome::default();
@@ -144,7 +145,7 @@ pub(super) fn apply(
             Published { queues: 0, offset: original.offset, cursor, duplicate: true, routed: true };
         return Ok(PublishOutcome { published, gate: original.lsn, rejected_by: SmallVec::new() });
     }
-    create_targets(shard, connection, vhost, publish, creator, targets)?;
+    create_targets(shard, connection, vhost, publish, creation, targets)?;
     add_in_pass(&shard.ctx.shared.metrics.published, 1);
     add_in_pass(&shard.ctx.shared.metrics.published_bytes, publish.frame.as_bytes().len() as u64);
     let emits_events = *source != MessageSource::BrokerEvent;
@@ -166,14 +167,16 @@ pub(super) fn apply(
     }
     if !targets.sessions.is_empty() {
         session::unwanted::skip_publisher(shard, connection, vhost, &publish.keys, targets);
-        session::audience::skip_if_unreceivable(shard, to, vhost, publish, targets);
+        if is_mandatory || publish.answer == Answer::Reply || matches!(to, AnswerTo::Call(_)) {
+            session::audience::skip_if_unreceivable(shard, vhost, publish, targets);
+        }
     }
     let mut outcome = distribute(shard, vhost, envelope, &publish.frame, body, targets);
     outcome.add_receipt(receipt.as_ref());
     if emits_events && outcome.is_stored() {
         shard.emit().message_routed(vhost, publish, targets);
     }
-    if publish.mandatory
+    if is_mandatory
         && !outcome.published.routed
         && let AnswerTo::Request(_, id) = to
     {
@@ -219,22 +222,24 @@ pub(super) fn create_targets(
     connection: ConnectionId,
     vhost: &Name,
     publish: &Publish,
-    creator: &Creator,
+    creation: &Creation,
     targets: &mut Targets,
 ) -> Result<(), BrokerError> {
     let Some(key) = publish.keys.first() else { return Ok(()) };
-    if publish.create_topic {
+    if creation.is_topic() {
         let topic = topic::find_or_create(shard, vhost, key)?;
         if !targets.topics.contains(&topic) {
             targets.topics.insert(0, topic);
         }
     }
     shard.queues.remove_stale_targets(targets);
-    if publish.create_queue && !publish.needs_queue && targets.queues.is_empty() && targets.topics.is_empty()
+    if let Creation::Queue(principal) = creation
+        && targets.queues.is_empty()
+        && targets.topics.is_empty()
     {
         let queue = match shard.topology.current().queue(vhost, key) {
             Some(queue) => queue,
-            None => define::create_queue(shard, connection, vhost, creator.new_queue(key, vhost)?)?,
+            None => define::create_queue(shard, connection, vhost, new_queue(principal, key, vhost)?)?,
         };
         targets.queues.push(queue);
     }

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::{Shard, restrictions, topic};
+use crate::destination::{Address, Creation};
 use crate::routing::Targets;
 use crate::shard::command::RoutedPublish;
 use crate::shard::consumer::Waiter;
@@ -24,7 +25,7 @@ use crate::types::principal::Principal;
 /// have created it.
 #[inline]
 pub(super) fn resolve_candidate(shard: &Shard, routed: &mut RoutedPublish) {
-    let RoutedPublish { publish, targets, receipt, .. } = routed;
+    let RoutedPublish { publish, targets, address, creation, receipt, .. } = routed;
     if !std::mem::take(&mut targets.has_reply_candidate) {
         return;
     }
@@ -42,7 +43,9 @@ pub(super) fn resolve_candidate(shard: &Shard, routed: &mut RoutedPublish) {
         targets.queues.pop();
         // Routing expected a transient queue to take the event instead of a new topic.
         let is_local = receipt.is_none() && targets.external.is_empty();
-        publish.create_topic |= is_volatile(queue.id) && is_local && !targets.is_from_session;
+        if is_volatile(queue.id) && is_local && matches!(address, Address::Topic { create: true }) {
+            *creation = Creation::Topic;
+        }
     } else {
         targets.has_reply_candidate = is_shared;
     }

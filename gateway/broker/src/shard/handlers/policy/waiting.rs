@@ -101,8 +101,8 @@ fn prepare(shard: &mut Shard, vhost: &Name, objects: Vec<(Object, ObjectClass)>)
 fn for_each_named(task: &Task, visit: &mut dyn FnMut(&Name, ObjectClass)) {
     match task {
         Task::Publish(routed) => match routed.publish.keys.first() {
-            Some(key) if routed.publish.create_topic => visit(key, ObjectClass::Topic),
-            Some(key) if routed.publish.create_queue && routed.targets.is_empty() => {
+            Some(key) if routed.creation.is_topic() => visit(key, ObjectClass::Topic),
+            Some(key) if routed.creation.is_queue() && routed.targets.is_empty() => {
                 visit(key, ObjectClass::ClassicQueue);
             }
             _ => {}

@@ -8,13 +8,13 @@ use super::backlog;
 use crate::record::SeqSet;
 use crate::routing::Targets;
 use crate::shard::consumer::Waiter;
-use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::shard::ids::ConsumerKey;
 use crate::shard::log::QueueKind;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::internal::SESSION_QUEUE;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Answer, Publish};
+use crate::types::request::Publish;
 use crate::types::session::SessionSubscription;
 
 /// Tells routing what a session receives, after its connection or its filter has changed.
@@ -28,16 +28,9 @@ pub(super) fn update(shard: &mut Shard, queue: QueueId) {
 }
 
 /// Removes the sessions from `targets` if they are the only ones, and none can receive the message. Permissions
-/// are slow to evaluate, so this applies only if the publisher learns whether the message was routed.
-pub(crate) fn skip_if_unreceivable(
-    shard: &Shard,
-    to: AnswerTo,
-    vhost: &Name,
-    publish: &Publish,
-    targets: &mut Targets,
-) {
-    if (publish.mandatory || publish.answer == Answer::Reply || matches!(to, AnswerTo::Call(_)))
-        && targets.is_empty_without_sessions()
+/// are slow to evaluate, so call this only if the publisher learns whether the message was routed.
+pub(crate) fn skip_if_unreceivable(shard: &Shard, vhost: &Name, publish: &Publish, targets: &mut Targets) {
+    if targets.is_empty_without_sessions()
         && !shard.topology.current().has_session_receiver(vhost, &publish.keys, &targets.sessions)
     {
         targets.sessions.clear();
