@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use smallvec::SmallVec;
 
 use super::ready::Ready;
-use crate::shard::ids::IdMap;
 use crate::state::DeliveryAttrs;
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::job_group::JobGroup;
@@ -35,7 +34,7 @@ type Class = (Recipients, Option<Name>, Option<JobGroup>, bool);
 #[derive(Debug)]
 struct Entry {
     refused_by: Recipients,
-    topic: Option<Name>,
+    topic: Option<Box<Name>>,
     attrs: DeliveryAttrs,
     expires_at_ms: u64,
 }
@@ -50,7 +49,7 @@ impl Entry {
     }
 
     fn class(&self) -> Class {
-        (self.refused_by.clone(), self.topic.clone(), self.attrs.group, self.attrs.due_ms != 0)
+        (self.refused_by.clone(), self.topic.as_deref().cloned(), self.attrs.group, self.attrs.due_ms != 0)
     }
 }
 
@@ -58,7 +57,8 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(crate) struct Skipped {
     /// Includes messages that are leased to another consumer, which may refuse them too.
-    entries: IdMap<u64, Entry>,
+    /// A hash table would keep its largest size after the messages have left.
+    entries: BTreeMap<u64, Entry>,
     hidden: BTreeMap<Class, BTreeSet<OrderKey>>,
     /// Hidden messages by expiry time.
     expiring: BTreeSet<(u64, u64)>,
@@ -84,14 +84,15 @@ impl Skipped {
     /// Records that a message which is not hidden is only for the readers of `topic`.
     pub(super) fn restrict(&mut self, seq: u64, topic: Name, attrs: DeliveryAttrs, expires_at_ms: u64) {
         let entry = Entry { refused_by: Recipients::new(), topic: None, attrs, expires_at_ms };
-        self.entries.entry(seq).or_insert(entry).topic = Some(topic);
+        self.entries.entry(seq).or_insert(entry).topic = Some(Box::new(topic));
     }
 
-    /// Estimates the memory in use. The nodes of a B-tree are about half full.
+    /// Estimates the memory in use, including what `Ready` keeps for each hidden message. The nodes of a B-tree
+    /// are about half full.
     pub(super) fn memory_bytes(&self) -> u64 {
+        const HIDDEN_BYTES: usize = 2 * (size_of::<OrderKey>() + size_of::<(u64, DeliveryAttrs)>());
         let keys = self.hidden.iter().map(|((by, ..), keys)| {
-            keys.len()
-                * (2 * size_of::<OrderKey>() + usize::from(by.spilled()) * by.len() * size_of::<Recipient>())
+            keys.len() * (HIDDEN_BYTES + usize::from(by.spilled()) * by.len() * size_of::<Recipient>())
         });
         let entries = self.entries.len() * 2 * size_of::<(u64, Entry)>();
         (entries + keys.sum::<usize>() + self.expiring.len() * 2 * size_of::<(u64, u64)>()) as u64
@@ -201,5 +202,31 @@ impl Skipped {
             self.hidden.remove(&entry.class());
         }
         was_hidden
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::properties::PriorityMode;
+
+    #[test]
+    fn estimate_covers_the_memory_of_skipped_messages_as_they_come_and_go() {
+        const COUNT: u64 = 8000;
+        for removed in [0, COUNT - 1000] {
+            let (mut skipped, mut ready) = (Skipped::default(), Ready::new(COUNT, PriorityMode::None));
+            let allocations = allocation_counter::measure(|| {
+                for seq in 0..COUNT {
+                    skipped.refuse(seq, (ConnectionId(1), None), DeliveryAttrs::default(), 0);
+                    skipped.hide(&mut ready, seq);
+                }
+                for seq in 0..removed {
+                    skipped.remove(seq);
+                    ready.remove(seq, DeliveryAttrs::default());
+                }
+            });
+            let (held, counted) = (allocations.bytes_current, skipped.memory_bytes().cast_signed());
+            assert!((held..held * 5 / 4).contains(&counted), "{counted} of {held} bytes are counted");
+        }
     }
 }
