@@ -198,7 +198,7 @@ impl CommandRunner {
         wait.await
     }
 
-    /// Lets the server excuse the attempts of `jobs` if the gateway that forwards the response fails.
+    /// Lets the server leave the attempts of `jobs` uncounted if the gateway that forwards the response fails.
     fn record_on_link(&self, jobs: &[JobInfo]) {
         let Some(link) = &self.link else { return };
         link.add(jobs.iter().filter_map(|info| {

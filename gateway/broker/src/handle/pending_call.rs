@@ -68,7 +68,7 @@ impl Broker {
     #[doc(hidden)]
     pub fn excuse_leases(&self, leases: Vec<SentLease>) {
         if !leases.is_empty() {
-            self.executor.send(Command::ExcuseLeases(leases));
+            self.executor.send(Command::MarkUncounted(leases));
         }
     }
 }

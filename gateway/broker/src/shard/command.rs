@@ -58,7 +58,7 @@ pub(crate) enum Command {
         unread: Vec<Token>,
     },
     /// The gateway or link that was to forward these leases has failed.
-    ExcuseLeases(Vec<SentLease>),
+    MarkUncounted(Vec<SentLease>),
     /// A protocol session reports an event on its connection.
     ConnectionEvent(ConnectionId, ConnectionEvent),
     /// All listeners are bound. Holds their names and addresses.

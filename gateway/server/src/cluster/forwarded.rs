@@ -6,7 +6,7 @@
 //! and a session's timeout therefore wait for a *probe*: an extra heartbeat, whose echo names the clients that have left.
 //! After a stall, so does a request that takes messages or a session.
 //!
-//! The leases in an HTTP response outlive the link. They are *excused*, so that their expiry counts no attempt, if the
+//! The leases in an HTTP response outlive the link. Their expiry counts no delivery attempt if the
 //! link is lost or the standby fails a probe that follows the response.
 
 use std::collections::{HashMap, HashSet};
@@ -153,7 +153,7 @@ async fn has_client_left(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
         })
 }
 
-/// Excuses a connection that has timed out, unless its standby has been passing on its input.
+/// Treats a connection's timeout as a gateway failure, unless its standby has been passing on its input.
 async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: ConnectionId) {
     if timeout(ECHO_TIME_MAX, probe_standby(&shard, link)).await != Ok(Some(true))
         && let Some(shard) = shard.upgrade()
@@ -162,20 +162,20 @@ async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: Co
     }
 }
 
-fn excuse_leases(shard: &Weak<LocalShard>, leases: &LinkLeases) {
+fn mark_uncounted(shard: &Weak<LocalShard>, leases: &LinkLeases) {
     if let Some(shard) = shard.upgrade() {
         shard.broker().excuse_leases(leases.take());
     }
 }
 
-/// Excuses the leases that were sent on `link`, unless its standby is still running after it has got them.
+/// Marks the leases that were sent on `link` as uncounted, unless its standby is still running after it has got them.
 async fn check_leases(shard: &Weak<LocalShard>, link: NonZeroU64, leases: &LinkLeases) {
     if leases.is_empty() {
         return;
     }
     sleep(FORWARD_TIME).await;
     if !leases.is_empty() && timeout(ECHO_TIME_MAX, probe_standby(shard, link)).await != Ok(Some(true)) {
-        excuse_leases(shard, leases);
+        mark_uncounted(shard, leases);
     }
 }
 
@@ -282,7 +282,7 @@ pub(super) fn watch_standby(
             () = watch_leases(&shard, link, &leases) => {}
         }
         if is_lost.load(Ordering::Relaxed) {
-            excuse_leases(&shard, &leases);
+            mark_uncounted(&shard, &leases);
         } else {
             // After `Connection: close`, this node closes the link before the standby has read the response.
             check_leases(&shard, link, &leases).await;

@@ -1,7 +1,7 @@
 //! Records the links of forwarded clients that this node has ended itself, because their client has left.
 //!
 //! To the owner, a link that the network has closed looks the same. The node therefore names these links before its
-//! next heartbeat echo, and the owner blames no client for the end of any other.
+//! next heartbeat echo, and the owner counts no delivery attempt when any other link ends.
 //!
 //! A link is named as soon as its client is known to have left, before its last input is sent. After a stall, the owner
 //! waits for an echo before it lets that input consume, so it does not depend on when the end of the link arrives.

@@ -244,7 +244,7 @@ impl ConnectionConsumers {
         });
         let deadline_ms = mode.lease_ms.map_or(0, |lease_ms| lease_deadline(lease_ms, ctx));
         let lease =
-            LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token, is_provisional, is_excused: false };
+            LeaseEntry { since_ms: ctx.now.mono_ms, deadline_ms, token, is_provisional, is_uncounted: false };
         consumer.leases.insert(key, message.origin.seq, lease, ctx);
         if let Some(pool) = consumer.pool.and_then(|id| self.pools.get_mut(&id)) {
             pool.used += 1;

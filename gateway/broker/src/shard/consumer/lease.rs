@@ -24,7 +24,7 @@ pub(crate) struct LeaseEntry {
     /// Whether the lease lasts only until the message is sent, because the client does not acknowledge.
     pub(crate) is_provisional: bool,
     /// Whether its end counts no attempt, for example because the delivery may have been lost between gateways.
-    pub(crate) is_excused: bool,
+    pub(crate) is_uncounted: bool,
 }
 
 /// Leases by sequence number.
@@ -70,7 +70,7 @@ impl LeaseSet {
         for seq in seqs {
             if let Some(lease) = self.leases.get_mut(&seq.0) {
                 // A client that extends a lease has received it.
-                (lease.deadline_ms, lease.is_excused) = (deadline_ms, false);
+                (lease.deadline_ms, lease.is_uncounted) = (deadline_ms, false);
             }
         }
         self.arm(key, deadline_ms, ctx);

@@ -7,11 +7,11 @@
 mod connection;
 mod delivery;
 mod draining;
-mod excused;
 mod lease;
 mod orphans;
 mod single_active;
 mod status;
+mod uncounted;
 mod wait_list;
 
 use std::collections::BTreeSet;

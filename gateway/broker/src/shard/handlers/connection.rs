@@ -130,7 +130,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
         consume::cancel(shard, key);
     }
     for (queue, mut leases) in by_queue {
-        settle::excuse_if_ended_by_server(shard, id, &mut leases);
+        settle::mark_uncounted_if_ended_by_server(shard, id, &mut leases);
         requeue_leases(shard, queue, leases);
     }
     for queue in shard.queues.take_exclusive(id) {

@@ -54,7 +54,7 @@ pub(super) fn run_command(shard: &mut Shard, command: Command) {
             shard.log.hold_permit(permit, before);
         }
         Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),
-        Command::ExcuseLeases(leases) => settle::excuse_leases(shard, leases),
+        Command::MarkUncounted(leases) => settle::mark_uncounted(shard, leases),
         Command::ConnectionEvent(id, event) => connection::on_event(shard, id, event),
         Command::Started(listeners) => shard.emit().broker_started(&listeners),
         Command::LoginFailed { vhost, label, user, reason } => {

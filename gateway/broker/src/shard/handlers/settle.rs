@@ -111,10 +111,10 @@ fn wake_or_remove(shard: &mut Shard, key: ConsumerKey) {
 
 pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
     let expired = shard.consumers.expired_leases(key, &mut shard.ctx);
-    let (excused, expired): (Vec<Seq>, Vec<Seq>) =
-        expired.into_iter().partition(|seq| shard.consumers.is_excused(key, *seq));
-    if !excused.is_empty() {
-        requeue_excused(shard, key, excused);
+    let (uncounted, expired): (Vec<Seq>, Vec<Seq>) =
+        expired.into_iter().partition(|seq| shard.consumers.is_uncounted(key, *seq));
+    if !uncounted.is_empty() {
+        requeue_uncounted(shard, key, uncounted);
     }
     if !expired.is_empty()
         && let Some((queue, seqs)) = release(shard, key, expired)
@@ -127,7 +127,7 @@ pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
 
 /// Marks leases that may not have reached their client. They stay valid, because it may still settle them through
 /// another gateway.
-pub(super) fn excuse_leases(shard: &mut Shard, leases: Vec<SentLease>) {
+pub(super) fn mark_uncounted(shard: &mut Shard, leases: Vec<SentLease>) {
     for lease in leases {
         let held = match lease {
             SentLease::Message(token) => {
@@ -141,13 +141,13 @@ pub(super) fn excuse_leases(shard: &mut Shard, leases: Vec<SentLease>) {
             }
         };
         if let Some((key, seq)) = held {
-            shard.consumers.set_excused(key, seq, true);
+            shard.consumers.set_uncounted(key, seq, true);
         }
     }
 }
 
-/// Ends excused leases whose time is up, and requeues their messages without counting an attempt.
-pub(super) fn requeue_excused(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
+/// Ends uncounted leases whose time is up, and requeues their messages without counting an attempt.
+pub(super) fn requeue_uncounted(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) {
     if let Some((queue, seqs)) = release(shard, key, seqs) {
         job::retire_tokens(shard, queue, seqs.clone());
         undo_delivery(shard, queue, &seqs);
@@ -164,21 +164,25 @@ pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     shard.queues.requeue(queue, &seqs, &shard.log);
 }
 
-/// Makes leases provisional if a stop ends their connection, because that is no failure of the consumer.
+/// Marks leases as uncounted if a stop ends their connection, because that is no failure of the consumer.
 /// A relay is part of the server, so the same applies whenever its connection ends.
-pub(super) fn excuse_if_ended_by_server(shard: &Shard, connection: ConnectionId, leases: &mut Leases) {
+pub(super) fn mark_uncounted_if_ended_by_server(
+    shard: &Shard,
+    connection: ConnectionId,
+    leases: &mut Leases,
+) {
     if shard.consumers.is_ended_by_server(connection, &shard.ctx)
         || shard.outboxes.peer(connection).is_some_and(|peer| peer.is_relay)
     {
-        leases.values_mut().for_each(|lease| lease.is_provisional = true);
+        leases.values_mut().for_each(|lease| lease.is_uncounted = true);
     }
 }
 
-/// Requeues the messages of leases that ended unsettled. A provisional or excused lease counts no failed delivery.
+/// Requeues the messages of leases that ended unsettled. A provisional or uncounted lease counts no failed delivery.
 pub(super) fn requeue_abandoned(shard: &mut Shard, queue: QueueId, leases: &Leases) {
     let (mut unsent, mut failed) = (SeqSet::default(), SeqSet::default());
     for (seq, lease) in leases {
-        let seqs = if lease.is_provisional || lease.is_excused { &mut unsent } else { &mut failed };
+        let seqs = if lease.is_provisional || lease.is_uncounted { &mut unsent } else { &mut failed };
         seqs.push(Seq(*seq));
     }
     if !unsent.is_empty() {
@@ -247,7 +251,7 @@ pub(super) fn recover(
         }
     }
     for (queue, mut leases) in by_queue {
-        excuse_if_ended_by_server(shard, connection, &mut leases);
+        mark_uncounted_if_ended_by_server(shard, connection, &mut leases);
         requeue_abandoned(shard, queue, &leases);
     }
     for key in keys {

@@ -120,14 +120,14 @@ fn fetch_one(rig: &mut Rig) -> Delivery {
 }
 
 #[test]
-fn excused_lease_expires_without_an_attempt_unless_its_client_extends_it() {
+fn uncounted_lease_expires_without_an_attempt_unless_its_client_extends_it() {
     for (is_extended, attempt) in [(false, 1), (true, 2)] {
         let mut rig = Rig::new();
         let mut peer = rig.connect();
         rig.call(&mut peer, queue("orders", QueueProperties::default())).expect("declaration failed");
         rig.put(&mut peer, message("orders", "a"));
         let token = fetch_one(&mut rig).token.expect("missing token");
-        rig.shard.handle(Command::ExcuseLeases(vec![SentLease::Message(token)]), rig.now);
+        rig.shard.handle(Command::MarkUncounted(vec![SentLease::Message(token)]), rig.now);
         if is_extended {
             let outcome = Outcome::Extend { lease_ms: 1000 };
             let settle = Settle { lease: Lease::Token(token), outcome, answer: true };

@@ -78,7 +78,7 @@ fn unanswered_pull_returns_its_job_while_an_answered_one_stays_active() {
 }
 
 /// Pulls the job `a`, which has one attempt, and reports that its gateway has failed. Returns its token.
-fn pull_excused(
+fn pull_uncounted(
     rig: &mut Rig,
     peer: &mut Peer,
     lock_ms: Option<u64>,
@@ -89,16 +89,16 @@ fn pull_excused(
     let info = pull_with(rig, peer, 1, lock_ms).remove(0);
     let started_ms = info.active_ms.expect("the job is active");
     let lease = SentLease::Job { vhost: name("/"), id: info.job.id, started_ms };
-    rig.shard.handle(Command::ExcuseLeases(vec![lease]), rig.now);
+    rig.shard.handle(Command::MarkUncounted(vec![lease]), rig.now);
     assert_eq!(state(rig, peer, "a"), Some(JobState::Active));
     info.token
 }
 
 #[test]
-fn excused_job_uses_no_attempt_when_it_stalls_or_times_out() {
+fn uncounted_job_uses_no_attempt_when_it_stalls_or_times_out() {
     for (lock_ms, timeout_ms) in [(None, None), (Some(30_000), None), (Some(90_000), Some(1000))] {
         let (mut rig, mut peer) = setup();
-        let token = pull_excused(&mut rig, &mut peer, lock_ms, timeout_ms);
+        let token = pull_uncounted(&mut rig, &mut peer, lock_ms, timeout_ms);
         rig.wait(60_000);
         rig.run_until_idle();
         let jobs = pull(&mut rig, &mut peer);
@@ -131,9 +131,9 @@ fn detached_job_of_a_lost_gateway_uses_no_attempt() {
 }
 
 #[test]
-fn excused_job_uses_its_attempt_after_a_heartbeat() {
+fn uncounted_job_uses_its_attempt_after_a_heartbeat() {
     let (mut rig, mut peer) = setup();
-    pull_excused(&mut rig, &mut peer, None, None);
+    pull_uncounted(&mut rig, &mut peer, None, None);
     let heartbeat = JobExtend { id: "a".into(), token: None, lock_ms: None, needs_lock: false };
     call(&mut rig, &mut peer, JobRequest::Extend(vec![heartbeat])).expect("heartbeat failed");
     rig.wait(60_000);

@@ -352,7 +352,7 @@ fn attempt_whose_data_is_refused_does_not_count() {
         let request = if is_log { log() } else { JobRequest::Ack(vec![ack("a", token)]) };
         call(&mut rig, &mut worker, request).expect_err("no room");
         set_room(&rig, 10_000);
-        call(&mut rig, &mut worker, fail("a", token)).expect_err("the attempt is excused");
+        call(&mut rig, &mut worker, fail("a", token)).expect_err("the attempt is uncounted");
         if ending == "disconnect" {
             rig.disconnect(worker);
         } else {

@@ -82,8 +82,8 @@ pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms
         let due_ms = now.mono_ms.saturating_add(remaining_ms);
         return arm_timeout(shard, entry.location, started_ms, due_ms);
     }
-    if shard.consumers.is_excused(attempt.holder, Seq(seq)) {
-        return settle::requeue_excused(shard, attempt.holder, vec![Seq(seq)]);
+    if shard.consumers.is_uncounted(attempt.holder, Seq(seq)) {
+        return settle::requeue_uncounted(shard, attempt.holder, vec![Seq(seq)]);
     }
     shard.jobs.attempts.retire_token(Some(attempt));
     fail_attempt(shard, &entry, Some(attempt), Failure::new(JobReason::Timeout, "Job timeout exceeded"));

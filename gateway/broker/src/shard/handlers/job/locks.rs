@@ -84,7 +84,7 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
             save_reported_times(&mut shard.log, location, &renewal.attempt);
         }
         // A worker that sends a heartbeat has received the job.
-        shard.consumers.set_excused(renewal.attempt.holder, location.1, renewal.attempt.is_refused);
+        shard.consumers.set_uncounted(renewal.attempt.holder, location.1, renewal.attempt.is_refused);
     }
     Response::after(gate, JobReply::Count(count))
 }
@@ -203,11 +203,11 @@ pub(crate) fn detach_leases(
         let detached = insert_all(seqs.iter().filter_map(|seq| leases.remove_entry(seq)));
         let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);
         // A failed gateway may not have forwarded the reply to the pull.
-        let is_excused = shard.consumers.is_gateway_lost(connection);
+        let is_uncounted = shard.consumers.is_gateway_lost(connection);
         for seq in seqs {
             attempts.detach((queue, Seq(seq)), consumer);
-            if is_excused {
-                shard.consumers.set_excused((DETACHED, consumer), Seq(seq), true);
+            if is_uncounted {
+                shard.consumers.set_uncounted((DETACHED, consumer), Seq(seq), true);
             }
         }
     }
@@ -262,7 +262,7 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
             let renewed_ms = takeover_ms.unwrap_or(lock.renewed_ms);
             let deadline_ms = token.map_or(0, |_| monotonic_deadline(renewed_ms, lock.lock_ms, now));
             let since_ms = now.mono_ms;
-            (*seq, LeaseEntry { since_ms, deadline_ms, token, is_provisional: false, is_excused: false })
+            (*seq, LeaseEntry { since_ms, deadline_ms, token, is_provisional: false, is_uncounted: false })
         });
         let consumer = shard.consumers.adopt_leases(queue, insert_all(leases), &mut shard.ctx);
         for ((_, seq), lock) in run {

@@ -44,12 +44,12 @@ pub(super) fn admit_request(
         JobRequest::Ack(acks) => {
             for ack in acks {
                 if find_attempt(shard, vhost, &ack.id, ack.token).is_some() {
-                    excuse(shard, vhost, &ack.id);
+                    mark_uncounted(shard, vhost, &ack.id);
                 }
             }
         }
         JobRequest::Progress { id, .. } | JobRequest::Log { id, .. } | JobRequest::Change(id, ..) => {
-            excuse(shard, vhost, id);
+            mark_uncounted(shard, vhost, id);
         }
         _ => {}
     }
@@ -61,10 +61,10 @@ fn find_attempt(shard: &Shard, vhost: &Name, id: &JobId, token: Option<Token>) -
 }
 
 /// Lets a job's current attempt end without counting, because its worker may give up after a refusal.
-fn excuse(shard: &mut Shard, vhost: &Name, id: &JobId) {
+fn mark_uncounted(shard: &mut Shard, vhost: &Name, id: &JobId) {
     let Some(((queue, seq), _)) = shard.log.logged().jobs.find(vhost, id) else { return };
     if let Some(holder) = shard.jobs.attempts.mark_refused((queue, seq)) {
-        shard.consumers.set_excused(holder, seq, true);
+        shard.consumers.set_uncounted(holder, seq, true);
         clear_locks(shard, queue, &SeqSet::one(seq));
     }
 }

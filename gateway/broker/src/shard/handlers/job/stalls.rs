@@ -37,8 +37,8 @@ pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, starte
     if deadline_ms > shard.ctx.served().wall_ms {
         return arm_stall_timer(shard, location, &attempt);
     }
-    if shard.consumers.is_excused(attempt.holder, Seq(seq)) {
-        return settle::requeue_excused(shard, attempt.holder, vec![Seq(seq)]);
+    if shard.consumers.is_uncounted(attempt.holder, Seq(seq)) {
+        return settle::requeue_uncounted(shard, attempt.holder, vec![Seq(seq)]);
     }
     let Some(entry) = shard.log.logged().jobs.at(queue, seq).invariant("an attempt has a job") else {
         return;
