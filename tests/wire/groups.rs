@@ -58,7 +58,7 @@ fn stream_supports_explicit_acks() {
     for id in ["1", "2"] {
         publish(&gateway, "t", id, &json!({}));
     }
-    let mut sse = Sse::open(&address, "topic=t&group=g&from=earliest&ack=explicit&credit=1", &[]);
+    let mut sse = Sse::open(&address, "topic=t&group=g&from=earliest&ack=explicit&credit=1&lease=3", &[]);
     let first = sse.next_event().json();
     assert_eq!((id_of(&first), &first["framegateattempt"]), ("1".to_owned(), &json!(1)));
     let acks = json!({"acks": [first["framegateackid"]]}).to_string();

@@ -40,6 +40,7 @@ def stream(query):
             without(query, WITH_MEMBERS)
     if query.get("ack") != "explicit":
         query.pop("credit", None)
+        query.pop("lease", None)
     else:
         query.pop("encoding", None)
     if query.get("slow") != "drop_oldest":

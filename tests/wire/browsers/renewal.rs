@@ -139,6 +139,26 @@ fn renewal_keeps_unacknowledged_deliveries() {
     );
 }
 
+#[test]
+fn new_token_acknowledges_an_event_of_a_stream_whose_token_has_expired() {
+    let site = Site::start(Options::default());
+    let lasting = jwt("ann", EVERYTHING);
+    site.messagex().publish("work", &json!("slow"));
+    let mut stream = site.stream("queue=work&ack=explicit", &lasting);
+    let acks = json!({"acks": [stream.next_event().json()["framegateackid"]]}).to_string();
+    harness::wait_until("a token that is about to expire", || {
+        let token = jwt_until("ann", EVERYTHING, now_ms() / 1000 + 2);
+        (refresh(&site, &stream, &token).status == 204).then_some(())
+    });
+    assert_stream_closes(&mut stream, "token_expired");
+
+    let ack = |token: &str| {
+        http::request(&site.address, "POST", &format!("/v1/acks?access_token={token}"), &[], acks.as_bytes())
+    };
+    assert_eq!(ack(&jwt("ann", "read:topic:news")).status, 404);
+    assert_eq!(ack(&lasting).json()["settled"], 1);
+}
+
 /// Publishes numbered messages until some wait, unacknowledged, behind the full socket of the consumer of `work`.
 /// Returns their total. One message at a time, because a session encodes a whole batch at once.
 fn publish_until_stalled(publisher: &mut MessageX) -> u64 {

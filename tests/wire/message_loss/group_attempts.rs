@@ -1,7 +1,7 @@
 //! A consumer group without a dead-letter topic keeps an event until a member settles it.
 
 use harness::sse::Sse;
-use harness::{Gateway, http};
+use harness::{Gateway, http, wait_until};
 use serde_json::json;
 
 #[test]
@@ -12,6 +12,15 @@ fn an_event_outlives_any_number_of_disconnects() {
     assert_eq!(http::publish(&address, "t", &event).status, 202);
     for attempt in 1..=10 {
         let mut member = Sse::open(&address, "topic=t&group=g&from=earliest&ack=explicit", &[]);
-        assert_eq!(member.next_event().json()["framegateattempt"], attempt);
+        let event = member.next_event().json();
+        assert_eq!(event["framegateattempt"], attempt);
+        drop(member);
+        wait_until("the member to leave", || {
+            let listed = http::request(&address, "GET", "/admin/v1/consumers", &[], b"").json();
+            listed["consumers"].as_array()?.is_empty().then_some(())
+        });
+        // The lease outlives the stream, so shorten it instead of waiting.
+        let body = json!({"extends": [{"id": event["framegateackid"], "by": 1}]}).to_string();
+        assert_eq!(http::request(&address, "POST", "/v1/acks", &[], body.as_bytes()).status, 200);
     }
 }

@@ -1,24 +1,37 @@
-//! The end of an SSE stream's lifetime is the server's choice, so it costs the consumer no message.
+//! The end of an SSE stream's lifetime ends neither its leases nor its queue.
 
 use harness::amqp_spec::NO_PROPERTIES;
 use harness::sse::Sse;
-use harness::{Gateway, Options, http};
-use serde_json::json;
+use harness::{Gateway, Options, http, wait_until};
+use serde_json::{Value, json};
 
-use super::{connect, next_body, publish};
+use super::{connect, publish};
 
 #[test]
-fn the_lifetime_neither_deletes_a_durable_queue_nor_counts_as_a_delivery() {
+fn leases_and_a_durable_queue_outlast_the_lifetime_and_expired_leases_count() {
     let gateway = Gateway::start_with(Options::default().config("[protocols.cloudevents]\nlifetime_s = 2\n"));
     let address = gateway.address("http");
-    let queue = json!({"name": "q", "auto_delete": true, "delivery_limit": 0}).to_string();
-    let headers = [("Content-Type", "application/json")];
-    assert_eq!(http::request(&address, "POST", "/admin/v1/queues", &headers, queue.as_bytes()).status, 201);
+    let post = |path: &str, body: Value| {
+        let headers = [("Content-Type", "application/json")];
+        http::request(&address, "POST", path, &headers, body.to_string().as_bytes())
+    };
     let mut client = connect(&gateway);
-    publish(&mut client, "q", NO_PROPERTIES, b"kept");
+    let streams = [("acked", 30), ("expired", 3)].map(|(name, lease_s)| {
+        let queue = json!({"name": name, "auto_delete": true, "delivery_limit": 1});
+        assert_eq!(post("/admin/v1/queues", queue).status, 201);
+        publish(&mut client, name, NO_PROPERTIES, b"work");
+        Sse::open(&address, &format!("queue={name}&ack=explicit&lease={lease_s}"), &[])
+    });
+    let [acked, _] = streams.map(|mut stream| {
+        let event = stream.next_event().json();
+        let last = std::iter::from_fn(|| stream.try_next().unwrap()).last().unwrap();
+        assert_eq!(last.json()["code"], "lifetime_over");
+        event
+    });
 
-    let mut stream = Sse::open(&address, "queue=q&ack=explicit", &[]);
-    let last = std::iter::from_fn(|| stream.try_next().unwrap()).last().unwrap();
-    assert_eq!(last.json()["code"], "lifetime_over");
-    assert_eq!(next_body(&mut client, "q"), b"kept");
+    assert_eq!(post("/v1/acks", json!({"acks": [acked["framegateackid"]]})).json()["settled"], 1);
+    let redelivered = wait_until("the lease to expire", || {
+        http::request(&address, "GET", "/v1/queues/expired/events", &[], b"").json().get(0).cloned()
+    });
+    assert_eq!(redelivered["framegateattempt"], 2);
 }

@@ -256,6 +256,7 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("from", "Start position of a subscription or a new group; a group takes neither a cursor nor `last_per_topic`", from)
         .query("ack", "`explicit`: each event is settled by `/v1/acks`", one_of(&["auto", "explicit"]))
         .query("credit", "Maximum number of unacknowledged events", number(1, CREDIT_MAX.into()))
+        .query("lease", "With `ack=explicit`, seconds until an unsettled event is redelivered", number(1, DELAY_MAX.as_secs()))
         .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
         .query("buffer", "Maximum backlog in events for `drop_oldest`", number(1, SLOW_EVENTS_MAX.into()))
         .header("Last-Event-ID", "A cursor, `earliest` or `latest`; browsers send it when they reconnect", cursor.clone())

@@ -30,7 +30,7 @@ pub(super) enum Step {
     Stopped,
 }
 
-/// Produces the events of a stream. Dropping it releases its subscription or its leases.
+/// Produces the events of a stream. Dropping it ends its subscription or its consumer.
 pub(super) trait EventSource: Send + Unpin + 'static {
     /// Whether the lifetime also ends a stream that has a backlog. A slow reader sees that end late, which is
     /// harmless only if it resumes from a cursor.
@@ -48,9 +48,6 @@ pub(super) trait EventSource: Send + Unpin + 'static {
     fn take_position(&mut self) -> Option<Cursor> {
         None
     }
-
-    /// Called before the source is dropped at the end of the stream's lifetime.
-    fn on_lifetime_over(&self) {}
 
     fn set_principal(&mut self, principal: &Principal);
 }
@@ -157,9 +154,6 @@ impl<S: EventSource> StreamBody<S> {
     }
 
     fn end_lifetime(&mut self) {
-        if let Some(source) = &self.source {
-            source.on_lifetime_over();
-        }
         self.close(&CloseNotice::new("lifetime_over", "the stream has reached its lifetime"));
     }
 

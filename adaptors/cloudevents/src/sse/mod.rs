@@ -17,6 +17,7 @@ use framegate_adaptor_api::sharding::client_stopping;
 use framegate_adaptor_api::{Client, Clocks, Credentials, LoginError};
 use framegate_broker::Subscribe;
 use framegate_broker::feed::From as Start;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use self::body::{StreamBody, StreamOptions};
@@ -43,17 +44,15 @@ pub(crate) async fn open(
     let request = StreamRequest::read(headers, query)?;
     query.warn_unused(&context.codec, |name| {
         matches!(name, "ack" | "credit" | "encoding" | "errors" | "event" | "live" | "pad" | "presence")
+            || (name == "lease" && request.credit.is_some())
             || applies_to_source(&request.source, name)
     });
     let (settings, id) = (&context.settings, tracked.stream_id());
     let codec = context.codec.with_accept(request.accept);
+    let lifetime = lifetime(settings, Uuid::new_v4());
     let options = |start| StreamOptions {
         opening: request.opening(settings, start),
-        clocks: Clocks::new(
-            settings.heartbeat(),
-            lifetime(settings, Uuid::new_v4()),
-            context.http.stopping.clone(),
-        ),
+        clocks: Clocks::new(settings.heartbeat(), lifetime, context.http.stopping.clone()),
         id: id.as_str().into(),
         broker: Some(client.broker.clone()),
     };
@@ -79,9 +78,9 @@ pub(crate) async fn open(
             )
         }
         Source::Leased(leased) => {
+            let ends_at = lifetime.map(|lifetime| Instant::now() + lifetime);
             let stopping = client_stopping(&context.http.stopping);
-            let source =
-                QueueSource::start(&client, leased, request.credit, request.format, codec, stopping).await?;
+            let source = QueueSource::start(&client, leased, &request, codec, stopping, ends_at).await?;
             tracked.set_broker_connection(source.connection_id());
             (Box::new(StreamBody::new(source, &client.principal, options(None))), "exact")
         }

@@ -1,7 +1,7 @@
 //! The events of a stream that consumes a queue or a consumer group.
 //!
 //! A delivery stays leased until the connection has taken its bytes and polls for more. With `ack=explicit`,
-//! it stays leased until the client settles it through `/v1/acks`.
+//! it stays leased until the client settles it through `/v1/acks` or the lease expires, even if the stream ends first.
 
 use std::mem;
 use std::sync::Arc;
@@ -15,12 +15,14 @@ use framegate_broker::{
 use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::body::{EventSource, Step};
 use super::encode::{Format, Output};
+use super::request::StreamRequest;
 use crate::codec::Codec;
 use crate::event::Receipt;
-use crate::limits::{ACK_WAIT, DELAY_MAX, STREAM_PREFETCH};
+use crate::limits::{DELAY_MAX, STREAM_PREFETCH};
 use crate::source::Leased;
 
 const CONSUMER: ConsumerId = ConsumerId(1);
@@ -43,6 +45,8 @@ pub(super) struct QueueSource {
     auto_ack: bool,
     /// Set if the stream ends because a gateway stops.
     stopping: watch::Receiver<bool>,
+    /// The end of the stream's lifetime.
+    ends_at: Option<Instant>,
 }
 
 /// Sends a request and waits for its reply. Other effects are added to `early`.
@@ -68,15 +72,16 @@ async fn call(
 }
 
 impl QueueSource {
-    /// Starts the consumer. `credit` selects explicit acks and limits the unacknowledged events.
+    /// Starts the consumer.
     pub(super) async fn start(
         client: &Client,
         source: &Leased,
-        credit: Option<u32>,
-        format: Format,
+        request: &StreamRequest,
         codec: Arc<Codec>,
         stopping: watch::Receiver<bool>,
+        ends_at: Option<Instant>,
     ) -> Result<Self, BrokerError> {
+        let StreamRequest { credit, format, .. } = *request;
         let (connection, mut outbox) = client.connect(&format!("cloudevents sse {}", source.name()))?;
         let mut first = Vec::new();
         // On the connection, because a mirror passes no other request to the shard's owner.
@@ -87,7 +92,7 @@ impl QueueSource {
             }
         }
         let lease = match (credit, source) {
-            (Some(_), _) => Some(ACK_WAIT),
+            (Some(_), _) => Some(request.lease),
             // The group's default lease is too short for a slow reader.
             (None, Leased::Group(_)) => Some(DELAY_MAX),
             (None, Leased::Queue(_)) => None,
@@ -115,6 +120,7 @@ impl QueueSource {
             window_bytes: 0,
             auto_ack: credit.is_none(),
             stopping,
+            ends_at,
         })
     }
 
@@ -164,7 +170,12 @@ impl QueueSource {
 
 impl Drop for QueueSource {
     fn drop(&mut self) {
-        if *self.stopping.borrow() {
+        let is_stopping = *self.stopping.borrow();
+        if !self.auto_ack && !is_stopping {
+            self.connection.report(ConnectionEvent::DetachLeases);
+        }
+        // The client will reconnect, so a durable auto-delete queue must stay.
+        if is_stopping || self.ends_at.is_some_and(|end| end <= Instant::now()) {
             self.connection.report(ConnectionEvent::Draining);
         }
     }
@@ -193,11 +204,6 @@ impl EventSource for QueueSource {
 
     fn poll_written(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.poll_settled(context).map(drop)
-    }
-
-    /// The client will return, so the end must not delete its queue or count against a delivery limit.
-    fn on_lifetime_over(&self) {
-        self.connection.report(ConnectionEvent::Draining);
     }
 
     fn set_principal(&mut self, principal: &Principal) {

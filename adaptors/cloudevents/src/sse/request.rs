@@ -25,7 +25,7 @@ use crate::event::Location;
 use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::limits::{CREDIT_MAX, PAD_BYTES_MAX, STREAM_PREFETCH};
+use crate::limits::{ACK_WAIT, CREDIT_MAX, DELAY_MAX, PAD_BYTES_MAX, STREAM_PREFETCH};
 use crate::settings::Settings;
 use crate::source::{Leased, Source, filters, source};
 
@@ -42,6 +42,8 @@ pub(crate) struct StreamRequest {
     /// The limit on unacknowledged events with `ack=explicit`. `None` acknowledges events once they are
     /// written.
     pub(crate) credit: Option<u32>,
+    /// How long the client has to settle an event with `ack=explicit`.
+    pub(crate) lease: Duration,
     pub(crate) format: Format,
     /// Whether join and leave events are sent.
     pub(crate) has_presence: bool,
@@ -89,6 +91,8 @@ impl StreamRequest {
             }
             Some(_) => return Err(query.invalid("ack", "auto or explicit")),
         };
+        let lease_s = if credit.is_some() { query.number("lease", 1, DELAY_MAX.as_secs())? } else { None };
+        let lease = lease_s.map_or(ACK_WAIT, Duration::from_secs);
         if is_bare && credit.is_some() {
             let detail = "cannot be data with ack=explicit, because the ack id is an attribute of the event";
             return Err(Problem::at(Location::Query("encoding"), detail));
@@ -101,7 +105,7 @@ impl StreamRequest {
             return Err(Problem::at(Location::Query("live"), "applies to topics, not to queues or groups"));
         }
         let (format, accept) = (Format { is_typed, is_bare }, query.accept()?);
-        Ok(Self { source, filters, credit, format, has_presence, announces_live, pad, accept })
+        Ok(Self { source, filters, credit, lease, format, has_presence, announces_live, pad, accept })
     }
 
     /// Warns of each pattern that ends with a dot, which is what an unescaped `#` leaves of `orders.#`.
@@ -232,6 +236,7 @@ mod tests {
             "topic=t&group=g&ack=maybe",
             "topic=t&group=g&credit=5",
             "queue=q&ack=explicit&credit=1001",
+            "queue=q&ack=explicit&lease=0",
             "topic=t&slow=never",
             "topic=t&slow=latest_only&buffer=5",
             "topic=t&slow=drop_oldest&buffer=0",

@@ -163,6 +163,11 @@ pub enum ConnectionEvent {
     /// have leased is requeued without counting an attempt, including jobs that would outlive the connection.
     #[doc(hidden)]
     PullsUnanswered(Vec<ConsumerId>),
+    /// The connection is about to close, and gets no further delivery. Its leases, which must have tokens and
+    /// deadlines, stay valid like those of a pull without a connection. This has no effect if a stop or a gateway's
+    /// failure ends the connection, and a mirror does not support it.
+    #[doc(hidden)]
+    DetachLeases,
 }
 
 impl ConnectionEvent {

@@ -92,7 +92,7 @@ fn event_stream_that_is_not_read_releases_its_messages_and_its_socket() {
     let body = Value::from("x".repeat(512 * 1024));
     (0..MESSAGES).for_each(|_| drop(publisher.publish("work", &body)));
 
-    let path = format!("/v1/sse?queue=work&ack=explicit&access_token={token}");
+    let path = format!("/v1/sse?queue=work&ack=explicit&lease=3&access_token={token}");
     let _stuck = http::open(&gateway.address("http"), "GET", &path, &[], b"").unwrap();
     let queue = || admin(&gateway, "GET", "queues/work", Value::Null);
     wait_until("a delivery", || (queue()["unacked"] != 0).then_some(()));

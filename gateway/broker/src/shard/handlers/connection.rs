@@ -94,6 +94,7 @@ pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEve
             }
         }
         ConnectionEvent::PullsUnanswered(consumers) => pull::on_pulls_unanswered(shard, id, &consumers),
+        ConnectionEvent::DetachLeases => detach_leases(shard, id),
         // Routing consumes this event.
         ConnectionEvent::Routed(_) => {}
         ConnectionEvent::Draining => {
@@ -108,6 +109,25 @@ pub(super) fn stop_deliveries(shard: &mut Shard, id: ConnectionId) {
     shard.consumers.stop_deliveries(id);
     let drained = Effect::Reply(ConnectionEvent::DRAINED, Ok(Reply::Done));
     shard.outboxes.push_ordered(id, Lsn(0), drained, &shard.log);
+}
+
+/// Moves the leases of a closing connection to [`DETACHED`], where they last until their deadline.
+fn detach_leases(shard: &mut Shard, id: ConnectionId) {
+    if shard.consumers.is_ended_by_server(id, &shard.ctx) {
+        return;
+    }
+    shard.consumers.stop_deliveries(id);
+    for key in shard.consumers.keys(id) {
+        let seqs = shard.consumers.leased_seqs(key);
+        if !seqs.is_empty()
+            && let Some((queue, leases)) = shard.consumers.take_leases(key)
+        {
+            let holder = shard.consumers.adopt_leases(queue, leases, &mut shard.ctx);
+            for seq in seqs {
+                shard.jobs.attempts.detach((queue, seq), holder);
+            }
+        }
+    }
 }
 
 /// Cancels a connection's pulls and consumers, requeues its messages and deletes its exclusive queues.
