@@ -296,6 +296,28 @@ fn events_older_than_max_age_are_not_retried() {
 }
 
 #[test]
+fn every_matching_event_that_reaches_the_age_limit_is_dead_lettered() {
+    let gateway = start();
+    let receiver = Receiver::with(|_| Reaction::status(500));
+    subscribe(&gateway, &receiver, "t", &json!({"types": ["kind"], "deadLetterTopic": "dead"}));
+    let ids: Vec<String> = (0..30).map(|number| number.to_string()).collect();
+    for id in &ids {
+        publish_with(&gateway, "t", json!({"id": format!("other-{id}"), "type": "other"}));
+        publish(&gateway, "t", id);
+    }
+    let _ = receiver.post();
+    let url = format!("http://{}", gateway.address("http"));
+    let arguments = ["retention", "t", "--max-age", "1s", "--url", &url];
+    let (status, _, error) = harness::gateway::run(&arguments, &[], gateway.home());
+    assert_eq!(status, Some(0), "{error}");
+
+    let mut dead = TopicReader::open(&gateway, "dead");
+    for id in ids {
+        assert_eq!(dead.next(), id);
+    }
+}
+
+#[test]
 fn status_410_disables_the_subscription_and_keeps_its_events() {
     let gateway = start();
     let receiver = Receiver::with(|_| Reaction::status(410));

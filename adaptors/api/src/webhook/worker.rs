@@ -4,11 +4,12 @@
 //! and broker connection, so a slow receiver delays no other.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, Connection, Consume, ConsumerId, Define, Delivery, Effect, GroupSpec, Lease, Member, Outbox,
-    Outcome, Position, Request, RequestId, Settle,
+    BrokerError, Connection, Consume, ConsumerId, Define, Delivery, Effect, Filter, GroupSpec, Lease, Member,
+    Outbox, Outcome, Position, Request, RequestId, Settle,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
@@ -40,6 +41,12 @@ pub trait Handler: Send + Sync {
     /// Returns whether to send an event. Other events are acknowledged without a request.
     fn accepts(&self, _delivery: &Delivery) -> bool {
         true
+    }
+
+    /// Returns a filter that is equivalent to [`accepts`](Self::accepts), so that the broker dead-letters no other
+    /// events when they reach the topic's age limit.
+    fn filter(&self) -> Option<Arc<dyn Filter>> {
+        None
     }
 
     /// Returns whether an event is too old to be retried.
@@ -208,9 +215,10 @@ impl<H: Handler> Worker<H> {
             self.concurrency.saturating_mul(self.batching.map_or(1, |batching| batching.events_max));
         let consume =
             Consume { prefetch: Some(prefetch), ..Consume::new(CONSUMER, self.group.topic.clone()) };
+        let member = Member { filter: self.handler.filter(), ..Member::of(self.group.name.clone()) };
         vec![
             (DEFINE, Request::Define(Define::Group(self.group.clone()))),
-            (CONSUME, Request::ConsumeGroup(consume, Member::of(self.group.name.clone()))),
+            (CONSUME, Request::ConsumeGroup(consume, member)),
         ]
     }
 

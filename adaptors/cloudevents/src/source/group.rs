@@ -121,8 +121,9 @@ impl Membership {
     }
 
     pub(crate) fn member(&self, codec: &Arc<Codec>) -> Member {
-        let filter = (!self.filters.is_empty())
-            .then(|| member_filter(self.topic.clone(), self.filters.clone(), Arc::clone(codec)));
+        let filter = (!self.filters.is_empty()).then(|| {
+            member_filter(Name::default(), self.topic.clone(), self.filters.clone(), Arc::clone(codec))
+        });
         Member { group: self.group.clone(), name: self.member.clone(), filter }
     }
 
@@ -165,8 +166,13 @@ impl Filter for MemberFilter {
     }
 }
 
-fn member_filter(topic: Name, filters: Filters, codec: Arc<Codec>) -> Arc<dyn Filter> {
-    let origin = Origin { vhost: Name::default(), name: topic, id: 0, seq: 0 };
+pub(crate) fn member_filter(
+    vhost: Name,
+    topic: Name,
+    filters: Filters,
+    codec: Arc<Codec>,
+) -> Arc<dyn Filter> {
+    let origin = Origin { vhost, name: topic, id: 0, seq: 0 };
     Arc::new(MemberFilter { filters, codec, origin })
 }
 
@@ -177,7 +183,7 @@ fn restore_filter(text: &str, context: &dyn Any) -> Option<Arc<dyn Filter>> {
     let (topic, accept, filters): (String, Option<String>, Filters) = serde_json::from_str(text).ok()?;
     let accept = accept.map_or(Ok(Accept::Default), |accept| accept.parse()).ok()?;
     let codec = Codec::new(context.downcast_ref::<Adaptors>()?).with_accept(accept);
-    Some(member_filter(Name::topic(&topic).ok()?, filters, codec))
+    Some(member_filter(Name::default(), Name::topic(&topic).ok()?, filters, codec))
 }
 
 /// Parses `latest`, `earliest`, `offset:N` or an RFC 3339 time.

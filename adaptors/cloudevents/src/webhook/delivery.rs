@@ -2,8 +2,8 @@
 //!
 //! While an event waits for a retry, at most 65,536 later ones are sent. After five consecutive failures, delivery
 //! pauses for 5 seconds, doubling up to 5 minutes, which uses no attempts. Changing or pausing a subscription uses
-//! one attempt of each fetched event. Expired events count as failed. They are dead-lettered only if they reach the
-//! topic's age limit after a failed attempt.
+//! one attempt of each fetched event. An event that reaches the topic's age limit is dead-lettered. While no worker
+//! runs, the broker does not know the subscription's filters, and also dead-letters events that they exclude.
 //!
 //! A retried batch keeps its `webhook-id` unless other events have joined it.
 
@@ -18,7 +18,9 @@ use framegate_adaptor_api::webhook::{
     Signature, Throttle, Verdict, Worker,
 };
 use framegate_adaptor_api::{Client, Egress, now_ms, task};
-use framegate_broker::{Delivery, Envelope, GroupStart, HeaderTable, Name, Origin, Outcome, Principal};
+use framegate_broker::{
+    Delivery, Envelope, Filter, GroupStart, HeaderTable, Name, Origin, Outcome, Principal,
+};
 use framegate_frame::{Frame, FrameKind, names};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -37,6 +39,7 @@ use crate::filter::Filters;
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::limits::{WEBHOOK_BATCH_BYTES, WEBHOOK_HANDSHAKE_TIMEOUT};
+use crate::source::group::member_filter;
 
 /// Called with the reason when a worker's subscription must be disabled.
 type Disable = Box<dyn Fn(Arc<Record>, &'static str) + Send + Sync>;
@@ -231,6 +234,12 @@ impl Handler for SubscriptionHandler {
         let is_match = self.filters.matches_message(codec, codec.delivery(delivery));
         codec.counters.webhook_filtered.add(u64::from(!is_match));
         is_match
+    }
+
+    fn filter(&self) -> Option<Arc<dyn Filter>> {
+        let (vhost, topic) =
+            (self.context.http.vhost.clone(), Name::topic(&self.record.spec.config.topic).ok()?);
+        Some(member_filter(vhost, topic, self.filters.clone(), Arc::clone(&self.codec)))
     }
 
     fn is_expired(&self, delivery: &Delivery) -> bool {

@@ -42,8 +42,8 @@ pub struct GroupSpec {
     pub distribution: Distribution,
     /// The retry policy for failed deliveries.
     pub retry: Retry,
-    /// The topic for events that are rejected, run out of attempts, or reach their topic's age limit after a failed
-    /// attempt. Without one they are dropped and counted, as are events that have been dead-lettered before.
+    /// The topic for events that are rejected, run out of attempts, or reach their topic's age limit unsettled.
+    /// Without one they are dropped and counted, as are events that have been dead-lettered before.
     pub dead_letter_topic: Option<Name>,
     /// The maximum age of an event, checked before each attempt. Older events, and events whose own TTL has
     /// elapsed, are skipped and counted.
@@ -226,7 +226,8 @@ pub struct Member {
     /// The name shown to operators and used for sticky distribution. A member that reconnects under the same
     /// name gets its keys back. Defaults to the connection and consumer ids.
     pub name: Option<Name>,
-    /// The member's filter in a filtered group. `None` accepts every event.
+    /// The member's filter in a filtered group. `None` accepts every event. In other groups, it only selects the
+    /// events that are dead-lettered at the topic's age limit.
     pub filter: Option<Arc<dyn Filter>>,
 }
 

@@ -63,6 +63,10 @@ pub(super) struct Absences {
 }
 
 impl Absences {
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Waits for members with any filter, because filters are not stored. That holds every unmatched event and can
     /// pause a busy group, in which case the wait ends with the current period of grace.
     pub(super) fn on_restart(&mut self) {

@@ -38,7 +38,7 @@ use crate::state::GroupState;
 use crate::types::group::{Distribution, Member};
 use crate::types::ids::Offset;
 use crate::types::ids::QueueId;
-use crate::types::message::DeathReason;
+use crate::types::message::{DeathReason, Envelope};
 
 /// How many events beyond the cursor are cached on arrival, or read ahead at once.
 const READ_AHEAD_MAX: u64 = 4096;
@@ -205,6 +205,11 @@ impl Group {
         } else {
             Assignment::Unmatched
         }
+    }
+
+    /// Whether no member wants an event. Filters are not stored, so this is false unless all members are present.
+    pub(crate) fn is_filtered_out(&self, envelope: &Envelope, frame: &Frame) -> bool {
+        self.absences.is_empty() && !self.members.is_empty() && !self.members.any_accepts(envelope, frame)
     }
 
     /// Returns the next offset to deliver to a member.

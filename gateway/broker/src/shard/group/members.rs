@@ -70,6 +70,10 @@ impl Members {
         self.by_key.is_empty()
     }
 
+    pub(super) fn any_accepts(&self, envelope: &Envelope, frame: &Frame) -> bool {
+        self.by_key.values().any(|member| absences::accepts(member.filter.as_deref(), envelope, frame))
+    }
+
     /// Whether there are members, and their backlog has space for another event.
     pub(crate) fn can_assign(&self) -> bool {
         !self.is_empty() && self.backlog < GROUP_ASSIGNED_MAX

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::destination::AuthorizedSubscribe;
 use crate::feed::SubscriptionParts;
+use crate::limits::WORK_BATCH_MAX;
 use crate::record::Record;
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{PageRequest, ReplyTo};
@@ -174,9 +175,16 @@ pub(super) fn apply_retention(shard: &mut Shard) {
     for topic in plan.delete {
         remove(shard, topic);
     }
+    let mut budget = WORK_BATCH_MAX;
     for (topic, first) in plan.truncate {
-        let first = group::dead_letter_expired(shard, topic, first);
-        shard.log.truncate_topic(topic, first);
+        let first = group::dead_letter_expired(shard, topic, first, &mut budget);
+        let oldest = shard.log.logged().topic(topic).and_then(|topic| topic.entries.at_or_after(0));
+        if oldest.is_some_and(|(offset, _)| offset < first.0) {
+            shard.log.truncate_topic(topic, first);
+        } else {
+            // The next sweep tries again.
+            shard.log.changed_topics.push(topic);
+        }
         group::on_retention(shard, topic);
     }
 }

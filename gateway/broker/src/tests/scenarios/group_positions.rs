@@ -96,7 +96,7 @@ fn group_counts_events_lost_to_retention_and_continues() {
 }
 
 #[test]
-fn event_that_reaches_the_age_limit_during_its_retries_is_dead_lettered() {
+fn unsettled_events_that_reach_the_age_limit_are_dead_lettered() {
     for is_cached in [true, false] {
         let mut rig = Rig::new();
         let mut peer = rig.connect();
@@ -104,9 +104,11 @@ fn event_that_reaches_the_age_limit_during_its_retries_is_dead_lettered() {
         rig.call(&mut peer, Request::Define(Define::Topic(spec))).expect("declare failed");
         declare(&mut rig, &mut peer, GroupSpec { dead_letter_topic: Some(name("dead")), ..group("g") });
         publish(&mut rig, &mut peer, &["a"]);
-        join(&mut rig, &mut peer, "g", member(1, None));
+        join(&mut rig, &mut peer, "g", member(1, Some(1)));
         assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["a"]);
         settle(&mut rig, &mut peer, 1, &[0], Outcome::Requeue { delay_ms: 60_000 });
+        publish(&mut rig, &mut peer, &["leased", "undelivered"]);
+        assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["leased"]);
         rig.run_until_idle();
         if !is_cached {
             let (store, now) = (rig.store.clone(), rig.now);
@@ -120,7 +122,7 @@ fn event_that_reaches_the_age_limit_during_its_retries_is_dead_lettered() {
             rig.run_until_idle();
         }
         let status = info(&mut rig, &mut peer, "g");
-        assert_eq!((status.counts.dead_lettered, status.counts.lost, status.lag), (1, 0, 0), "{is_cached}");
+        assert_eq!((status.counts.dead_lettered, status.counts.lost, status.lag), (3, 0, 0), "{is_cached}");
         rig.assert_log_matches_state();
     }
 }

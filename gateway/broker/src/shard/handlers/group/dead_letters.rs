@@ -2,8 +2,6 @@
 //!
 //! An event that is itself a dead letter (a *nested* one) is dropped rather than moved again.
 
-use std::collections::BTreeMap;
-
 use super::bodies::load_bodies;
 use super::settlement::settle;
 use crate::invariant::Invariant as _;
@@ -70,40 +68,51 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     }
 }
 
-/// Dead-letters the events below `first` that reach their topic's age limit while a group is retrying them.
+/// Dead-letters the unsettled events below `first`, which have reached their topic's age limit. Each uses one unit of
+/// `budget`. Returns the offset below which the topic may be truncated.
 ///
-/// Returns the offset below which the caller must truncate the topic at once, which also ends the retries. It is lower
-/// than `first` if a body has to be read first. A topic that is over its size limits cannot wait, and loses the events.
-pub(crate) fn dead_letter_expired(shard: &mut Shard, topic: TopicId, first: Offset) -> Offset {
-    let mut expired: BTreeMap<u64, Vec<QueueId>> = BTreeMap::new();
-    for &id in shard.groups.of_topic(topic) {
-        let Some(view) = GroupView::new(shard.log.logged(), id) else { continue };
-        if view.group.spec.dead_letter_topic.is_none() || view.topic.is_too_large(&shard.ctx.shared.limits) {
-            continue;
-        }
-        let failed = view.group.failed().map(|(offset, _)| offset).take_while(|offset| *offset < first.0);
-        let offsets: Vec<u64> =
-            failed.filter(|offset| !shard.groups.is_dead_letter(view.topic, *offset)).collect();
-        if offsets.iter().any(|offset| !shard.bodies.contains(id, *offset))
-            && !shard.bodies.read(id, offsets.iter().copied(), &shard.log)
+/// The caller must then call `on_retention`, which ends the retries of these events.
+pub(crate) fn dead_letter_expired(
+    shard: &mut Shard,
+    topic: TopicId,
+    first: Offset,
+    budget: &mut usize,
+) -> Offset {
+    let ids = shard.groups.of_topic(topic).to_vec();
+    ids.into_iter().filter_map(|id| expire_below(shard, id, first.0, budget)).min().map_or(first, Offset)
+}
+
+/// Settles a group's events below `end`, oldest first. Returns the offset at which the next sweep must continue.
+fn expire_below(shard: &mut Shard, id: QueueId, end: u64, budget: &mut usize) -> Option<u64> {
+    loop {
+        let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
+        let offset = group.floor();
+        // A topic that is over its size limits cannot wait for reads, and loses the events.
+        if offset >= end
+            || group.spec.dead_letter_topic.is_none()
+            || topic.is_too_large(&shard.ctx.shared.limits)
         {
-            continue;
+            return None;
         }
-        for offset in offsets {
-            expired.entry(offset).or_default().push(id);
+        let unsettled = (offset..end).filter(|offset| group.is_unsettled(*offset));
+        if *budget == 0
+            || (!shard.bodies.contains(id, offset) && shard.bodies.read(id, unsettled, &shard.log))
+        {
+            return Some(offset);
         }
+        *budget -= 1;
+        let frame = shard.bodies.frame(id, offset)?;
+        let outcome = if shard.groups.get(id)?.is_filtered_out(&topic.envelope(Offset(offset)), frame) {
+            Settled::Skipped
+        } else if shard.groups.is_dead_letter(topic, offset) {
+            Settled::DroppedNested
+        } else {
+            // If the dead-letter topic cannot be created, retention reports the events as lost.
+            publish_copy(shard, id, offset, DeathReason::Expired)?.ok()?;
+            Settled::DeadLettered
+        };
+        settle(shard, id, &SeqSet::one(Seq(offset)), outcome);
     }
-    for (offset, ids) in expired {
-        if ids.iter().any(|id| !shard.bodies.contains(*id, offset)) {
-            return Offset(offset);
-        }
-        for id in ids {
-            if matches!(publish_copy(shard, id, offset, DeathReason::Expired), Some(Ok(()))) {
-                settle(shard, id, &SeqSet::one(Seq(offset)), Settled::DeadLettered);
-            }
-        }
-    }
-    first
 }
 
 /// Keeps an event in its group, where it can fail again once there is room for the dead-letter topic.
