@@ -51,7 +51,12 @@ fn subscribers_leave_connections_and_request_slots_to_other_clients() {
     let listed = || get(&gateway, "/admin/v1/connections").text().matches(r#""listener":"http""#).count();
     let mut subscribers = Vec::new();
     for request in [LONG_POLL, LONG_POLL, LONG_POLL, SSE, SSE] {
-        subscribers.push(send(&gateway, request));
+        let mut socket = send(&gateway, request);
+        // A stream is listed before it subscribes, and holds its request slot until it responds.
+        if request == SSE {
+            assert_eq!(status(&mut socket), "200");
+        }
+        subscribers.push(socket);
         wait_until("the subscriber", || (listed() == subscribers.len()).then_some(()));
     }
     let mut websocket = Ws::connect(&address);
