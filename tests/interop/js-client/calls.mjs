@@ -45,7 +45,7 @@ export async function checkConsumers(context, transport) {
     await until(() => [started, rest], [[1, 2], [3]]);
   });
 
-  await check("an event that was not acknowledged before an outage is delivered again", async (s) => {
+  await check("an event that was not acknowledged before an outage is delivered again, unless its lease lasts", async (s) => {
     const [queue, client, release, attempts] = [await s.queue(), s.client(), gate(), []];
     await s.publish(queue, 1);
     client.consume(queue, ({ framegateattempt }) => attempts.push(framegateattempt) === 1 && release, {
@@ -53,6 +53,11 @@ export async function checkConsumers(context, transport) {
     });
     await until(() => attempts, [1]);
     await s.offline(client, () => {});
+    if (transport === "sse") {
+      release.open();
+      await until(async () => (await s.server.admin("GET", `queues/${queue.queue}`)).unacked, 0);
+      return assert.deepEqual(attempts, [1]);
+    }
     await until(() => attempts, [1, 2]);
     release.open();
     await until(() => s.errors.length, 1);

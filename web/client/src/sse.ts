@@ -24,6 +24,8 @@ export class SseTransport implements Transport {
     const key = laneKey(subscriber);
     if (!this.#lanes.has(key)) this.#lanes.set(key, new Lane(this.#http));
     this.#lanes.get(key)!.add(subscriber);
+    // Leases outlive the stream, so any further event would wait for its lease to expire.
+    subscriber.onClosing = () => this.remove(subscriber);
   }
 
   remove(subscriber: Subscriber): void {

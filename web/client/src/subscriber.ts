@@ -48,6 +48,8 @@ export class Subscriber implements Subscription {
   /** Where the next connection starts. It is ahead of `cursor` while events wait for the handler. */
   from: Start;
   state: "new" | "up" | "down" | "ended" = "new";
+  /** Called when `close` has to wait for running handlers. */
+  onClosing?: () => void;
 
   readonly #handler: Handler;
   readonly #settings: Settings;
@@ -90,8 +92,9 @@ export class Subscriber implements Subscription {
 
   close(): void {
     this.#isClosing = true;
-    // Leaving a queue or group returns its unsettled events, so running handlers finish first.
+    // The running handlers of a queue or group must still settle their events.
     if (!this.credit || !this.#running) this.end();
+    else this.onClosing?.();
   }
 
   /** Ends the subscription at once, with the refusal that caused it. */
