@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::url::{Address, Login};
-use super::{place, tls};
+use super::{tls, vhost_token};
 use crate::codec::{
     BASIC, ContentHeader, FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameType, HEARTBEAT, Long, Method,
     PROTOCOL_HEADER, ParsedFrame, Short, Table, TableWriter, next_frame, put_frame, put_method,
@@ -65,7 +65,7 @@ pub(super) struct Connection {
     /// The user that a remote broker knows this connection as. `None` for a vhost of this server.
     pub(super) user: Option<String>,
     /// The token of the vhost, if the broker is a framegate.
-    pub(super) place: Option<String>,
+    pub(super) vhost_token: Option<String>,
     /// Why the broker has blocked publishers.
     blocked: Option<String>,
     /// Whether the broker has forbidden publishes with `channel.flow`.
@@ -102,7 +102,7 @@ impl Connection {
             needs_flush: false,
             frame_max: FRAME_BYTES_MAX as usize,
             user,
-            place: None,
+            vhost_token: None,
             blocked: None,
             is_flow_stopped: false,
             heartbeat: Duration::from_secs(login.heartbeat_s.into()),
@@ -124,7 +124,7 @@ impl Connection {
         {
             capabilities.flag(name, true);
         }
-        capabilities.flag(place::CAPABILITY, true);
+        capabilities.flag(vhost_token::CAPABILITY, true);
         capabilities.end();
         table.text("connection_name", format!("route {name}").as_bytes());
         table.text("product", b"framegate");
@@ -157,7 +157,7 @@ impl Connection {
             &Method::ConnectionOpen { vhost, reserved_1: Short(&[]), reserved_2: false },
         );
         if let Ok(Method::ConnectionOpenOk { reserved_1 }) = Method::decode(&self.reply().await?) {
-            self.place = place::parse(reserved_1.0);
+            self.vhost_token = vhost_token::parse(reserved_1.0);
         }
         Ok(())
     }

@@ -2,18 +2,18 @@
 //!
 //! `url` and `tls` open a stream, `connection` speaks the protocol on it, `end` renews it, and `endpoints` prepares
 //! a source or target. `pump` moves the messages between the two, and `window` holds those that are not confirmed.
-//! `refused_message` tests a blocked target, `original` renames what it would refuse, and `place`
+//! `refused_message` tests a blocked target, `original` renames what it would refuse, and `vhost_token`
 //! recognizes a vhost behind different URLs.
 
 mod connection;
 mod end;
 mod endpoints;
 mod original;
-pub(crate) mod place;
 mod pump;
 mod refused_message;
 mod tls;
 mod url;
+pub(crate) mod vhost_token;
 mod window;
 
 use framegate_broker::routes::relay::RelayPlugin;

@@ -44,7 +44,7 @@ use super::end::End;
 use super::endpoints::{bind, consume, consumer_tag, declare, open_source, open_target, source_error};
 use super::original::{adapt, repair_name};
 use super::window::{Message, Window};
-use super::{place, refused_message};
+use super::{refused_message, vhost_token};
 use crate::codec::{Method, Short, properties_bytes_max};
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -278,9 +278,9 @@ impl Pump {
 
     /// Drops the target if the new connection of either end reveals a cycle.
     fn locate(&mut self) {
-        let places = [&self.source, &self.target].map(|end| end.connection.as_ref()?.place.clone());
-        self.is_loopback = place::is_loopback(&self.relay, &places).unwrap_or(self.is_loopback);
-        if let Err(reason) = (self.relay.locate)(places) {
+        let tokens = [&self.source, &self.target].map(|end| end.connection.as_ref()?.vhost_token.clone());
+        self.is_loopback = vhost_token::is_loopback(&self.relay, &tokens).unwrap_or(self.is_loopback);
+        if let Err(reason) = (self.relay.locate)(tokens) {
             self.lose_target(reason.into());
         }
     }
@@ -400,8 +400,8 @@ impl Pump {
             && connection.unsent_bytes() < OUTPUT_BYTES_MAX
             && let Some(message) = self.window.send()
         {
-            if self.is_loopback && place::would_return(message, target) {
-                return self.block(place::CYCLE.to_owned());
+            if self.is_loopback && vhost_token::would_return(message, target) {
+                return self.block(vhost_token::CYCLE.to_owned());
             }
             let keeps_address = immediate && !target.has_own_key;
             // Dead letters are routed by the key, so it must still match the wildcards that it did.

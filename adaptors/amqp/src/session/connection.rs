@@ -33,7 +33,7 @@ pub(super) struct Capabilities {
     pub(super) consumer_cancel_notify: bool,
     pub(super) connection_blocked: bool,
     /// Whether the client is a relay that asks for the token of its vhost.
-    pub(super) place: bool,
+    pub(super) vhost_token: bool,
 }
 
 #[derive(Debug)]

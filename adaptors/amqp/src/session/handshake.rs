@@ -78,7 +78,7 @@ pub(super) fn capabilities(client: &Table<'_>) -> Capabilities {
         authentication_failure_close: has("authentication_failure_close"),
         consumer_cancel_notify: has("consumer_cancel_notify"),
         connection_blocked: has("connection.blocked"),
-        place: has(crate::client::place::CAPABILITY),
+        vhost_token: has(crate::client::vhost_token::CAPABILITY),
     }
 }
 

@@ -5,7 +5,7 @@ use framegate_adaptor_api::{LoginError, Outbound, SessionError, Welcome};
 use framegate_broker::{BrokerError, ConnectionEvent};
 
 use super::{AmqpSession, State, handshake};
-use crate::client::place;
+use crate::client::vhost_token;
 use crate::codec::{Method, MethodId, Short, put_method};
 use crate::failure::{Code, Failure};
 
@@ -86,13 +86,15 @@ impl AmqpSession {
         let connection = &mut self.dispatcher.connection;
         connection.decode_context.user = welcome.user;
         connection.vhost = welcome.vhost;
-        let place =
-            connection.capabilities.place.then(|| place::token(connection.state(), &connection.vhost));
-        let place = place.unwrap_or_default();
+        let vhost_token = connection
+            .capabilities
+            .vhost_token
+            .then(|| vhost_token::token(connection.state(), &connection.vhost));
+        let vhost_token = vhost_token.unwrap_or_default();
         connection.report(0, ConnectionEvent::StopsAtFailedPublish { channel_mask: u16::MAX.into() }, out);
         self.heartbeat.set(self.heartbeat_s, self.now);
         self.state = State::Open;
-        put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(place.as_bytes()) });
+        put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(vhost_token.as_bytes()) });
     }
 }
 

@@ -11,7 +11,6 @@ mod cycle;
 mod error;
 mod filter;
 mod forwarder;
-mod places;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "internal to the workspace")]
 pub mod relay;
@@ -23,6 +22,7 @@ mod store;
 mod supervisor;
 mod transfer;
 mod url;
+mod vhost_tokens;
 
 use std::any::Any;
 use std::collections::BTreeMap;

@@ -19,7 +19,6 @@ use tokio::time::{sleep, timeout};
 
 use super::error::RouteError;
 use super::forwarder::ForwarderHandle;
-use super::places::Places;
 use super::relay::{
     Dialer, Location, NO_REFUSED_MESSAGE, PLUGIN_FAILED, Relay, RelayPlugin, Source, Target, Task,
 };
@@ -27,6 +26,7 @@ use super::session::Session;
 use super::spec::End;
 use super::status::{ForwardError, Progress};
 use super::store::{RouteStore, StoredRoute};
+use super::vhost_tokens::VhostTokens;
 use crate::AMQ_TOPIC;
 use crate::types::callback::contain;
 use crate::types::name::Name;
@@ -51,7 +51,7 @@ pub(super) fn spawn(
     mut session: Session,
     store: RouteStore,
     dialer: &DialerSlot,
-    places: Places,
+    vhost_tokens: VhostTokens,
     successors: Vec<watch::Receiver<Progress>>,
 ) -> Result<ForwarderHandle, RouteError> {
     let plugin = RelayPlugin::find_for("route", &route.spec.name())?;
@@ -68,7 +68,7 @@ pub(super) fn spawn(
     let (refused_message, changes) = watch::channel(None);
     let save_refused_messages = Box::pin(save_refused_messages(route.clone(), store.clone(), changes));
     let ack_holds = session.shared().ack_holds.clone();
-    let (id, locate) = (route.id, places.locator(&route));
+    let (id, locate) = (route.id, vhost_tokens.locator(&route));
     let run = async move {
         let mut stop = stopping.clone();
         for mut successor in successors {
@@ -140,7 +140,7 @@ pub(super) fn spawn(
                 let _ = timeout(STOP_TIMEOUT, run).await;
             }
         }
-        places.forget(id);
+        vhost_tokens.forget(id);
     });
     Ok(ForwarderHandle { stop, task, progress: reported })
 }

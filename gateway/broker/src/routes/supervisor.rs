@@ -14,12 +14,12 @@ use super::cycle::{Graph, check_relays};
 use super::error::RouteError;
 use super::filter;
 use super::forwarder::{Forwarder, ForwarderHandle};
-use super::places::Places;
 use super::relay_task::{self, DialerSlot};
 use super::session::Session;
 use super::spec::{RouteSpec, TOO_MANY_ROUTES};
 use super::status::{Progress, RouteInfo, RouteOrigin, RouteState};
 use super::store::{RELAY_ID_BASE, RouteStore, StoredRoute};
+use super::vhost_tokens::VhostTokens;
 use crate::handle::Broker;
 use crate::limits::ROUTES_MAX;
 use crate::shared::RouteLink;
@@ -89,7 +89,7 @@ pub(super) struct Supervisor {
     filter_context: Arc<dyn Any + Send + Sync>,
     /// The routes that are not draining, for cycle detection.
     active: watch::Sender<Arc<[RouteSpec]>>,
-    places: Places,
+    vhost_tokens: VhostTokens,
 }
 
 impl Supervisor {
@@ -113,7 +113,7 @@ impl Supervisor {
             is_held,
             filter_context,
             active,
-            places: Places::new(routes),
+            vhost_tokens: VhostTokens::new(routes),
         };
         let (mut removed, mut kept) = (Vec::new(), Vec::new());
         for mut route in supervisor.store.load().await? {
@@ -307,7 +307,7 @@ impl Supervisor {
         check_relays(running.map(|route| &route.stored.spec).collect(), &spec)?;
         // A relay is checked when it has connected.
         if !spec.is_relay() {
-            self.places.check(&spec)?;
+            self.vhost_tokens.check(&spec)?;
         }
         self.create_endpoints(&mut session, &spec).await?;
         let draining = if predecessor.is_none() { self.stop_predecessor(&spec).await } else { None };
@@ -427,7 +427,7 @@ impl Supervisor {
                 session,
                 store,
                 &self.dialer,
-                self.places.clone(),
+                self.vhost_tokens.clone(),
                 self.successors(&stored),
             )
         } else {

@@ -146,7 +146,7 @@ fn sessions_are_searched_and_paged() {
 #[test]
 fn session_with_any_id_is_deleted_on_its_shard_and_stays_deleted() {
     let (gateway, admin) = start();
-    let _namesake = Device::connect(&gateway, "..");
+    let _same_id = Device::connect(&gateway, "..");
     for (id, encoded) in [("..", ".."), ("a/b?c&d=%é+\n", "a%2Fb%3Fc%26d%3D%25%C3%A9%2B%0A")] {
         let (mut device, _) = Device::connect_as(&gateway, "billing:ann", id);
         assert_eq!(ids(&admin, "?vhost=billing").0, json!([id]));

@@ -266,7 +266,7 @@ fn another_tenants_eventmesh_request_does_not_block_replies_with_its_id() {
 }
 
 #[test]
-fn a_late_eventmesh_reply_does_not_reach_a_namesake_of_its_caller() {
+fn a_late_eventmesh_reply_does_not_reach_a_client_with_the_name_of_its_caller() {
     let token = |secret: &str| format!("[[auth.tokens]]\nname = 'shop'\ntoken = '{secret}'\n{ALL}\n");
     let tokens = token("first") + &token("second");
     // The user `root` and the token `root`, and two tokens of one name.

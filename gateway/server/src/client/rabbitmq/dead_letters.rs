@@ -143,10 +143,10 @@ impl Comparison<'_> {
         let mut matchers = Vec::new();
         for (kind, entry, body) in policy_entries(self.existing, vhost, false) {
             let noun = if kind == PolicyKind::Operator { "operator policy" } else { "policy" };
-            let namesake = imported.iter().find(|other| other.0 == kind && other.1["name"] == entry["name"]);
-            if namesake.is_none() || self.is_kept(noun, text(entry, "name"), vhost) {
+            let same_name = imported.iter().find(|other| other.0 == kind && other.1["name"] == entry["name"]);
+            if same_name.is_none() || self.is_kept(noun, text(entry, "name"), vhost) {
                 matchers.extend(matcher(entry, body));
-                matchers.extend(namesake.and_then(|other| matcher(entry, other.2)));
+                matchers.extend(same_name.and_then(|other| matcher(entry, other.2)));
             }
         }
         matchers

@@ -1,6 +1,6 @@
 //! Detects the cycles that are hidden by a URL which leads to this server, or by two URLs of one vhost.
 //!
-//! A *place* is the token with which a framegate identifies a vhost to a relay, whatever address reached it.
+//! A framegate identifies each vhost to a relay by a token, whatever address reached it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,30 +14,30 @@ use super::spec::{End, RouteSpec};
 use super::store::StoredRoute;
 use crate::lock::LockExt as _;
 
-/// The running relays of one vhost by id, with the places of their source and target.
+/// The running relays of one vhost by id, with the tokens of their source and target.
 type Located = BTreeMap<u64, (RouteSpec, [Option<String>; 2])>;
 
 #[derive(Clone)]
-pub(super) struct Places {
+pub(super) struct VhostTokens {
     located: Arc<Mutex<Located>>,
     /// The vhost's routes that are not draining.
     active: watch::Receiver<Arc<[RouteSpec]>>,
 }
 
-impl Places {
+impl VhostTokens {
     pub(super) fn new(active: watch::Receiver<Arc<[RouteSpec]>>) -> Self {
         Self { located: Arc::default(), active }
     }
 
-    /// Returns the function to which a relay reports its places. Call [`Self::forget`] when it has ended.
+    /// Returns the function to which a relay reports its tokens. Call [`Self::forget`] when it has ended.
     pub(super) fn locator(&self, route: &StoredRoute) -> Locator {
         let (this, route) = (self.clone(), route.clone());
-        Arc::new(move |places| {
+        Arc::new(move |tokens| {
             // A draining route receives no new messages, so it cannot be part of a cycle.
             if route.draining {
                 return Ok(());
             }
-            this.located.locked().insert(route.id, (route.spec.clone(), places));
+            this.located.locked().insert(route.id, (route.spec.clone(), tokens));
             this.check(&route.spec).map_err(|error| error.to_string())
         })
     }
@@ -51,15 +51,15 @@ impl Places {
         let (active, located) = (Arc::clone(&self.active.borrow()), self.located.locked());
         let mut ends = Vec::new();
         for (route, [from, to]) in located.values() {
-            ends.extend(from.as_ref().map(|place| (route.source(), place)));
-            ends.extend(to.as_ref().map(|place| (route.target(), place)));
+            ends.extend(from.as_ref().map(|token| (route.source(), token)));
+            ends.extend(to.as_ref().map(|token| (route.target(), token)));
         }
-        let places_of = |end: &End<'_>| -> Vec<&String> {
-            ends.iter().filter(|(known, _)| known.is_at(end)).map(|(_, place)| *place).collect()
+        let tokens_of = |end: &End<'_>| -> Vec<&String> {
+            ends.iter().filter(|(known, _)| known.is_at(end)).map(|(_, token)| *token).collect()
         };
         let is_alias = |a: &End<'_>, b: &End<'_>| {
-            let places = places_of(a);
-            places_of(b).iter().any(|place| places.contains(place))
+            let tokens = tokens_of(a);
+            tokens_of(b).iter().any(|token| tokens.contains(token))
         };
         let mut routes: Vec<_> = active.iter().filter(|route| !route.is_relay()).collect();
         routes.extend(located.values().map(|(route, _)| route));

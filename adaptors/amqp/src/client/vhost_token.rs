@@ -27,11 +27,11 @@ pub(super) fn parse(field: &[u8]) -> Option<String> {
     std::str::from_utf8(field).ok().filter(|text| text.starts_with(PREFIX)).map(str::to_owned)
 }
 
-/// Returns whether a URL hides that both ends are in one vhost, or `None` until both have reported their `places`.
+/// Returns whether a URL hides that both ends are in one vhost, or `None` until both have reported their `tokens`.
 ///
 /// The copy of a shovel that connected another broker to this server is such a relay.
-pub(super) fn is_loopback(relay: &Relay, places: &[Option<String>; 2]) -> Option<bool> {
-    let [Some(source), Some(target)] = places else { return None };
+pub(super) fn is_loopback(relay: &Relay, tokens: &[Option<String>; 2]) -> Option<bool> {
+    let [Some(source), Some(target)] = tokens else { return None };
     let has_url = matches!(
         (&relay.source.location, &relay.target.location),
         (Location::Remote(_), _) | (_, Location::Remote(_))
