@@ -222,7 +222,7 @@ fn an_edge_needs_jetstream_and_the_cluster_listener() {
 }
 
 #[test]
-fn a_login_on_an_edge_resumes_the_webhooks_of_a_jwt_user() {
+fn a_webhook_that_a_jwt_created_through_an_edge_survives_a_takeover() {
     let config = "[auth.jwt]\nissuer = 'i'\naudience = 'a'\n\
         keys = [{ algorithm = 'HS256', secret = 'a-secret-for-tests-0123456789abcdef' }]\n\
         [protocols.cloudevents.webhooks]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
@@ -243,18 +243,12 @@ fn a_login_on_an_edge_resumes_the_webhooks_of_a_jwt_user() {
         assert!(response.status < 300, "{}", response.text());
     };
     let (receiver, ann) = (harness::receiver::Receiver::start(), token("ann", "read:topic:t"));
-    post(&first, "/v1/subscriptions", &ann, json!({"config": {"topic": "t"}, "sink": receiver.url()}));
-    // The next owner has seen no token of the user, just as if it had expired.
-    stop(&mut first);
-    wait_until("the suspension", || second.log().contains("suspending webhook").then_some(()));
-    post(&second, "/v1/topics/t/events", &token("bob", "write:topic:t"), json!("waiting"));
-
     edge.wait_until_ready();
-    let query = format!("?access_token={ann}");
-    let mut socket = wait_until("a socket", || {
-        harness::websocket::Ws::try_connect(&edge.address("http"), &query, "framegate.v1.json").ok()
-    });
-    assert_eq!(socket.call(json!({"op": "ping"}))["op"], "pong");
+    post(&edge, "/v1/subscriptions", &ann, json!({"config": {"topic": "t"}, "sink": receiver.url()}));
+    // The next owner has seen no token of the user.
+    stop(&mut first);
+    second.wait_until_ready();
+    post(&second, "/v1/topics/t/events", &token("bob", "write:topic:t"), json!("waiting"));
     assert_eq!(receiver.post().json()["data"], "waiting");
 }
 

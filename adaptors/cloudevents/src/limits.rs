@@ -112,5 +112,3 @@ pub(crate) const WEBHOOK_HISTORY_MAX: usize = 100;
 pub(crate) const WEBHOOK_ROTATION: Duration = Duration::from_secs(24 * 3600);
 /// Internal: how long a request waits for subscriptions to be loaded or written.
 pub(crate) const WEBHOOK_STORE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Internal: the delay before loading the subscriptions is retried.
-pub(crate) const WEBHOOK_RELOAD_DELAY: Duration = Duration::from_secs(1);

@@ -80,8 +80,6 @@ pub(crate) const REPLY_TOPICS_MAX: usize = 8;
 pub(crate) const REPLY_ROUTE_STALE: Duration = Duration::from_secs(300);
 /// Internal: capacity of a record store's channel.
 pub(crate) const PENDING_CHANGES_MAX: usize = 1024;
-/// Internal: delay before a failed broker operation is retried.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of webhook subscriptions.
 pub(crate) const HOOKS_MAX: usize = 10_000;
 /// How long a heartbeat can resume a webhook subscription that has expired.

@@ -1,35 +1,18 @@
-//! Persists subscriptions as JSON in the broker's key-value store.
+//! Writes the changes of subscriptions to their [`RecordStore`].
 //!
 //! One task per record type applies the changes in order. A change therefore completes, in the store and in
 //! memory, even if its HTTP request is cancelled.
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::store::{KvStore, migrate_queue};
+use framegate_adaptor_api::store::{Record, RecordStore};
 use framegate_adaptor_api::{HttpContext, task};
-use framegate_broker::{Broker, BrokerError, Name, Principal};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use framegate_broker::BrokerError;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::sleep;
 
-use crate::limits::{PENDING_CHANGES_MAX, RETRY_DELAY};
+use crate::limits::PENDING_CHANGES_MAX;
 
-const NAMESPACE: &str = "eventmesh";
-
-pub(crate) trait Record: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// The prefix of all keys of this type.
-    const PREFIX: &'static str;
-    /// The queue in which version 0.1.0 stored these records.
-    const LEGACY_QUEUE: &'static str;
-
-    /// The key, without the prefix.
-    fn key(&self) -> String;
-}
-
-fn full_key<R: Record>(record: &R) -> String {
-    format!("{}{}", R::PREFIX, record.key())
-}
+pub(crate) const NAMESPACE: &str = "eventmesh";
 
 enum Change<R> {
     Put(R),
@@ -38,12 +21,12 @@ enum Change<R> {
 
 type Command<R> = (Change<R>, oneshot::Sender<Result<(), BrokerError>>);
 
-pub(crate) struct RecordStore<R> {
+pub(crate) struct Writer<R> {
     commands: mpsc::Sender<Command<R>>,
     loaded: watch::Receiver<bool>,
 }
 
-impl<R: Record> RecordStore<R> {
+impl<R: Record> Writer<R> {
     /// Spawns the store's task. It calls `activate` for every stored record, and for every new one once it is
     /// durable. It calls `deactivate` after a delete, which may have followed a put of the same key.
     pub(crate) fn start(
@@ -53,22 +36,14 @@ impl<R: Record> RecordStore<R> {
     ) -> Self {
         let (commands, receiver) = mpsc::channel(PENDING_CHANGES_MAX);
         let (set_loaded, loaded) = watch::channel(false);
-        let broker = context.broker.clone();
-        let kv = broker.kv_store(&context.vhost, NAMESPACE);
+        let store = RecordStore::<R>::new(&context.broker, &context.vhost);
         task::spawn(async move {
-            let records = loop {
-                match load(&broker, &kv).await {
-                    Ok(records) => break records,
-                    Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
-                    Err(error) => tracing::warn!(%error, "failed to load EventMesh subscriptions; retrying"),
-                }
-                sleep(RETRY_DELAY).await;
-            };
+            let Ok(records) = store.load().await else { return };
             for record in records {
                 activate(record);
             }
             set_loaded.send_replace(true);
-            serve(&kv, receiver, activate, deactivate).await;
+            serve(&store, receiver, activate, deactivate).await;
         });
         Self { commands, loaded }
     }
@@ -100,34 +75,23 @@ impl<R: Record> RecordStore<R> {
     }
 }
 
-async fn load<R: Record>(broker: &Broker, kv: &KvStore) -> Result<Vec<R>, BrokerError> {
-    migrate_queue(broker, kv, R::LEGACY_QUEUE, |delivery, batch| {
-        if let Some(record) = parse::<R>(delivery.frame.data()) {
-            batch.put(&full_key(&record), delivery.frame.data());
-        }
-    })
-    .await?;
-    let mut records = Vec::new();
-    kv.for_each(R::PREFIX, |entry| records.extend(parse::<R>(&entry.value))).await?;
-    Ok(records)
-}
-
-fn parse<R: Record>(json: &[u8]) -> Option<R> {
-    serde_json::from_slice(json)
-        .inspect_err(|error| tracing::warn!(prefix = R::PREFIX, %error, "skipping invalid EventMesh record"))
-        .ok()
-}
-
 /// Commits all waiting changes as one batch, so that concurrent clients share a sync.
 async fn serve<R: Record>(
-    kv: &KvStore,
+    store: &RecordStore<R>,
     mut receiver: mpsc::Receiver<Command<R>>,
     activate: impl Fn(R),
     deactivate: impl Fn(&R),
 ) {
     let mut commands = Vec::new();
     while receiver.recv_many(&mut commands, PENDING_CHANGES_MAX).await > 0 {
-        let result = commit(kv, &commands).await;
+        let mut changes = Vec::new();
+        for (change, _) in &commands {
+            match change {
+                Change::Put(record) => changes.push((record.key(), Some(record))),
+                Change::Delete(records) => changes.extend(records.iter().map(|record| (record.key(), None))),
+            }
+        }
+        let result = store.commit(&changes).await;
         for (change, sender) in commands.drain(..) {
             match change {
                 _ if result.is_err() => {}
@@ -138,22 +102,4 @@ async fn serve<R: Record>(
             let _ = sender.send(result.clone());
         }
     }
-}
-
-async fn commit<R: Record>(kv: &KvStore, commands: &[Command<R>]) -> Result<(), BrokerError> {
-    let invalid = |error: serde_json::Error| BrokerError::Invalid {
-        what: "record",
-        value: error.to_string(),
-        reason: "cannot be encoded",
-    };
-    let mut batch = kv.batch();
-    for (change, _) in commands {
-        match change {
-            Change::Put(record) => {
-                batch.put(&full_key(record), &serde_json::to_vec(record).map_err(invalid)?);
-            }
-            Change::Delete(records) => records.iter().for_each(|record| batch.delete(&full_key(&**record))),
-        }
-    }
-    kv.commit(&Principal::internal(Name::from_static(NAMESPACE)), batch).await.map(drop)
 }

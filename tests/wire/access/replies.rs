@@ -113,18 +113,16 @@ fn a_worker_replies_to_its_topics() {
 }
 
 #[test]
-fn a_request_waits_for_a_login_that_may_send_its_reply() {
+fn an_agent_replies_with_its_stored_grant_after_a_restart() {
     let (mut fixture, agent) = (Fixture::empty(), start_agent());
     let scopes = all_access("queue", "a2a/agents/alice/*");
     let (narrow, wide) = (jwt("ann", &scopes, 3600.0), jwt("ann", &format!("{scopes}write:queue:q"), 3600.0));
     fixture.ok(&wide, "http", "PUT /a2a/agents/alice/card", json!({"url": agent.url()}));
     fixture.gateway = fixture.gateway.kill_and_restart();
     fixture.ok("root", "http", "POST /admin/v1/queues", json!({"name": "q"}));
+    fixture.ok(&narrow, "http", "GET /a2a/agents", Value::Null);
     request(&fixture, REQUESTS, "q");
-    for (token, name, state) in [(narrow, REQUESTS, "delayed"), (wide, "q", "ready")] {
-        fixture.ok(&token, "http", "GET /a2a/agents", Value::Null);
-        wait_for_count(&fixture, name, state, 1);
-    }
+    wait_for_count(&fixture, "q", "ready", 1);
 }
 
 #[test]
@@ -154,20 +152,16 @@ fn an_agent_follows_the_current_permissions_of_its_token() {
 }
 
 #[test]
-fn a_failure_is_reported_after_its_login_was_lost_during_the_call() {
+fn a_failure_is_reported_despite_narrower_logins_during_the_call() {
     let (fixture, scopes) = (Fixture::empty(), all_access("queue", "a2a/agents/alice/*"));
     let wide = jwt("ann", &format!("{scopes}write:queue:alice.replies"), 3600.0);
     let next_call = register_slow_agent(&fixture, &wide);
     request(&fixture, REQUESTS, "alice.replies");
     let call = next_call();
-    // The node remembers four logins of a subject.
     for lifetime_s in [4000.0, 5000.0, 6000.0, 7000.0] {
         fixture.ok(&jwt("ann", &scopes, lifetime_s), "http", "GET /a2a/agents", Value::Null);
     }
     call.send(Reaction::status(400)).unwrap();
-    wait_for_count(&fixture, REQUESTS, "delayed", 1);
-    fixture.ok(&wide, "http", "GET /a2a/agents", Value::Null);
-    next_call().send(Reaction::status(400)).unwrap();
     wait_for_count(&fixture, "alice.replies", "ready", 1);
 }
 

@@ -1,5 +1,6 @@
 //! An agent's registration: its card, its owner and how requests reach it.
 
+use framegate_adaptor_api::Owner;
 use framegate_broker::{BrokerError, Name, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,13 +17,9 @@ pub(crate) struct Agent {
     pub(crate) name: String,
     /// Incremented by every registration.
     pub(crate) version: u64,
-    /// The user that registered it.
-    pub(crate) owner: String,
-    /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) account: Option<u64>,
-    /// The permissions that the registering token or JWT had then. Releases 0.1.0 and 0.1.1 ignore this member and
-    /// the next.
+    #[serde(flatten, serialize_with = "Owner::serialize_as_owner")]
+    pub(crate) owner: Owner,
+    /// The permissions that the registering token or JWT had then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) registrant: Option<Principal>,
     /// The login reference of the registering token. It contains no secret.
@@ -87,12 +84,11 @@ impl Agent {
     /// Creates an unregistered agent that represents a topic or the gateway itself.
     pub(crate) fn builtin(name: &str, card: &Value) -> Self {
         let card = serde_json::value::to_raw_value(card).unwrap_or_default();
-        let (name, owner) = (name.to_owned(), String::new());
+        let (name, owner) = (name.to_owned(), Owner::default());
         Self {
             name,
             version: 1,
             owner,
-            account: None,
             registrant: None,
             token: None,
             changed_ms: 0,

@@ -5,18 +5,13 @@
 //! registered the agent:
 //!
 //! - For a user or a token, these are its current permissions.
-//! - For a JWT, both its scopes and a current login of its subject must allow the reply. A JWT with the tag
-//!   `administrator` is not limited by its scopes.
+//! - For a JWT, they are its scopes. Once it has expired, a newer token of its subject must allow the reply too.
 //! - For a token that no longer exists, a current token of its name must allow the reply. So must the old
 //!   token, as it was at the registration, if the name has several tokens now, or if the old token was one of
 //!   several and not an administrator.
 //!
-//! While only the current login is lacking, the request is retried as for an unavailable agent. Between
-//! attempts it counts as delayed, so a purge or a length limit does not apply to it. While the server blocks
-//! publishers, the gateway holds the reply and sends it afterwards. Any other reply that is refused or has no
-//! recipient is dropped with a warning.
-
-use std::time::Duration;
+//! While the server blocks publishers, the gateway holds the reply and sends it afterwards. Any other reply that is
+//! refused or has no recipient is dropped with a warning.
 
 use bytes::Bytes;
 use framegate_adaptor_api::HttpContext;
@@ -78,9 +73,8 @@ pub(super) async fn reply(
     loop {
         match publish(request, &address, &frame).await {
             Ok(()) => return Ok(()),
-            // Requeueing would call the agent again. A shutdown cancels this wait, and keeps the request.
+            // Requeueing would call the agent again. A shutdown or suspension cancels this wait, and keeps the request.
             Err(Refusal::Blocked) => sleep(RETRY_DELAY).await,
-            Err(Refusal::AwaitsLogin) => return Err(await_login(request)),
             Err(Refusal::Final(error)) => {
                 warn(request, &error, "failed to publish an agent's reply");
                 return Ok(());
@@ -119,9 +113,7 @@ fn outcome(content: ReplyContent) -> Option<Result<Part, String>> {
 
 /// Why a reply cannot be published.
 enum Refusal {
-    /// The owner has no valid login, or only the registering token allows the reply. The next login may.
-    AwaitsLogin,
-    /// The broker takes no publishes now, because of an alarm or a shutdown.
+    /// The broker takes no publishes now, because of an alarm or a shutdown, or the agent is about to be suspended.
     Blocked,
     Final(String),
 }
@@ -133,26 +125,6 @@ impl From<BrokerError> for Refusal {
             _ => Self::Final(error.to_string()),
         }
     }
-}
-
-/// Fails if the reply would have to wait for a login, so that the agent is not called in vain.
-pub(super) fn check_login(request: &ForwardRequest) -> Result<(), Failure> {
-    if let Some(address) = reply_address(&request.delivery)
-        && let Ok(frame) =
-            request.reply_frame(&request.forwarder.converter.without_layers(), b"{}", JSON, false)
-        && let Err(Refusal::AwaitsLogin) = authorize(request, &address, &frame)
-    {
-        return Err(await_login(request));
-    }
-    Ok(())
-}
-
-fn await_login(request: &ForwardRequest) -> Failure {
-    let reason = "no login of the agent's owner may send the reply";
-    if request.delivery.attempt <= 1 {
-        warn(request, reason, "an agent's request waits for a login");
-    }
-    Failure::Retryable(reason.to_owned(), Duration::ZERO)
 }
 
 fn warn(request: &ForwardRequest, error: &str, message: &str) {
@@ -176,13 +148,10 @@ fn authorize(
     frame: &Frame,
 ) -> Result<(Principal, Publish), Refusal> {
     let (http, agent) = (&request.forwarder.http, &request.forwarder.agent);
-    let logins = match http.authenticator.principals(&agent.owner, http.anonymous) {
-        Some(mut logins) => {
-            logins.retain(|login| login.is_owner(&agent.owner, agent.account));
-            logins
-        }
+    let logins = match agent.owner.logins(http, &|_| true) {
+        Some(logins) => logins,
         // As for webhooks, an authenticator that cannot look up users does not restrict owners.
-        None => vec![Principal::unrestricted(Name::new(&agent.owner)?)],
+        None => vec![Principal::unrestricted(Name::new(agent.owner.name())?)],
     };
     // A narrow token must not gain the rights of its owner's other tokens by calling its own agent.
     for login in &logins {
@@ -198,14 +167,14 @@ fn authorize(
     if let Some(registrant) = registrant {
         permitted_form(http, registrant, address, frame)?;
     }
-    let mut refusal = Refusal::AwaitsLogin;
+    let mut refusal = Refusal::Blocked;
     for login in &logins {
         match permitted_form(http, login, address, frame) {
             Ok(permitted) => return Ok(permitted),
             Err(error) => refusal = error.into(),
         }
     }
-    Err(if registrant.is_some() { Refusal::AwaitsLogin } else { refusal })
+    Err(refusal)
 }
 
 /// Returns the form in which a login's reply reaches a recipient. As for a job worker, write permission on the queue,

@@ -86,9 +86,7 @@ impl ForwardRequest {
     pub(super) async fn run(self) {
         let version =
             Version::parse(self.delivery.frame.attr("ema2awire").unwrap_or_default()).unwrap_or(Version::V1);
-        let login = direct::check_login(&self);
         let mut result = match &self.forwarder.agent.hook {
-            _ if login.is_err() => login,
             Some(hook) => webhook::deliver(&self, hook).await,
             None if queues::is_gateway_request(&self.delivery, &self.forwarder.agent.name) => {
                 self.call(version).await

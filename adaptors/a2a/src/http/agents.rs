@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Response};
-use framegate_adaptor_api::now_ms;
 use framegate_adaptor_api::webhook::Secret;
+use framegate_adaptor_api::{Owner, now_ms};
 use framegate_broker::{Access, Define, Principal, Request as BrokerRequest};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -201,7 +201,7 @@ pub(super) async fn register(
     gateway.agents.update(name, |existing| {
         check_owner(existing, caller)?;
         let version = existing.map_or(1, |existing| existing.version + 1);
-        let (name, owner) = (name.to_owned(), caller.name().to_owned());
+        let (name, owner) = (name.to_owned(), Owner::new(&caller.client.principal));
         // Registering again keeps the signing secret.
         let secret = existing
             .and_then(|existing| existing.hook.as_ref())
@@ -214,7 +214,6 @@ pub(super) async fn register(
             name,
             version,
             owner,
-            account: Some(login.account()),
             registrant: (is_token || login.has_partial_rights()).then(|| login.clone()),
             token: login.login_reference().filter(|_| is_token),
             changed_ms: now_ms(),
@@ -251,7 +250,7 @@ async fn save(gateway: &Gateway, name: &str, previous: Option<Arc<Agent>>) -> Re
 /// Checks that the caller may modify an existing agent. An agent belongs to the user who first registered it.
 fn check_owner(existing: Option<&Agent>, caller: &Caller) -> Result<(), Fault> {
     match existing {
-        Some(existing) if !caller.client.principal.may_manage_owned(&existing.owner, existing.account) => {
+        Some(existing) if !existing.owner.may_manage(&caller.client.principal) => {
             Err(Fault::new(FaultKind::Forbidden, "The agent belongs to another user"))
         }
         _ => Ok(()),

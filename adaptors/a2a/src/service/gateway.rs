@@ -7,7 +7,7 @@ use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess};
-use framegate_adaptor_api::{Client, HttpContext, task};
+use framegate_adaptor_api::{Client, HttpContext, Owner, task};
 use framegate_broker::{Access, BrokerError, Kind, Principal, Reply, Request};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ use crate::model::View;
 use crate::queues;
 use crate::settings::Settings;
 use crate::store::{Store, Tables, Writer};
-use crate::tasks::{Owner, PendingQueries, TaskRecord, TaskTable};
+use crate::tasks::{self, PendingQueries, PushConfig, TaskRecord, TaskTable};
 
 /// An authenticated client.
 pub(crate) struct Caller {
@@ -33,7 +33,7 @@ pub(crate) struct Caller {
     pub(crate) account: u64,
     /// The trace context of the HTTP request.
     pub(crate) trace: Option<TraceContext<'static>>,
-    /// See [`Owner::has_legacy_tasks`].
+    /// See [`tasks::Owner::has_legacy_tasks`].
     pub(crate) has_legacy_tasks: bool,
 }
 
@@ -42,8 +42,8 @@ impl Caller {
         self.client.principal.name()
     }
 
-    pub(crate) fn owner(&self) -> Owner<'_> {
-        Owner { name: self.name(), account: self.account, has_legacy_tasks: self.has_legacy_tasks }
+    pub(crate) fn owner(&self) -> tasks::Owner<'_> {
+        tasks::Owner { name: self.name(), account: self.account, has_legacy_tasks: self.has_legacy_tasks }
     }
 
     /// Whether the registry shows the agent to the caller. A registered card contains the agent's own URL.
@@ -135,13 +135,13 @@ impl Gateway {
     /// agent.
     fn owner_access(
         &self,
-        owner: &str,
+        owner: &Owner,
         agent: &str,
         permissions: &'static [Access],
         is_owner: impl Fn(&Principal) -> bool + Send + Sync + 'static,
     ) -> OwnerAccess {
         let (queue, vhost) = (request_queue(agent), self.http.vhost.clone());
-        OwnerAccess::new(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
+        OwnerAccess::of(&self.http, owner, &format!("A2A delivery for agent {agent}"), move |principal| {
             let Ok(queue) = &queue else { return false };
             is_owner(principal)
                 && permissions
@@ -150,20 +150,14 @@ impl Gateway {
         })
     }
 
-    /// Follows whether an agent's owner may still act as it. A new user of the same name inherits the agent.
-    fn agent_access(&self, agent: &Agent) -> OwnerAccess {
-        let (owner, account) = (agent.owner.clone(), agent.account);
-        self.owner_access(&agent.owner, &agent.name, &[Access::Configure, Access::Read], move |principal| {
-            principal.is_owner(&owner, account)
-        })
-    }
-
     /// Follows whether a login that can see the task may still call its agent.
-    pub(super) fn task_access(&self, record: &TaskRecord) -> OwnerAccess {
+    pub(super) fn task_access(&self, record: &TaskRecord, push: &PushConfig) -> OwnerAccess {
         let (broker, tasks) = (self.http.broker.clone(), Arc::clone(&self.tasks));
-        let (key, owner) = (record.key.clone(), record.owner.clone());
+        let owner =
+            serde_json::from_value(push.owner.clone()).unwrap_or_else(|_| Owner::named(&record.owner, None));
+        let key = record.key.clone();
         let (account, created_ms) = (record.account, record.created_ms);
-        self.owner_access(&record.owner, &record.agent, &[Access::Write], move |principal| {
+        self.owner_access(&owner, &record.agent, &[Access::Write], move |principal| {
             // A successor may have inherited the task in the meantime.
             let account = tasks.snapshot(&key, View::SUMMARY).map_or(account, |task| task.record.account);
             // These are the tests of `TaskTable::inherit` and `TaskTable::resolve_legacy_tasks`. Those reassign
@@ -171,7 +165,7 @@ impl Gateway {
             let is_own_account =
                 |id| id == principal.session_account() || broker.continues_account(principal, id);
             let is_own_legacy_task = || created_ms > broker.predecessor_deleted_ms(principal);
-            principal.is_owner(&owner, None) && account.map_or_else(is_own_legacy_task, is_own_account)
+            account.map_or_else(is_own_legacy_task, is_own_account)
         })
     }
 
@@ -184,7 +178,7 @@ impl Gateway {
             });
             Some(Forwarder {
                 sink: sink.ok()?,
-                access: self.agent_access(&agent),
+                access: self.owner_access(&agent.owner, name, &[Access::Configure, Access::Read], |_| true),
                 warnings: LogLimit::new(REPLY_WARNING_INTERVAL, REPLY_WARNING_BURST),
                 agent,
                 agents: Arc::clone(&self.agents),

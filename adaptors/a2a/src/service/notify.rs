@@ -26,7 +26,8 @@ pub(super) fn spawn(gateway: &Arc<Gateway>, key: String, name: String) {
     let mut stopping = gateway.http.stopping.clone();
     task::spawn(async move {
         let Some(task) = gateway.tasks.snapshot(&key, View::SUMMARY) else { return };
-        let access = gateway.task_access(&task.record);
+        let Some(push) = task.record.push.iter().find(|push| push.name == name) else { return };
+        let access = gateway.task_access(&task.record, push);
         drop(task);
         let removed = async {
             while gateway.tasks.push_config(&key, &name).is_some() || access.is_granted() {

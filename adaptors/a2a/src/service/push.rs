@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use framegate_adaptor_api::Owner;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -33,9 +34,16 @@ fn stored_id<'a>(id: Option<&'a str>, task: &str) -> &'a str {
 }
 
 /// Creates a configuration that starts at the task's next event.
-pub(super) fn new_config(mut config: Value, version: Version, record: &TaskRecord) -> PushConfig {
+pub(super) fn new_config(
+    caller: &Caller,
+    mut config: Value,
+    version: Version,
+    record: &TaskRecord,
+) -> PushConfig {
     config["id"] = stored_id(text(&config, &["id"]), record.id()).to_owned().into();
-    PushConfig { name: Uuid::new_v4().to_string(), config, version, next: record.next }
+    let login = &caller.client.principal;
+    let owner = json!(login.issued_at_ms().map(|_| Owner::new(login)));
+    PushConfig { name: Uuid::new_v4().to_string(), config, owner, version, next: record.next }
 }
 
 /// Validates a configuration in 1.0 form.
@@ -72,7 +80,7 @@ pub(super) async fn execute(
             let config = if version == Version::V1 { params.clone() } else { push_to_v1(params) };
             validate(gateway, caller, &config)?;
             warn_about_extra_schemes(gateway, params);
-            let push = new_config(config, version, &snapshot.record);
+            let push = new_config(caller, config, version, &snapshot.record);
             let result = view(&push, task, version);
             install(gateway, &snapshot.key, push).await?;
             result

@@ -73,7 +73,8 @@ pub(super) async fn send(
     let outgoing = OutgoingMessage { params: &params, body, version, method, exposed: false, extensions };
     let mut snapshot = submit(gateway, caller, agent, outgoing).await?;
     if let Some(config) = push {
-        push::install(gateway, &snapshot.key, push::new_config(config, version, &snapshot.record)).await?;
+        push::install(gateway, &snapshot.key, push::new_config(caller, config, version, &snapshot.record))
+            .await?;
     }
     if operation.method == Method::Stream {
         if let Some(last) = operation.last_event.filter(|last| *last >= snapshot.events.position()) {

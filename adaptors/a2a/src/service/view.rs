@@ -45,7 +45,7 @@ async fn render_agents(gateway: &Gateway) -> Vec<Value> {
         agents.push(json!({
             "name": agent.name,
             "way": agent.transport(),
-            "owner": agent.owner,
+            "owner": agent.owner.name(),
             "changed": format_time(agent.changed_ms),
             "live": is_live(gateway, &agent.name).await,
             "open": gateway.tasks.open_tasks(&agent.name),

@@ -71,6 +71,10 @@ pub(crate) struct PushConfig {
     /// The configuration in 1.0 form.
     #[serde(with = "document")]
     pub(crate) config: Value,
+    /// The serialized `Owner`, if it has a grant. In this form, its size is known, and the configuration of an ended
+    /// task holds no compiled patterns.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub(crate) owner: Value,
     /// The protocol version of the notifications.
     pub(crate) version: Version,
     /// The sequence number of the next event to deliver.
@@ -78,6 +82,10 @@ pub(crate) struct PushConfig {
 }
 
 impl PushConfig {
+    pub(super) fn heap_bytes(&self) -> usize {
+        document::heap_bytes(&self.config) + document::heap_bytes(&self.owner)
+    }
+
     pub(crate) fn id(&self) -> &str {
         self.config["id"].as_str().unwrap_or_default()
     }
@@ -205,7 +213,12 @@ impl TaskRecord {
         // The approximate fixed cost in bytes of a task and of each request.
         const TASK: usize = 2560;
         const CALL: usize = 512;
-        let documents = self.push.iter().map(|push| &push.config).chain(&self.answer).chain([&self.task]);
+        let documents = self
+            .push
+            .iter()
+            .flat_map(|push| [&push.config, &push.owner])
+            .chain(&self.answer)
+            .chain([&self.task]);
         TASK + self.calls.len() * CALL + documents.map(document::heap_bytes).sum::<usize>()
     }
 

@@ -204,14 +204,14 @@ impl Task {
             let text = format!("A task has at most {PUSHES_MAX} push configurations");
             return Err(Fault::new(FaultKind::Limit, text));
         }
-        self.record_bytes += document::heap_bytes(&push.config);
+        self.record_bytes += push.heap_bytes();
         self.record.push.push(push);
         Ok(())
     }
 
     pub(crate) fn delete_push(&mut self, id: &str) {
         for push in self.record.push.extract_if(.., |push| push.id() == id) {
-            self.record_bytes = self.record_bytes.saturating_sub(document::heap_bytes(&push.config));
+            self.record_bytes = self.record_bytes.saturating_sub(push.heap_bytes());
         }
     }
 

@@ -96,7 +96,7 @@ pub(super) enum Question {
     Traffic,
     /// Log in with the credentials, and renew the stream with the result.
     Renew { stream: String, credentials: RemoteCredentials },
-    /// Return the valid JWTs with which these users have logged in.
+    /// Only an owner of release 0.1.2 asks this, and it accepts the answer `Unavailable`.
     Tokens(Vec<String>),
 }
 
@@ -107,7 +107,6 @@ pub(super) enum Outcome {
     RightsLost,
     Refused,
     Unavailable,
-    Tokens(Vec<String>),
 }
 
 /// [`Credentials`], which are not serializable themselves so that no plugin writes them out by accident.

@@ -36,9 +36,6 @@ pub trait MirrorHost: Sync {
         &'a self,
         credentials: &'a Credentials,
     ) -> BoxFuture<'a, Result<Principal, LoginError>>;
-
-    /// Returns the latest unexpired JWTs with which these users have logged in on this node.
-    fn tokens(&self, users: &[String]) -> Vec<String>;
 }
 
 /// What the owner has yet to learn or to decide.
@@ -245,7 +242,7 @@ impl Connections {
                 Outcome::Done
             }
             Question::Renew { stream, credentials } => self.renew(host, &stream, credentials.restore()).await,
-            Question::Tokens(users) => Outcome::Tokens(host.tokens(&users)),
+            Question::Tokens(_) => Outcome::Unavailable,
         };
         reports.push(Report::Answered(number, outcome));
         messages::send(outgoing, reports).await

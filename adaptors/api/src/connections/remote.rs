@@ -26,7 +26,7 @@ use crate::{Credentials, ProtocolPlugin};
 
 /// How long a silent gateway may delay a list, a sample or a change of users.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// How long the renewal of a stream, or a request for tokens, waits for its gateway.
+/// How long the renewal of a stream waits for its gateway.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The unanswered questions to one gateway. Further ones fail.
 const QUESTIONS_MAX: usize = 4096;
@@ -108,9 +108,7 @@ impl Gateway {
             Ok(Ok(Outcome::UnknownStream)) => Err(RenewalError::UnknownStream),
             Ok(Ok(Outcome::RightsLost)) => Err(RenewalError::RightsLost),
             Ok(Ok(Outcome::Refused)) => Err(RenewalError::Revoked(Revocation::CredentialsChanged)),
-            Ok(Ok(Outcome::Unavailable | Outcome::Tokens(_)) | Err(_)) | Err(_) => {
-                Err(RenewalError::Unavailable)
-            }
+            Ok(Ok(Outcome::Unavailable) | Err(_)) | Err(_) => Err(RenewalError::Unavailable),
         }
     }
 
@@ -166,20 +164,6 @@ impl Connections {
     #[doc(hidden)]
     pub fn collect_mirror_traffic(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.ask_all(Question::Traffic))
-    }
-
-    /// Returns the JWTs with which `users` have logged in on `gateway`, or none if it does not answer. The caller
-    /// must verify them.
-    #[doc(hidden)]
-    pub fn fetch_mirror_tokens(&self, gateway: &str, users: Vec<String>) -> BoxFuture<'static, Vec<String>> {
-        let gateway = self.table().gateways.iter().rfind(|known| known.name.as_str() == gateway).cloned();
-        Box::pin(async move {
-            let Some(gateway) = gateway else { return Vec::new() };
-            match timeout(RENEWAL_TIMEOUT, gateway.ask(Question::Tokens(users))).await {
-                Ok(Ok(Outcome::Tokens(tokens))) => tokens,
-                _ => Vec::new(),
-            }
-        })
     }
 
     /// Asks every gateway, and waits for those that have clients.

@@ -34,6 +34,12 @@ pub trait Authenticator: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether the token behind a [stored grant](crate::Owner) is still trusted, apart from its expiry.
+    /// `reference` is from [`LoginValidator::reference`](framegate_broker::LoginValidator::reference).
+    fn accepts_grant(&self, _login: &Principal, _reference: &str) -> bool {
+        false
+    }
+
     /// Returns whether a vhost is known to exist. [`select_vhost`](crate::sharding::select_vhost) asks after
     /// a login, so that it finds a vhost that was created after the client connected.
     fn has_vhost(&self, _vhost: &str) -> bool {

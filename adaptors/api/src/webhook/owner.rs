@@ -7,7 +7,7 @@ use framegate_broker::Principal;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::{Authenticator, HttpContext};
+use crate::{HttpContext, Owner};
 
 /// How often owners are checked without a notification, which an expiring token does not send.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -21,11 +21,12 @@ pub fn owner_is_authorized(
     owner: &str,
     is_allowed: impl Fn(&Principal) -> bool,
 ) -> bool {
-    let principals = context.authenticator.principals(owner, context.anonymous);
-    principals.is_none_or(|principals| principals.iter().any(is_allowed))
+    Owner::named(owner, None).is_authorized(context, &is_allowed)
 }
 
-/// Waits until owners should be checked again. `changes` is from [`Authenticator::changes`]. Cancel-safe.
+/// Waits until owners should be checked again. Cancel-safe.
+///
+/// `changes` is from [`Authenticator::changes`](crate::Authenticator::changes).
 pub async fn owners_changed(changes: &mut Option<watch::Receiver<()>>) {
     let Some(receiver) = changes else { return sleep(RECHECK_INTERVAL).await };
     if let Ok(Err(_closed)) = timeout(RECHECK_INTERVAL, receiver.changed()).await {
@@ -33,12 +34,11 @@ pub async fn owners_changed(changes: &mut Option<watch::Receiver<()>>) {
     }
 }
 
-/// Follows [`owner_is_authorized`] for one webhook. Cheap to clone.
+/// Follows [`Owner::is_authorized`] for one webhook. Cheap to clone.
 #[derive(Clone)]
 pub struct OwnerAccess {
-    authenticator: Arc<dyn Authenticator>,
-    anonymous: bool,
-    owner: Arc<str>,
+    context: Arc<HttpContext>,
+    owner: Arc<Owner>,
     /// Names the webhook in the log.
     label: Arc<str>,
     is_allowed: Arc<dyn Fn(&Principal) -> bool + Send + Sync>,
@@ -52,26 +52,30 @@ impl OwnerAccess {
         label: &str,
         is_allowed: impl Fn(&Principal) -> bool + Send + Sync + 'static,
     ) -> Self {
-        Self {
-            authenticator: Arc::clone(&context.authenticator),
-            anonymous: context.anonymous,
-            owner: owner.into(),
-            label: label.into(),
-            is_allowed: Arc::new(is_allowed),
-        }
+        Self::of(context, &Owner::named(owner, None), label, is_allowed)
+    }
+
+    /// Like [`new`](Self::new), for a stored owner.
+    pub fn of(
+        context: &HttpContext,
+        owner: &Owner,
+        label: &str,
+        is_allowed: impl Fn(&Principal) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let (context, owner) = (Arc::new(context.clone()), Arc::new(owner.clone()));
+        Self { context, owner, label: label.into(), is_allowed: Arc::new(is_allowed) }
     }
 
     /// Returns whether the owner has access now.
     #[must_use]
     pub fn is_granted(&self) -> bool {
-        let principals = self.authenticator.principals(&self.owner, self.anonymous);
-        principals.is_none_or(|principals| principals.iter().any(&*self.is_allowed))
+        self.owner.is_authorized(&self.context, &*self.is_allowed)
     }
 
     /// Waits until the owner has access, logging the suspension if there is one.
     pub async fn granted(&self) {
         if !self.is_granted() {
-            let (owner, label) = (&*self.owner, &*self.label);
+            let (owner, label) = (self.owner.name(), &*self.label);
             tracing::warn!(owner, "suspending {label}: its owner lacks permission");
             self.wait_for(true).await;
             tracing::info!(owner, "resuming {label}");
@@ -97,7 +101,7 @@ impl OwnerAccess {
     }
 
     async fn wait_for(&self, is_granted: bool) {
-        let mut changes = self.authenticator.changes();
+        let mut changes = self.context.authenticator.changes();
         while self.is_granted() != is_granted {
             owners_changed(&mut changes).await;
         }

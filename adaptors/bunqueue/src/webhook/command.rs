@@ -75,7 +75,7 @@ fn parse_webhook(fields: &Fields<'_>) -> Result<Webhook, CommandError> {
         secret: text("secret"),
         created_ms: now_ms(),
         enabled: true,
-        owner: None,
+        creator: None,
     })
 }
 

@@ -6,11 +6,13 @@
 mod backlog;
 mod command;
 mod delivery;
+mod legacy;
 mod service;
-mod store;
 mod url;
 
 pub(crate) use command::{WebhookCommand, WebhookResult};
+use framegate_adaptor_api::Owner;
+use framegate_adaptor_api::store::Record;
 use framegate_broker::{Access, BrokerError, InternalQueue, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
 pub(crate) use service::Webhooks;
@@ -36,27 +38,34 @@ pub(crate) struct Webhook {
     pub(crate) created_ms: u64,
     pub(crate) enabled: bool,
     /// `None` in records written by 0.1.0.
-    #[serde(default)]
-    pub(crate) owner: Option<Owner>,
+    #[serde(default, rename = "owner")]
+    pub(crate) creator: Option<Creator>,
 }
 
 /// The user who added a webhook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
-    pub(crate) user: String,
-    /// The user's account id. Release 0.1.1 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) account: Option<u64>,
+pub(crate) struct Creator {
+    #[serde(flatten)]
+    pub(crate) owner: Owner,
     /// The user's read permission at that time, which limits the queues whose events are sent.
     pub(crate) read_pattern: String,
+}
+
+impl Record for Webhook {
+    const NAMESPACE: &'static str = crate::adaptor::ADAPTOR;
+    const PREFIX: &'static str = "webhook/";
+
+    fn key(&self) -> String {
+        self.id.clone()
+    }
 }
 
 impl Webhook {
     /// Whether the user may list, change and remove this webhook.
     fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
-        match &self.owner {
-            Some(owner) => {
-                principal.may_manage_owned(&owner.user, owner.account)
+        match &self.creator {
+            Some(Creator { owner, .. }) => {
+                owner.may_manage(principal)
                     && (!principal.has_partial_rights() || self.is_readable_by(principal, vhost))
             }
             None => principal.has_tag("administrator") || self.is_readable_by(principal, vhost),
@@ -75,14 +84,14 @@ impl Webhook {
             (_, Some(queue)) => Name::job_queue(queue)
                 .is_ok_and(|queue| principal.check(Access::Read, Kind::Queue, &queue, vhost).is_ok()),
             (pattern, None) => {
-                self.owner.as_ref().is_some_and(|owner| pattern == Some(owner.read_pattern.as_str()))
+                self.creator.as_ref().is_some_and(|creator| pattern == Some(creator.read_pattern.as_str()))
             }
         }
     }
 
     /// The principal that events are checked against before they are sent.
     fn reader(&self, vhost: &Name) -> Principal {
-        let pattern = self.owner.as_ref().map_or("", |owner| &owner.read_pattern);
+        let pattern = self.creator.as_ref().map_or("", |creator| &creator.read_pattern);
         Principal::reader(Name::from_static(LEGACY_QUEUE), vhost.clone(), pattern)
     }
 

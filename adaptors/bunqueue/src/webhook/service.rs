@@ -4,27 +4,28 @@
 //! and the update in memory.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
+use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owners_changed,
 };
-use framegate_adaptor_api::{Client, HttpContext, StatusLists, task};
+use framegate_adaptor_api::{Client, HttpContext, Owner, StatusLists, task};
 use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
     Reply, Request, RequestId,
 };
+use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use super::backlog::{BacklogBudget, VHOST_BYTES_MAX};
 use super::command::{WebhookCommand, WebhookReply, WebhookResult};
 use super::delivery::{DeliveryQueue, Notification};
-use super::store::WebhookStore;
 use super::url::url_error;
-use super::{LEGACY_QUEUE, Owner, Webhook, authorize};
+use super::{Creator, LEGACY_QUEUE, Webhook, authorize, legacy};
 use crate::adaptor::ADAPTOR;
 use crate::codec::JobCodec;
 use crate::commands::CommandError;
@@ -35,8 +36,6 @@ use crate::settings::Settings;
 use crate::shutdown::stopped;
 
 const CALLS_QUEUED_MAX: usize = 64;
-/// Every job event restarts the timer of `owners_changed`, so expired tokens need one of their own.
-const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const NOT_FOUND: &str = "Webhook not found";
 
 struct Call {
@@ -93,8 +92,9 @@ async fn status_rows(sender: Option<mpsc::Sender<Call>>) -> Vec<Value> {
     let rows = webhooks.into_iter().map(|(webhook, stats)| {
         let state = if webhook.enabled { "active" } else { "paused" };
         let mut status = WebhookStatus::new(ADAPTOR, &webhook.id, &webhook.url, state);
-        status.account = webhook.owner.as_ref().and_then(|owner| owner.account);
-        status.owner = webhook.owner.map(|owner| owner.user);
+        if let Some(Creator { owner, .. }) = &webhook.creator {
+            (status.owner, status.account) = (Some(owner.name().to_owned()), owner.account());
+        }
         status.source = webhook.queue;
         (status.delivered, status.failed) = (Some(stats.successes), Some(stats.failures));
         status.error = stats.last_error;
@@ -124,7 +124,7 @@ impl Registration {
 struct Service {
     context: HttpContext,
     client: Client,
-    store: WebhookStore,
+    store: RecordStore<Webhook>,
     codec: JobCodec,
     address_filter: AddressFilter,
     http: HttpClient,
@@ -143,7 +143,7 @@ impl Service {
         let principal = Principal::internal(Name::from_static(LEGACY_QUEUE));
         let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
         Self {
-            store: WebhookStore::new(client.clone()),
+            store: RecordStore::new(&context.broker, &context.vhost),
             codec: JobCodec::new(&context.adaptors),
             http: HttpClient::for_server(&context, address_filter.clone(), WEBHOOK_TIMEOUT),
             context,
@@ -179,21 +179,25 @@ impl Service {
         let client = &self.client;
         let (connection, mut outbox) =
             client.broker.connect_internal(&client.principal, &client.vhost, "job webhooks")?;
-        let mut changes = self.context.authenticator.changes();
+        // A stream keeps its timer when a job event interrupts the wait.
+        let mut owner_changes =
+            pin!(stream::unfold(self.context.authenticator.changes(), |mut changes| async move {
+                owners_changed(&mut changes).await;
+                Some(((), changes))
+            }));
+        legacy::migrate(client).await?;
         for webhook in self.store.load().await? {
             if !self.webhooks.contains_key(&webhook.id) {
-                self.restore(webhook);
+                self.start(webhook);
             }
         }
         self.is_watching = false;
         self.update_watch(&connection).await?;
-        let mut recheck = interval(OWNER_CHECK_INTERVAL);
-        recheck.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 // Revocation comes first, so that no later event reaches a former owner.
                 biased;
-                () = async { tokio::select! { () = owners_changed(&mut changes) => {} _ = recheck.tick() => {} } } => {
+                _ = owner_changes.next() => {
                     self.check_owners();
                     self.update_watch(&connection).await?;
                 }
@@ -278,13 +282,16 @@ impl Service {
             }
             WebhookCommand::Remove { id } => {
                 let webhook = self.find_for_update(principal, &id)?;
-                self.store.delete(&id).await?;
+                self.store.delete(&webhook).await?;
                 self.webhooks.remove(&id);
                 self.emit(&webhook, "webhook:removed", json!({"id": id}));
                 Ok(WebhookReply::Removed)
             }
             WebhookCommand::SetEnabled { id, enabled } => {
-                let webhook = Webhook { enabled, ..self.find_for_update(principal, &id)? };
+                let mut webhook = Webhook { enabled, ..self.find_for_update(principal, &id)? };
+                if let Some(creator) = &mut webhook.creator {
+                    creator.owner.renew(principal);
+                }
                 if enabled && self.webhooks.get(&id).is_some_and(|entry| entry.deliveries.is_none()) {
                     return Err("Webhook is suspended: its owner lacks access or its URL is invalid".into());
                 }
@@ -298,30 +305,21 @@ impl Service {
     }
 
     async fn add(&mut self, principal: &Principal, mut webhook: Webhook) -> WebhookResult {
-        webhook.owner = Some(self.authorize_owner(principal, &webhook)?);
+        let read_pattern = self.read_pattern(principal, &webhook)?;
+        webhook.creator = Some(Creator { owner: Owner::new(principal), read_pattern });
         authorize(principal, Access::Read, &self.client.vhost)?;
         authorize(principal, Access::Write, &self.client.vhost)?;
         if self.webhooks.len() >= WEBHOOKS_MAX as usize {
             return Err(format!("Too many webhooks (max {WEBHOOKS_MAX})").into());
         }
         self.store.put(&webhook).await?;
-        self.register(webhook.clone(), None, self.spawn_delivery(&webhook));
+        self.start(webhook.clone());
         self.emit(
             &webhook,
             "webhook:added",
             json!({"url": webhook.url, "events": webhook.events, "id": webhook.id}),
         );
         Ok(WebhookReply::Added(Box::new(webhook)))
-    }
-
-    fn register(
-        &mut self,
-        webhook: Webhook,
-        logins: Option<Vec<Principal>>,
-        deliveries: Option<DeliveryQueue>,
-    ) {
-        let reader = webhook.reader(&self.client.vhost);
-        self.webhooks.insert(webhook.id.clone(), Registration { webhook, reader, logins, deliveries });
     }
 
     fn spawn_delivery(&self, webhook: &Webhook) -> Option<DeliveryQueue> {
@@ -343,47 +341,39 @@ impl Service {
         Ok(webhook.clone())
     }
 
-    /// Checks that the user may read the webhook's queue, and returns the owner record for that user.
-    fn authorize_owner(&self, principal: &Principal, webhook: &Webhook) -> Result<Owner, CommandError> {
+    /// Checks that the user may read the webhook's queue, and returns the user's read permission.
+    fn read_pattern(&self, principal: &Principal, webhook: &Webhook) -> Result<String, CommandError> {
         let vhost = &self.client.vhost;
         if let Some(queue) = &webhook.queue {
             principal.check(Access::Read, Kind::Queue, &Name::job_queue(queue)?, vhost)?;
         }
-        let read_pattern = principal.read_pattern(vhost).ok_or("A webhook requires read permission")?;
-        Ok(Owner {
-            user: principal.name().to_string(),
-            account: Some(principal.account()),
-            read_pattern: read_pattern.to_owned(),
-        })
+        Ok(principal.read_pattern(vhost).ok_or("A webhook requires read permission")?.to_owned())
     }
 
-    /// Registers a stored webhook, suspending it if its owner has been removed or has lost access.
-    fn restore(&mut self, webhook: Webhook) {
+    /// Registers a webhook, suspending it if its owner has been removed or has lost access.
+    fn start(&mut self, webhook: Webhook) {
         let deliveries = self.spawn_delivery(&webhook);
-        self.authorize_and_register(webhook, deliveries);
+        self.register(webhook, deliveries);
     }
 
     /// Suspends and resumes webhooks according to the current access of their owners.
     fn check_owners(&mut self) {
         for Registration { webhook, deliveries, .. } in std::mem::take(&mut self.webhooks).into_values() {
-            self.authorize_and_register(webhook, deliveries);
+            self.register(webhook, deliveries);
         }
     }
 
-    fn authorize_and_register(&mut self, webhook: Webhook, mut deliveries: Option<DeliveryQueue>) {
-        let logins = webhook.owner.as_ref().and_then(|owner| {
-            let mut logins = self.context.authenticator.principals(&owner.user, self.context.anonymous)?;
-            logins.retain(|login| {
-                login.is_owner(&owner.user, owner.account) && self.authorize_owner(login, &webhook).is_ok()
-            });
-            Some(logins)
-        });
+    fn register(&mut self, webhook: Webhook, mut deliveries: Option<DeliveryQueue>) {
+        let may_read = |login: &Principal| self.read_pattern(login, &webhook).is_ok();
+        let logins =
+            webhook.creator.as_ref().and_then(|creator| creator.owner.logins(&self.context, &may_read));
         if logins.as_ref().is_none_or(|logins| !logins.is_empty()) {
             deliveries = deliveries.or_else(|| self.spawn_delivery(&webhook));
         } else if let Some(running) = deliveries.take() {
             tracing::warn!(id = webhook.id, "suspending job webhook: its owner no longer has access");
             running.cancel();
         }
-        self.register(webhook, logins, deliveries);
+        let reader = webhook.reader(&self.client.vhost);
+        self.webhooks.insert(webhook.id.clone(), Registration { webhook, reader, logins, deliveries });
     }
 }

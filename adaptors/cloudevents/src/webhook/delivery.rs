@@ -137,8 +137,9 @@ impl Dispatcher {
         };
         let (label, owned, vhost) =
             (format!("webhook {}", record.id), Arc::clone(&record), http.vhost.clone());
-        let access =
-            OwnerAccess::new(http, &record.owner, &label, move |owner| owned.is_authorized_by(owner, &vhost));
+        let access = OwnerAccess::of(http, &record.owner, &label, move |login| {
+            owned.spec.check_permissions(login, &vhost).is_ok()
+        });
         let mut worker = Worker::new(
             record.group(GroupStart::Earliest)?,
             self.endpoint(spec)?,
@@ -153,8 +154,8 @@ impl Dispatcher {
             let linger = Duration::from_millis(spec.batch_wait_ms);
             worker = worker.batching(Batching::new(spec.batch_max, WEBHOOK_BATCH_BYTES, linger, combine));
         }
-        let principal =
-            Principal::unrestricted(Name::new(&record.owner)?).with_account(record.account.unwrap_or(0));
+        let principal = Principal::unrestricted(Name::new(record.owner.name())?)
+            .with_account(record.owner.account().unwrap_or(0));
         let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
         let (cancel, cancelled) = watch::channel(false);
         task::spawn(worker.run(client, label, cancelled, http.stopping.clone()));

@@ -1,6 +1,6 @@
 //! Webhook subscriptions, following the CloudEvents webhook and Standard Webhooks specifications.
 //!
-//! `routes` validates changes and passes them to `service`, which persists them through `store` and runs one
+//! `routes` validates changes and passes them to `service`, which stores them and runs one
 //! worker per active subscription. The worker consumes the topic through a consumer group, which tracks
 //! deliveries and retries. `delivery` configures it with the `payload` format and the retry `policy`.
 
@@ -14,7 +14,6 @@ mod record;
 mod routes;
 mod service;
 mod spec;
-mod store;
 pub(crate) mod table;
 
 pub(crate) use routes::router;

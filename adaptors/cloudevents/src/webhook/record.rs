@@ -1,8 +1,8 @@
 //! The stored form of a webhook subscription. Field names are part of the storage format.
 
-use framegate_adaptor_api::inventory;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Principal, PrivateGroups, Retry};
+use framegate_adaptor_api::{Owner, inventory, store};
+use framegate_broker::{BrokerError, GroupSpec, GroupStart, InternalQueue, Name, PrivateGroups, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -66,11 +66,8 @@ pub(crate) struct Record {
     pub(crate) id: String,
     /// Incremented by every change, to detect concurrent updates.
     pub(crate) version: u64,
-    /// The user who created the subscription.
-    pub(crate) owner: String,
-    /// The owner's account id. Releases 0.1.0 and 0.1.1 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) account: Option<u64>,
+    #[serde(flatten, serialize_with = "Owner::serialize_as_owner")]
+    pub(crate) owner: Owner,
     pub(crate) created_ms: u64,
     pub(crate) status: Status,
     /// Requests per minute that the receiver granted.
@@ -81,12 +78,23 @@ pub(crate) struct Record {
     pub(crate) spec: Spec,
 }
 
-impl Record {
-    /// Returns whether `principal` is the owner, and still has the permissions that the subscription needs.
-    pub(crate) fn is_authorized_by(&self, principal: &Principal, vhost: &Name) -> bool {
-        principal.is_owner(&self.owner, self.account) && self.spec.check_permissions(principal, vhost).is_ok()
-    }
+/// The queue in which version 0.1.0 stored subscriptions.
+const LEGACY_QUEUE: &str = "framegate.webhooks";
 
+// Hides the secrets in records that have not been migrated yet.
+inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
+
+impl store::Record for Record {
+    const NAMESPACE: &'static str = crate::adaptor::NAME;
+    const PREFIX: &'static str = "webhook/";
+    const LEGACY_QUEUE: Option<&'static str> = Some(LEGACY_QUEUE);
+
+    fn key(&self) -> String {
+        self.id.clone()
+    }
+}
+
+impl Record {
     /// Returns the next version with a new status.
     pub(crate) fn with_status(&self, status: Status) -> Self {
         Self { status, version: self.version + 1, ..self.clone() }
@@ -149,7 +157,7 @@ impl Record {
             object.insert("reason".to_owned(), reason.as_str().into());
             object.insert("disabledAt".to_owned(), format_time(*at_ms).into());
         }
-        object.insert("owner".to_owned(), self.owner.as_str().into());
+        object.insert("owner".to_owned(), self.owner.name().into());
         object.insert("created".to_owned(), format_time(self.created_ms).into());
         if let Some(rate) = self.allowed_rate {
             object.insert("allowedRate".to_owned(), rate.into());
@@ -179,8 +187,7 @@ mod tests {
         Record {
             id: "7".to_owned(),
             version: 1,
-            owner: "ann".to_owned(),
-            account: Some(7),
+            owner: Owner::named("ann", Some(7)),
             created_ms: 0,
             status: Status::Active,
             allowed_rate: Some(30),

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
 use framegate_adaptor_api::webhook::Secret;
-use framegate_adaptor_api::{Client, now_ms};
+use framegate_adaptor_api::{Client, Owner, now_ms};
 use framegate_broker::Name;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -106,7 +106,7 @@ impl Routes {
             Action::Deliveries => json!({"deliveries": self.webhooks.history(&record()?.id).json()}),
             Action::Test => self.test(&*record()?).await?,
             Action::Pause => self.pause(&*record()?).await?,
-            Action::Enable => self.enable(&*record()?).await?,
+            Action::Enable => self.enable(&client, &*record()?).await?,
             Action::Replay => return self.replay(&*record()?, &query).await,
             Action::Consent => return Err(not_found()),
         };
@@ -116,7 +116,7 @@ impl Routes {
     /// Looks up a subscription. Another user's is reported as missing, so that its existence is not revealed.
     fn find(&self, client: &Client, id: &str) -> Result<Arc<Record>, Problem> {
         let record = self.webhooks.get(id)?;
-        if !client.principal.may_manage_owned(&record.owner, record.account) {
+        if !record.owner.may_manage(&client.principal) {
             return Err(not_found());
         }
         check_partial_rights(client, &record)?;
@@ -142,7 +142,7 @@ impl Routes {
             .webhooks
             .list()
             .iter()
-            .filter(|record| client.principal.may_manage_owned(&record.owner, record.account))
+            .filter(|record| record.owner.may_manage(&client.principal))
             .filter(|record| check_partial_rights(client, record).is_ok())
             .filter(|record| topic.as_deref().is_none_or(|topic| record.spec.config.topic == topic))
             .map(|record| self.view(record, None))
@@ -171,12 +171,11 @@ impl Routes {
             .broker
             .ensure_topic(&client.principal, &client.vhost, &Name::topic(&spec.config.topic)?)
             .await?;
-        let owner = client.principal.name().to_string();
+        let owner = Owner::new(&client.principal);
         let record = Record {
             id,
             version: 1,
             owner,
-            account: Some(client.principal.account()),
             created_ms: now_ms(),
             status,
             allowed_rate,
@@ -217,6 +216,7 @@ impl Routes {
         new.check_permissions(&client.principal, &client.vhost)?;
         let needs_handshake = new.sink != old.sink || new.rate != old.rate || new.handshake != old.handshake;
         let mut updated = record.with_spec(new, self.context.http.broker_now_ms());
+        updated.owner.renew(&client.principal);
         if needs_handshake {
             let (status, rate) = self.webhooks.dispatcher().handshake(&record.id, &updated.spec).await?;
             updated.allowed_rate = rate;
@@ -236,7 +236,7 @@ impl Routes {
         self.update(record.with_status(Status::Paused)).await
     }
 
-    async fn enable(&self, record: &Record) -> Result<Value, Problem> {
+    async fn enable(&self, client: &Client, record: &Record) -> Result<Value, Problem> {
         if !self.webhooks.is_authorized(record) {
             return Err(Problem::new(
                 403,
@@ -245,6 +245,7 @@ impl Routes {
             ));
         }
         let mut updated = record.with_status(Status::Active);
+        updated.owner.renew(&client.principal);
         if matches!(record.status, Status::Disabled { .. } | Status::Pending { .. }) {
             (updated.status, updated.allowed_rate) =
                 self.webhooks.dispatcher().handshake(&record.id, &record.spec).await?;

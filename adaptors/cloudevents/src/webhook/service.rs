@@ -3,23 +3,23 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use framegate_adaptor_api::webhook::{WebhookStatus, owner_is_authorized};
+use framegate_adaptor_api::store::RecordStore;
+use framegate_adaptor_api::webhook::WebhookStatus;
 use framegate_adaptor_api::{HttpContext, StatusLists, now_ms, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::delivery::Dispatcher;
 use super::history::History;
 use super::record::{Record, Status};
-use super::store::Store;
 use crate::adaptor::NAME;
 use crate::http::Context;
 use crate::http::problem::Problem;
-use crate::limits::{WEBHOOK_RELOAD_DELAY, WEBHOOK_STORE_TIMEOUT};
+use crate::limits::WEBHOOK_STORE_TIMEOUT;
 
 pub(super) enum Change {
     Create(Record),
@@ -37,7 +37,7 @@ struct Entry {
 
 pub(super) struct Webhooks {
     context: Arc<Context>,
-    store: Store,
+    store: RecordStore<Record>,
     dispatcher: Dispatcher,
     entries: Mutex<HashMap<String, Entry>>,
     /// Serializes changes. Unlike `entries`, it is held while waiting for storage.
@@ -49,7 +49,7 @@ impl Webhooks {
     /// Creates the service and loads its subscriptions in the background.
     pub(super) fn start(context: Arc<Context>) -> Arc<Self> {
         let service = Arc::new(Self {
-            store: Store::new(&context.http.broker, &context.http.vhost),
+            store: RecordStore::new(&context.http.broker, &context.http.vhost),
             dispatcher: Dispatcher::new(Arc::clone(&context)),
             context,
             entries: Mutex::default(),
@@ -71,7 +71,7 @@ impl Webhooks {
         let is_suspended = record.status == Status::Active && !self.is_authorized(record);
         let state = if is_suspended { "suspended" } else { record.status.name() };
         let mut status = WebhookStatus::new(NAME, &record.id, &record.spec.sink, state);
-        (status.owner, status.account) = (Some(record.owner.clone()), record.account);
+        (status.owner, status.account) = (Some(record.owner.name().to_owned()), record.owner.account());
         status.source = Some(record.spec.config.topic.clone());
         status.group = record.group(GroupStart::Earliest).ok().map(|group| group.name.to_string());
         let history = self.history(&record.id);
@@ -80,14 +80,7 @@ impl Webhooks {
     }
 
     async fn load(self: Arc<Self>) {
-        let records = loop {
-            match self.store.load().await {
-                Ok(records) => break records,
-                Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
-                Err(error) => tracing::warn!(%error, "failed to load webhook subscriptions; retrying"),
-            }
-            sleep(WEBHOOK_RELOAD_DELAY).await;
-        };
+        let Ok(records) = self.store.load().await else { return };
         let _guard = self.write_lock.lock().await;
         for record in records {
             if record.status != Status::Deleting {
@@ -129,7 +122,7 @@ impl Webhooks {
     /// Returns whether the owner is still permitted to have this subscription.
     pub(super) fn is_authorized(&self, record: &Record) -> bool {
         let http = &self.context.http;
-        owner_is_authorized(http, &record.owner, |owner| record.is_authorized_by(owner, &http.vhost))
+        record.owner.is_authorized(http, &|login| record.spec.check_permissions(login, &http.vhost).is_ok())
     }
 
     /// Applies a change and waits until it is durable.
@@ -197,7 +190,7 @@ impl Webhooks {
 
     async fn finish_delete(&self, record: &Record) -> Result<(), Problem> {
         self.delete_group(record).await?;
-        Ok(self.store.delete(&record.id).await?)
+        Ok(self.store.delete(record).await?)
     }
 
     async fn delete_group(&self, record: &Record) -> Result<(), BrokerError> {

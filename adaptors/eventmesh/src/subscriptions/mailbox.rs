@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::subscription::{ClientKey, Subscription};
 use crate::limits::{ACK_TIMEOUT_MS, BUFFERED_TIME_MAX, SUBSCRIBERS_MAX, SWEEP_INTERVAL};
-use crate::store::RecordStore;
+use crate::store::Writer;
 
 /// The state of one client.
 pub(crate) struct Mailbox {
@@ -160,7 +160,7 @@ impl Table {
 /// The mailboxes of a vhost.
 pub(crate) struct Mailboxes {
     table: Arc<Mutex<Table>>,
-    store: RecordStore<Subscription>,
+    store: Writer<Subscription>,
     broker: Broker,
     vhost: Name,
 }
@@ -189,7 +189,7 @@ impl Mailboxes {
                     .send_modify(|list| list.retain(|other| other.topic != subscription.topic));
             }
         };
-        let store = RecordStore::start(context, activate, deactivate);
+        let store = Writer::start(context, activate, deactivate);
         let mailboxes = Arc::new(Self { table, store, broker, vhost });
         task::spawn(Arc::clone(&mailboxes).sweep(idle, context.stopping.clone()));
         mailboxes

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::store::Record;
 use framegate_adaptor_api::{Client, inventory};
 use framegate_broker::{
     BrokerError, Distribution, Envelope, Filter, GroupSpec, GroupStart, InternalQueue, KeySource, Member,
@@ -14,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::groups;
 use crate::limits::CLIENT_ID_BYTES_MAX;
-use crate::store::Record;
 
 /// The default groups of the load-balancing modes.
 const SHARED: &str = "eventmesh";
@@ -86,9 +86,13 @@ pub(crate) struct Subscription {
     filter: Option<EventFilter>,
 }
 
+/// The queue in which version 0.1.0 stored these records.
+const LEGACY_QUEUE: &str = "framegate.eventmesh.subscriptions";
+
 impl Record for Subscription {
+    const NAMESPACE: &'static str = crate::store::NAMESPACE;
     const PREFIX: &'static str = "subscription/";
-    const LEGACY_QUEUE: &'static str = "framegate.eventmesh.subscriptions";
+    const LEGACY_QUEUE: Option<&'static str> = Some(LEGACY_QUEUE);
 
     /// Keys a subscription by client and topic, so that a new one atomically replaces the old one.
     fn key(&self) -> String {
@@ -96,7 +100,7 @@ impl Record for Subscription {
     }
 }
 
-inventory::submit! { InternalQueue::private(Subscription::LEGACY_QUEUE) }
+inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
 
 /// The body of `POST /events/subscribe`.
 #[derive(Debug, Default, Deserialize)]

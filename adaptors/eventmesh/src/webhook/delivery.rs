@@ -47,12 +47,9 @@ pub(super) fn spawn(
     last_error: LastError,
 ) -> Result<(AbortHandle, OwnerAccess), Box<dyn Error>> {
     let group = hook.group()?;
-    let (topic, vhost, owned) = (group.topic.clone(), context.vhost.clone(), Arc::clone(hook));
-    let access =
-        OwnerAccess::new(context, &hook.user, &format!("EventMesh webhook {}", hook.id), move |owner| {
-            owner.is_owner(&owned.user, owned.account)
-                && owner.check(Access::Read, Kind::Topic, &topic, &vhost).is_ok()
-        });
+    let (topic, vhost) = (group.topic.clone(), context.vhost.clone());
+    let may_read = move |login: &Principal| login.check(Access::Read, Kind::Topic, &topic, &vhost).is_ok();
+    let access = OwnerAccess::of(context, &hook.owner, &format!("EventMesh webhook {}", hook.id), may_read);
     let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);
     let converter = Converter::new(&context.adaptors).with_accept(parse_accept(hook.accept.as_deref())?);
     let encoder = Encoder { hook: Arc::clone(hook), converter, replies: Arc::clone(replies), last_error };
@@ -61,7 +58,8 @@ pub(super) fn spawn(
         .owned_by(access.clone())
         .accept_existing_group();
     // The worker checks the owner's permission itself.
-    let principal = Principal::unrestricted(Name::new(&hook.user)?).with_account(hook.account.unwrap_or(0));
+    let principal = Principal::unrestricted(Name::new(hook.owner.name())?)
+        .with_account(hook.owner.account().unwrap_or(0));
     let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
     let label = format!("eventmesh hook {}", hook.id);
     let task = task::spawn(worker.run(client, label, context.stopping.clone(), context.stopping.clone()));

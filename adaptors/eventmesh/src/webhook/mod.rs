@@ -13,8 +13,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Accept;
+use framegate_adaptor_api::store::Record;
 use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
-use framegate_adaptor_api::{Client, HttpContext, ServerState, StatusLists, inventory, task};
+use framegate_adaptor_api::{Client, HttpContext, Owner, ServerState, StatusLists, inventory, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
@@ -32,7 +33,7 @@ use crate::codec::topics::{Mode, TopicItem};
 use crate::groups;
 use crate::limits::{HOOK_EXPIRED_RETENTION, HOOK_TIMEOUT, HOOKS_MAX, SWEEP_INTERVAL};
 use crate::settings::Settings;
-use crate::store::{Record, RecordStore};
+use crate::store::Writer;
 use crate::subscriptions::replies::ReplyRoutes;
 
 /// The request format of a webhook.
@@ -55,11 +56,8 @@ pub(crate) struct Target {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Webhook {
     pub(crate) id: String,
-    /// The user who subscribed.
-    pub(crate) user: String,
-    /// The user's account id. Releases 0.1.0 and 0.1.1 did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) account: Option<u64>,
+    #[serde(flatten)]
+    pub(crate) owner: Owner,
     pub(crate) target: Target,
     pub(crate) topic: String,
     is_broadcast: bool,
@@ -76,16 +74,20 @@ pub(crate) struct Webhook {
     is_expired: bool,
 }
 
+/// The queue in which version 0.1.0 stored these records.
+const LEGACY_QUEUE: &str = "framegate.eventmesh.hooks";
+
 impl Record for Webhook {
+    const NAMESPACE: &'static str = crate::store::NAMESPACE;
     const PREFIX: &'static str = "webhook/";
-    const LEGACY_QUEUE: &'static str = "framegate.eventmesh.hooks";
+    const LEGACY_QUEUE: Option<&'static str> = Some(LEGACY_QUEUE);
 
     fn key(&self) -> String {
         self.id.clone()
     }
 }
 
-inventory::submit! { InternalQueue::private(Webhook::LEGACY_QUEUE) }
+inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
 
 impl Webhook {
     /// The subscription's consumer group. A broadcast subscription has its own.
@@ -100,13 +102,13 @@ impl Webhook {
     /// Returns whether the client owns the subscription, and is not a login with too few rights for it.
     fn is_managed_by(&self, Client { principal, vhost, .. }: &Client) -> bool {
         let may_read = |topic: Name| principal.check(Access::Read, Kind::Topic, &topic, vhost).is_ok();
-        principal.is_owner(&self.user, self.account)
+        self.owner.is(principal)
             && (!principal.has_partial_rights() || Name::topic(&self.topic).is_ok_and(may_read))
     }
 
     /// Returns whether this is the user's subscription with the target and topic of `new`.
     fn is_repeated_by(&self, new: &Self, user: &Principal) -> bool {
-        user.is_owner(&self.user, self.account) && (&self.target, &self.topic) == (&new.target, &new.topic)
+        self.owner.is(user) && (&self.target, &self.topic) == (&new.target, &new.topic)
     }
 }
 
@@ -124,7 +126,7 @@ impl Running {
         let is_active = self.worker.as_ref().is_some_and(|(_, access)| access.is_granted());
         let (hook, state) = (&self.hook, if is_active { "active" } else { "suspended" });
         let mut status = WebhookStatus::new("eventmesh", &hook.id, &hook.target.url, state);
-        (status.owner, status.account) = (Some(hook.user.clone()), hook.account);
+        (status.owner, status.account) = (Some(hook.owner.name().to_owned()), hook.owner.account());
         status.source = Some(hook.topic.clone());
         status.group = hook.group().ok().map(|group| group.name.to_string());
         status.error.clone_from(&self.last_error.locked());
@@ -144,7 +146,7 @@ impl Drop for Running {
 /// The webhook subscriptions of a vhost.
 pub(crate) struct Webhooks {
     running: Arc<Mutex<HashMap<String, Running>>>,
-    store: RecordStore<Webhook>,
+    store: Writer<Webhook>,
     /// Expiry and heartbeats rewrite records, so they exclude the requests that replace or delete one.
     changes: RwLock<()>,
     http: HttpClient,
@@ -174,7 +176,7 @@ impl Webhooks {
                 let last_error = delivery::LastError::default();
                 let spawn = || {
                     delivery::spawn(&context, &http, &hook, &replies, Arc::clone(&last_error)).inspect_err(|error| {
-                        tracing::warn!(id = hook.id, owner = hook.user, %error, "suspending EventMesh webhook");
+                        tracing::warn!(id = hook.id, owner = hook.owner.name(), %error, "suspending EventMesh webhook");
                     })
                 };
                 let worker = if hook.is_expired { None } else { spawn().ok() };
@@ -190,7 +192,7 @@ impl Webhooks {
         });
         let shared = Arc::clone(&running);
         let deactivate = move |hook: &Webhook| drop(shared.locked().remove(&hook.id));
-        let store = RecordStore::start(context, activate, deactivate);
+        let store = Writer::start(context, activate, deactivate);
         let (changes, server) = (RwLock::default(), context.state().clone());
         let webhooks = Arc::new(Self { running, store, changes, http, server, broker, vhost });
         task::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
@@ -211,8 +213,7 @@ impl Webhooks {
         let sink = Sink::parse(&target.url, true).map_err(invalid_url)?;
         let mut hook = Webhook {
             id: Uuid::new_v4().to_string(),
-            user: client.principal.name().to_string(),
-            account: Some(client.principal.account()),
+            owner: Owner::new(&client.principal),
             target: target.clone(),
             topic: item.topic.to_string(),
             is_broadcast: item.mode == Mode::Broadcasting,
@@ -234,7 +235,8 @@ impl Webhooks {
         let previous = self.renew(&hook, &client.principal)?;
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
-            hook.account = previous.account;
+            hook.owner.clone_from(&previous.owner);
+            hook.owner.renew(&client.principal);
             hook.has_heartbeats = previous.has_heartbeats && !previous.is_expired;
             if !matches!(
                 (&previous.format, format),

@@ -88,16 +88,6 @@ impl Logins {
         self.identity.restore_login(reference).map(Some).ok_or(Revocation::Deleted)
     }
 
-    /// Returns the JWT users whose access was recently checked on behalf of a webhook.
-    pub(crate) fn jwt_owners(&self) -> Vec<String> {
-        self.jwt.owners()
-    }
-
-    /// Returns the latest unexpired JWTs with which these users have logged in on this node.
-    pub(crate) fn jwts_of(&self, users: &[String]) -> Vec<String> {
-        self.jwt.tokens(users)
-    }
-
     /// Applies `identify_publishers` to a login with credentials.
     fn identify(&self, principal: Principal) -> Principal {
         // Setting the identity copies the principal.
@@ -175,6 +165,13 @@ impl Authenticator for Logins {
             principals.extend(self.jwt.principals(name));
         }
         Some(principals)
+    }
+
+    fn accepts_grant(&self, login: &Principal, reference: &str) -> bool {
+        match &self.supplied {
+            Some(supplied) => supplied.accepts_grant(login, reference),
+            None => self.jwt.restore_login(reference).is_some(),
+        }
     }
 
     fn allows_anonymous(&self) -> bool {

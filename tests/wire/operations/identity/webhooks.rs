@@ -13,11 +13,8 @@ fn wait_for_log(gateway: &Gateway, text: &str) {
     wait_until(text, || gateway.log().contains(text).then_some(()));
 }
 
-#[test]
-fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
-    let gateway = start(LOOPBACK_RECEIVERS);
-    let user = json!({"password": "secret", "permissions": full_access("/")});
-    admin(&gateway, "PUT /users/ann", user.clone());
+/// Registers a webhook, an EventMesh webhook, an agent and a job webhook, and returns their receivers.
+fn register_receivers(gateway: &Gateway, login: &str) -> [Receiver; 4] {
     let accept = |_: &_| Reaction::Respond(200, String::new(), br#"{"retCode":0}"#.to_vec());
     let [cloudevents, eventmesh, agent, jobs] = [(); 4].map(|()| Receiver::with(accept));
     for (listener, route, body) in [
@@ -30,8 +27,80 @@ fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
         ("http", "PUT /a2a/agents/bot/card", json!({"url": agent.url()})),
         ("bunqueue-http", "POST /webhooks", json!({"url": jobs.url(), "events": ["job.pushed"]})),
     ] {
-        ok(&gateway, listener, &basic("ann", "secret"), route, body);
+        ok(gateway, listener, login, route, body);
     }
+    [cloudevents, eventmesh, agent, jobs]
+}
+
+/// Causes a request to each of [`register_receivers`], and waits for it.
+fn assert_delivered(gateway: &Gateway, receivers: &[Receiver; 4], text: &str) {
+    // Once the webhook service answers, it is watching jobs.
+    ok(gateway, "bunqueue-http", ROOT, "GET /webhooks", Value::Null);
+    ok(gateway, "bunqueue-http", ROOT, &format!("POST /queues/{text}/jobs"), json!({"data": 1}));
+    ok(gateway, "http", ROOT, "POST /v1/topics/t/events", json!(text));
+    ok(gateway, "http", ROOT, "POST /a2a/tasks", json!({"targetAgent": "bot", "message": text}));
+    for receiver in receivers {
+        while !String::from_utf8_lossy(&receiver.post().body).contains(text) {}
+    }
+}
+
+const ALL_SCOPES: &str = "read:vhost:/ write:vhost:/ configure:vhost:/";
+
+fn bearer(scope: &str, lifetime_s: u64) -> String {
+    let expiry = jsonwebtoken::get_current_timestamp() + lifetime_s;
+    format!("Bearer {}", jwt::token(json!({"scope": scope, "exp": expiry})))
+}
+
+#[test]
+fn grant_of_a_jwt_survives_narrower_tokens_and_a_restart() {
+    let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
+    let (login, notified) = (bearer(ALL_SCOPES, 3600), Receiver::start());
+    let receivers = register_receivers(&gateway, &login);
+    ok(&gateway, "http", &login, "PUT /a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
+    let message = json!({"kind": "message", "messageId": "m", "role": "user", "parts": [{"kind": "text", "text": "a"}]});
+    let configuration = json!({"blocking": false, "pushNotificationConfig": {"url": notified.url()}});
+    let params = json!({"message": message, "configuration": configuration});
+    let call = json!({"jsonrpc": "2.0", "id": 1, "method": "message/send", "params": params});
+    let task = send(&gateway, "http", &login, "POST /a2a/agents/idle", &call);
+    assert!(task.json()["result"].is_object(), "{}", task.text());
+
+    for lifetime_s in [4000, 5000, 6000, 7000] {
+        assert!(is_accepted(&gateway, &bearer("read:topic:other", lifetime_s)));
+    }
+    // A change of users makes the server check all owners at once.
+    admin(&gateway, "PUT /users/bob", json!({"password": "secret"}));
+    assert_delivered(&gateway, &receivers, "narrowed");
+    let gateway = gateway.kill_and_restart();
+    assert_delivered(&gateway, &receivers, "restarted");
+    assert!(!gateway.log().contains("suspending"), "{}", gateway.log());
+}
+
+#[test]
+fn grant_ends_with_its_token_and_only_its_owner_renews_it() {
+    let gateway = start(&(LOOPBACK_RECEIVERS.to_owned() + &jwt::hmac_config()));
+    let receiver = Receiver::start();
+    let subscription = json!({"config": {"topic": "t"}, "sink": receiver.url()});
+    let created =
+        send(&gateway, "http", &bearer(ALL_SCOPES, 4), "POST /v1/subscriptions", &subscription).json();
+    let path = format!("/v1/subscriptions/{}", created["id"].as_str().expect("an id"));
+    let is_active = |gateway: &Gateway| {
+        send(gateway, "http", ROOT, &format!("GET {path}"), &Value::Null).json()["status"] == "active"
+    };
+    ok(&gateway, "http", ROOT, &format!("PATCH {path}"), json!({}));
+    wait_until("the expiry", || (!is_active(&gateway)).then_some(()));
+
+    let login = bearer(ALL_SCOPES, 3600);
+    assert!(is_accepted(&gateway, &login) && is_active(&gateway));
+    ok(&gateway, "http", &login, &format!("POST {path}/enable"), Value::Null);
+    assert!(is_active(&gateway.restart()));
+}
+
+#[test]
+fn webhooks_of_every_protocol_pause_while_their_owner_is_gone() {
+    let gateway = start(LOOPBACK_RECEIVERS);
+    let user = json!({"password": "secret", "permissions": full_access("/")});
+    admin(&gateway, "PUT /users/ann", user.clone());
+    let [cloudevents, eventmesh, agent, jobs] = register_receivers(&gateway, &basic("ann", "secret"));
     let push = |queue| {
         ok(&gateway, "bunqueue-http", ROOT, &format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
     };

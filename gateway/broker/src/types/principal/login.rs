@@ -81,6 +81,8 @@ pub trait LoginValidator: fmt::Debug + Send + Sync {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct LoginTerms {
     expires_at_ms: Option<u64>,
+    #[serde(default)]
+    issued_at_ms: Option<u64>,
     connections_max: Option<u32>,
     is_loopback_only: bool,
     #[serde(default)]
@@ -124,6 +126,20 @@ impl Principal {
     pub fn with_expiry_ms(mut self, at: u64) -> Self {
         Arc::make_mut(&mut self.inner).terms.expires_at_ms = Some(at);
         self
+    }
+
+    /// Marks the login of a token that carries its own permissions, such as a JWT, and sets when the token was
+    /// issued, in ms since the Unix epoch. Use zero if the token does not say.
+    #[must_use]
+    pub fn with_issue_time_ms(mut self, at: u64) -> Self {
+        Arc::make_mut(&mut self.inner).terms.issued_at_ms = Some(at);
+        self
+    }
+
+    /// Returns the [issue time](Self::with_issue_time_ms) of the login's token.
+    #[must_use]
+    pub fn issued_at_ms(&self) -> Option<u64> {
+        self.inner.terms.issued_at_ms
     }
 
     /// Sets the name that other users see. Control characters and those that change the direction of text

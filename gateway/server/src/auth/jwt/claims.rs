@@ -61,6 +61,11 @@ impl Claims {
         Ok(expires_at_ms)
     }
 
+    /// Returns `iat` in ms since the Unix epoch. A token without one counts as older than any other.
+    pub(super) fn issued_at_ms(&self) -> u64 {
+        self.0.get("iat").and_then(Value::as_f64).map_or(0, |at_s| (at_s * 1000.0) as u64)
+    }
+
     /// Checks that one of the claims `names` has an accepted value for the setting `key`.
     fn require(
         &self,

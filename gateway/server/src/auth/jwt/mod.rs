@@ -4,8 +4,6 @@ mod claims;
 mod grants;
 mod jwks;
 mod keys;
-mod owners;
-mod recent;
 mod scope;
 mod scopes;
 mod settings;
@@ -28,9 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use self::jwks::FETCH_INTERVAL_MIN;
-use self::keys::{Digest, digest};
-use self::owners::Owners;
-use self::recent::{LOGINS_PER_USER_MAX, RecentLogins};
+use self::keys::Digest;
 use self::scopes::Scopes;
 pub(super) use self::scopes::topic_reader;
 pub(super) use self::settings::JwtSettings;
@@ -48,9 +44,7 @@ pub(super) const REFERENCE_PREFIX: &str = "jwt ";
 pub(super) struct JwtLogins {
     settings: ArcSwapOption<JwtSettings>,
     identity: Arc<Identity>,
-    recent: RecentLogins,
     verified: VerifiedTokens,
-    owners: Owners,
     scope_warnings: LogLimit,
     /// Wakes the task that fetches the keys.
     reconfigured: Notify,
@@ -60,9 +54,8 @@ impl JwtLogins {
     pub(super) fn new(settings: Option<JwtSettings>, identity: Arc<Identity>) -> Arc<Self> {
         let settings = ArcSwapOption::new(settings.map(Arc::new));
         let scope_warnings = LogLimit::new(SCOPE_WARNING_INTERVAL, SCOPE_WARNING_BURST);
-        let (recent, verified) = (RecentLogins::default(), VerifiedTokens::default());
-        let (owners, reconfigured) = (Owners::default(), Notify::new());
-        Arc::new(Self { settings, identity, recent, verified, owners, scope_warnings, reconfigured })
+        let (verified, reconfigured) = (VerifiedTokens::default(), Notify::new());
+        Arc::new(Self { settings, identity, verified, scope_warnings, reconfigured })
     }
 
     /// Replaces the settings and starts a fetch. Keys from the same URL stay valid until a fetch succeeds.
@@ -97,9 +90,7 @@ impl JwtLogins {
     pub(super) fn cached_login(&self, text: &str, now_ms: u64) -> Option<Principal> {
         let settings = self.settings.load();
         let basis = Basis::new(settings.as_ref()?, &self.identity);
-        let (login_id, principal) = self.verified.get(text, &basis, now_ms)?;
-        self.recent.restore(login_id, &principal, now_ms);
-        Some(principal)
+        self.verified.get(text, &basis, now_ms)
     }
 
     pub(super) async fn login(self: &Arc<Self>, text: &str) -> Result<Principal, LoginError> {
@@ -109,21 +100,17 @@ impl JwtLogins {
         let settings = self.settings.load_full().ok_or(LoginError::Refused)?;
         // Taken first, so that a change during the verification outdates its result.
         let basis = Basis::new(&settings, &self.identity);
-        let (login_id, principal) = self.verify(&settings, text).await?;
+        let principal = self.verify(&settings, text).await?;
         // A stored token of the same text takes precedence as a bearer token.
         if self.identity.authenticate_now(Some(text), false).is_none() {
-            let verified = Verified { login_id, principal: principal.clone(), basis, at_ms: now_ms() };
+            let verified = Verified { principal: principal.clone(), basis, at_ms: now_ms() };
             self.verified.insert(text, verified);
         }
         Ok(principal)
     }
 
-    /// Checks a token and compiles its scopes. Also returns the id of the login in `recent`.
-    async fn verify(
-        self: &Arc<Self>,
-        settings: &JwtSettings,
-        text: &str,
-    ) -> Result<(Digest, Principal), LoginError> {
+    /// Checks a token and compiles its scopes.
+    async fn verify(self: &Arc<Self>, settings: &JwtSettings, text: &str) -> Result<Principal, LoginError> {
         let token = Token::parse(text.trim_ascii())?;
         let key = settings.signer(&token, &self.identity).await?;
         let (claims, section) = (token.claims()?, &settings.section);
@@ -134,34 +121,28 @@ impl JwtLogins {
         scopes.add_readable(&public_topics).map_err(|detail| malformed(&detail))?;
         let vhosts = self.selected_vhosts(&scopes);
 
-        let mut login = vec![&settings.rules_id[..], &key[..], text.as_bytes()];
-        login.extend(vhosts.iter().flat_map(|vhost| [&b"\n"[..], vhost.as_bytes()]));
-        login.extend(public_topics.iter().flat_map(|topic| [&b"\0"[..], topic.as_bytes()]));
-        let login_id = digest(login.concat());
-        if let Some(principal) = self.recent.get(&user, &login_id) {
-            return Ok((login_id, principal));
-        }
         if let Some((scope, problem)) = &scopes.ignored
             && let Some(suppressed) = self.scope_warnings.acquire()
         {
             let (scope, suppressed) = (scope.as_str(), (suppressed > 0).then_some(suppressed));
             tracing::warn!(user = user.as_str(), scope, suppressed, "JWT scope ignored: {problem}");
         }
+        let with_claims = |principal: Principal| {
+            principal
+                .with_issue_time_ms(claims.issued_at_ms())
+                .with_expiry_ms(expires_at_ms)
+                .with_display_name(claims.first_text(&section.name_claim).unwrap_or_default())
+                .with_publisher_identity()
+                .with_partial_rights()
+        };
         let mut principal = scopes.principal(user.clone(), &vhosts).map_err(|detail| malformed(&detail))?;
         if !public_topics.is_empty() {
             let own = Scopes::of(&claims, section).and_then(|scopes| scopes.principal(user, &vhosts));
-            principal = principal.with_own_rights(own.map_err(|detail| malformed(&detail))?);
+            principal = principal.with_own_rights(with_claims(own.map_err(|detail| malformed(&detail))?));
         }
         let validator =
             Validator { logins: Arc::downgrade(self), rules_id: settings.rules_id, key, public_topics };
-        let principal = principal
-            .with_expiry_ms(expires_at_ms)
-            .with_display_name(claims.first_text(&section.name_claim).unwrap_or_default())
-            .with_publisher_identity()
-            .with_partial_rights()
-            .with_validator(Arc::new(validator));
-        self.recent.insert(login_id, principal.clone(), now_ms());
-        Ok((login_id, principal))
+        Ok(with_claims(principal).with_validator(Arc::new(validator)))
     }
 
     /// Returns the existing vhosts that scopes select by a pattern.
@@ -174,23 +155,13 @@ impl JwtLogins {
         selected.filter_map(|vhost| Name::new(&vhost.name).ok()).collect()
     }
 
-    /// Returns the logins of `name` on this node whose tokens are still valid.
+    /// Returns the cached logins of `name` that are still valid. They serve the objects without a valid grant, such
+    /// as the webhooks of earlier releases.
     pub(super) fn principals(&self, name: &str) -> Vec<Principal> {
-        self.owners.record(name);
-        let mut principals = self.recent.unexpired(name, now_ms());
+        let mut principals = self.verified.logins_of(name, now_ms());
         // The default vhost always exists, so only the token itself is checked.
         principals.retain(|principal| principal.revocation("/").is_none());
         principals
-    }
-
-    /// Returns the users that [`principals`](Self::principals) was recently called for.
-    pub(super) fn owners(&self) -> Vec<String> {
-        self.owners.list()
-    }
-
-    /// Returns the unexpired tokens of `users`, as many of each as a node remembers.
-    pub(super) fn tokens(&self, users: &[String]) -> Vec<String> {
-        self.verified.latest_of(users, LOGINS_PER_USER_MAX, now_ms())
     }
 
     /// Restores a login from its reference, if its key and the rules are still trusted. A token's scopes cannot

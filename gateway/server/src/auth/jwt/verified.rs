@@ -1,6 +1,5 @@
 //! Caches verified tokens by their text, so that a repeated login checks no signature and parses no claims.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
@@ -9,7 +8,7 @@ use framegate_broker::lock::LockExt as _;
 use framegate_management::identity::{Directory, Identity};
 
 use super::JwtSettings;
-use super::keys::{Digest, Key};
+use super::keys::Key;
 
 /// A token's hash selects one of these sets. A login visits only that one.
 const SETS: usize = 1024;
@@ -44,7 +43,6 @@ impl Basis {
 
 /// The result of a successful verification.
 pub(super) struct Verified {
-    pub(super) login_id: Digest,
     pub(super) principal: Principal,
     pub(super) basis: Basis,
     /// A time at which `nbf` was satisfied. It matters if the clock is set back.
@@ -59,6 +57,8 @@ impl Verified {
 
 struct Entry {
     hash: u64,
+    /// Lets a search by user skip an entry without reading its principal.
+    user_hash: u64,
     text: Box<str>,
     verified: Verified,
 }
@@ -72,52 +72,44 @@ pub(super) struct VerifiedTokens {
 
 impl VerifiedTokens {
     /// Returns the login of a token that was verified on `basis` and is valid at `now_ms`.
-    pub(super) fn get(&self, text: &str, basis: &Basis, now_ms: u64) -> Option<(Digest, Principal)> {
+    pub(super) fn get(&self, text: &str, basis: &Basis, now_ms: u64) -> Option<Principal> {
         let hash = self.hasher.hash_one(text);
         let set = self.lock(hash);
         // The hash has a secret key and is compared first, so the time of this search reveals no token.
         let verified = &set.iter().find(|entry| entry.hash == hash && *entry.text == *text)?.verified;
         (verified.basis.is_same(basis) && verified.at_ms <= now_ms && verified.is_unexpired(now_ms))
-            .then(|| (verified.login_id, verified.principal.clone()))
+            .then(|| verified.principal.clone())
     }
 
-    /// Adds a token, and removes those of its set that have expired or have another basis.
+    /// Adds a token, and removes those of its set that have expired.
     pub(super) fn insert(&self, text: &str, verified: Verified) {
         if text.len() > TEXT_BYTES_PER_SET_MAX {
             return;
         }
         let hash = self.hasher.hash_one(text);
         let mut set = self.lock(hash);
-        set.retain(|old| {
-            old.hash != hash
-                && old.verified.is_unexpired(verified.at_ms)
-                && old.verified.basis.is_same(&verified.basis)
-        });
+        set.retain(|old| old.hash != hash && old.verified.is_unexpired(verified.at_ms));
         let text_bytes = |set: &[Entry]| set.iter().map(|entry| entry.text.len()).sum::<usize>();
         while set.len() == TOKENS_PER_SET_MAX || text_bytes(&set) + text.len() > TEXT_BYTES_PER_SET_MAX {
             // Evicting the oldest would make every login miss when too many tokens are used in turn.
             let victim = self.hasher.hash_one((hash, verified.at_ms)) as usize % set.len();
             set.swap_remove(victim);
         }
-        set.push(Entry { hash, text: text.into(), verified });
+        let user_hash = self.hasher.hash_one(verified.principal.name().as_str());
+        set.push(Entry { hash, user_hash, text: text.into(), verified });
     }
 
-    /// Returns up to `count` unexpired tokens of each user, those that expire last. This visits every set.
-    pub(super) fn latest_of(&self, users: &[String], count: usize, now_ms: u64) -> Vec<String> {
-        let mut found: BTreeMap<_, _> = users.iter().map(|user| (user.as_str(), BTreeSet::new())).collect();
+    /// Returns the unexpired logins of a user. This visits every set.
+    pub(super) fn logins_of(&self, user: &str, now_ms: u64) -> Vec<Principal> {
+        let (user_hash, mut logins) = (self.hasher.hash_one(user), Vec::new());
         for set in self.sets.get().into_iter().flatten() {
-            for Entry { text, verified, .. } in set.locked().iter() {
-                if verified.is_unexpired(now_ms)
-                    && let Some(tokens) = found.get_mut(verified.principal.name().as_str())
-                {
-                    tokens.insert((verified.principal.expires_at_ms(), text.to_string()));
-                    if tokens.len() > count {
-                        tokens.pop_first();
-                    }
+            for Entry { verified, .. } in set.locked().iter().filter(|entry| entry.user_hash == user_hash) {
+                if verified.principal.name().as_str() == user && verified.is_unexpired(now_ms) {
+                    logins.push(verified.principal.clone());
                 }
             }
         }
-        found.into_values().flatten().map(|(_, text)| text).collect()
+        logins
     }
 
     fn lock(&self, hash: u64) -> MutexGuard<'_, Vec<Entry>> {
@@ -142,7 +134,7 @@ mod tests {
         let principal = Principal::unrestricted(Name::from_static("ann")).with_expiry_ms(2000);
         for token in tokens {
             let principal = principal.clone();
-            cache.insert(&token, Verified { login_id: [0; 32], principal, basis: basis(), at_ms: 1000 });
+            cache.insert(&token, Verified { principal, basis: basis(), at_ms: 1000 });
         }
         cache
     }

@@ -174,6 +174,10 @@ impl Authenticator for AuditedAuthenticator {
         self.inner.principals(name, anonymous)
     }
 
+    fn accepts_grant(&self, login: &Principal, reference: &str) -> bool {
+        self.inner.accepts_grant(login, reference)
+    }
+
     fn allows_anonymous(&self) -> bool {
         self.inner.allows_anonymous()
     }

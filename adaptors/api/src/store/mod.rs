@@ -1,13 +1,16 @@
 //! Durable plugin state: the key-value store, and the migration to it from a record queue.
 //!
 //! A session uses [`Outbound::commit`](crate::Outbound::commit) with a [`StoreBatch`]. HTTP routes and tasks
-//! use a [`KvStore`].
+//! use a [`KvStore`], or a [`RecordStore`] for JSON records.
+
+mod records;
 
 use framegate_broker::{
     Broker, BrokerError, ConsumerId, Define, Delivery, Effect, Fetch, Lease, Name, Outbox, Outcome, Position,
     Principal, Query, Reply, Request, RequestId, Settle,
 };
 pub use framegate_broker::{KvEntry, KvStore, StoreBatch, StoreRequest, WriteBatch};
+pub use records::{Record, RecordStore};
 
 const CONSUMER: ConsumerId = ConsumerId(1);
 /// The number of records that one atomic step moves.
