@@ -12,10 +12,12 @@ use axum::http::{Method, Uri};
 use tokio::sync::watch;
 
 #[doc(hidden)]
-pub use crate::driver::auto_ack::Linger;
+pub use crate::driver::LAST_OUTPUT_TIMEOUT;
 #[doc(hidden)]
 pub use crate::driver::handshake::select_vhost_at;
 pub use crate::driver::handshake::{FailedLogin, Handshake, resume_stream, select_vhost};
+#[doc(hidden)]
+pub use crate::driver::linger::{is_last_flush, linger};
 #[doc(hidden)]
 pub use crate::driver::peer_close::{detect_peer_close, report_peer_close};
 use crate::http::DirectRoute;

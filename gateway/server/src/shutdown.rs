@@ -5,8 +5,7 @@
 //! limit. A slow consumer notices the close late, so its queue's `x-expires` period starts only after 3 minutes.
 //!
 //! A consumer with automatic acks must read its acknowledged messages within `shutdown.grace_ms`. Once the shard has
-//! passed to another node, it may have only a minute. If it leaves its connection open after the last message, it can
-//! delay the stop by up to 128 s of the grace period, or longer while it sends input.
+//! passed to another node, it may have only a minute.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};

@@ -15,6 +15,7 @@ mod passwords;
 mod polls;
 mod presence;
 mod renewal;
+mod slow_links;
 mod streams;
 mod tokens;
 mod topics;

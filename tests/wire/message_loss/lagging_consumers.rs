@@ -182,6 +182,22 @@ fn revocation_loses_no_message_and_delivers_no_later_one() {
     fixture.assert_rest("messagex", read_messagex(&mut messagex), MESSAGES + 1);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+#[expect(clippy::disallowed_methods, reason = "simulates a reader that is busy")]
+fn stop_waits_for_the_messages_in_the_send_buffer() {
+    let mut fixture = Fixture::start_with(&["amqp"], &format!("shutdown.grace_ms = 60000\n{GUEST}"));
+    let mut client = fixture.amqp("amqp");
+    // These exceed the client's receive buffer, so the rest waits in the server's send buffer.
+    fixture.publish(8);
+    wait_until("the deliveries", || (declare(&mut fixture.publisher, "amqp", &[]) == 0).then_some(()));
+    fixture.gateway.terminate();
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    // A socket that was closed too early answers with a reset.
+    client.bytes(&[FRAME_HEARTBEAT, 0, 0, 0, 0, 0, 0, FRAME_END]);
+    assert_eq!(read_amqp_to_end(&mut client), 8);
+}
+
 #[test]
 fn amqp_errors_lose_no_message() {
     let queues = ["tag", "lookup", "method", "frame"];

@@ -211,6 +211,10 @@ impl Registration {
         self.registry.remove(&self.entry);
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
     fn is_listed(&self) -> bool {
         self.entry.id.0 > 0 && !self.has_ended
     }

@@ -73,12 +73,6 @@ pub(super) struct Connection<P: Port, W> {
     replies: UnwrittenReplies,
     phase: Phase,
     ending: Option<Box<Ending>>,
-    /// Why the socket is unusable, while the session handles the input that had already arrived.
-    socket_lost: Option<Box<CloseReason>>,
-    /// Whether a write has failed before the end of the input, which is still read.
-    has_unread_input: bool,
-    /// Whether the reason for closing has been reported.
-    has_ended: bool,
     will: Will,
     /// Whether `Session::woken` is due.
     is_woken: bool,
@@ -109,8 +103,6 @@ pub(super) struct Connection<P: Port, W> {
     polled_input: bool,
     /// When writes stopped making progress.
     blocked_since: Option<Instant>,
-    /// When a forced close gives up on the unwritten output.
-    abort_at: Option<Instant>,
     timer: DeadlineTimer,
     /// Set while there are subscriptions. Records whether anything else has woken the task.
     round_filter: Option<WakeFilter>,
@@ -146,9 +138,6 @@ where
             transport,
             phase: Phase::Open,
             ending: None,
-            socket_lost: None,
-            has_unread_input: false,
-            has_ended: false,
             will: Will::None,
             is_woken: false,
             opened: false,
@@ -166,7 +155,6 @@ where
             paused: false,
             polled_input: false,
             blocked_since: None,
-            abort_at: None,
             timer: DeadlineTimer::default(),
             round_filter: None,
         }
@@ -233,7 +221,7 @@ where
             ending.is_timeout = true;
         }
         match self.phase {
-            Phase::Open | Phase::HalfClosed { .. } => {
+            Phase::Open | Phase::HalfClosed { .. } | Phase::SocketLost { .. } => {
                 busy |= self.poll_uplink(cx, now);
                 busy |= self.poll_effects(cx, now);
                 busy |= self.poll_work(cx, now);
@@ -244,6 +232,7 @@ where
                 busy = busy || self.ending.is_some() || self.finish_half_close(now);
             }
             Phase::Closing { .. } => busy |= self.poll_closing(cx, now),
+            Phase::Sending { .. } => busy |= self.poll_sending(cx, now),
             Phase::Lingering { .. } => self.poll_lingering(cx),
             Phase::Aborting { .. } => {
                 if self.flush_requests(cx) {
@@ -263,7 +252,7 @@ where
 
     /// Returns whether the session is still running, that is, the connection has not begun to close.
     fn is_live(&self) -> bool {
-        matches!(self.phase, Phase::Open | Phase::HalfClosed { .. })
+        matches!(self.phase, Phase::Open | Phase::HalfClosed { .. } | Phase::SocketLost { .. })
     }
 
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
@@ -272,22 +261,16 @@ where
             // Disconnect from the broker first, because the client may reconnect once it reads the last message.
             self.flush_requests(cx);
         }
-        if self.socket_lost.is_some() {
+        if self.phase.is_socket_lost() {
             // The output does not count as written, which would make room for more deliveries.
             self.transport.discard_output();
             self.replies.on_written(0);
             return false;
         }
-        if self.transport.unwritten() > 0 && !matches!(self.phase, Phase::Aborting { .. }) {
+        if self.transport.unwritten() > 0 {
             let written = self.transport.poll_write(cx);
             DriverMetrics::add(&self.metrics.bytes_out_total, written.bytes);
             self.uplink.registration.add_bytes_out(written.bytes);
-            if let Some(auto_ack) = &mut self.uplink.auto_ack {
-                auto_ack.linger.add(written.bytes, now);
-                if written.status.is_pending() {
-                    auto_ack.linger.note_blocked(now);
-                }
-            }
             match written.status {
                 Poll::Ready(Ok(())) => busy = true,
                 Poll::Ready(Err(error)) => return self.on_write_failed(error, now),
@@ -315,7 +298,10 @@ where
             unfinished = self.unfinished_deadline();
         }
         let pause = self.uplink.read_paused_until();
-        [blocked, phase, self.abort_at, tick, unfinished, transport, pause].into_iter().flatten().min()
+        [blocked, phase, self.phase.abort_at(), tick, unfinished, transport, pause]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn handle_timeouts(&mut self, now: Instant) -> bool {
@@ -326,7 +312,7 @@ where
             batching.expire(now);
         }
         let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        if due(self.write_deadline()) && !due(self.abort_at) {
+        if due(self.write_deadline()) && !due(self.phase.abort_at()) {
             self.begin_ending(Cause::SlowConsumer, now);
             return true;
         }
@@ -335,13 +321,15 @@ where
             self.let_will_overtake(now);
         }
         match self.phase {
-            Phase::HalfClosed { until } if until <= now => self.expire_half_close(now),
+            Phase::HalfClosed { .. } | Phase::SocketLost { .. } if is_phase_due => {
+                self.expire_half_close(now)
+            }
             Phase::Closing { until, .. } if due(until) => self.uplink.disconnect(),
             Phase::Lingering { .. } if is_phase_due => self.phase = Phase::Closed,
             Phase::Aborting { until } if until <= now => self.phase = Phase::Closed,
             _ => {}
         }
-        if due(self.abort_at) {
+        if due(self.phase.abort_at()) {
             self.abandon_output(now);
         }
         if !self.is_live() {
@@ -497,8 +485,15 @@ where
                 if let Some(batching) = self.uplink.batching() {
                     batching.on_read(bytes, now);
                 }
+                if self.transport.buffered_bytes() > 0 && self.uplink.principal().is_some() {
+                    self.session.unread();
+                }
                 self.track_unfinished(now);
                 return Some(bytes);
+            }
+            Input::Partial => {
+                self.session.unread();
+                self.track_unfinished(now);
             }
             Input::Eof => self.on_eof(now),
             Input::Closed => self.on_closed(now),

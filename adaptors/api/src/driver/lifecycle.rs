@@ -1,10 +1,29 @@
 //! The phases of a connection and the reasons for closing it.
+//!
+//! An ordinary close goes from `Open` through `Closing` and `Lingering` to `Closed`. The session runs in the
+//! *live* phases, which are `Open`, `HalfClosed` and `SocketLost`.
+//!
+//! | From | To | When |
+//! |---|---|---|
+//! | `Open` | `HalfClosed` | The input ends. |
+//! | `Open`, `HalfClosed` | `SocketLost` | The socket fails, and some of its input has yet to reach the broker. |
+//! | `Open`, `HalfClosed` | `Ending` | A close must wait for deliveries with automatic acks. |
+//! | Any | `Ending` | A session with automatic acks panics. |
+//! | `Open`, `HalfClosed`, `Ending` | `Closing` | The session, the server or a timeout closes the connection. |
+//! | `Closing` | `Lingering`, or `Sending` with automatic acks | The output is written. |
+//! | `Closing` | `Closed`, or `Sending` with automatic acks | The time for writing the output is up. |
+//! | `Sending` | `Lingering` | The kernel has sent the output, or the time is up. |
+//! | `Lingering` | `Closed` | The peer closes its side, or the time is up. |
+//! | Live, `Ending`, `Closing` | `Aborting`, or `Closed` without requests | The connection ends, and its socket is unusable. |
+//! | `Aborting` | `Closed` | The requests are submitted, or the time is up. |
+//! | `Closed` | `Sending` | A WebSocket's close frame has aborted a connection with automatic acks. |
 
 use std::io;
 
 use framegate_broker::{BrokerError, ConnectionEvent};
 use tokio::time::Instant;
 
+use super::limits::LAST_OUTPUT_TIMEOUT;
 use crate::connections::{CloseNotice, ConnectionEnd, Disconnect};
 use crate::session::outbound::Close;
 
@@ -15,6 +34,13 @@ pub(super) enum Phase {
     HalfClosed {
         until: Instant,
     },
+    /// The socket is unusable, and the session handles the input that had already arrived.
+    SocketLost {
+        until: Instant,
+        reason: Box<CloseReason>,
+        /// Whether a write has failed before the end of the input, which is still read.
+        has_unread_input: bool,
+    },
     /// The close is decided, and the session has yet to get the last deliveries with automatic acks.
     Ending,
     /// The last requests and output are being flushed. `until` bounds the requests, and the write timeout
@@ -22,6 +48,13 @@ pub(super) enum Phase {
     Closing {
         close: Close,
         until: Option<Instant>,
+        /// When a forced close gives up on the unwritten output.
+        abort_at: Option<Instant>,
+    },
+    /// The kernel has yet to send deliveries with automatic acks.
+    Sending {
+        close: Close,
+        since: Instant,
     },
     /// All output is written, and the peer has yet to close its side.
     Lingering {
@@ -39,11 +72,21 @@ impl Phase {
     pub(super) fn until(&self) -> Option<Instant> {
         match self {
             Self::Open | Self::Ending | Self::Closed => None,
-            Self::HalfClosed { until } | Self::Lingering { until, .. } | Self::Aborting { until } => {
-                Some(*until)
-            }
+            Self::HalfClosed { until }
+            | Self::SocketLost { until, .. }
+            | Self::Lingering { until, .. }
+            | Self::Aborting { until } => Some(*until),
             Self::Closing { until, .. } => *until,
+            Self::Sending { since, .. } => Some(*since + LAST_OUTPUT_TIMEOUT),
         }
+    }
+
+    pub(super) fn abort_at(&self) -> Option<Instant> {
+        if let Self::Closing { abort_at, .. } = self { *abort_at } else { None }
+    }
+
+    pub(super) fn is_socket_lost(&self) -> bool {
+        matches!(self, Self::SocketLost { .. } | Self::Aborting { .. })
     }
 }
 

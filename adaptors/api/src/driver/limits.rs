@@ -64,15 +64,10 @@ pub(super) const STOP_FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const FORCED_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection that was ordered to close may take to send the reason.
 pub(super) const FORCED_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a closing connection waits for the peer to close its side.
+/// The shortest time that a closing connection gives the peer to close its side.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest that a closing connection waits for a silent consumer with automatic acks.
-pub(super) const LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(128);
-/// The longest that a closing connection waits for a consumer with automatic acks that may still send input, or that
-/// was ordered to close and has unwritten output.
-///
-/// A full send buffer has up to 4 MiB on Linux, and the write timeout tolerates readers from about 4 KiB/s.
-pub(super) const ACTIVE_LINGER_TIMEOUT_MAX: Duration = Duration::from_secs(1024);
+/// How long a closing connection waits for a consumer with automatic acks to receive its last messages.
+pub const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Internal: shortest time between two ticks of a session.
 pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
 

@@ -15,7 +15,7 @@
 //! - The connection is in the [registry](crate::connections) from its start until it begins to close.
 //! - A panic in a session closes only its own connection.
 
-pub(crate) mod auto_ack;
+mod auto_ack;
 mod connection;
 mod deflate;
 mod deps;
@@ -24,6 +24,7 @@ mod fragments;
 pub(crate) mod handshake;
 mod lifecycle;
 mod limits;
+pub(crate) mod linger;
 #[cfg(any(test, feature = "compliance"))]
 pub(crate) mod loopback;
 mod metrics;
@@ -69,7 +70,7 @@ use crate::session::{Session, SessionContext};
 
 pub use self::deps::DriverDeps;
 pub(crate) use self::limits::CLOSE_REASON_BYTES;
-pub use self::limits::SUBSCRIPTIONS_MAX;
+pub use self::limits::{LAST_OUTPUT_TIMEOUT, SUBSCRIPTIONS_MAX};
 pub use self::metrics::DriverMetrics;
 pub use self::socket::ServerSocket;
 pub(crate) use self::upgrade::accept_websocket;

@@ -44,8 +44,13 @@ pub(super) trait DirectWrite {
         Poll::Ready(())
     }
 
-    /// Returns whether `poll_linger` has discarded input.
-    fn has_discarded_input(&self) -> bool {
+    /// Waits until the kernel has sent the written output.
+    fn poll_sent(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+
+    /// Returns whether an incomplete message has grown since the last call.
+    fn take_partial_input(&mut self) -> bool {
         false
     }
 }

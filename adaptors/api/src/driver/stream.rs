@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 use super::limits::{LINGER_BYTES_MAX, OWN_BUFFER_BYTES, READ_BUFFER_BYTES};
+use super::linger::poll_sent;
 use super::output::Output;
 use super::transport::{Input, Transport, Written};
 use crate::session::outbound::{Chunk, Close, Outbound, PacketFormats};
@@ -251,8 +252,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
         Poll::Ready(())
     }
 
-    fn has_discarded_input(&self) -> bool {
-        self.discarded > 0
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        poll_sent(&mut self.io, cx)
     }
 
     fn deadline(&self) -> Option<Instant> {

@@ -14,6 +14,8 @@ use crate::session::{Session, SessionError};
 pub(super) enum Input {
     /// This many bytes were passed to the session or buffered.
     Read(usize),
+    /// More of a WebSocket message has arrived, but not its end.
+    Partial,
     /// The peer has closed its sending side.
     Eof,
     /// The peer has disconnected.
@@ -100,11 +102,11 @@ pub(super) trait Transport: Send {
         false
     }
 
+    /// Waits until the kernel has sent the written output. The driver applies a timeout.
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+
     /// Performs the closing handshake after all output is written. The driver applies a timeout.
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()>;
-
-    /// Returns whether `poll_close` has discarded input, such as a heartbeat.
-    fn has_discarded_input(&self) -> bool;
 
     /// Returns whether `poll_close` has yet to protect acknowledged deliveries from the input that can follow a
     /// WebSocket's close frame. Returns `true` at most once.

@@ -30,6 +30,7 @@ use super::limits::{
     LINGER_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES,
     WEBSOCKET_WRITE_BYTES,
 };
+use super::linger::poll_sent;
 use super::outgoing::DirectWrite;
 use super::upgrade::incoming;
 use crate::session::MessageFormat;
@@ -76,6 +77,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             fragmenter: Fragmenter::new(message_bytes_max),
             input: BytesMut::new(),
             unfinished_bytes: 0,
+            has_grown: false,
             reservation: budget.reservation(),
             budget_wait: None,
             output: BytesMut::new(),
@@ -207,8 +209,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin> DirectWrite for UpgradedSocket<I> {
         Poll::Pending
     }
 
-    fn has_discarded_input(&self) -> bool {
-        self.discarded.is_some_and(|bytes| bytes > 0)
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        poll_sent(self.socket.get_mut(), cx)
+    }
+
+    fn take_partial_input(&mut self) -> bool {
+        std::mem::take(&mut self.socket.get_mut().has_grown)
     }
 }
 
@@ -274,6 +280,8 @@ struct BufferedIo<I> {
     input: BytesMut,
     /// The bytes that tungstenite has taken since the end of the last data message.
     unfinished_bytes: usize,
+    /// Whether `unfinished_bytes` has grown since the last message, and since the driver last asked.
+    has_grown: bool,
     reservation: Reservation,
     /// Completes when the exhausted budget has space again.
     budget_wait: Option<BoxFuture<'static, ()>>,
@@ -317,6 +325,7 @@ impl<I> BufferedIo<I> {
     }
 
     fn set_unfinished(&mut self, bytes: usize) {
+        self.has_grown = bytes > self.unfinished_bytes;
         self.unfinished_bytes = bytes;
         // The message's buffer doubles as it grows.
         self.reservation.set(if bytes > SMALL_BYTES_MAX { bytes.next_power_of_two() } else { 0 });

@@ -1,7 +1,8 @@
 //! The WebSocket transport. Each message is one `read`, and each output packet is one message.
 //!
 //! For a byte-stream session, messages are reassembled instead. The transport also sends pings, and closes
-//! the connection if the peer is silent.
+//! the connection if the peer is silent. A peer cannot answer a ping in the middle of a frame, so a part of a
+//! message also counts as an answer.
 
 use std::collections::VecDeque;
 use std::error::Error as _;
@@ -70,8 +71,6 @@ pub(super) struct WebSocketTransport<S, M> {
     delays_close_reply: bool,
     has_auto_ack: bool,
     close_state: CloseState,
-    /// Whether the closing handshake has skipped a message.
-    has_discarded_input: bool,
     login_flag: Option<Arc<AtomicBool>>,
 }
 
@@ -96,7 +95,6 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
             delays_close_reply: false,
             has_auto_ack: false,
             close_state: CloseState::None,
-            has_discarded_input: false,
             login_flag: None,
         }
     }
@@ -234,13 +232,11 @@ where
         // After a read error, wait for the driver's deadline. A peer that is still sending a large message
         // must see the close frame before the reset.
         while !self.read_failed {
-            match ready!(Pin::new(&mut self.socket).poll_next(cx)) {
-                None | Some(Err(_)) => return Poll::Ready(()),
-                Some(Ok(Message::Close(_))) => {}
-                Some(Ok(_)) => self.has_discarded_input = true,
+            if !matches!(ready!(Pin::new(&mut self.socket).poll_next(cx)), Some(Ok(_))) {
+                return Poll::Ready(());
             }
         }
-        // Lingering also waits, and notices further input.
+        // Lingering also waits.
         if self.has_auto_ack && S::CAN_LINGER { Poll::Ready(()) } else { Poll::Pending }
     }
 }
@@ -321,6 +317,10 @@ where
         }
         match total {
             Some(bytes) => Poll::Ready(Input::Read(bytes)),
+            None if self.socket.take_partial_input() => {
+                self.missed_pongs = 0;
+                Poll::Ready(Input::Partial)
+            }
             None if is_pending => Poll::Pending,
             None => Poll::Ready(Input::Read(0)),
         }
@@ -445,8 +445,8 @@ where
         if self.has_auto_ack { self.socket.poll_linger(cx) } else { Poll::Ready(()) }
     }
 
-    fn has_discarded_input(&self) -> bool {
-        self.has_discarded_input || self.socket.has_discarded_input()
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.socket.poll_sent(cx)
     }
 
     fn take_pending_linger(&mut self) -> bool {

@@ -321,8 +321,8 @@ pub trait Session: Send {
         Poll::Pending
     }
 
-    /// Called before `tick` while the driver has paused reading, or after the process was frozen, so that the
-    /// peer's silence is not counted as a timeout.
+    /// Reports that the peer must not be counted as silent, although `read` was not called: a part of a packet has
+    /// arrived, the driver has paused reading, or the process was frozen.
     fn unread(&mut self) {}
 
     /// Called before `tick` if the broker could not serve its clients for `duration` since the last tick.

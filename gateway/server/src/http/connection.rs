@@ -7,7 +7,6 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -17,18 +16,17 @@ use axum::http::header::CONNECTION;
 use axum::http::{Method, Response, Version as HttpVersion};
 use framegate_adaptor_api::connections::Endpoint;
 use framegate_adaptor_api::http::sse::AcksOnWrite;
-use framegate_adaptor_api::sharding::Linger;
 use framegate_broker::lock::LockExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
 use tower::BoxError;
 
 use super::detect::{HttpStream, Version, detect_version};
-use super::drain::{PendingWork, linger, peer_stalled};
+use super::drain::{DRAIN_TIMEOUT, PendingWork, linger, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
 use super::half_close::HalfClose;
 use super::http2_body::Http2Body;
@@ -162,8 +160,8 @@ impl Shared {
         let mut builder = self.http1.clone();
         builder.timer(wait.clone());
         let service = self.service(endpoint, slot, Some(&half_close));
-        let (handover, has_consumer) = (Handover::default(), AtomicBool::new(false));
-        let shared = Arc::new(Http1Service { service, half_close, handover, has_consumer });
+        let handover = Handover::default();
+        let shared = Arc::new(Http1Service { service, half_close, handover, output: output.clone() });
         let responder = Arc::clone(&shared);
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             wait.end();
@@ -172,16 +170,9 @@ impl Shared {
         let mut connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
         let (mut is_draining, mut self_wake) = (false, SelfWake::default());
-        // A standby does not pipeline requests on its link.
-        let needs_linger = || self.role != Role::Link && shared.has_consumer.load(Ordering::Relaxed);
-        let (mut estimate, mut written) = (Linger::new(Instant::now()), 0);
         let result = loop {
             let step = pin!(poll_fn(|context| {
                 let served = self_wake.poll(context, |context| Pin::new(&mut connection).poll(context));
-                let earlier = std::mem::replace(&mut written, output.written());
-                if needs_linger() {
-                    estimate.add(usize::try_from(written - earlier).unwrap_or(usize::MAX), Instant::now());
-                }
                 if let Poll::Ready(result) = served {
                     return Poll::Ready(result.map(|()| None).map_err(BoxError::from));
                 }
@@ -194,7 +185,7 @@ impl Shared {
                 idle.poll_expired(context).map(|()| Err("timed out waiting for a request".into()))
             }));
             if is_draining {
-                let may_cut = || output.is_unflushed() && !shared.has_consumer.load(Ordering::Relaxed);
+                let may_cut = || output.is_unflushed() && !output.has_consumer();
                 break tokio::select! {
                     result = step => result,
                     () = peer_stalled(&output, may_cut) => return Ok(None),
@@ -208,15 +199,19 @@ impl Shared {
                 }
             }
         };
-        let Some(socket) = connection.into_parts().map(|parts| parts.io.into_inner().into_socket()) else {
+        let Some(mut socket) = connection.into_parts().map(|parts| parts.io.into_inner().into_socket())
+        else {
             return result.map(|_| None);
         };
         if let Ok(Some(response)) = result {
             return Ok(Some(EventStream::new(socket, response, stopping)));
         }
         let result = result.map(drop);
-        if needs_linger() {
-            linger(socket, estimate).await;
+        if output.has_consumer() && self.role == Role::Link {
+            // A standby does not pipeline requests on its link.
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, socket.shutdown()).await;
+        } else if output.has_consumer() {
+            linger(socket).await;
         }
         result.map(|()| None)
     }
@@ -231,19 +226,17 @@ impl Shared {
         let (responder, service_work) = (Arc::new(self.service(endpoint, slot, None)), work.clone());
         let refused = Arc::new(Notify::new());
         let service_refused = Arc::clone(&refused);
-        // hyper buffers events that are then acknowledged, so their reader gets the whole grace period.
-        let has_consumer = Arc::new(AtomicBool::new(false));
-        let service_has_consumer = Arc::clone(&has_consumer);
+        let service_output = output.clone();
         let service = service_fn(move |request: hyper::Request<Incoming>| {
             let responder = Arc::clone(&responder);
             let (guard, work) = (service_work.begin(), service_work.clone());
-            let (refused, has_consumer) = (Arc::clone(&service_refused), Arc::clone(&service_has_consumer));
+            let (refused, output) = (Arc::clone(&service_refused), service_output.clone());
             async move {
                 let request = request.map(|body| Body::new(Http2Body(body)));
                 let mut response = responder.respond(request).await;
                 drop(guard);
                 if response.extensions().get::<AcksOnWrite>().is_some() {
-                    has_consumer.store(true, Ordering::Relaxed);
+                    output.set_has_consumer();
                 }
                 if response.extensions().get::<RefusedConnection>().is_some() {
                     response.headers_mut().remove(CONNECTION);
@@ -254,8 +247,8 @@ impl Shared {
         });
         let mut connection = Box::pin(self.http2.serve_connection(TokioIo::new(&mut stream), service));
         let mut stopping = self.stopping.clone();
-        let may_cut = || work.is_done() && !(has_consumer.load(Ordering::Relaxed) && *self.stopping.borrow());
-        let (mut silent, mut is_draining) = (pin!(peer_silent(&output, &has_consumer)), false);
+        let may_cut = || work.is_done() && !(output.has_consumer() && *self.stopping.borrow());
+        let (mut silent, mut is_draining) = (pin!(peer_silent(&output)), false);
         let served = loop {
             tokio::select! {
                 served = connection.as_mut() => break served,
@@ -269,10 +262,8 @@ impl Shared {
         };
         drop(connection);
         served?;
-        if has_consumer.load(Ordering::Relaxed) {
-            let mut estimate = Linger::new(Instant::now());
-            estimate.add(usize::try_from(output.written()).unwrap_or(usize::MAX), Instant::now());
-            linger(stream.into_socket(), estimate).await;
+        if output.has_consumer() {
+            linger(stream.into_socket()).await;
         }
         Ok(())
     }
@@ -283,8 +274,7 @@ struct Http1Service {
     service: ConnectionService,
     half_close: HalfClose,
     handover: Handover,
-    /// Whether a response has carried acknowledged events, whose reader gets the whole grace period.
-    has_consumer: AtomicBool,
+    output: Output,
 }
 
 impl Http1Service {
@@ -300,7 +290,7 @@ impl Http1Service {
         async move {
             let response = self.service.respond(request).await;
             if response.extensions().get::<AcksOnWrite>().is_some() {
-                self.has_consumer.store(true, Ordering::Relaxed);
+                self.output.set_has_consumer();
             }
             if self.half_close.is_body_abandoned() {
                 // On its next poll, hyper discards the rest of the body if that has arrived, and otherwise ends

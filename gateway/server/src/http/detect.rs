@@ -13,6 +13,9 @@ use crate::listeners::AcceptedStream;
 
 /// The HTTP/2 connection preface (RFC 9113 3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The most output that waits in the kernel, where it delays a WebSocket or HTTP/2 ping. Other protocols keep the
+/// whole send buffer, which lets a busy consumer leave its prefetched messages unread for longer than the write timeout.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
@@ -42,6 +45,7 @@ struct Progress {
     is_unflushed: AtomicBool,
     follows_input: AtomicBool,
     has_input: AtomicBool,
+    has_consumer: AtomicBool,
     written: AtomicU64,
 }
 
@@ -61,6 +65,15 @@ impl Output {
         self.0.has_input.swap(false, Ordering::Relaxed)
     }
 
+    /// Returns `true` if a response has carried acknowledged events, whose reader gets the whole grace period.
+    pub(super) fn has_consumer(&self) -> bool {
+        self.0.has_consumer.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_has_consumer(&self) {
+        self.0.has_consumer.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the number of bytes that the socket has accepted.
     pub(super) fn written(&self) -> u64 {
         self.0.written.load(Ordering::Relaxed)
@@ -77,6 +90,7 @@ impl Output {
 
 /// Reads until the version is known or the input ends. The caller applies the timeout.
 pub(super) async fn detect_version(mut stream: AcceptedStream) -> io::Result<(HttpStream, Version)> {
+    stream.tcp().limit_unsent(UNSENT_BYTES_MAX);
     let mut prefix = [0; HTTP2_PREFACE.len()];
     let mut filled = 0;
     let version = loop {
@@ -172,6 +186,10 @@ impl AsyncWrite for HttpStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The connection's task ends a consumer's output, because a socket that is shut down hides its unsent bytes.
+        if self.output.has_consumer() {
+            return self.poll_flush(context);
+        }
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use axum::Error;
 use axum::body::{Body, Bytes, HttpBody};
-use framegate_adaptor_api::sharding::Linger;
+use framegate_adaptor_api::sharding;
 use hyper::body::{Frame, SizeHint};
-use tokio::io::AsyncWriteExt as _;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::io::split;
+use tokio::time::sleep;
 
 use super::detect::Output;
 use crate::listeners::AcceptedStream;
@@ -31,12 +31,11 @@ pub(super) async fn peer_stalled(output: &Output, is_waiting_for_peer: impl Fn()
     }
 }
 
-/// Ends the output, and discards input until the peer closes its side or has had the time to read. A closed socket
-/// would answer a pipelined request or an HTTP/2 window update with a reset, and discard the output that the peer has
-/// not received.
-pub(super) async fn linger(mut socket: AcceptedStream, estimate: Linger) {
-    let _ = timeout_at(estimate.deadline(Instant::now()), socket.shutdown()).await;
-    estimate.discard_input(&mut socket).await;
+/// Closes a consumer's socket once its output is sent. A closed socket would answer a pipelined request or an HTTP/2
+/// window update with a reset, and discard that output.
+pub(super) async fn linger(socket: AcceptedStream) {
+    let (mut input, mut output) = split(socket);
+    sharding::linger(&mut input, &mut output).await;
 }
 
 /// Counts the responses and body frames that the server is still producing. HTTP/2 flow control can hold

@@ -5,10 +5,10 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use framegate_adaptor_api::sharding::{Linger, detect_peer_close};
+use framegate_adaptor_api::sharding::{detect_peer_close, linger};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use super::LinkEnd;
 use crate::listeners::Io;
@@ -28,12 +28,6 @@ enum CopyEnd {
     WriteFailed,
 }
 
-/// The direction of a copy.
-enum Towards<'a> {
-    Owner(&'a LinkEnd),
-    Client(&'a mut Linger),
-}
-
 /// Runs until the owner closes the link. At `stopping`, the owner sees the end of the client's input, so it
 /// sends its outstanding replies and closes.
 pub(crate) async fn tunnel(
@@ -47,16 +41,14 @@ pub(crate) async fn tunnel(
         // No write timeout: under flow control, the owner may stop reading from a publisher indefinitely.
         until_signalled(
             &mut stopping,
-            pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, Towards::Owner(&end))),
+            pin!(copy(&mut from_client, &mut to_owner, Duration::MAX, Some(&end))),
         )
         .await;
         let _ = to_owner.shutdown().await;
     };
-    let mut linger = Linger::new(Instant::now());
     {
         let mut input = pin!(input);
-        let towards = Towards::Client(&mut linger);
-        let mut output = pin!(copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, towards));
+        let mut output = pin!(copy(&mut from_owner, &mut to_client, CLIENT_WRITE_TIMEOUT, None));
         tokio::select! {
             ended = &mut output => {
                 // The client has left, but its socket may still hold its last requests.
@@ -69,19 +61,18 @@ pub(crate) async fn tunnel(
             }
         }
     }
-    let shutdown = async {
-        to_client.shutdown().await?;
-        to_owner.shutdown().await
-    };
-    let _ = timeout_at(linger.deadline(Instant::now()), shutdown).await;
-    linger.discard_input(&mut from_client).await;
+    let _ = tokio::join!(
+        linger(&mut from_client, &mut to_client),
+        timeout(LAST_INPUT_TIMEOUT, to_owner.shutdown())
+    );
 }
 
+/// Records in `end`, if there is one, that the peer of `from` has closed its side.
 async fn copy(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
     write_timeout: Duration,
-    mut towards: Towards<'_>,
+    end: Option<&LinkEnd>,
 ) -> io::Result<CopyEnd> {
     let mut buffer = Vec::with_capacity(BUFFER_BYTES_MIN);
     loop {
@@ -93,7 +84,7 @@ async fn copy(
         if bytes == 0 {
             return Ok(CopyEnd::Eof);
         }
-        if is_closed && let Towards::Owner(end) = &towards {
+        if is_closed && let Some(end) = end {
             end.record();
         }
         let write = async {
@@ -102,9 +93,6 @@ async fn copy(
         };
         if timeout(write_timeout, write).await?.is_err() {
             return Ok(CopyEnd::WriteFailed);
-        }
-        if let Towards::Client(linger) = &mut towards {
-            linger.add(buffer.len(), Instant::now());
         }
         if buffer.len() == buffer.capacity() && buffer.len() < BUFFER_BYTES_MAX {
             buffer = Vec::with_capacity(2 * buffer.len());
@@ -116,6 +104,7 @@ async fn copy(
 #[cfg(test)]
 mod tests {
     use tokio::io::duplex;
+    use tokio::time::Instant;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use framegate_adaptor_api::sharding::report_peer_close;
+use framegate_adaptor_api::sharding::{is_last_flush, report_peer_close};
 use futures_util::FutureExt as _;
 use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -163,6 +163,19 @@ impl Tcp {
         matches!(stream.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
     }
 
+    /// Blocks writes while the kernel holds this many unsent bytes. Bytes in flight do not count, so the limit does
+    /// not slow a distant peer. Returns whether the limit has changed, which it does only on Linux.
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+    pub(crate) fn limit_unsent(&mut self, bytes: u32) -> bool {
+        #[cfg(target_os = "linux")]
+        if let Ok(stream) = self.watched() {
+            let socket = SockRef::from(&*stream);
+            return socket.tcp_notsent_lowat().is_ok_and(|limit| limit != bytes)
+                && socket.set_tcp_notsent_lowat(bytes).is_ok();
+        }
+        false
+    }
+
     /// Runs `operation` on an unwatched socket. Returns `None` if it must be polled through the reactor.
     fn try_direct<T>(
         &self,
@@ -260,8 +273,17 @@ impl AsyncWrite for Tcp {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !is_last_flush() {
+            return Poll::Ready(Ok(()));
+        }
+        // With this limit, the socket is writable only when everything is sent. Registering it again discards the
+        // readiness that the reactor remembers.
+        if self.limit_unsent(1) {
+            self.unwatch();
+        }
+        let sent = self.watched()?.poll_write_ready(cx);
+        self.unless_cut_off(cx, sent, false)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

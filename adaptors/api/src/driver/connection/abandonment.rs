@@ -49,7 +49,7 @@ where
                 self.uplink.check = PeerCheck::Passed(now);
             }
             // The reply to a close frame may have been sent already, and no delivery can follow it.
-            let is_unwritable = self.transport.has_peer_closed() || self.socket_lost.is_some();
+            let is_unwritable = self.transport.has_peer_closed() || self.phase.is_socket_lost();
             self.uplink.finish_check(has_left || is_unwritable);
         }
     }

@@ -1,17 +1,12 @@
 //! The ways in which a connection closes.
 //!
 //! A consumer with automatic acks still receives the messages that were acknowledged before the close. They precede an
-//! error, a heartbeat timeout and the reply to its own close. The socket stays open for up to 17 minutes for this, and
-//! its input is ignored. The consumer can still lose those messages in these cases:
-//!
-//! - It blocks writes for 30 s. Its kernel may accept more only after it has read about 128 KiB, so it must read at
-//!   least 5 KiB/s.
-//! - It reads less than 32 KiB/s and sends nothing, either during a stop, after the end of an HTTP response, or through
-//!   another gateway.
-//! - It has not made room for them in the socket's buffer 17 minutes after an operator's close or a revocation.
+//! error, a heartbeat timeout and the reply to its own close. It can lose them if it blocks writes for
+//! [`WRITE_TIMEOUT`], or does not receive them within [`LAST_OUTPUT_TIMEOUT`].
 
 use std::io;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use framegate_broker::{BrokerError, ConnectionEvent};
 use futures_util::FutureExt as _;
@@ -23,9 +18,10 @@ use super::will::Will;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
-    ACTIVE_LINGER_TIMEOUT_MAX, CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT,
-    HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT, LINGER_TIMEOUT_MAX, WRITE_TIMEOUT,
+    CLOSING_TIMEOUT, FORCED_CLOSE_TIMEOUT, FORCED_FLUSH_TIMEOUT, HALF_CLOSED_TIMEOUT, LAST_OUTPUT_TIMEOUT,
+    LINGER_TIMEOUT, WRITE_TIMEOUT,
 };
+use crate::driver::linger::linger_deadline;
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
@@ -40,12 +36,17 @@ where
 {
     /// Returns whether the socket may have more input for the session.
     pub(super) fn is_reading(&self) -> bool {
-        matches!(self.phase, Phase::Open) || (self.has_unread_input && self.is_live())
+        matches!(self.phase, Phase::Open | Phase::SocketLost { has_unread_input: true, .. })
     }
 
     pub(super) fn on_eof(&mut self, now: Instant) {
-        self.has_unread_input = false;
-        self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT };
+        let deadline = now + HALF_CLOSED_TIMEOUT;
+        match &mut self.phase {
+            Phase::SocketLost { until, has_unread_input, .. } => {
+                (*until, *has_unread_input) = (deadline, false)
+            }
+            phase => *phase = Phase::HalfClosed { until: deadline },
+        }
         // A browser discards what it receives after its close frame, so no further message is taken.
         if self.transport.has_peer_closed() {
             self.uplink.stop_deliveries();
@@ -55,9 +56,8 @@ where
     /// Handles the end of a WebSocket's input. A stopping gateway ends it without a close frame, but still forwards
     /// the deliveries that the broker has acknowledged.
     pub(super) fn on_closed(&mut self, now: Instant) {
-        let is_writable = self.socket_lost.is_none() && !self.transport.has_peer_closed();
         let awaits_deliveries = self.uplink.is_flushing() && self.uplink.has_broker_acks();
-        if is_writable && awaits_deliveries && matches!(self.phase, Phase::Open) {
+        if !self.transport.has_peer_closed() && awaits_deliveries && matches!(self.phase, Phase::Open) {
             self.on_eof(now);
         } else {
             self.on_socket_lost(CloseReason::Peer, now);
@@ -70,31 +70,35 @@ where
         // A WebSocket refuses messages after the peer's close frame, which is an ordinary close.
         let reason =
             if self.transport.has_peer_closed() { CloseReason::Peer } else { CloseReason::Failed(error) };
-        self.has_unread_input = matches!(self.phase, Phase::Open);
-        self.close_without_socket(reason, now);
+        self.close_without_socket(reason, self.is_reading(), now);
         true
     }
 
     /// Handles the end of the input of a socket that is unusable.
     pub(super) fn on_socket_lost(&mut self, reason: CloseReason, now: Instant) {
-        self.has_unread_input = false;
-        let reason = self.socket_lost.take().map_or(reason, |first| *first);
-        self.close_without_socket(reason, now);
+        let reason = self.take_socket_error().unwrap_or(reason);
+        self.close_without_socket(reason, false, now);
+    }
+
+    /// Takes the first reason for which the socket was lost.
+    fn take_socket_error(&mut self) -> Option<CloseReason> {
+        let Phase::SocketLost { reason, .. } = &mut self.phase else { return None };
+        Some(std::mem::replace(reason.as_mut(), CloseReason::Peer))
     }
 
     /// Aborts the connection, unless packets that the peer sent before it left have yet to reach the broker.
-    fn close_without_socket(&mut self, reason: CloseReason, now: Instant) {
+    fn close_without_socket(&mut self, reason: CloseReason, has_unread_input: bool, now: Instant) {
         self.uplink.take_held_acks();
         // A postponed close has yet to flush the requests that preceded it.
-        let has_work = self.has_unread_input
+        let has_work = has_unread_input
             || self.transport.has_deferred_input()
             || !self.uplink.idle()
             || self.ending.is_some();
         if !self.is_live() || !has_work {
             return self.abort(reason);
         }
-        self.phase = Phase::HalfClosed { until: self.phase.until().unwrap_or(now + HALF_CLOSED_TIMEOUT) };
-        self.socket_lost = Some(Box::new(reason));
+        let until = self.phase.until().unwrap_or(now + HALF_CLOSED_TIMEOUT);
+        self.phase = Phase::SocketLost { until, reason: Box::new(reason), has_unread_input };
         self.blocked_since = None;
         self.transport.discard_output();
         // Further deliveries would be discarded, which loses those with automatic acks.
@@ -104,17 +108,17 @@ where
     /// Closes a half-closed connection once its replies are written, or without a socket, once its input is
     /// handled. Returns whether it did.
     pub(super) fn finish_half_close(&mut self, now: Instant) -> bool {
-        if !matches!(self.phase, Phase::HalfClosed { .. }) || self.has_unread_input || !self.uplink.idle() {
+        if self.is_reading() || !self.is_live() || !self.uplink.idle() {
             return false;
         }
         let is_waiting = self.uplink.awaits_prompt_reply()
             || self.session.has_pending_work()
             || self.transport.unwritten() > 0;
-        if is_waiting && (self.socket_lost.is_none() || self.transport.has_deferred_input()) {
+        if is_waiting && (!self.phase.is_socket_lost() || self.transport.has_deferred_input()) {
             return false;
         }
-        match self.socket_lost.take() {
-            Some(reason) => self.abort(*reason),
+        match self.take_socket_error() {
+            Some(reason) => self.abort(reason),
             None => self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now),
         }
         true
@@ -122,7 +126,7 @@ where
 
     /// Closes a half-closed connection whose time is up, even if the session has yet to handle some of its input.
     pub(super) fn expire_half_close(&mut self, now: Instant) {
-        if self.has_unread_input || self.transport.has_deferred_input() {
+        if self.is_reading() || self.transport.has_deferred_input() {
             self.uplink.registration.report_dropped_input();
         }
         self.begin_ending(Cause::Input(CloseReason::Peer, Close::normal()), now);
@@ -133,62 +137,62 @@ where
         if !self.flush_requests(cx) {
             return false;
         }
-        if self.socket_lost.is_some() {
-            self.phase = Phase::Closed;
-            return true;
-        }
-        let Phase::Closing { close, until } = &mut self.phase else { return false };
+        let Phase::Closing { close, until, .. } = &mut self.phase else { return false };
         *until = None;
         if self.transport.unwritten() > 0 {
             return false;
         }
-        let mut until = now + LINGER_TIMEOUT;
-        if let Some(auto_ack) = &self.uplink.auto_ack {
-            (until, self.abort_at) = (auto_ack.linger.deadline(now), None);
-        }
-        self.phase = Phase::Lingering { close: close.clone(), until };
+        self.phase = match self.uplink.auto_ack {
+            Some(_) => Phase::Sending { close: close.clone(), since: now },
+            None => Phase::Lingering { close: close.clone(), until: now + LINGER_TIMEOUT },
+        };
         true
     }
 
-    /// Returns when the current phase times out. Until the server stops, a silent peer with automatic acks lingers
-    /// as long as an active one, because its next heartbeat may be yet to come.
+    /// Waits until the kernel has sent the output. Returns whether the wait has ended.
+    pub(super) fn poll_sending(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Phase::Sending { close, since } = &self.phase else { return false };
+        let is_over = self.transport.poll_sent(cx).is_ready() || self.phase.until() <= Some(now);
+        if is_over {
+            self.phase = Phase::Lingering { close: close.clone(), until: linger_deadline(*since, now) };
+        }
+        is_over
+    }
+
+    /// Returns when the current phase times out. Unless the server is stopping, a consumer with automatic acks gets
+    /// more time to read what it has received.
     pub(super) fn phase_deadline(&self) -> Option<Instant> {
         if let Phase::Lingering { until, .. } = &self.phase
             && let Some(auto_ack) = &self.uplink.auto_ack
             && self.stop.is_some()
             && auto_ack.flush_until.is_none()
         {
-            return Some(auto_ack.linger.extend(*until));
+            return Some(*until + WRITE_TIMEOUT);
         }
         self.phase.until()
     }
 
-    /// Waits for the peer to close its side. With automatic acks, a stop shortens the wait for a silent peer.
+    /// Waits for the peer to close its side. With automatic acks, a stop shortens the wait.
     pub(super) fn poll_lingering(&mut self, cx: &mut Context<'_>) {
         if self.uplink.auto_ack.is_some()
             && self.stop.as_mut().is_some_and(|stop| stop.poll_unpin(cx).is_ready())
         {
             self.stop = None;
         }
-        let Phase::Lingering { close, until } = &mut self.phase else { return };
+        let Phase::Lingering { close, .. } = &self.phase else { return };
         if self.transport.poll_close(cx, close).is_ready() {
             self.phase = Phase::Closed;
-        } else if let Some(auto_ack) = &self.uplink.auto_ack
-            && self.transport.has_discarded_input()
-        {
-            *until = auto_ack.linger.extend(*until);
         }
     }
 
     /// Keeps the socket of a closed connection open if the peer's close frame has aborted it, because its buffer may
     /// still hold acknowledged deliveries. Returns whether it did.
     pub(super) fn linger_after_abort(&mut self, now: Instant) -> bool {
-        let Some(auto_ack) = &self.uplink.auto_ack else { return false };
-        if !self.transport.take_pending_linger() {
+        if self.uplink.auto_ack.is_none() || !self.transport.take_pending_linger() {
             return false;
         }
-        self.phase = Phase::Lingering { close: Close::normal(), until: auto_ack.linger.deadline(now) };
-        (self.abort_at, self.blocked_since, self.budget_wait) = (None, None, None);
+        self.phase = Phase::Sending { close: Close::normal(), since: now };
+        (self.blocked_since, self.budget_wait) = (None, None);
         self.uplink.disconnect();
         self.transport.discard();
         self.transport.discard_output();
@@ -199,12 +203,12 @@ where
     /// Gives up on the unwritten output. With automatic acks the socket stays open, because the deliveries in
     /// its buffer are acknowledged, and a reset would discard them.
     pub(super) fn abandon_output(&mut self, now: Instant) {
-        (self.abort_at, self.blocked_since) = (None, None);
+        self.blocked_since = None;
         self.phase = match std::mem::replace(&mut self.phase, Phase::Closed) {
-            Phase::Closing { close, .. } if self.uplink.auto_ack.is_some() && self.socket_lost.is_none() => {
+            Phase::Closing { close, .. } if self.uplink.auto_ack.is_some() => {
                 self.uplink.disconnect();
                 self.transport.discard_output();
-                Phase::Lingering { close, until: now + LINGER_TIMEOUT_MAX }
+                Phase::Sending { close, since: now }
             }
             _ => Phase::Closed,
         };
@@ -241,7 +245,7 @@ where
         self.set_flushed();
         // A stop waits for the output, so requeueing its messages would only repeat them. After the peer's close
         // frame, that output can no longer be sent.
-        if !self.transport.has_peer_closed() && self.socket_lost.is_none() {
+        if !self.transport.has_peer_closed() && !self.phase.is_socket_lost() {
             self.uplink.release_acks();
         }
         self.feeds.report_positions(&mut *self.session, &mut self.out);
@@ -269,20 +273,22 @@ where
         }
         self.begin_closing(&reason, close, now);
         self.blocked_since = None;
-        let limit = if self.is_flushing_to_gateway() { ACTIVE_LINGER_TIMEOUT_MAX } else { WRITE_TIMEOUT };
-        self.abort_at = Some(now + limit);
+        let limit = self.write_timeout();
+        if let Phase::Closing { abort_at, .. } = &mut self.phase {
+            *abort_at = Some(now + limit);
+        }
     }
 
     /// Returns when blocked output counts as stalled.
     pub(super) fn write_deadline(&self) -> Option<Instant> {
-        let since = self.blocked_since?;
-        Some(since + if self.is_flushing_to_gateway() { LINGER_TIMEOUT_MAX } else { WRITE_TIMEOUT })
+        Some(self.blocked_since? + self.write_timeout())
     }
 
-    /// Returns whether the last output of a consumer with automatic acks passes through another gateway. That
+    /// The last output of a consumer with automatic acks gets longer if it passes through another gateway. That
     /// gateway's buffers hide a slow reader's progress, and it has a write timeout of its own.
-    fn is_flushing_to_gateway(&self) -> bool {
-        !self.is_live() && self.uplink.auto_ack.is_some() && self.uplink.registration.is_forwarded()
+    fn write_timeout(&self) -> Duration {
+        let is_last = !self.is_live() && self.uplink.auto_ack.is_some();
+        if is_last && self.uplink.registration.is_forwarded() { LAST_OUTPUT_TIMEOUT } else { WRITE_TIMEOUT }
     }
 
     /// Keeps a forwarded client's broker connection open while its gateway is checked.
@@ -302,8 +308,9 @@ where
     /// had already begun to close.
     pub(super) fn abort(&mut self, reason: CloseReason) {
         let is_flushing = matches!(self.phase, Phase::Ending | Phase::Closing { until: Some(_), .. });
+        let until = self.phase.abort_at().into_iter().fold(Instant::now() + CLOSING_TIMEOUT, Instant::min);
         self.phase = match self.end(&reason) || is_flushing {
-            true => Phase::Aborting { until: Instant::now() + CLOSING_TIMEOUT },
+            true => Phase::Aborting { until },
             false => Phase::Closed,
         };
         self.blocked_since = None;
@@ -321,7 +328,8 @@ where
                 reason = CloseReason::Session(notice.detail.clone());
                 close.reason = notice.detail;
             }
-            if self.out.has_acked_deliveries && self.socket_lost.is_none() && self.uplink.is_output_acked() {
+            if self.out.has_acked_deliveries && !self.phase.is_socket_lost() && self.uplink.is_output_acked()
+            {
                 return self.begin_ending(Cause::Close(reason, close), now);
             }
             self.announce(&reason, &close);
@@ -348,7 +356,10 @@ where
 
     pub(super) fn begin_closing(&mut self, reason: &CloseReason, close: Close, now: Instant) {
         self.end(reason);
-        self.phase = Phase::Closing { close, until: Some(now + CLOSING_TIMEOUT) };
+        self.phase = match self.phase {
+            Phase::SocketLost { .. } => Phase::Aborting { until: now + CLOSING_TIMEOUT },
+            _ => Phase::Closing { close, until: Some(now + CLOSING_TIMEOUT), abort_at: None },
+        };
         self.transport.discard();
         self.reservation.set(0);
         self.budget_wait = None;
@@ -373,16 +384,20 @@ where
         };
         self.apply_output(Ok(()), now);
         self.close(CloseReason::Forced(disconnect), close, now);
-        if let Phase::Closing { until, .. } = &mut self.phase {
-            *until = Some(now + flush_timeout);
+        match &mut self.phase {
+            Phase::Closing { until, abort_at, .. } => {
+                *until = Some(now + flush_timeout);
+                *abort_at = Some(now + if is_output_acked { LAST_OUTPUT_TIMEOUT } else { close_timeout });
+            }
+            Phase::Aborting { until } => *until = now + flush_timeout,
+            _ => {}
         }
-        self.abort_at = Some(now + if is_output_acked { ACTIVE_LINGER_TIMEOUT_MAX } else { close_timeout });
     }
 
     /// Reports the first reason for closing to the broker, the log and the session. Returns whether the
     /// session added requests.
     fn end(&mut self, reason: &CloseReason) -> bool {
-        if std::mem::replace(&mut self.has_ended, true) {
+        if self.uplink.registration.has_ended() {
             return false;
         }
         self.feeds.end_all();
@@ -430,7 +445,7 @@ impl<P: Port, W> Connection<P, W> {
 
 impl<P: Port, W> Drop for Connection<P, W> {
     fn drop(&mut self) {
-        if !self.has_ended && !std::thread::panicking() {
+        if !self.uplink.registration.has_ended() && !std::thread::panicking() {
             let end = ConnectionEnd::new("aborted by the server", true);
             self.uplink.registration.end(&end.reason, false);
             if self.opened {

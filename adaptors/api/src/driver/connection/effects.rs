@@ -85,7 +85,7 @@ where
                         }
                         self.uplink.on_effect(&effect);
                         // A session may acknowledge what it has written.
-                        if self.socket_lost.is_some() && matches!(effect, Effect::Delivery(_)) {
+                        if self.phase.is_socket_lost() && matches!(effect, Effect::Delivery(_)) {
                             continue;
                         }
                         let reply_start = is_reply(&effect).then_some(self.out.len());

@@ -3,7 +3,10 @@
 //! The driver stops the deliveries and waits for the last one. Meanwhile it reads, writes and submits nothing, so
 //! a revoked client gains nothing from the wait.
 //!
-//! The alternative is to lease every such delivery until it has been written, which is more work for each message.
+//! The alternative is to lease every such delivery until it has been written. That costs 16% more server CPU
+//! per message (19.6 against 16.9 µs). The figures are medians of six alternating runs of a release build, each with
+//! 200,000 transient AMQP messages that have a 1,800-byte header. A consumer's `frame_max` of 4096 then forces
+//! leasing, and 8192 does not.
 
 use std::task::Context;
 
@@ -122,7 +125,7 @@ where
         while let Some(effect) = effects.next() {
             self.uplink.on_effect(&effect);
             let is_skipped = match &effect {
-                Effect::Delivery(delivery) => delivery.token.is_some() || self.socket_lost.is_some(),
+                Effect::Delivery(delivery) => delivery.token.is_some() || self.phase.is_socket_lost(),
                 other => matches!(other, Effect::Reply(ConnectionEvent::DRAINED, _)),
             };
             if !is_skipped {

@@ -73,7 +73,6 @@ where
 {
     /// Leaves the registry. Returns whether the connection must be polled until it has closed.
     pub(in crate::driver) fn on_panic(&mut self, message: &str) -> bool {
-        self.has_ended = true;
         let connection = self.uplink.registration.handle().id().0;
         tracing::error!(
             connection,

@@ -277,27 +277,13 @@ async fn ack_after_write_waits_for_the_output_without_an_auto_ack_consumer() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_consumer_with_automatic_acks_lingers_until_it_has_had_time_to_read_or_the_server_stops() {
-    for (stops, seconds) in [(false, 50..=65), (true, 10..=10)] {
+    for (stops, seconds) in [(false, 31..=31), (true, 10..=10)] {
         let mut fixture = Fixture::new(1 << 20, 1 << 20, FakeSession::default());
         fixture.send("ack 77\nflood 64\nquit\n").await;
         fixture.client.read_to_end(&mut Vec::new()).await.unwrap();
         let started = Instant::now();
         assert!(tokio::time::timeout(Duration::from_secs(10), &mut fixture.task).await.is_err());
         fixture.stop.send_replace(stops);
-        fixture.task.await.unwrap();
-        assert!(seconds.contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn heartbeat_extends_the_linger_of_a_consumer_with_automatic_acks_during_a_stop() {
-    for (heartbeat, seconds) in [("", 0..=2), ("\n", 50..=65)] {
-        let mut fixture = Fixture::new(1 << 20, 1 << 20, FakeSession::default());
-        fixture.send("ack 77\nflood 64\nquit\n").await;
-        fixture.client.read_to_end(&mut Vec::new()).await.unwrap();
-        let started = Instant::now();
-        fixture.send(heartbeat).await;
-        fixture.stop.send_replace(true);
         fixture.task.await.unwrap();
         assert!(seconds.contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
     }
