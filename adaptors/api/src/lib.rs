@@ -84,6 +84,7 @@
 //! - Time: [`now_ms`], [`SteadyClock`] and [`rate_limit`].
 //! - Tests: `testing` and `compliance`, with the `compliance` feature.
 
+pub mod close_code;
 pub mod codec;
 mod compat;
 pub mod connections;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Packet as ParsedPacket, Progress, Session, SessionContext,
-    SessionError, Subscribed, Welcome,
+    SessionError, Subscribed, Welcome, close_code,
 };
 use framegate_broker::{BrokerError, ConsumerId, Cursor, Effect, FeedItem, Principal};
 use serde_json::json;
@@ -250,7 +250,7 @@ impl MessagexSession {
             if let Some(request_id) = disconnect_id {
                 put_success(request_id, out, &json!({}));
             }
-            out.close(1000, "");
+            out.close(close_code::NORMAL, "");
             self.state = State::Closed;
         }
     }
@@ -445,7 +445,7 @@ impl Session for MessagexSession {
         }
         out.request_feed_positions();
         if self.is_idle(now) {
-            out.close(1000, "idle");
+            out.close(close_code::NORMAL, "idle");
             self.state = State::Closed;
         }
         let Settings { idle_close, ack_timeout } = self.settings;

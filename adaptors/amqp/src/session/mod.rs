@@ -32,7 +32,7 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
-    Welcome,
+    Welcome, close_code,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem, Name};
 
@@ -272,7 +272,7 @@ impl AmqpSession {
     fn close(&mut self, out: &mut Outbound) {
         self.state = State::Closed;
         // 1000 is the WebSocket code of a normal closure.
-        out.close(1000, "");
+        out.close(close_code::NORMAL, "");
     }
 
     /// Sends `connection.close` and releases all channels. Failed logins and session errors are logged by the

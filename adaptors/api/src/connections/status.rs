@@ -8,6 +8,7 @@ use framegate_broker::{ConnectionId, Name, Principal, Revocation};
 use serde::{Deserialize, Serialize};
 
 use super::{ConnectionDetails, truncate};
+use crate::close_code;
 
 /// The longest reason, in bytes. It leaves space for a prefix in a protocol's 255-byte string.
 const REASON_BYTES_MAX: usize = 200;
@@ -160,7 +161,7 @@ impl Disconnect {
     #[must_use]
     pub fn close_frame(&self) -> axum::extract::ws::CloseFrame {
         let reason = truncate(&self.reason, crate::driver::CLOSE_REASON_BYTES);
-        axum::extract::ws::CloseFrame { code: 1008, reason: reason.into() }
+        axum::extract::ws::CloseFrame { code: close_code::POLICY, reason: reason.into() }
     }
 
     pub(super) fn revoked(revocation: Revocation) -> Self {

@@ -46,6 +46,7 @@ use super::timer::DeadlineTimer;
 use super::transport::{Input, Transport};
 use super::uplink::{Event, Uplink};
 use super::wake_filter::WakeFilter;
+use crate::close_code;
 use crate::connections::Registration;
 use crate::session::budget::{Reservation, UnfinishedBudget};
 use crate::session::outbound::{Close, Outbound};
@@ -569,14 +570,15 @@ where
         }
         let close = self.out.close.take();
         if before_login {
-            let close = Close { code: 1011, reason: "internal error".to_owned() };
+            let close = Close { code: close_code::ERROR, reason: "internal error".to_owned() };
             return self.close(CloseReason::RequestBeforeLogin, close, now);
         }
         match (result, close) {
             (Ok(()), None) => {}
             (Ok(()), Some(close)) => self.close(CloseReason::Session(close.reason.clone()), close, now),
             (Err(error), close) => {
-                let close = close.unwrap_or_else(|| Close { code: 1002, reason: error.reason.clone() });
+                let close = close
+                    .unwrap_or_else(|| Close { code: close_code::PROTOCOL, reason: error.reason.clone() });
                 self.close(CloseReason::ProtocolError(error.reason), close, now);
             }
         }

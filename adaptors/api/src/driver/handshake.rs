@@ -24,6 +24,7 @@ use super::connection::Connection;
 use super::port::{BrokerConnection, BrokerPort, Effects, Feed, NO_BROKER, Port};
 use super::stream::StreamTransport;
 use super::{DriverDeps, DriverMetrics, drive, endpoint_of};
+use crate::close_code;
 use crate::connections::{ConnectionEnd, ConnectionHandle, Endpoint, Registration, Transport};
 use crate::session::auth::Authenticator;
 use crate::session::outbound::Outbound;
@@ -248,7 +249,7 @@ impl Session for SelectingSession {
         match result {
             Ok(welcome) if !self.inner.may_select_vhost() => {
                 self.selection.get_or_init(|| (welcome.vhost, self.logins));
-                out.close(1000, "");
+                out.close(close_code::NORMAL, "");
                 Ok(())
             }
             result => self.inner.logged_in(result, out),

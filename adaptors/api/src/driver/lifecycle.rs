@@ -24,6 +24,7 @@ use framegate_broker::{BrokerError, ConnectionEvent};
 use tokio::time::Instant;
 
 use super::limits::LAST_OUTPUT_TIMEOUT;
+use crate::close_code;
 use crate::connections::{CloseNotice, ConnectionEnd, Disconnect};
 use crate::session::outbound::Close;
 
@@ -165,8 +166,8 @@ impl CloseReason {
             Self::Broker(BrokerError::StorageFailed) => "storage_failed",
             Self::Broker(_) => "draining",
             Self::Session(_) => "closed",
-            Self::ProtocolError(_) if close.code == 1009 => "too_large",
-            Self::ProtocolError(_) if close.code == 4408 => "heartbeat_lost",
+            Self::ProtocolError(_) if close.code == close_code::SIZE => "too_large",
+            Self::ProtocolError(_) if close.code == close_code::TIMEOUT => "heartbeat_lost",
             Self::ProtocolError(_) | Self::Unfinished { .. } => "protocol_error",
             Self::SlowConsumer { .. } => "slow_consumer",
             Self::RequestBeforeLogin => "internal",

@@ -26,6 +26,7 @@ use super::outgoing::{DirectWrite, Outgoing, UNFRAGMENTED_BYTES_MAX, data_messag
 use super::reassembly::Reassembly;
 use super::transport::{Input, Transport, Written};
 use super::wake_filter::WakeFilter;
+use crate::close_code;
 use crate::connections::truncate;
 use crate::session::outbound::{Chunk, Close, Outbound, PacketFormats};
 use crate::session::spare::recycle_chunks;
@@ -183,24 +184,24 @@ fn weight(message: &Message) -> usize {
 
 /// Closes with 1003 (unsupported data), for a message of the wrong type.
 fn unsupported(reason: &str) -> Input {
-    Input::Close(Close { code: 1003, reason: reason.to_owned() })
+    Input::Close(Close { code: close_code::UNSUPPORTED, reason: reason.to_owned() })
 }
 
 /// Maps a read error to a close code.
 fn classify_read_error(error: Error) -> Input {
     let close = |code, reason: &str| Input::Close(Close { code, reason: reason.to_owned() });
     match error.source().and_then(|source| source.downcast_ref::<SocketError>()) {
-        Some(SocketError::Capacity(_)) => close(1009, "message too big"),
+        Some(SocketError::Capacity(_)) => close(close_code::SIZE, "message too big"),
         Some(SocketError::Io(error)) if error.kind() == io::ErrorKind::QuotaExceeded => {
-            close(1009, "more than 64 KiB before login")
+            close(close_code::SIZE, "more than 64 KiB before login")
         }
         Some(SocketError::Io(error)) if error.get_ref().is_some_and(|cause| cause.is::<InvalidDeflate>()) => {
-            close(1007, &error.to_string())
+            close(close_code::INVALID, &error.to_string())
         }
-        Some(SocketError::Utf8(_)) => close(1007, "text is not UTF-8"),
+        Some(SocketError::Utf8(_)) => close(close_code::INVALID, "text is not UTF-8"),
         Some(SocketError::Protocol(tungstenite::error::ProtocolError::ResetWithoutClosingHandshake))
         | Some(SocketError::ConnectionClosed | SocketError::AlreadyClosed) => Input::Closed,
-        Some(SocketError::Protocol(error)) => close(1002, &error.to_string()),
+        Some(SocketError::Protocol(error)) => close(close_code::PROTOCOL, &error.to_string()),
         _ => Input::Failed(io::Error::other(error)),
     }
 }
@@ -468,7 +469,7 @@ where
             self.missed_pongs = 0;
         }
         if self.missed_pongs >= PONGS_MISSED_MAX {
-            return Some(Close { code: 4408, reason: "heartbeat lost".to_owned() });
+            return Some(Close { code: close_code::TIMEOUT, reason: "heartbeat lost".to_owned() });
         }
         // Once its input has failed, tungstenite refuses a ping, which would end the remaining output.
         if self.unwritten() == 0 && !self.read_failed {

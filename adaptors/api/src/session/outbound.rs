@@ -8,6 +8,7 @@ use framegate_broker::{
     StoreRequest, Subscribe, UserPage,
 };
 
+use crate::close_code;
 use crate::connections::truncate;
 use crate::session::held::{Account, Held};
 use crate::session::{Credentials, Login, MessageFormat};
@@ -45,7 +46,7 @@ pub struct Close {
 
 impl Close {
     pub(crate) fn normal() -> Self {
-        Self { code: 1000, reason: String::new() }
+        Self { code: close_code::NORMAL, reason: String::new() }
     }
 }
 

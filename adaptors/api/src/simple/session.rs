@@ -23,7 +23,7 @@ use super::input::FIELD_BYTES_MAX;
 use crate::connections::{CloseNotice, ConnectionDetails};
 use crate::{
     CREDENTIAL_BYTES_MAX, ConsumeOrDeclare, Credentials, Egress, Login, LoginError, MessageFormat, Outbound,
-    Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome,
+    Progress, Session, SessionContext, SessionError, Subscribed, Unacked, Welcome, close_code,
 };
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -212,12 +212,12 @@ impl SimpleSession {
             },
             Action::Close => {
                 self.is_closed = true;
-                out.close(1000, "");
+                out.close(close_code::NORMAL, "");
                 return self.answer(Ok(None), out);
             }
             Action::Abort(failure) if failure.code == CloseNotice::draining().code => {
                 let error = self.abort(failure, out);
-                out.close(1001, error.reason);
+                out.close(close_code::AWAY, error.reason);
                 return Ok(());
             }
             Action::Abort(failure) => return Err(self.abort(failure, out)),
@@ -523,7 +523,7 @@ impl Session for SimpleSession {
         if !flush.next_round(self.topics.len()) {
             self.step = None;
             if let Err(error) = self.advance(out) {
-                out.close(1008, error.reason);
+                out.close(close_code::POLICY, error.reason);
             }
         }
         Poll::Ready(())
@@ -547,7 +547,7 @@ impl Session for SimpleSession {
         let notice = CloseNotice::draining();
         self.actions.push_back(Action::Abort(Failure::new(notice.code, &notice.detail)));
         if self.advance(out).is_err() || self.is_closed {
-            out.close(1001, notice.detail);
+            out.close(close_code::AWAY, notice.detail);
         }
     }
 

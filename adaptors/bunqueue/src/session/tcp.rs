@@ -9,7 +9,7 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::{ConnectionEnd, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
-    Welcome,
+    Welcome, close_code,
 };
 use framegate_broker::{BrokerError, Effect, Principal};
 use subtle::ConstantTimeEq as _;
@@ -169,7 +169,7 @@ impl BunqueueSession {
 
     fn close_when_done(&mut self, out: &mut Outbound) {
         if matches!(self.state, State::Draining { .. }) && self.handler.is_idle() {
-            out.close(1001, "stopping");
+            out.close(close_code::AWAY, "stopping");
             self.state = State::Closed;
         }
     }

@@ -17,7 +17,7 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::connections::Tracked;
 use framegate_adaptor_api::sharding::client_stopping;
-use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret};
+use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret, close_code};
 use framegate_broker::{BrokerError, Connection, ConnectionEvent, Effect, JobInfo, JobReply, Outbox, Reply};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
@@ -160,7 +160,7 @@ impl WsSession {
             }
         }
         self.connection.report(ConnectionEvent::Draining);
-        let close = CloseFrame { code: 1001, reason: "the server is stopping".into() };
+        let close = CloseFrame { code: close_code::AWAY, reason: "the server is stopping".into() };
         let _ = timeout(SEND_TIMEOUT, socket.send(Message::Close(Some(close)))).await;
         Ok(())
     }

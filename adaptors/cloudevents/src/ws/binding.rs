@@ -13,6 +13,7 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::Disconnect;
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Welcome,
+    close_code,
 };
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Reply, Request, RequestId,
@@ -131,12 +132,12 @@ impl BindingSession {
 /// Closes the connection with a code that reflects `problem`, because the binding has no error message.
 fn close_with_error(problem: &Problem, out: &mut Outbound) {
     let code = match problem.status {
-        401 => 4401,
-        403 => 4403,
-        404 => 4404,
-        429 => 4429,
-        503 => 1013,
-        _ => 4400,
+        401 => close_code::UNAUTHORIZED,
+        403 => close_code::FORBIDDEN,
+        404 => close_code::NOT_FOUND,
+        429 => close_code::TOO_MANY_REQUESTS,
+        503 => close_code::AGAIN,
+        _ => close_code::BAD_REQUEST,
     };
     out.close(code, close_reason(&problem.detail));
 }
@@ -156,7 +157,7 @@ impl Session for BindingSession {
         let progress = Progress { consumed: input.len(), need: 0 };
         let Some(welcome) = self.welcome.as_ref().filter(|_| !input.is_empty()) else { return Ok(progress) };
         if !self.publishes {
-            out.close(1008, "this connection only consumes");
+            out.close(close_code::POLICY, "this connection only consumes");
             return Ok(progress);
         }
         let text = [bytes::Bytes::copy_from_slice(input)];
@@ -170,7 +171,10 @@ impl Session for BindingSession {
                 }
             }
             Err(problem) => {
-                out.close(if problem.status == 413 { 1009 } else { 1007 }, close_reason(&problem.detail));
+                out.close(
+                    if problem.status == 413 { close_code::SIZE } else { close_code::INVALID },
+                    close_reason(&problem.detail),
+                );
             }
         }
         Ok(progress)
@@ -184,7 +188,11 @@ impl Session for BindingSession {
         match result {
             Ok(welcome) => self.welcome = Some(welcome),
             Err(error) => {
-                let code = if error == LoginError::Unavailable { 1013 } else { 4401 };
+                let code = if error == LoginError::Unavailable {
+                    close_code::AGAIN
+                } else {
+                    close_code::UNAUTHORIZED
+                };
                 out.close(code, close_reason(&error.to_string()));
                 return Ok(());
             }
@@ -207,7 +215,7 @@ impl Session for BindingSession {
 
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         if disconnect.is_access_lost() {
-            out.close(4401, disconnect.reason.as_str());
+            out.close(close_code::UNAUTHORIZED, disconnect.reason.as_str());
         }
     }
 
@@ -242,7 +250,7 @@ impl Session for BindingSession {
                     }
                 }
             }
-            Effect::Cancelled { .. } => out.close(4404, "the queue was deleted"),
+            Effect::Cancelled { .. } => out.close(close_code::NOT_FOUND, "the queue was deleted"),
             _ => {}
         }
         Ok(())
@@ -294,7 +302,7 @@ impl Session for BindingSession {
     }
 
     fn drain(&mut self, out: &mut Outbound) {
-        out.close(1001, "the server is stopping");
+        out.close(close_code::AWAY, "the server is stopping");
     }
 
     fn ping_interval(&self) -> Option<Duration> {

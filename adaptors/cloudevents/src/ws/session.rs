@@ -10,7 +10,7 @@ use bytes::Bytes;
 use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed, Welcome,
-    now_ms,
+    close_code, now_ms,
 };
 use framegate_broker::{
     Answer, BrokerError, CancelReason, ConsumerId, Cursor, Effect, FeedItem, Name, PresenceEvent, Principal,
@@ -296,7 +296,7 @@ impl JsonSession {
         self.subscriptions.flush(&mut self.pipeline, out);
         self.start_waiting_login(out);
         if self.is_draining && self.pipeline.is_flushed() {
-            out.close(1001, "the server is stopping");
+            out.close(close_code::AWAY, "the server is stopping");
         }
     }
 
@@ -357,7 +357,7 @@ impl Session for JsonSession {
                 send(&error(None, None, &problem), out);
                 self.malformed_messages += 1;
                 if self.malformed_messages >= INVALID_JSON_MAX {
-                    self.close(4400, "invalid_json", "too many malformed messages", out);
+                    self.close(close_code::BAD_REQUEST, "invalid_json", "too many malformed messages", out);
                 }
             }
         }
@@ -505,7 +505,7 @@ impl Session for JsonSession {
     fn disconnect(&mut self, disconnect: &Disconnect, out: &mut Outbound) {
         send(&error(None, None, &disconnect.into()), out);
         if disconnect.is_access_lost() {
-            out.close(4401, disconnect.reason.as_str());
+            out.close(close_code::UNAUTHORIZED, disconnect.reason.as_str());
         }
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
-    Welcome,
+    Welcome, close_code,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
 
@@ -118,7 +118,7 @@ impl EventMeshSession {
                 self.reply(out, Command::HelloResponse, (FAIL, &reason), &header.seq);
                 self.state = State::Closed;
                 // The reason may quote a password, so it is not for the log.
-                return out.close(1008, "invalid HELLO_REQUEST");
+                return out.close(close_code::POLICY, "invalid HELLO_REQUEST");
             }
             _ => {
                 let status = (FAIL, "this connection already has a session");
@@ -163,7 +163,7 @@ impl EventMeshSession {
     fn close_when_done(&mut self, out: &mut Outbound) {
         if matches!(&self.state, State::Draining { dispatcher, .. } if dispatcher.in_progress() == 0) {
             self.state = State::Closed;
-            out.close(1001, "shutdown");
+            out.close(close_code::AWAY, "shutdown");
         }
     }
 
@@ -309,7 +309,7 @@ impl Session for EventMeshSession {
                 let since = *since.get_or_insert(now);
                 if now.saturating_sub(since) >= GOODBYE_TIMEOUT {
                     self.state = State::Closed;
-                    out.close(1000, "goodbye");
+                    out.close(close_code::NORMAL, "goodbye");
                 }
                 return Ok(TICK);
             }
@@ -328,7 +328,7 @@ impl Session for EventMeshSession {
             self.send_goodbye(out, FAIL, "idle timeout: no heartbeat received");
             self.state = State::Closed;
             out.log_error(format_args!("missed heartbeats: nothing received for {} ms", idle.as_millis()));
-            out.close(1000, "idle");
+            out.close(close_code::NORMAL, "idle");
         }
         Ok(TICK)
     }
@@ -354,7 +354,7 @@ impl Session for EventMeshSession {
             State::Draining { dispatcher, since } => self.state = State::Draining { dispatcher, since },
             State::AwaitingHello | State::LoggingIn { .. } | State::Goodbye { .. } => {
                 self.send_goodbye(out, SUCCESS.0, "graceful normal quit from eventmesh");
-                out.close(1001, "shutdown");
+                out.close(close_code::AWAY, "shutdown");
             }
         }
         self.close_when_done(out);

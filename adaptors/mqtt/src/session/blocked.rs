@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use framegate_adaptor_api::broker::Name;
-use framegate_adaptor_api::{Held, Outbound};
+use framegate_adaptor_api::{Held, Outbound, close_code};
 
 use super::publishing::TOPIC_ALIASES_MAX;
 use super::{MqttSession, State};
@@ -103,7 +103,7 @@ impl MqttSession {
         } else if let Err(fault) = self.publish_blocked(out) {
             self.announce(&fault, out);
             out.log_error(&fault.message);
-            out.close(1002, fault.message);
+            out.close(close_code::PROTOCOL, fault.message);
         }
         Poll::Ready(())
     }

@@ -22,7 +22,7 @@ use framegate_adaptor_api::connections::{CloseNotice, ConnectionDetails};
 use framegate_adaptor_api::payload::Converter;
 use framegate_adaptor_api::{
     Credentials, FrameAdaptor, LoginError, MessageFormat, Outbound, Progress, Session, SessionContext,
-    SessionError, SteadyClock, Welcome,
+    SessionError, SteadyClock, Welcome, close_code,
 };
 
 use self::acks::Acks;
@@ -266,7 +266,7 @@ impl MqttSession {
                 // The driver submits them if the alarm ends while the connection closes.
                 self.publish_blocked(out)?;
                 self.state = State::Closed;
-                out.close(1000, "");
+                out.close(close_code::NORMAL, "");
             }
         }
         Ok(())
@@ -321,7 +321,7 @@ impl MqttSession {
     fn close_for_shutdown(&mut self, out: &mut Outbound) {
         let fault = Fault::new(reason::SHUTTING_DOWN, "the server is shutting down");
         self.announce(&fault, out);
-        out.close(1001, fault.message);
+        out.close(close_code::AWAY, fault.message);
     }
 }
 

@@ -21,7 +21,7 @@ use framegate_adaptor_api::broker::{
 use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionContext, SessionError,
-    Subscribed, Welcome,
+    Subscribed, Welcome, close_code,
 };
 
 use self::arguments::{Declarations, SendDeclaration};
@@ -178,11 +178,11 @@ impl StompSession {
                 Status::Failed(message) => return Err(self.fail(message, receipt.as_deref(), out)),
                 Status::Disconnect => {
                     self.state = State::Closed;
-                    out.close(1000, "");
+                    out.close(close_code::NORMAL, "");
                 }
                 Status::Shutdown => {
                     let error = self.fail("the server is shutting down", None, out);
-                    out.close(1001, error.reason);
+                    out.close(close_code::AWAY, error.reason);
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::task::Context;
 use tokio::time::Instant;
 
 use super::Connection;
+use crate::close_code;
 use crate::driver::lifecycle::CloseReason;
 use crate::driver::limits::{
     OVERDRAFT_TIMEOUT, UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES, UNFINISHED_TIMEOUT,
@@ -36,11 +37,11 @@ where
         if self.reservation.has_exhausted_overdraft() {
             let reason =
                 format!("{bytes} bytes of incomplete messages do not fit unfinished_bytes_max of {max}");
-            return (CloseReason::ProtocolError(reason.clone()), Close { code: 1009, reason });
+            return (CloseReason::ProtocolError(reason.clone()), Close { code: close_code::SIZE, reason });
         }
         (
             CloseReason::Unfinished { bytes },
-            Close { code: 1008, reason: "message not finished in time".to_owned() },
+            Close { code: close_code::POLICY, reason: "message not finished in time".to_owned() },
         )
     }
 
@@ -67,7 +68,11 @@ where
         if size > UNAUTHENTICATED_BYTES_MAX && self.uplink.idle() {
             let reason =
                 format!("packet of {size} bytes before login: the limit is {UNAUTHENTICATED_BYTES_MAX}");
-            self.close(CloseReason::ProtocolError(reason.clone()), Close { code: 1009, reason }, now);
+            self.close(
+                CloseReason::ProtocolError(reason.clone()),
+                Close { code: close_code::SIZE, reason },
+                now,
+            );
         }
     }
 

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::Connection;
 use super::ending::Cause;
 use super::will::Will;
+use crate::close_code;
 use crate::connections::{ConnectionEnd, Disconnect, DisconnectCause};
 use crate::driver::lifecycle::{CloseReason, Phase};
 use crate::driver::limits::{
@@ -263,7 +264,8 @@ where
     pub(super) fn close_slow_consumer(&mut self, now: Instant) {
         DriverMetrics::add(&self.metrics.slow_closed_total, 1);
         let reason = CloseReason::SlowConsumer { unwritten: self.transport.unwritten() };
-        let close = Close { code: 4408, reason: "the client read nothing for 30 s".to_owned() };
+        let close =
+            Close { code: close_code::TIMEOUT, reason: "the client read nothing for 30 s".to_owned() };
         let has_auto_ack = self.uplink.auto_ack.is_some();
         if has_auto_ack && matches!(self.phase, Phase::Closing { until: None, .. }) {
             return self.abandon_output(now);
@@ -301,7 +303,11 @@ where
     pub(super) fn on_broker_stopped(&mut self, error: Option<BrokerError>, now: Instant) {
         self.drain(now);
         let error = error.unwrap_or(BrokerError::Stopping);
-        self.close(CloseReason::Broker(error.clone()), Close { code: 1012, reason: error.to_string() }, now);
+        self.close(
+            CloseReason::Broker(error.clone()),
+            Close { code: close_code::RESTART, reason: error.to_string() },
+            now,
+        );
     }
 
     /// Closes the socket without flushing output. Requests are flushed only if the session adds last ones, or
@@ -322,7 +328,7 @@ where
         if self.is_live() {
             // A drained session assumes that the server is stopping.
             if self.stop.is_none()
-                && matches!(close.code, 1001 | 1012)
+                && matches!(close.code, close_code::AWAY | close_code::RESTART)
                 && let Some(notice) = self.uplink.port().lost_owner()
             {
                 reason = CloseReason::Session(notice.detail.clone());
@@ -373,7 +379,8 @@ where
         let is_output_acked = self.uplink.is_output_acked();
         self.session.disconnect(&disconnect, &mut self.out);
         let close = self.out.close.take();
-        let close = close.unwrap_or_else(|| Close { code: 1008, reason: disconnect.reason.clone() });
+        let close =
+            close.unwrap_or_else(|| Close { code: close_code::POLICY, reason: disconnect.reason.clone() });
         if disconnect.is_access_lost() {
             self.discard_requests();
         }

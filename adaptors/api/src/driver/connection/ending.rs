@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::Connection;
 use super::panics::{pass_effect, report_lost};
+use crate::close_code;
 use crate::connections::Disconnect;
 use crate::driver::auto_ack::Stage;
 use crate::driver::lifecycle::{CloseReason, Phase};
@@ -158,7 +159,7 @@ where
             }
             Cause::Login => self.apply_output(result, now),
             Cause::Panic => {
-                let close = Close { code: 1011, reason: "internal error".to_owned() };
+                let close = Close { code: close_code::ERROR, reason: "internal error".to_owned() };
                 self.begin_closing(&CloseReason::Session(close.reason.clone()), close, now);
             }
             Cause::Session => {

@@ -9,7 +9,7 @@
 
 use std::mem;
 
-use framegate_adaptor_api::{Credentials, Login, LoginError, Outbound, Secret};
+use framegate_adaptor_api::{Credentials, Login, LoginError, Outbound, Secret, close_code};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::value::RawValue;
 
@@ -183,7 +183,7 @@ impl JsonSession {
         if let Some((reason, detail)) = refusal {
             let problem = Problem { reason: Some(reason), ..Problem::new(403, "forbidden", detail) };
             send(&error(refresh.ticket.id.as_deref(), None, &problem), out);
-            return self.close(4403, problem.code, detail, out);
+            return self.close(close_code::FORBIDDEN, problem.code, detail, out);
         }
         let deferred = mem::take(&mut refresh.deferred);
         self.confirm_refresh(*refresh);
@@ -204,10 +204,10 @@ impl JsonSession {
 
 fn login_close_code(cause: &LoginError) -> u16 {
     match cause {
-        LoginError::Broker(BrokerError::Stopping) => 1012,
-        LoginError::Broker(BrokerError::Limit { .. }) => 4429,
-        LoginError::Broker(BrokerError::Forbidden { .. }) => 4403,
-        LoginError::Broker(_) | LoginError::Unavailable => 1013,
-        _ => 4401,
+        LoginError::Broker(BrokerError::Stopping) => close_code::RESTART,
+        LoginError::Broker(BrokerError::Limit { .. }) => close_code::TOO_MANY_REQUESTS,
+        LoginError::Broker(BrokerError::Forbidden { .. }) => close_code::FORBIDDEN,
+        LoginError::Broker(_) | LoginError::Unavailable => close_code::AGAIN,
+        _ => close_code::UNAUTHORIZED,
     }
 }

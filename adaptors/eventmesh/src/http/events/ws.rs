@@ -13,7 +13,7 @@ use std::sync::Arc;
 use axum::extract::ws::{CloseFrame, Message};
 use bytes::Bytes;
 use framegate_adaptor_api::connections::Tracked;
-use framegate_adaptor_api::{Client, ServerSocket};
+use framegate_adaptor_api::{Client, ServerSocket, close_code};
 use framegate_broker::Outcome;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -131,7 +131,8 @@ async fn run(
             }
         }
     }
-    let close = Message::Close(Some(CloseFrame { code: 1001, reason: "the server is stopping".into() }));
+    let close =
+        Message::Close(Some(CloseFrame { code: close_code::AWAY, reason: "the server is stopping".into() }));
     let _ = timeout(WS_WRITE_TIMEOUT, socket.send(close)).await;
     Ok(())
 }
