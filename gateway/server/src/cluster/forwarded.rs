@@ -3,11 +3,11 @@
 //!
 //! A broken link closes just like that of a client that has left, and a frozen standby is as silent as a dead client.
 //! Only the client's own failure may delete an auto-delete queue or count against a delivery limit. The end of a link
-//! and a session's timeout therefore wait for a *probe*: an extra heartbeat, whose echo names the clients that have left.
+//! and a session's timeout therefore wait for a *ping*: an extra heartbeat, whose echo names the clients that have left.
 //! After a stall, so does a request that takes messages or a session.
 //!
 //! The leases in an HTTP response outlive the link. Their expiry counts no delivery attempt if the
-//! link is lost or the standby fails a probe that follows the response.
+//! link is lost or the standby fails a ping that follows the response.
 
 use std::collections::{HashMap, HashSet};
 use std::num::NonZeroU64;
@@ -32,8 +32,8 @@ use crate::shutdown::signalled;
 
 /// A standby needs time to link again, however short the lease is.
 const ABSENCE_MIN: Duration = Duration::from_secs(1);
-/// The probes that are queued for a heartbeat link. Further ones wait.
-pub(super) const PROBES_MAX: usize = 1024;
+/// The pings that are queued for a heartbeat link. Further ones wait.
+pub(super) const PINGS_MAX: usize = 1024;
 /// How long lost links are collected, so that they share one scan of the shard's connections.
 const COLLECT_TIME: Duration = Duration::from_millis(20);
 
@@ -41,15 +41,15 @@ const COLLECT_TIME: Duration = Duration::from_millis(20);
 pub(super) const ECHO_TIME_MAX: Duration = Duration::from_millis(500);
 /// For this long after a stall, a client's timeout or disconnect is attributed to the stall.
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
-/// How long a request waits for the answer to a probe. By then, the end of its link has had time to arrive.
+/// How long a request waits for the answer to a ping. By then, the end of its link has had time to arrive.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
-/// The time in which a standby forwards a response before it is probed. With [`ECHO_TIME_MAX`], this stays below the
+/// The time in which a standby forwards a response before it is pinged. With [`ECHO_TIME_MAX`], this stays below the
 /// shortest lease of a poll, which is one second.
 const FORWARD_TIME: Duration = Duration::from_millis(200);
 
 /// Is answered when the standby has echoed a later heartbeat, and dropped if it fails to. The answer is the time
 /// since which the standby has been linked without a stall.
-pub(super) type Probe = oneshot::Sender<Instant>;
+pub(super) type Ping = oneshot::Sender<Instant>;
 
 struct ClientLink {
     standby: String,
@@ -60,12 +60,12 @@ struct ClientLink {
 
 struct HeartbeatLink {
     standby: String,
-    probes: mpsc::Sender<Probe>,
+    pings: mpsc::Sender<Ping>,
     stalls: Arc<Stalls>,
 }
 
 fn newest<'a>(heartbeats: &'a [HeartbeatLink], standby: &str) -> Option<&'a HeartbeatLink> {
-    heartbeats.iter().rfind(|link| link.standby == standby && !link.probes.is_closed())
+    heartbeats.iter().rfind(|link| link.standby == standby && !link.pings.is_closed())
 }
 
 /// The state that the links of a shard's forwarded clients share.
@@ -80,15 +80,15 @@ pub(super) struct ClientLinks {
 
 impl ClientLinks {
     /// Registers a heartbeat link until the receiver is dropped. Each echo is a beat of the returned stalls.
-    pub(super) fn receive_probes(&self, standby: String) -> (mpsc::Receiver<Probe>, Arc<Stalls>) {
-        let ((probes, receiver), stalls) = (mpsc::channel(PROBES_MAX), Arc::new(Stalls::default()));
+    pub(super) fn receive_pings(&self, standby: String) -> (mpsc::Receiver<Ping>, Arc<Stalls>) {
+        let ((pings, receiver), stalls) = (mpsc::channel(PINGS_MAX), Arc::new(Stalls::default()));
         // These clients have outlived the standby's previous heartbeat link.
         if self.open.locked().values().any(|link| link.standby == standby) {
             stalls.record();
         }
         let mut heartbeats = self.heartbeats.locked();
-        heartbeats.retain(|link| !link.probes.is_closed());
-        heartbeats.push(HeartbeatLink { standby, probes, stalls: Arc::clone(&stalls) });
+        heartbeats.retain(|link| !link.pings.is_closed());
+        heartbeats.push(HeartbeatLink { standby, pings, stalls: Arc::clone(&stalls) });
         (receiver, stalls)
     }
 
@@ -105,11 +105,11 @@ impl ClientLinks {
         }
     }
 
-    /// Returns the way to probe the standby of a link, and when the link was opened.
-    fn probes_of(&self, link: NonZeroU64) -> Option<(mpsc::Sender<Probe>, Instant)> {
+    /// Returns the way to ping the standby of a link, and when the link was opened.
+    fn pings_of(&self, link: NonZeroU64) -> Option<(mpsc::Sender<Ping>, Instant)> {
         let (open, heartbeats) = (self.open.locked(), self.heartbeats.locked());
         let link = open.get(&link)?;
-        newest(&heartbeats, &link.standby).map(|heartbeat| (heartbeat.probes.clone(), link.opened_at))
+        newest(&heartbeats, &link.standby).map(|heartbeat| (heartbeat.pings.clone(), link.opened_at))
     }
 }
 
@@ -122,11 +122,11 @@ impl Standbys {
     }
 }
 
-/// Probes the standby of `link`, and returns whether it has not just stalled, or `None` if it gives no answer.
-async fn probe_standby(shard: &Weak<LocalShard>, link: NonZeroU64) -> Option<bool> {
-    let (probes, opened_at) = shard.upgrade()?.standbys().client_links.probes_of(link)?;
-    let (probe, echo) = oneshot::channel();
-    probes.send(probe).await.ok()?;
+/// Pings the standby of `link`, and returns whether it has not just stalled, or `None` if it gives no answer.
+async fn ping_standby(shard: &Weak<LocalShard>, link: NonZeroU64) -> Option<bool> {
+    let (pings, opened_at) = shard.upgrade()?.standbys().client_links.pings_of(link)?;
+    let (ping, echo) = oneshot::channel();
+    pings.send(ping).await.ok()?;
     let since = echo.await.ok()?;
     Some(since <= opened_at || since.elapsed() > RECOVERY_TIME)
 }
@@ -134,14 +134,14 @@ async fn probe_standby(shard: &Weak<LocalShard>, link: NonZeroU64) -> Option<boo
 /// Waits until the standby of `link` has reported the clients that have left.
 async fn wait_for_answer(shard: Weak<LocalShard>, link: NonZeroU64) {
     let deadline = Instant::now() + ANSWER_TIME_MAX;
-    if timeout_at(deadline, probe_standby(&shard, link)).await == Ok(None) {
+    if timeout_at(deadline, ping_standby(&shard, link)).await == Ok(None) {
         sleep_until(deadline).await;
     }
 }
 
 /// Returns whether the client, and not its standby or the network, has ended `link`.
 async fn has_client_left(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
-    probe_standby(shard, link).await == Some(true)
+    ping_standby(shard, link).await == Some(true)
         && shard.upgrade().is_some_and(|shard| {
             shard
                 .standbys()
@@ -155,7 +155,7 @@ async fn has_client_left(shard: &Weak<LocalShard>, link: NonZeroU64) -> bool {
 
 /// Treats a connection's timeout as a gateway failure, unless its standby has been passing on its input.
 async fn check_timeout(shard: Weak<LocalShard>, link: NonZeroU64, connection: ConnectionId) {
-    if timeout(ECHO_TIME_MAX, probe_standby(&shard, link)).await != Ok(Some(true))
+    if timeout(ECHO_TIME_MAX, ping_standby(&shard, link)).await != Ok(Some(true))
         && let Some(shard) = shard.upgrade()
     {
         shard.broker().report_gateway_lost(connection);
@@ -174,7 +174,7 @@ async fn check_leases(shard: &Weak<LocalShard>, link: NonZeroU64, leases: &LinkL
         return;
     }
     sleep(FORWARD_TIME).await;
-    if !leases.is_empty() && timeout(ECHO_TIME_MAX, probe_standby(shard, link)).await != Ok(Some(true)) {
+    if !leases.is_empty() && timeout(ECHO_TIME_MAX, ping_standby(shard, link)).await != Ok(Some(true)) {
         mark_uncounted(shard, leases);
     }
 }
@@ -269,7 +269,7 @@ pub(super) fn watch_standby(
             report_lost(&shard, link).await;
             abandoned.send_replace(true);
         };
-        let probe = async {
+        let ping = async {
             if ended.await.is_ok() && !has_client_left(&shard, link).await {
                 is_lost.store(true, Ordering::Relaxed);
                 report_lost(&shard, link).await;
@@ -277,7 +277,7 @@ pub(super) fn watch_standby(
             let _ = release.send(());
         };
         tokio::select! {
-            _ = join3(stop, abandon, probe) => {}
+            _ = join3(stop, abandon, ping) => {}
             () = abandoned.closed() => {}
             () = watch_leases(&shard, link, &leases) => {}
         }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
 
 use super::POLLS_PER_LEASE;
-use super::forwarded::{ClientSignals, ECHO_TIME_MAX, PROBES_MAX, Probe, watch_standby};
+use super::forwarded::{ClientSignals, ECHO_TIME_MAX, PINGS_MAX, Ping, watch_standby};
 use crate::http::{Role, Server, to_link_response};
 use crate::link::{
     Client, DEPARTURE_ACCEPTED, HANDSHAKE_TIMEOUT, LINK_ENDED, LinkError, Purpose, call, read_frame,
@@ -84,9 +84,9 @@ async fn serve(node: &Node, mut stream: AcceptedStream) -> Result<(), LinkError>
             return Ok(stream.flush().await?);
         }
         Purpose::Heartbeat { standby, is_stopping: false } => {
-            let (probes, stalls) = shard.standbys().client_links.receive_probes(standby.clone());
+            let (pings, stalls) = shard.standbys().client_links.receive_pings(standby.clone());
             let _registration = shard.standbys().register(standby, is_edge);
-            let heartbeats = pin!(send_heartbeats(node, &shard, stream, probes, &stalls));
+            let heartbeats = pin!(send_heartbeats(node, &shard, stream, pings, &stalls));
             until_signalled(&mut shard.stopped(), heartbeats).await
         }
         Purpose::FailedLogin(login) => {
@@ -192,15 +192,15 @@ async fn serve_calls(shard: &LocalShard, service: &str, mut stream: AcceptedStre
 }
 
 /// Sends heartbeats, each of which says whether this node holds the lease, until the standby fails to echo
-/// one. A probe causes a heartbeat at once, and is answered at its echo.
+/// one. A ping causes a heartbeat at once, and is answered at its echo.
 async fn send_heartbeats(
     node: &Node,
     shard: &LocalShard,
     mut stream: AcceptedStream,
-    mut probes: mpsc::Receiver<Probe>,
+    mut pings: mpsc::Receiver<Ping>,
     stalls: &Stalls,
 ) -> Result<(), LinkError> {
-    let mut waiting: Vec<Probe> = Vec::new();
+    let mut waiting: Vec<Ping> = Vec::new();
     let mut prompt_since = Instant::now();
     let interval = node.lease() / POLLS_PER_LEASE;
     stalls.beat(interval);
@@ -213,11 +213,11 @@ async fn send_heartbeats(
         if sent_at.elapsed() > ECHO_TIME_MAX {
             prompt_since = Instant::now();
         }
-        for probe in waiting.drain(..) {
-            let _ = probe.send(prompt_since);
+        for ping in waiting.drain(..) {
+            let _ = ping.send(prompt_since);
         }
-        // The sender outlives this receiver, so this never returns without a probe.
-        let _ = timeout(interval, probes.recv_many(&mut waiting, PROBES_MAX)).await;
+        // The sender outlives this receiver, so this never returns without a ping.
+        let _ = timeout(interval, pings.recv_many(&mut waiting, PINGS_MAX)).await;
     }
 }
 
