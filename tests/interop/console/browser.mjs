@@ -11,11 +11,12 @@ import { eventually, WAIT_MS } from "./harness.mjs";
 export const DESKTOP = { width: 1280, height: 900 };
 export const PHONE = { width: 360, height: 740 };
 
-/** @type {(args?: string[]) => Promise<import("playwright-core").Browser>} */
-export const launch = (args = []) =>
+/** @type {(args?: string[], ignoreDefaultArgs?: string[]) => Promise<import("playwright-core").Browser>} */
+export const launch = (args = [], ignoreDefaultArgs = []) =>
   chromium.launch({
     executablePath: "/usr/bin/chromium",
     args: ["--no-sandbox", "--disable-gpu", "--no-proxy-server", ...args],
+    ignoreDefaultArgs,
   });
 
 export class Console {

@@ -308,14 +308,20 @@ export async function checkCalls(context) {
       [() => client.consume({ queue: "a" }, handler, { concurrency: "2" }), /invalid concurrency "2"/],
       [() => client.subscribe("a", handler, { filters: [{ sql: "true" }] }), /TypeError: invalid option "filters"/],
       [() => client.consume({ topic: "a", group: "g", filters: [{ sql: "true" }] }, handler), /option "filters"/],
+      [() => s.client({ getToken: handler }), /invalid option "getToken": expected one of url, token/],
+      [() => s.client({ backoff: { minimum: 1 } }), /invalid option "minimum"/],
+      [() => client.subscribe("a", handler, { last: 5 }), /invalid option "last"/],
+      [() => client.consume({ queue: "a" }, handler, { prefetch: 5 }), /invalid option "prefetch"/],
+      [() => client.history("a", { last: 5 }), /invalid option "last"/],
+      [() => client.presence("a", { max: 5 }), /invalid option "max"/],
       [() => client.publish("..", 1), /invalid name "\.\."/],
       [() => client.publish("a", 1, { type: "t" }), /invalid option "type"/],
       [() => client.request("a", 1, { subject: "s" }), /invalid option "subject"/],
       ...bodies.map((data) => [() => client.publish("a", data), /TypeError: invalid data/]),
       [() => client.reply({ id: "7" }, 1), /invalid replyto "undefined"/],
       [
-        () => Array.from({ length: 101 }, () => client.subscribe("a", handler)),
-        /subscriptions "101": expected 1 to 100/,
+        () => Array.from({ length: 1001 }, () => client.subscribe("a", handler)),
+        /subscriptions "1001": expected 1 to 1000/,
       ],
     ];
     for (const [mistake, message] of mistakes) await assert.rejects(async () => mistake(), message);

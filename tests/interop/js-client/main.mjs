@@ -3,7 +3,10 @@ import { TRANSPORTS } from "./apps.mjs";
 import { launch } from "./browser.mjs";
 import { checkCalls, checkConsumers, checkLongHandler } from "./calls.mjs";
 import { finish } from "./checks.mjs";
+import { checkFallback } from "./fallback.mjs";
 import { checkFaults, checkRenewal } from "./faults.mjs";
+import { checkFrameworks } from "./frameworks.mjs";
+import { checkLogins } from "./logins.mjs";
 import { checkPackage, installPackage } from "./package.mjs";
 import { checkPages, COOKIE } from "./pages.mjs";
 import { ADMIN, LOGINS, Server } from "./server.mjs";
@@ -23,13 +26,14 @@ const settings = `
 const [{ Client }, server, browser] = await Promise.all([
   installPackage(home, root),
   new Server(`${home}/shared`, LOGINS + settings).start(),
-  launch(["--host-resolver-rules=MAP localhost 127.0.0.1"]),
+  launch(["--host-resolver-rules=MAP localhost 127.0.0.1"], ["--disable-back-forward-cache"]),
 ]);
 const context = { home, root, site, server, browser, Client, admin: new Client({ url: server.url, token: ADMIN }) };
 
 async function checkApi() {
   for (const transport of TRANSPORTS) {
     await checkSubscriptions(context, transport);
+    await checkLogins(context, transport);
     await checkConsumers(context, transport);
   }
   await checkCalls(context);
@@ -42,7 +46,9 @@ await Promise.all([
   ...TRANSPORTS.map((transport) => checkLongHandler(context, transport)),
   ...TRANSPORTS.map((transport) => checkUnknownKey(context, transport)),
   checkApi(),
+  checkFallback(context),
   checkPages(context),
+  checkFrameworks(context),
   checkTutorial(context),
 ]);
 await browser.close();

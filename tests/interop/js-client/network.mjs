@@ -9,6 +9,8 @@ export class Network {
   isRefusing = false;
   /** The next connection that the server answers with this text is reset instead. @type {string | undefined} */
   resetAt;
+  /** What happens to WebSocket upgrades. @type {"passed" | "stripped" | "unanswered"} */
+  upgrades = "passed";
   /** The number of connections so far. */
   accepted = 0;
   /** What the clients have sent, one entry for each connection. @type {{text: string, isOpen: boolean}[]} */
@@ -66,9 +68,14 @@ export class Network {
     this.#forward(server, client);
   }
 
+  #blockUpgrade(bytes) {
+    if (this.upgrades === "passed" || !bytes.includes("GET /v1/ws")) return bytes;
+    return this.upgrades === "stripped" ? `${bytes}`.replace(/^(upgrade|connection):.*\r\n/gim, "") : "";
+  }
+
   #forward(from, to) {
     this.#sockets.add(from);
-    from.on("data", (bytes) => this.isSilent || to.write(bytes) || from.pause());
+    from.on("data", (bytes) => this.isSilent || to.write(this.#blockUpgrade(bytes)) || from.pause());
     to.on("drain", () => from.resume());
     from.on("close", () => {
       this.#sockets.delete(from);

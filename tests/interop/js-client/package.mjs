@@ -3,10 +3,14 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import fs from "node:fs";
 import { promisify } from "node:util";
+import vm from "node:vm";
 import { gzipSync } from "node:zlib";
+import WebSocket from "ws";
 import { check } from "./harness.mjs";
+import { ADMIN } from "./server.mjs";
 
-const GZIPPED_BYTES_MAX = 8000;
+const GZIPPED_BYTES_MAX = 12_000;
+const MODULES = `${import.meta.dirname}/node_modules`;
 
 async function run(cwd, program, ...args) {
   try {
@@ -28,17 +32,18 @@ export async function installPackage(home, root) {
   return import(`${project}/exports.js`);
 }
 
-export async function checkPackage({ home, root, server }) {
+export async function checkPackage({ home, root, server, site }) {
   const project = `${home}/project`;
   const installed = `${project}/node_modules/framegate-client`;
   const committed = fs.readFileSync(`${root}/web/static/client.js`, "utf8");
 
   await check("the committed bundle matches its source", async () => {
-    const isCurrent = fs.readFileSync(`${installed}/dist/client.js`, "utf8") === committed;
+    await run(root, "web/client/build", home);
+    const isCurrent = fs.readFileSync(`${home}/client.js`, "utf8") === committed;
     assert.ok(isCurrent, "web/static/client.js is out of date: run web/client/build");
   });
 
-  await check("the bundle has at most 8 KB gzipped", async () => {
+  await check("the bundle has at most 12 KB gzipped", async () => {
     const bytes = gzipSync(committed).length;
     assert.ok(bytes <= GZIPPED_BYTES_MAX, `${bytes} bytes`);
   });
@@ -71,6 +76,34 @@ export async function checkPackage({ home, root, server }) {
     fs.copyFileSync(new URL("consumer.ts", import.meta.url), `${project}/consumer.ts`);
     const options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2022", "--lib", "es2022"];
     await run(project, `${root}/target/client/node_modules/.bin/tsc`, ...options, "consumer.ts");
+  });
+
+  for (const environment of ["node", "jsdom"]) {
+    await check(`Jest 29 loads the package and subscribes in its ${environment} environment`, async () => {
+      const test = `
+        const { Client } = require("framegate-client");
+        test("subscribes", async () => {
+          const client = new Client({ url: "${server.url}", token: "${ADMIN}" });
+          await client.subscribe("jest", () => {}).ready;
+          client.close();
+        }, 90_000);`;
+      fs.writeFileSync(`${project}/client.test.js`, test);
+      const options = [`--env=${environment}`, `--cacheDirectory=${home}/jest`, `--testEnvironmentOptions={"url":"${site.url}"}`];
+      await run(project, `${MODULES}/.bin/jest`, ...options);
+    });
+  }
+
+  await check("Hermes compiles the package, which runs without URL, crypto and streams", async () => {
+    const compiler = `${MODULES}/hermes-compiler/hermesc/${process.platform === "darwin" ? "osx" : "linux64"}-bin/hermesc`;
+    await run(project, compiler, "-w", "-emit-binary", "-out", "client.hbc", `${installed}/dist/client.cjs`);
+    assert.ok(!fs.readFileSync(`${installed}/dist/client.js`, "utf8").includes("import.meta"));
+    const globals = { module: {}, fetch, WebSocket, AbortController, setTimeout, clearTimeout, queueMicrotask };
+    vm.runInNewContext(fs.readFileSync(`${installed}/dist/client.cjs`, "utf8"), globals);
+    const client = new globals.module.exports.Client({ url: server.url, token: ADMIN });
+    await client.publish("hermes", 1);
+    const event = await new Promise((resolve) => client.subscribe("hermes", resolve, { from: "earliest" }));
+    client.close();
+    assert.equal(event.data, 1);
   });
 
   await check("a program exits once it has closed its clients", async () => {

@@ -145,7 +145,35 @@ export async function checkPages(context) {
       await until(async () => (await app.call("log")).received.own, ["missed"]);
       await app.page.context().close();
     });
+
+    await check(`Chromium: a cached page leaves its room over ${transport}, and resumes when it returns`, async () => {
+      const app = await startApp(context, { runtime: "Chromium", transport }, server.url, { user: "cached" });
+      const present = (count) => until(async () => (await admin.presence(app.user)).subscribers, count);
+      await app.call("join", "own", app.user);
+      await app.call("ready", "own");
+      // Playwright loses track of a restored page, so this uses the DevTools protocol.
+      const tools = await app.page.context().newCDPSession(app.page);
+      const evaluate = async (expression) => (await tools.send("Runtime.evaluate", { expression })).result.value;
+      await app.page.goto(`${site.url}/?elsewhere`);
+      await present(0);
+      await admin.publish(app.user, "missed");
+      await evaluate("history.back()");
+      await until(() => evaluate("app.log().received.own.join()"), "missed");
+      await present(1);
+      await app.page.context().close();
+    });
   }
+
+  await check("Chromium: the client uses SSE behind a proxy that does not upgrade", async () => {
+    const network = Object.assign(await Network.open(server), { upgrades: "stripped" });
+    const app = await startApp(context, { runtime: "Chromium" }, network.url, { user: "fallback" });
+    await app.call("join", "own", app.user);
+    await until(async () => (await app.call("log")).states, ["connecting", "connected"]);
+    await admin.publish(app.user, 1);
+    await until(async () => (await app.call("log")).received.own, [1]);
+    assert.equal((await app.call("log")).transport, "sse");
+    await app.page.context().close();
+  });
 
   const other = await Site.open();
   const strangers = {

@@ -36,6 +36,7 @@ export function sign(sub, scopes, { seconds = 3600, secret = SECRET, bits = 256,
 }
 
 export const readScopes = (topics) => topics.map((topic) => `read:topic:${topic}`);
+export const roomScopes = (topics) => topics.flatMap((topic) => [`read:topic:${topic}`, `write:topic:${topic}`]);
 
 export class Server {
   /** The HTTP port while the server runs. Each start picks another. @type {number | undefined} */

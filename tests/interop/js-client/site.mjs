@@ -2,7 +2,8 @@
 import { once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
-import { readScopes, sign } from "./server.mjs";
+import { json } from "node:stream/consumers";
+import { readScopes, roomScopes, sign } from "./server.mjs";
 
 const SCRIPTS = {
   "/app.mjs": "app.mjs",
@@ -13,7 +14,7 @@ const SCRIPTS = {
 };
 
 export class Site {
-  /** HTML by path. */
+  /** HTML and scripts by path. */
   pages = new Map([["/", "<!doctype html><title>Application</title>"]]);
   /**
    * By user, the lifetimes in seconds of the next tokens. `"down"` fails all requests until it is removed.
@@ -29,17 +30,22 @@ export class Site {
     return site;
   }
 
-  #serve(request, response) {
+  async #serve(request, response) {
     const { pathname, searchParams } = new URL(request.url, this.url);
     const send = (status, type, body) =>
       response.writeHead(status, { "content-type": type, connection: "close" }).end(body);
     if (pathname in SCRIPTS)
       return send(200, "text/javascript", fs.readFileSync(new URL(SCRIPTS[pathname], import.meta.url)));
-    if (this.pages.has(pathname)) return send(200, "text/html; charset=utf-8", this.pages.get(pathname));
-    if (pathname !== "/token") return send(404, "text/plain", "not found");
-    const user = searchParams.get("user");
+    const type = pathname.endsWith(".js") ? "text/javascript" : "text/html; charset=utf-8";
+    if (this.pages.has(pathname)) return send(200, type, this.pages.get(pathname));
+    if (!pathname.endsWith("/token")) return send(404, "text/plain", "not found");
+    // The manual's pages post their topics, and have a session cookie.
+    const [user, scopes] =
+      request.method === "POST"
+        ? [request.headers.cookie.replace("user=", ""), roomScopes((await json(request)).topics)]
+        : [searchParams.get("user"), readScopes(searchParams.getAll("topic"))];
     const lifetimes = this.lifetimes.get(user) ?? [];
     if (lifetimes[0] === "down") return send(503, "text/plain", "the backend is down");
-    send(200, "text/plain", sign(user, readScopes(searchParams.getAll("topic")), { seconds: lifetimes.shift() }));
+    send(200, "text/plain", sign(user, scopes, { seconds: lifetimes.shift() }));
   }
 }

@@ -88,6 +88,23 @@ export async function checkSubscriptions(context, transport) {
     await (await s.collect(client, s.id, { from: first.cursor })).has([3, 4]);
   });
 
+  await check("past and missed events are marked as replayed, and new ones are not", async (s) => {
+    const client = s.client();
+    await s.publish(s.id, "past");
+    const [room, fresh] = await Promise.all([s.collect(client, s.id, { from: { last: 5 } }), s.collect(client, s.id)]);
+    await room.has(["past"]);
+    await s.publish(s.id, "new");
+    await room.has(["past", "new"]);
+    await Promise.all([s.collect(client, `${s.id}-other`), s.publish(s.id, "joining")]);
+    await Promise.all([room.has(["past", "new", "joining"]), fresh.has(["new", "joining"])]);
+    await s.offline(client, () => s.publish(s.id, "missed"));
+    await until(() => [room.data.length, fresh.data.length], [4, 3]);
+    await s.publish(s.id, "new again");
+    const marks = ({ events }) => events.map(({ framegatereplayed }) => framegatereplayed);
+    await until(() => marks(room), [true, false, false, true, false]);
+    await until(() => marks(fresh), [false, false, true, false]);
+  });
+
   await check("each subscription has its own filter", async (s) => {
     const client = s.client();
     const filters = [{ exact: { type: "red" } }, [{ sql: "type <> 'red'" }], null];

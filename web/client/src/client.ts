@@ -1,9 +1,10 @@
 // The client: its subscriptions, their combined state, and the calls that use plain HTTP requests.
-import { closedError, type FramegateError, invalid } from "./error.js";
+import { closedError, FramegateError, invalid } from "./error.js";
 import { type Call, Http, type Query, TIMEOUT_MS } from "./http.js";
+import { checkOptions } from "./options.js";
+import { Pool } from "./pool.js";
 import { isPattern } from "./positions.js";
-import { SseTransport } from "./sse.js";
-import { type Handler, type Source, Subscriber, type Transport } from "./subscriber.js";
+import { type Handler, type Source, Subscriber } from "./subscriber.js";
 import { checkRange } from "./timers.js";
 import type { Need } from "./tokens.js";
 import type {
@@ -22,10 +23,9 @@ import type {
   Subscription,
   Target,
 } from "./types.js";
-import { WebSocketTransport } from "./websocket.js";
 
-/** The server's limits for one WebSocket and for one event stream. */
-const SUBSCRIPTIONS_MAX = { websocket: 1000, sse: 100 };
+/** The server's limit for one WebSocket. */
+const SUBSCRIPTIONS_MAX = 1000;
 /** The server's longest wait for a reply, and half of the time for which it recognizes a repeated publish. */
 const TIMEOUT_MAX_MS = 300_000;
 /** The extra time in which the server's own timeout of a request can arrive. */
@@ -33,31 +33,53 @@ const REPLY_GRACE_MS = 1000;
 
 /** A client of one framegate server. It is connected while it has subscriptions. */
 export class Client {
-  readonly transport: "websocket" | "sse";
   readonly #options: ClientOptions;
-  readonly #http: Http;
-  readonly #transport: Transport;
-  readonly #subscribers = new Set<Subscriber>();
+  readonly #pool: Pool;
+  #http: Http;
   /** The end of the latest publish to each target. */
   readonly #publishes = new Map<string, Promise<unknown>>();
-  readonly #onOnline = () => this.#http.timers.expire();
+  readonly #pageListeners = Object.entries({
+    online: () => this.#http.timers.expire(),
+    // A page in the back/forward cache would keep its connections, and so its user's presence.
+    pagehide: () => {
+      // Another user may have logged in by the time the page returns.
+      this.#pool.discardTokens();
+      this.#pool.suspend("the page is hidden");
+    },
+    pageshow: () => this.#pool.resume(this.#http),
+  });
   #state: State = "idle";
+  #isClosed = false;
 
   constructor(options: ClientOptions = {}) {
-    const Socket = options.WebSocket ?? globalThis.WebSocket;
-    const { transport = Socket ? "websocket" : "sse" } = options;
-    this.#options = options;
+    this.#options = checkOptions("client", options);
+    checkOptions("backoff", options.backoff);
     this.#http = new Http(options);
-    if (transport === "sse") this.#transport = new SseTransport(this.#http);
-    else if (transport !== "websocket") throw invalid("transport", transport, "websocket or sse");
-    else if (Socket) this.#transport = new WebSocketTransport(this.#http, Socket);
-    else throw invalid("WebSocket", Socket, "a constructor");
-    this.transport = transport;
-    globalThis.addEventListener?.("online", this.#onOnline);
+    this.#pool = new Pool(options, this.#http);
+    for (const [name, listener] of this.#pageListeners) globalThis.addEventListener?.(name, listener);
+  }
+
+  /** The transport in use. It becomes `sse` when the client finds that WebSockets are blocked. */
+  get transport(): "websocket" | "sse" {
+    return this.#pool.transport;
   }
 
   get state(): State {
     return this.#state;
+  }
+
+  /**
+   * Replaces the option `token` after a login or logout. Unfinished calls fail, so that none is sent as another user.
+   * Subscriptions resume with the new token, and end if it does not allow them.
+   */
+  setToken(token: ClientOptions["token"]): void {
+    if (this.#isClosed) throw closedError("client");
+    const previous = this.#http;
+    const reason = "the token was replaced";
+    this.#http = new Http({ ...this.#options, token });
+    this.#pool.suspend(reason);
+    previous.close(new FramegateError("closed", reason));
+    this.#pool.resume(this.#http);
   }
 
   /** Calls `handler` once for each event of a topic or pattern, in order, and awaits it before the next. */
@@ -66,7 +88,7 @@ export class Client {
     handler: (event: CloudEvent<T>) => unknown,
     options: SubscribeOptions = {},
   ): Subscription {
-    const { from, filter, onLoss, onPresence, onError } = checkFilter(options);
+    const { from, filter, onLoss, onPresence, onError } = checkOptions("subscribe", options);
     if (onPresence && isPattern(topic)) throw invalid("topic", topic, "no wildcards");
     return this.#add({ topic }, handler as Handler, { from, filter, onLoss, onPresence, onError });
   }
@@ -75,10 +97,12 @@ export class Client {
   consume<T = unknown>(
     source: ConsumeSource,
     handler: (event: CloudEvent<T>, delivery: Delivery) => unknown,
-    { concurrency = 1, retryDelay = 1000, onError }: ConsumeOptions = {},
+    options: ConsumeOptions = {},
   ): Subscription {
-    const { from, filter, ...names } = checkFilter(source as Source & SubscribeOptions);
+    const { from, filter, ...names } = source as Source & SubscribeOptions;
     if (!names.queue && !names.group) throw invalid("source", source, "{queue} or {topic, group}");
+    checkOptions("source", source);
+    const { concurrency = 1, retryDelay = 1000, onError } = checkOptions("consume", options);
     checkRange("concurrency", concurrency, 1, 1000);
     checkRange("retryDelay", retryDelay, 0, 86_400_000);
     return this.#add(names, handler as Handler, { from, filter, concurrency, retryDelay, onError });
@@ -98,8 +122,9 @@ export class Client {
     const deadline = Date.now() + checkRange("timeout", timeout, 1, TIMEOUT_MAX_MS);
     const [need, path] = route(target, "events");
     const call = { path, ...encode(data, options) };
-    const send = () =>
-      this.#http.call<Published>(right ?? need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
+    // A publish that waits for an earlier one keeps the login with which it was made.
+    const http = this.#http;
+    const send = () => http.call<Published>(right ?? need, { ...call, timeoutMs: Math.max(deadline - Date.now(), 1) });
     const published = this.#publishes.get(path)?.then(send, send) ?? send();
     this.#publishes.set(path, published);
     try {
@@ -138,7 +163,7 @@ export class Client {
     );
   }
 
-  /** Reads a page of a topic's retained events. */
+  /** Reads a page of a topic's retained events. An unused topic has none. */
   async history<T = unknown>(topic: string, options: HistoryOptions = {}): Promise<HistoryPage<T>> {
     const [events = [], headers] = await this.#read<HistoryPage<T>["events"]>(topic, "history", options);
     const next = headers?.get("framegate-next");
@@ -153,54 +178,46 @@ export class Client {
   }
 
   /** Queries a topic. One that does not exist is merely unused, because its first event creates it. */
-  async #read<T>(topic: string, action: string, query: object): Promise<[T?, Headers?]> {
+  async #read<T>(topic: string, action: "history" | "presence", query: object): Promise<[T?, Headers?]> {
+    checkOptions(action, query);
     const [need, path] = route(topic, action);
     return (await this.#http.call<T>(need, { path, query: query as Query }).catch(unlessMissing("topic"))) ?? [];
   }
 
   /** Ends all subscriptions and calls. The client cannot be used again. */
   close(): void {
-    this.#http.isClosed = true;
-    globalThis.removeEventListener?.("online", this.#onOnline);
-    for (const subscriber of this.#subscribers) subscriber.end();
-    this.#http.timers.expire();
+    this.#isClosed = true;
+    for (const [name, listener] of this.#pageListeners) globalThis.removeEventListener?.(name, listener);
+    for (const subscriber of this.#pool.subscribers) subscriber.end();
+    this.#http.close(closedError("client"));
     this.#updateState();
   }
 
   #add(source: Source, handler: Handler, options: SubscribeOptions & ConsumeOptions): Subscription {
-    if (this.#http.isClosed) throw closedError("client");
+    if (this.#isClosed) throw closedError("client");
     checkName(source.queue ?? source.topic);
     if (typeof handler !== "function") throw invalid("handler", handler, "a function");
-    checkRange("subscriptions", this.#subscribers.size + 1, 1, SUBSCRIPTIONS_MAX[this.transport]);
-    const { tokens } = this.#http;
+    checkRange("subscriptions", this.#pool.subscribers.length + 1, 1, SUBSCRIPTIONS_MAX);
     const report = options.onError ?? this.#options.onError ?? console.error;
     const onError = (error: FramegateError) => guard(() => report(error));
-    const subscriber = new Subscriber(source, handler, { ...options, onError }, tokens.serial, (error) => {
-      if (subscriber.isEnded) {
-        this.#subscribers.delete(subscriber);
-        tokens.release(source, !error);
-        this.#transport.remove(subscriber);
-      }
+    const subscriber = new Subscriber(source, handler, { ...options, onError }, (error) => {
+      if (subscriber.isEnded) this.#pool.remove(subscriber, !error);
       // A cookie that expires during an outage vanishes without a refusal.
-      if (error && this.#options.cookies) tokens.discard();
+      if (error && this.#options.cookies) this.#pool.discardTokens();
       this.#updateState(error);
     });
-    this.#subscribers.add(subscriber);
-    tokens.needs.add(source);
-    // The server accepts a pattern that the token covers only in part, and skips the other topics.
-    if (isPattern(source.topic)) tokens.discard();
-    this.#transport.add(subscriber);
+    this.#pool.add(subscriber);
     this.#updateState();
     return subscriber;
   }
 
   #updateState(error?: FramegateError): void {
-    const states = [...this.#subscribers].map(({ state }) => state);
+    const states = this.#pool.subscribers.map(({ state }) => state);
     let state: State = error ? "failed" : "idle";
     if (states.includes("new")) state = "connecting";
     if (states.includes("up")) state = "connected";
     if (states.includes("down")) state = "reconnecting";
-    if (this.#http.isClosed) state = "closed";
+    if (this.#isClosed) state = "closed";
     if (state === this.#state) return;
     this.#state = state;
     guard(() => this.#options.onState?.(state, error));
@@ -223,15 +240,6 @@ const unlessMissing =
     if (error.status !== 404 || !error.message.startsWith(kind)) throw error;
   };
 
-/**
- * Refuses `filters`, the WebSocket protocol's name for `filter`, because ignoring it would deliver every event. Other
- * unknown options are ignored, since programs may pass objects that have members of their own.
- */
-function checkFilter<T extends { filter?: unknown; filters?: unknown }>(options: T): T {
-  if (options.filter || !options.filters) return options;
-  throw invalid("option", "filters", "filter");
-}
-
 function checkName(name: unknown): string {
   // A URL would treat a name of one or two dots as a relative path.
   if (typeof name === "string" && !/^\.{0,2}$/.test(name)) return name;
@@ -243,13 +251,15 @@ function route(target: Target, action: string): [Need, string] {
   return [{ [kind]: name }, `${kind}s/${encodeURIComponent(checkName(name))}/${action}`];
 }
 
+/** `crypto.randomUUID` exists only on secure pages, and React Native has no `crypto` at all. */
+function randomId(): string {
+  const words = new Uint32Array(4);
+  return (globalThis.crypto?.getRandomValues(words) ?? words.map(() => Math.random() * 2 ** 32)).join("-");
+}
+
 /** Encodes a structured CloudEvent. Its random id lets the server recognize a retry. */
-function encode(
-  data: unknown,
-  { id, attributes, ...unknown }: PublishOptions,
-  headers?: Call["headers"],
-): Pick<Call, "body" | "headers"> {
-  for (const name in unknown) throw invalid("option", name, "id, attributes or timeout");
+function encode(data: unknown, options: PublishOptions, headers?: Call["headers"]): Pick<Call, "body" | "headers"> {
+  const { id, attributes } = checkOptions("publish", options);
   const kind = {}.toString.call(data).slice(8, -1);
   // JSON would silently turn a `Blob`, an `ArrayBuffer` or a `Map` into an empty object.
   if (!/^(Object|Array|Date|String|Number|Boolean|Null|Undefined|Uint8Array)$/.test(kind))
@@ -260,8 +270,7 @@ function encode(
     source: "/clients/~",
     type: "message",
     ...attributes,
-    // `crypto.randomUUID` exists only on secure pages.
-    id: id ?? attributes?.id ?? crypto.getRandomValues(new Uint32Array(4)).join("-"),
+    id: id ?? attributes?.id ?? randomId(),
     ...(kind === "Uint8Array"
       ? { data_base64: btoa([...(data as Uint8Array)].map((byte) => String.fromCharCode(byte)).join("")) }
       : { data }),

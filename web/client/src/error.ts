@@ -3,7 +3,7 @@
 /** A refusal by the server, a network failure, a loss, or an exception from a callback. */
 export class FramegateError extends Error {
   override name = "FramegateError";
-  /** The server's error code, or `network`, `timeout`, `token_callback`, `handler`, `lost` or `closed`. */
+  /** The server's error code, or `network`, `timeout`, `token_callback`, `token_too_large`, `handler`, `lost` or `closed`. */
   declare code: string;
   /** Whether another attempt may succeed. */
   declare retryable: boolean;

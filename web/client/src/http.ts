@@ -1,10 +1,12 @@
 // HTTP requests, with their credentials, timeouts and retries.
-import { asError, closedError, FramegateError, fromProblem, invalid, isDenial } from "./error.js";
+import { asError, FramegateError, fromProblem, invalid, isDenial } from "./error.js";
 import { Backoff, Timers } from "./timers.js";
 import { type Need, type Token, Tokens } from "./tokens.js";
 import type { ClientOptions } from "./types.js";
 
 export const TIMEOUT_MS = 30_000;
+/** The number of names whose own tokens are kept for later requests. */
+const OWN_TOKENS_MAX = 32;
 
 /** Query parameters. An array repeats its parameter, and `undefined` omits it. */
 export type Query = Record<string, unknown>;
@@ -20,31 +22,52 @@ export interface Call {
   once?: boolean;
 }
 
-/** A server, and the state that all requests and connections to it share. */
+/** A server, and the state that all requests and connections of one login share. */
 export class Http {
   readonly timers: Timers;
   readonly tokens: Tokens;
-  isClosed?: boolean;
+  readonly #ownTokens = new Map<string, Tokens>();
+  #closedBy?: FramegateError;
   readonly #base: string;
   readonly #options: ClientOptions;
 
   constructor(options: ClientOptions) {
     const url = options.url ?? /^(http.*)\/v1\/client\.js/.exec(import.meta.url)?.[1];
-    const { origin, pathname } = new URL(url ?? "file:", globalThis.location?.href);
-    if (!origin.startsWith("http")) throw invalid("url", url, "http(s)");
-    this.#base = `${origin}${pathname.replace(/\/$/, "")}/v1/`;
+    // React Native's `URL` is incomplete, so only a page uses it, to resolve a relative address.
+    const absolute = url !== undefined && globalThis.location ? new URL(url, location.href) : url;
+    const [, scheme, address] = /^(https?):\/\/(?:[^/]*@)?([^?#]+)/i.exec(`${absolute}`.trim()) ?? [];
+    if (!scheme || !address) throw invalid("url", url, "http(s)");
+    this.#base = `${scheme.toLowerCase()}://${address.replace(/\/$/, "")}/v1/`;
     this.#options = options;
     this.timers = new Timers(options);
     this.tokens = new Tokens(options.token, this.timers);
   }
 
   url(path: string, query?: Query): string {
-    const url = new URL(this.#base + path);
-    for (const [name, values] of Object.entries({ ...query, vhost: this.#options.vhost })) {
-      for (const value of [values ?? []].flat())
-        url.searchParams.append(name, (value as unknown as Date).toJSON?.() ?? value);
-    }
-    return url.href;
+    const parameters = Object.entries({ ...query, vhost: this.#options.vhost }).flatMap(([name, values]) =>
+      [values ?? []].flat().map((value) => `${name}=${encodeURIComponent((value as unknown as Date).toJSON?.() ?? value)}`),
+    );
+    return this.#base + path + (parameters.length ? `?${parameters.join("&")}` : "");
+  }
+
+  /** Fails the running requests, and all later ones. */
+  close(error: FramegateError): void {
+    this.#closedBy = error;
+    this.timers.expire();
+  }
+
+  discardTokens(): void {
+    this.tokens.discard();
+    this.#ownTokens.clear();
+  }
+
+  /** Returns whether a request for an event stream reaches the server, which refuses it for lack of a topic or login. */
+  async isReachable(token: Token): Promise<boolean> {
+    const controller = new AbortController();
+    const cancel = this.timers.after(this.timers.openMs, () => controller.abort());
+    const { status } = await this.fetch({ path: "sse" }, token, controller.signal).catch(asError);
+    cancel();
+    return status === 400 || status === 401;
   }
 
   /** Makes one request, and throws unless it succeeds. */
@@ -74,13 +97,22 @@ export class Http {
 
   /** Repeats a request until it succeeds, is refused for good or runs out of time. Returns its JSON and headers. */
   async call<T>(need: Need, call: Call): Promise<[T, Headers]> {
-    const { timers, tokens } = this;
+    const { timers } = this;
     const { timeoutMs = TIMEOUT_MS, once } = call;
-    const since = tokens.serial;
+    let tokens = this.#tokensFor(need);
+    let since = tokens.serial;
     const backoff = new Backoff(timers);
     const deadline = Date.now() + timeoutMs;
     let wasGranted = false;
-    tokens.needs.add(need);
+    const getToken = async (): Promise<Token> => {
+      tokens.requests.add(need);
+      const token = await tokens.get();
+      if (tokens !== this.tokens || !tokens.isLarge) return token;
+      tokens.release(need, false);
+      tokens = this.#tokensFor(need);
+      since = tokens.serial;
+      return getToken();
+    };
     try {
       for (let attempt = 0; ; attempt++) {
         const controller = new AbortController();
@@ -90,8 +122,8 @@ export class Http {
         let token: Token | undefined, cancel!: () => void, error: FramegateError;
         const timeout = new Promise<never>((_, reject) => (cancel = timers.after(limitMs, () => reject(expired))));
         const send = async (): Promise<[T, Headers]> => {
-          if (this.isClosed) throw closedError("client");
-          const response = await this.fetch(call, (token = await tokens.get()), controller.signal);
+          if (this.#closedBy) throw this.#closedBy;
+          const response = await this.fetch(call, (token = await getToken()), controller.signal);
           wasGranted = true;
           return [await response.json(), response.headers];
         };
@@ -99,7 +131,7 @@ export class Http {
           return await Promise.race([timeout, send()]);
         } catch (cause) {
           controller.abort();
-          error = this.isClosed ? closedError("client") : asError(cause);
+          error = this.#closedBy ?? asError(cause);
         } finally {
           cancel();
         }
@@ -112,5 +144,15 @@ export class Http {
     } finally {
       tokens.release(need, wasGranted);
     }
+  }
+
+  /** Returns the shared token, or one for this name alone if the shared one is too large for a header. */
+  #tokensFor(need: Need): Tokens {
+    if (!this.tokens.isLarge) return this.tokens;
+    const key = JSON.stringify(need);
+    const tokens = this.#ownTokens.get(key) ?? this.tokens.fork();
+    if (this.#ownTokens.size >= OWN_TOKENS_MAX) this.#ownTokens.clear();
+    this.#ownTokens.set(key, tokens);
+    return tokens;
   }
 }

@@ -2,7 +2,7 @@
 import { asError, type FramegateError, fromProblem, networkError, type Problem } from "./error.js";
 import type { Http } from "./http.js";
 import { Backoff } from "./timers.js";
-import type { Token } from "./tokens.js";
+import type { Token, Tokens } from "./tokens.js";
 
 export abstract class Link {
   /** Why the connection has ended. */
@@ -11,11 +11,13 @@ export abstract class Link {
   /** Whether the server admitted the client without credentials, to public topics only. */
   isAnonymous?: boolean;
   protected readonly http: Http;
+  readonly #tokens: Tokens;
   #adoption: Promise<unknown> = Promise.resolve();
   #cancelWatchdog?: () => void;
 
-  constructor(http: Http, token: Token) {
+  constructor(http: Http, tokens: Tokens, token: Token) {
     this.http = http;
+    this.#tokens = tokens;
     this.token = token;
   }
 
@@ -41,7 +43,7 @@ export abstract class Link {
 
   /** Handles the server's last message. Whether it still accepts the client shows at the next login. */
   protected onClosing({ code, detail }: Problem): void {
-    if (code === "token_expired") this.http.tokens.discard(this.token);
+    if (code === "token_expired") this.#tokens.discard(this.token);
     // Joining a deleted group would create it again.
     this.close(fromProblem({ code, detail, retryable: code !== "gone" }));
   }
@@ -50,7 +52,7 @@ export abstract class Link {
   adopt(): Promise<void> {
     const adoption = this.#adoption.then(async () => {
       if (this.failure) throw this.failure;
-      const token = await this.http.tokens.get();
+      const token = await this.#tokens.get();
       if (token === this.token) return;
       try {
         // Without a value, the callback has renewed a cookie.
@@ -68,9 +70,9 @@ export abstract class Link {
 
   /** Handles the expiry warning. The callback may fail, or return the old token, for as long as that is valid. */
   protected async onExpiring(): Promise<void> {
-    const { tokens, timers } = this.http;
+    const tokens = this.#tokens;
     const expiring = this.token;
-    const backoff = new Backoff(timers);
+    const backoff = new Backoff(this.http.timers);
     const isRenewed = () => (expiring.value ? this.token.value !== expiring.value : this.token !== expiring);
     while (tokens.isRenewable && !this.failure && !isRenewed()) {
       tokens.discard(this.token);

@@ -2,7 +2,7 @@
 import { asError, type FramegateError, fromProblem, type Problem } from "./error.js";
 import type { Http } from "./http.js";
 import { Link } from "./link.js";
-import type { Token } from "./tokens.js";
+import type { Token, Tokens } from "./tokens.js";
 import type { ClientOptions, CloudEvent, PresenceChange } from "./types.js";
 
 export type SocketConstructor = NonNullable<ClientOptions["WebSocket"]>;
@@ -14,6 +14,7 @@ export interface Message extends Problem, PresenceChange {
   sub?: string;
   closing?: boolean;
   lost?: boolean;
+  replayed?: boolean;
   anonymous?: boolean;
   cursor: string;
   resumedFrom: string;
@@ -27,6 +28,8 @@ export class Socket extends Link {
   readonly listeners = new Map<string, (message: Message) => void>();
   readonly welcomed: Promise<void>;
   readonly closed: Promise<FramegateError>;
+  /** Whether the upgrade has succeeded. */
+  hasOpened = false;
   readonly #socket: WebSocket;
   readonly #pending = new Map<number, (response: Message | undefined) => void>();
   #lastId = 0;
@@ -34,8 +37,8 @@ export class Socket extends Link {
   #pingTimer?: ReturnType<typeof setTimeout>;
   #onClosed!: (error: FramegateError) => void;
 
-  constructor(http: Http, token: Token, Constructor: SocketConstructor) {
-    super(http, token);
+  constructor(http: Http, tokens: Tokens, token: Token, Constructor: SocketConstructor) {
+    super(http, tokens, token);
     const socket = (this.#socket = new Constructor(http.url("ws").replace("http", "ws")) as WebSocket);
     this.closed = new Promise((resolve) => (this.#onClosed = resolve));
     this.welcomed = new Promise((resolve, reject) => {
@@ -43,7 +46,10 @@ export class Socket extends Link {
         token.wasAccepted = this.#isWelcomed = true;
         this.isAnonymous = anonymous;
       };
-      socket.onopen = () => this.call({ op: "hello", token: token.value }, onWelcome).then(resolve, reject);
+      socket.onopen = () => {
+        this.hasOpened = true;
+        this.call({ op: "hello", token: token.value }, onWelcome).then(resolve, reject);
+      };
       void this.closed.then(reject);
     });
     socket.onmessage = ({ data }) => this.#onMessage(data);

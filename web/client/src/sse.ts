@@ -10,19 +10,21 @@ import { isAfter, isCursor, matches, type Start } from "./positions.js";
 import { type Message, Stream } from "./stream.js";
 import type { Subscriber, Transport } from "./subscriber.js";
 import { Backoff } from "./timers.js";
-import type { Token } from "./tokens.js";
+import type { Token, Tokens } from "./tokens.js";
 
 export class SseTransport implements Transport {
   readonly #http: Http;
+  readonly #tokens: Tokens;
   readonly #lanes = new Map<unknown, Lane>();
 
-  constructor(http: Http) {
+  constructor(http: Http, tokens: Tokens) {
     this.#http = http;
+    this.#tokens = tokens;
   }
 
   add(subscriber: Subscriber): void {
     const key = laneKey(subscriber);
-    if (!this.#lanes.has(key)) this.#lanes.set(key, new Lane(this.#http));
+    if (!this.#lanes.has(key)) this.#lanes.set(key, new Lane(this.#http, this.#tokens));
     this.#lanes.get(key)!.add(subscriber);
     // Leases outlive the stream, so any further event would wait for its lease to expire.
     subscriber.onClosing = () => this.remove(subscriber);
@@ -39,6 +41,7 @@ const laneKey = (subscriber: Subscriber) => (subscriber.credit ? subscriber : su
 /** The subscriptions that share a stream. A lane ends with its last subscription. */
 class Lane {
   readonly #http: Http;
+  readonly #tokens: Tokens;
   readonly #subscribers = new Set<Subscriber>();
   #main?: Stream;
   /** The stream that is being opened, or that is catching up. */
@@ -48,8 +51,9 @@ class Lane {
   #hasChanged?: boolean;
   #interrupt?: () => void;
 
-  constructor(http: Http) {
+  constructor(http: Http, tokens: Tokens) {
     this.#http = http;
+    this.#tokens = tokens;
     // Subscriptions that are made together start together.
     queueMicrotask(() => this.#run());
   }
@@ -70,20 +74,32 @@ class Lane {
     return this.#subscribers.size;
   }
 
+  /** Skips the subscriptions that have ended, or have moved to another connection. */
+  *#remaining(subscribers: Subscriber[]): Iterable<Subscriber> {
+    for (const subscriber of subscribers) if (this.#subscribers.has(subscriber)) yield subscriber;
+  }
+
+  #hasAny(subscribers: Subscriber[]): boolean {
+    return subscribers.some((subscriber) => this.#subscribers.has(subscriber));
+  }
+
   #onChange(): void {
     this.#hasChanged = true;
     this.#interrupt?.();
   }
 
   async #run(): Promise<void> {
-    const { tokens, timers } = this.#http;
+    const { timers } = this.#http;
+    const tokens = this.#tokens;
     let backoff = new Backoff(timers);
     while (this.#subscribers.size) {
       const subscribers = [...this.#subscribers];
       let token: Token | undefined;
       this.#hasChanged = false;
       try {
-        await this.#connect(subscribers, (token = await tokens.get()));
+        token = await tokens.get();
+        if (this.#hasChanged) continue;
+        await this.#connect(subscribers, token);
         backoff = new Backoff(timers);
       } catch (cause) {
         const error = asError(cause);
@@ -93,7 +109,7 @@ class Lane {
         // While a new subscription waits for its token, the old stream keeps the user present.
         if (!isDenial(error) || !this.#main || this.#main.failure) {
           this.#main?.close();
-          for (const subscriber of subscribers) subscriber.onDown(error);
+          for (const subscriber of this.#remaining(subscribers)) subscriber.onDown(error);
         }
         if (this.#subscribers.size) await backoff.wait(error);
       }
@@ -110,21 +126,21 @@ class Lane {
     this.#temporary = undefined;
 
     const behind = cohorts.filter(([first]) => first!.from !== from);
-    for (const subscriber of subscribers.filter((subscriber) => subscriber.from === from)) {
+    for (const subscriber of this.#remaining(subscribers.filter((subscriber) => subscriber.from === from))) {
       if (start) subscriber.advance(start);
       subscriber.onUp(main);
     }
     for (const cohort of behind) {
-      if (cohort.every(({ isEnded }) => isEnded)) continue;
+      if (!this.#hasAny(cohort)) continue;
       const [stream, first] = await this.#open(cohort, cohort[0]!.from, token);
-      for (const subscriber of cohort) {
+      for (const subscriber of this.#remaining(cohort)) {
         if (first && !isAfter(first, start!)) subscriber.advance(first);
         subscriber.onUp(stream);
       }
       const isComplete = await this.#deliver(stream, cohort, true, start);
       stream.close();
       if (!isComplete) return;
-      for (const subscriber of cohort) subscriber.advance(start!);
+      for (const subscriber of this.#remaining(cohort)) subscriber.advance(start!);
     }
     // Resuming in the middle of the last events would also deliver their topics' older ones.
     await this.#deliver(main, subscribers, from === "last_per_topic");
@@ -133,7 +149,7 @@ class Lane {
   /** Opens a stream. Returns its start cursor too, unless the request named that. */
   async #open(subscribers: Subscriber[], from: Start, token: Token, isMain?: boolean): Promise<[Stream, string?]> {
     const { source, filter, credit } = subscribers[0]!;
-    const stream = (this.#temporary = new Stream(this.#http, token));
+    const stream = (this.#temporary = new Stream(this.#http, this.#tokens, token));
     if (!this.#subscribers.size) stream.close();
     this.#requested = subscribers;
     await stream.open({
@@ -153,20 +169,20 @@ class Lane {
    */
   async #deliver(stream: Stream, subscribers: Subscriber[], isReplaying: boolean, end?: string): Promise<boolean> {
     for (;;) {
-      for (const subscriber of subscribers) {
+      for (const subscriber of this.#remaining(subscribers)) {
         const space = subscriber.space();
         if (space) await this.#unlessChanged(() => space);
         if (space && this.#hasChanged) return false;
       }
-      if (subscribers.every(({ isEnded }) => isEnded)) return !!end;
+      if (!this.#hasAny(subscribers)) return !!end;
       const message = await (isReplaying ? stream.next() : this.#unlessChanged(() => stream.next()));
       if (!message) return false;
       const { id, control } = message;
       if (end && id && isAfter(id, end)) {
-        if (control?.lost) for (const subscriber of subscribers) subscriber.onLoss(end);
+        if (control?.lost) for (const subscriber of this.#remaining(subscribers)) subscriber.onLoss(end);
         return true;
       }
-      for (const subscriber of subscribers) this.#dispatch(message, subscriber);
+      for (const subscriber of this.#remaining(subscribers)) this.#dispatch(message, subscriber);
       if (end && (control?.live || (id === end && !control))) return true;
       if (control?.live) isReplaying = false;
     }
@@ -181,7 +197,9 @@ class Lane {
         const body = JSON.stringify({ [`${op}s`]: [op === "ack" ? id : { ...details, id }] });
         return this.#http.call({ ...source }, { path: "acks", body });
       });
-    } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) subscriber.onEvent(event, id!);
+    } else if (event && matches(source.topic!, topic ?? event.framegatetopic)) {
+      subscriber.onEvent(event, id!, subscriber.isBehind);
+    } else if (control?.live) subscriber.isBehind = false;
     else if (control?.lost) subscriber.onLoss(id!);
     else if (control?.presence && control.topic === source.topic) subscriber.onPresence(control.presence, control);
     else if (id) subscriber.advance(id);
@@ -202,19 +220,19 @@ class Lane {
     const added = requested.filter(({ state }) => state !== "up");
     const isAboutAll = requested.length < 2 || (error.status === 401 && error.reason !== "missing");
     for (const suspects of isAboutAll ? [] : [added, requested]) {
-      for (const subscriber of suspects) {
+      for (const subscriber of this.#remaining(suspects)) {
         try {
           (await this.#open([subscriber], subscriber.from, token, subscriber.wantsPresence))[0].close();
         } catch (cause) {
           const error = asError(cause);
           if (error.retryable) return false;
-          subscriber.end(error);
+          if (this.#subscribers.has(subscriber)) subscriber.end(error);
         }
       }
-      if (suspects.some(({ isEnded }) => isEnded)) return true;
+      if (suspects.some((subscriber) => !this.#subscribers.has(subscriber))) return true;
     }
     // If each is accepted alone, together they are too many.
-    for (const subscriber of isAboutAll || !added.length ? requested : added) subscriber.end(error);
+    for (const subscriber of this.#remaining(isAboutAll || !added.length ? requested : added)) subscriber.end(error);
     return true;
   }
 }

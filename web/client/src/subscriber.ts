@@ -1,6 +1,7 @@
 // A subscription's position, its state and its bounded queue of events, independent of the transport.
 import { asError, closedError, FramegateError, fromProblem } from "./error.js";
 import type { Link } from "./link.js";
+import { checkOptions } from "./options.js";
 import { isCursor, isPattern, type Start, toStart } from "./positions.js";
 import type { Need } from "./tokens.js";
 import type {
@@ -31,6 +32,7 @@ export type Settings = SubscribeOptions & ConsumeOptions & Required<Pick<Subscri
 /** Carries subscriptions over one kind of connection. */
 export interface Transport {
   add(subscriber: Subscriber): void;
+  /** Stops calling the subscriber, which may continue on another transport. */
   remove(subscriber: Subscriber): void;
 }
 
@@ -43,11 +45,13 @@ export class Subscriber implements Subscription {
   readonly wantsPresence: boolean;
   /** The number of unsettled events of a queue or group. Topic subscriptions have none. */
   readonly credit: number | undefined;
-  /** The token serial when the subscription was made. */
-  readonly since: number;
+  /** The token serial when the subscription joined its group. */
+  since = 0;
   /** Where the next connection starts. It is ahead of `cursor` while events wait for the handler. */
   from: Start;
   state: "new" | "up" | "down" | "ended" = "new";
+  /** Whether past or missed events may still arrive. It outlasts the event streams that a change of rooms replaces. */
+  isBehind: boolean;
   /** Called when `close` has to wait for running handlers. */
   onClosing?: () => void;
 
@@ -64,19 +68,13 @@ export class Subscriber implements Subscription {
   #users = new Map<string, User>();
   #userCount = 0;
 
-  constructor(
-    source: Source,
-    handler: Handler,
-    settings: Settings,
-    since: number,
-    onState: (error?: FramegateError) => void,
-  ) {
+  constructor(source: Source, handler: Handler, settings: Settings, onState: (error?: FramegateError) => void) {
     this.source = source;
     this.filter = settings.filter ? JSON.stringify([settings.filter].flat()) : undefined;
     this.wantsPresence = !!settings.onPresence;
     this.credit = settings.concurrency;
-    this.since = since;
     this.from = toStart(settings.from ?? "latest");
+    this.isBehind = this.from !== "latest";
     if (isCursor(this.from)) this.cursor = this.from;
     this.#handler = handler;
     this.#settings = settings;
@@ -125,6 +123,7 @@ export class Subscriber implements Subscription {
   onDown(error: FramegateError): void {
     if (this.isEnded) return;
     this.state = "down";
+    this.isBehind = this.from !== "latest";
     // The server delivers these again.
     if (this.credit) this.#waiting = [];
     this.#onState(error);
@@ -143,9 +142,10 @@ export class Subscriber implements Subscription {
     if (!this.#running) this.cursor = cursor;
   }
 
-  onEvent(event: CloudEvent, cursor: string, onHandled?: () => void): void {
+  onEvent(event: CloudEvent, cursor: string, isReplayed: boolean, onHandled?: () => void): void {
+    const marked = { ...event, framegatecursor: cursor, framegatereplayed: isReplayed };
     this.#enqueueAt(cursor, async () => {
-      await this.#run(() => (this.#handler as (event: CloudEvent) => unknown)({ ...event, framegatecursor: cursor }));
+      await this.#run(() => (this.#handler as (event: CloudEvent) => unknown)(marked));
       onHandled?.();
     });
   }
@@ -172,7 +172,10 @@ export class Subscriber implements Subscription {
         outcome.catch(() => {});
         return outcome;
       };
-      const delivery: Delivery = { ack: () => finish("ack"), nack: (details) => finish("nack", details) };
+      const delivery: Delivery = {
+        ack: () => finish("ack"),
+        nack: (details) => finish("nack", checkOptions("nack", details)),
+      };
       const isHandled = await this.#run(() => this.#handler(event, delivery));
       clearInterval(extender);
       await (isHandled ? finish("ack") : finish("nack", { delay: this.#settings.retryDelay })).catch((cause) => {

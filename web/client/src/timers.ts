@@ -5,12 +5,15 @@ import type { ClientOptions } from "./types.js";
 /** The timers of one client. */
 export class Timers {
   readonly silenceMs: number;
+  /** The wait for a WebSocket to open, if SSE can replace it. Some proxies leave an upgrade unanswered. */
+  readonly openMs: number;
   readonly minMs: number;
   readonly maxMs: number;
   readonly #pending = new Set<() => void>();
 
   constructor({ silenceTimeout = 45_000, backoff: { min = 500, max = 15_000 } = {} }: ClientOptions) {
     this.silenceMs = checkRange("silenceTimeout", silenceTimeout, 1, 2e9);
+    this.openMs = Math.min(silenceTimeout, 10_000);
     this.minMs = checkRange("backoff.min", min, 1, 2e9);
     this.maxMs = checkRange("backoff.max", max, 1, 2e9);
   }

@@ -1,4 +1,4 @@
-// The token that all connections and requests of a client share.
+// The token that a group of subscriptions and requests share.
 import { FramegateError, isDenial } from "./error.js";
 import type { Timers } from "./timers.js";
 import type { ClientOptions } from "./types.js";
@@ -17,14 +17,22 @@ export interface Need {
   queue?: string;
 }
 
-/** The number of past needs that are remembered. A token has at most 128 scopes, and a name may take several. */
+/** The server's limit. It allows as many scopes as fit in this size. */
+export const TOKEN_BYTES_MAX = 16_384;
+/** By default, nginx and Apache refuse a header of more than 8 KiB. */
+const HEADER_BYTES_MAX = 8000;
+/** The number of past needs that are remembered. */
 const PAST_NEEDS_MAX = 32;
 /** The server fetches its key set at most once in 10 s, so it may not know the key of a new token until then. */
 const NEW_KEY_WAIT_MS = 15_000;
 
 export class Tokens {
-  /** The needs of the open subscriptions and the running requests. */
-  readonly needs = new Set<Need>();
+  readonly subscriptions = new Set<Need>();
+  readonly requests = new Set<Need>();
+  /** Whether the callback has returned a token that a proxy may refuse. Requests then get tokens of their own. */
+  isLarge = false;
+  /** Removes some of the `subscriptions`, after the token for `needs` has exceeded the server's limit. */
+  onTooLarge?: (needs: Need[], bytes: number) => void;
   readonly isRenewable: boolean;
   /** The serial of the newest token. A higher one was requested with knowledge of every present need. */
   serial = 0;
@@ -40,12 +48,18 @@ export class Tokens {
     this.#timers = timers;
   }
 
+  /** Returns an independent token from the same source. */
+  fork(): Tokens {
+    return new Tokens(this.#source, this.#timers);
+  }
+
   get(): Promise<Token> {
     return (this.#current ??= this.#request(++this.serial));
   }
 
   release(need: Need, wasGranted: boolean): void {
-    this.needs.delete(need);
+    this.subscriptions.delete(need);
+    this.requests.delete(need);
     if (wasGranted) this.#past.set(JSON.stringify(need), need);
     // Forgetting them together causes one reconnection instead of one for each further name.
     if (this.#past.size > PAST_NEEDS_MAX) this.#past.clear();
@@ -72,11 +86,31 @@ export class Tokens {
     return error;
   }
 
+  /** Gets a token, for fewer and fewer names until it is within the server's limit. */
   async #request(serial: number): Promise<Token> {
+    for (;;) {
+      const needs = [...this.subscriptions];
+      const extras = [...this.requests, ...this.#past.values()];
+      const value = await this.#call([...needs, ...extras]);
+      const token = { value, serial, receivedAtMs: Date.now() };
+      if (!this.isRenewable || !value) return token;
+      this.isLarge ||= value.length > HEADER_BYTES_MAX;
+      if (value.length <= TOKEN_BYTES_MAX) return token;
+
+      this.requests.clear();
+      this.#past.clear();
+      if (needs.length && !extras.length) this.onTooLarge?.(needs, value.length);
+      if (!this.subscriptions.size) {
+        this.discard(token);
+        return token;
+      }
+      if (serial !== this.serial) return this.get();
+    }
+  }
+
+  async #call(needs: Need[]): Promise<string | undefined> {
     const source = this.#source;
-    const names = (kind: keyof Need) => [
-      ...new Set([...this.needs, ...this.#past.values()].flatMap((need) => need[kind] ?? [])),
-    ];
+    const names = (kind: keyof Need) => [...new Set(needs.flatMap((need) => need[kind] ?? []))];
     let cancel!: () => void;
     try {
       const value = await Promise.race([
@@ -87,7 +121,7 @@ export class Tokens {
           typeof source === "function" ? source({ topics: names("topic"), queues: names("queue") }) : source)(),
       ]);
       // HTTP would drop the final newline of a file or a response, but a WebSocket would keep it.
-      return { value: value?.trim() || undefined, serial, receivedAtMs: Date.now() };
+      return value?.trim() || undefined;
     } catch (cause) {
       this.#current = undefined;
       // The backend may be refusing a name that the user has lost.

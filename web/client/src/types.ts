@@ -8,7 +8,7 @@ export interface ClientOptions {
   token?: string | TokenCallback;
   /** Sends the browser's cookies with HTTP requests. */
   cookies?: boolean;
-  /** The transport of subscriptions. Defaults to `websocket` if there is a constructor for it. */
+  /** The transport of subscriptions. By default, the client uses SSE only if WebSockets are missing or blocked. */
   transport?: "websocket" | "sse";
   /** Replaces the global `WebSocket`, which Node.js 20 lacks. */
   WebSocket?: new (url: string) => unknown;
@@ -51,6 +51,8 @@ export interface CloudEvent<T = unknown> {
   framegateuser?: string;
   /** The `from` that continues after this event. Events of queues and groups have none. */
   framegatecursor?: string;
+  /** Whether a topic subscription was catching up, from its `from` or after a reconnection, when it got this event. */
+  framegatereplayed?: boolean;
   /** The delivery attempt of a queue or group, starting at 1. */
   framegateattempt?: number;
   [extension: string]: unknown;
@@ -80,7 +82,7 @@ export interface SubscribeOptions {
 }
 
 export type ConsumeSource =
-  | { queue: string }
+  | { queue: string; accept?: string }
   | {
       topic: string;
       group: string;
@@ -89,6 +91,8 @@ export type ConsumeSource =
       member?: string;
       distribution?: "balanced" | "sticky" | "filtered";
       filter?: Filter | Filter[];
+      /** `json` converts the data of other protocols to JSON. */
+      accept?: string;
     };
 
 export interface ConsumeOptions {
@@ -140,6 +144,8 @@ export interface HistoryOptions {
   until?: string | Date;
   limit?: number;
   reverse?: boolean;
+  /** `json` converts the data of other protocols to JSON. */
+  accept?: string;
 }
 
 export interface HistoryPage<T = unknown> {

@@ -1,18 +1,20 @@
 // Subscriptions over one WebSocket, which is open while there are any.
-import { asError, fromProblem, isDenial } from "./error.js";
+import { asError, fromProblem, isDenial, networkError } from "./error.js";
 import type { Http } from "./http.js";
 import { isPattern } from "./positions.js";
 import { type Message, Socket, type SocketConstructor } from "./socket.js";
 import { type Subscriber, type Transport, WAITING_MAX } from "./subscriber.js";
 import { Backoff } from "./timers.js";
-import type { Token } from "./tokens.js";
+import type { Token, Tokens } from "./tokens.js";
 
 /** The number of handled topic events after which their credit is returned. */
 const ACK_EVERY = WAITING_MAX / 4;
 
 export class WebSocketTransport implements Transport {
   readonly #http: Http;
+  readonly #tokens: Tokens;
   readonly #Constructor: SocketConstructor;
+  readonly #onBlocked?: () => void;
   /** The subscriptions, and their names on the wire. */
   readonly #names = new Map<Subscriber, string>();
   #lastName = 0;
@@ -20,8 +22,11 @@ export class WebSocketTransport implements Transport {
   #socket?: Socket;
   #isWelcomed?: boolean;
 
-  constructor(http: Http, Constructor: SocketConstructor) {
+  /** `onBlocked` is called if the server answers HTTP requests, but no WebSocket opens. */
+  constructor(http: Http, tokens: Tokens, Constructor: SocketConstructor, onBlocked?: () => void) {
     this.#http = http;
+    this.#tokens = tokens;
+    this.#onBlocked = onBlocked;
     this.#Constructor = Constructor;
   }
 
@@ -43,16 +48,15 @@ export class WebSocketTransport implements Transport {
   }
 
   async #run(): Promise<void> {
-    const { tokens, timers } = this.#http;
-    const backoff = new Backoff(timers);
+    const tokens = this.#tokens;
+    const backoff = new Backoff(this.#http.timers);
     while (this.#names.size) {
       const since = Math.max(...[...this.#names.keys()].map(({ since }) => since));
       let token: Token | undefined;
       try {
         token = await tokens.get();
         if (!this.#names.size) break;
-        const socket = (this.#socket = new Socket(this.#http, token, this.#Constructor));
-        await socket.welcomed;
+        const socket = await this.#connect(token);
         this.#isWelcomed = true;
         for (const subscriber of [...this.#names.keys()]) void this.#attach(socket, subscriber);
         throw await socket.closed;
@@ -61,6 +65,7 @@ export class WebSocketTransport implements Transport {
         this.#isWelcomed = false;
         if (token) tokens.review(error, token, since);
         for (const subscriber of [...this.#names.keys()]) {
+          if (!this.#names.has(subscriber)) continue;
           if (error.retryable) subscriber.onDown(error);
           else subscriber.end(error);
         }
@@ -70,14 +75,37 @@ export class WebSocketTransport implements Transport {
     this.#isRunning = false;
   }
 
+  /**
+   * Opens a socket and logs in. A browser does not say why an upgrade failed, so WebSockets count as blocked if one
+   * fails both before and after the server has answered an HTTP request.
+   */
+  async #connect(token: Token, isReachable = false): Promise<Socket> {
+    const { timers } = this.#http;
+    const socket = (this.#socket = new Socket(this.#http, this.#tokens, token, this.#Constructor));
+    const giveUp = () => socket.hasOpened || socket.close(networkError("the WebSocket did not open"));
+    const cancel = this.#onBlocked && timers.after(timers.openMs, giveUp);
+    try {
+      await socket.welcomed;
+      return socket;
+    } catch (error) {
+      if (socket.hasOpened || !this.#onBlocked || !this.#names.size) throw error;
+      if (isReachable) this.#onBlocked();
+      else if ((await this.#http.isReachable(token)) && this.#names.size) return this.#connect(token, true);
+      throw error;
+    } finally {
+      cancel?.();
+    }
+  }
+
   /** Subscribes on a socket, and repeats that after a refusal that is temporary or that a new token may end. */
   async #attach(socket: Socket, subscriber: Subscriber): Promise<void> {
-    const { tokens, timers } = this.#http;
+    const tokens = this.#tokens;
     const sub = this.#names.get(subscriber)!;
-    const backoff = new Backoff(timers);
+    const backoff = new Backoff(this.#http.timers);
     const { source, filter, credit, wantsPresence } = subscriber;
-    const isWanted = () => !socket.failure && !subscriber.isEnded;
-    for (let needsToken = isPattern(source.topic); isWanted();) {
+    const isWanted = () => !socket.failure && this.#names.has(subscriber);
+    // The token was discarded if this subscription replaces the last one.
+    for (let needsToken = isPattern(source.topic) || this.#names.size === 1; isWanted();) {
       let token = socket.token;
       try {
         if (needsToken) await socket.adopt();
@@ -95,10 +123,12 @@ export class WebSocketTransport implements Transport {
           from: /^\d+-/.test(`${from}`) ? { time: from } : from === "latest" ? undefined : from,
           filters: filter && JSON.parse(filter),
           presence: wantsPresence || undefined,
+          markReplayed: !credit || undefined,
           ack: credit ? "explicit" : "cumulative",
           credit: credit ?? WAITING_MAX,
         };
         return await socket.call(operation, ({ cursor, lost }) => {
+          if (!isWanted()) return;
           if (lost) subscriber.onLoss(cursor);
           else if (!credit) subscriber.advance(cursor);
           subscriber.onUp(socket);
@@ -123,7 +153,8 @@ export class WebSocketTransport implements Transport {
         event.framegateattempt = message.attempt;
         subscriber.onDelivery(event, (op, details) => socket.call({ ...details, op, sub, ackIds: [ackId] }));
       } else if (op === "event") {
-        subscriber.onEvent(event, cursor, () => ++handled % ACK_EVERY || socket.send({ op: "ack", sub, upTo: cursor }));
+        const onHandled = () => ++handled % ACK_EVERY || socket.send({ op: "ack", sub, upTo: cursor });
+        subscriber.onEvent(event, cursor, !!message.replayed, onHandled);
       } else if (op === "presence") subscriber.onPresence(message.change, message);
       else if (code === "position") subscriber.advance(cursor);
       else if (code === "lost") subscriber.onLoss(message.resumedFrom);

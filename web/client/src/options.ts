@@ -1,0 +1,24 @@
+// The names of the options. An unknown one is refused, because ignoring a misspelt `filter` or `from` would silently
+// deliver the wrong events.
+import { invalid } from "./error.js";
+
+const NAMES = {
+  client: ["url", "token", "cookies", "transport", "WebSocket", "vhost", "silenceTimeout", "backoff", "onState", "onError"],
+  backoff: ["min", "max"],
+  subscribe: ["from", "filter", "onLoss", "onPresence", "onError"],
+  source: ["queue", "topic", "group", "from", "member", "distribution", "filter", "accept"],
+  consume: ["concurrency", "retryDelay", "onError"],
+  nack: ["delay", "requeue"],
+  publish: ["id", "attributes", "timeout"],
+  history: ["from", "since", "before", "until", "limit", "reverse", "accept"],
+  presence: ["limit", "after"],
+};
+
+/** Returns `options`, or throws if it sets an unknown one. */
+export function checkOptions<T extends object | undefined>(kind: keyof typeof NAMES, options: T): T {
+  const names = NAMES[kind];
+  for (const [name, value] of Object.entries(options ?? {})) {
+    if (value !== undefined && !names.includes(name)) throw invalid("option", name, `one of ${names.join(", ")}`);
+  }
+  return options;
+}
