@@ -121,7 +121,20 @@ impl Caller {
         .await
     }
 
-    fn directory(&self) -> Result<Arc<Directory>, Error> {
+    /// Replaces a token's secret, and its expiry if one is given. The token keeps everything that it owns.
+    /// Returns its entry and the new secret.
+    pub async fn rotate_token(
+        &self,
+        name: &str,
+        expires_at_ms: Option<u64>,
+    ) -> Result<(TokenEntry, String), Error> {
+        let (change, secret) = Change::rotate_token(name, expires_at_ms);
+        self.change_identity(vec![change]).await?;
+        let entry = self.directory()?.token(name).map(TokenEntry::from);
+        Ok((entry.ok_or_else(|| unknown("token", name))?, secret))
+    }
+
+    pub(crate) fn directory(&self) -> Result<Arc<Directory>, Error> {
         self.require(Role::Administrator)?;
         Ok(self.identity()?.directory())
     }
@@ -151,6 +164,7 @@ fn describe(change: &Change) -> (&'static str, Option<String>, String) {
         Change::SetMaxChannels { user, .. } => ("set channel limit", None, user),
         Change::SetVhostMaxConnections { vhost, .. } => ("set connection limit", Some(vhost), vhost),
         Change::DeleteToken { name } => ("delete token", None, name),
+        Change::SetTokenSecret { name, .. } => ("rotate token", None, name),
         Change::PutVhost { name, .. } => ("set vhost", None, name),
         Change::DeleteVhost { name } => ("delete vhost", None, name),
         Change::SetClusterName { name } => ("set cluster name", None, name),

@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::routing::{delete, get, put};
+use axum::routing::{delete, get, post, put};
 use framegate_adaptor_api::now_ms;
 use framegate_management::identity::{
     self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
@@ -29,6 +29,7 @@ pub(super) fn routes() -> Router {
         )
         .route("/tokens", get(tokens).post(create_token))
         .route("/tokens/{name}", delete(remove_token))
+        .route("/tokens/{name}/rotate", post(rotate_token))
         .route("/vhosts", get(vhosts))
         .route("/vhosts/{name}", get(show_vhost).put(store_vhost).delete(remove_vhost))
 }
@@ -232,7 +233,7 @@ pub(super) struct TokenBody {
     expires_in_ms: Option<std::num::NonZeroU64>,
 }
 
-/// A new token, with the secret that only this response shows.
+/// A token, with the new secret that only this response shows.
 #[derive(Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(super) struct TokenWithSecret {
@@ -255,6 +256,23 @@ async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
     }
     let (entry, token) = admin.caller.create_token(token).await?;
     Ok(Json::created(TokenWithSecret { entry, token }))
+}
+
+/// The options for replacing a token's secret.
+#[derive(Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct TokenRotation {
+    /// The token's new lifetime. By default, it keeps its expiry.
+    expires_in_ms: Option<std::num::NonZeroU64>,
+}
+
+async fn rotate_token(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
+    let TokenRotation { expires_in_ms } =
+        if bytes.is_empty() { TokenRotation::default() } else { body(&bytes)? };
+    let expires_at_ms = expires_in_ms.map(|lifetime| now_ms().saturating_add(lifetime.get()));
+    let (entry, token) = admin.caller.rotate_token(&name, expires_at_ms).await?;
+    Ok(Json::ok(TokenWithSecret { entry, token }))
 }
 
 async fn remove_token(admin: Admin, Path(name): Path<String>) -> ApiResult {

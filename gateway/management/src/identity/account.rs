@@ -16,7 +16,7 @@ pub(super) const CONFIGURED_USER: u64 = 1;
 pub(super) const CONFIGURED_TOKEN: u64 = Principal::TOKEN_ACCOUNT;
 
 /// Returns a digest that changes with the user's password hash, including its salt.
-pub(super) fn password_id(user: &User) -> String {
+fn password_id(user: &User) -> String {
     digest(&user.password.as_ref().map(|hash| hash.encode()).unwrap_or_default())
 }
 

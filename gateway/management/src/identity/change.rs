@@ -104,6 +104,16 @@ pub enum Change {
         /// The name.
         name: String,
     },
+    /// Replaces a token's secret. Use [`Caller::rotate_token`](crate::Caller::rotate_token).
+    #[non_exhaustive]
+    SetTokenSecret {
+        /// The token's name.
+        name: String,
+        /// The digest of the new secret.
+        digest: String,
+        /// The new expiry, in ms since the Unix epoch. `None` keeps the current one.
+        expires_at_ms: Option<u64>,
+    },
 }
 
 /// The password in [`Change::PutUser`].

@@ -2,7 +2,7 @@
 //!
 //! An account id is the time of its creation, with [`Principal::TOKEN_ACCOUNT`] for a token. The sessions and other
 //! data of a missing account pass to the one that is added in its place. Those of a deleted account never do: shard 0
-//! records the deletion, and each shard copies that record and marks its sessions, in case shard 0 loses it.
+//! records the deletion, and each shard copies that record in case shard 0 loses it, and ends the sessions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use super::account::{CONFIGURED_TOKEN, CONFIGURED_USER};
 use super::change::IdentityError;
 use super::directory::Directory;
 use super::limits::ACCOUNT_DELETIONS_MAX;
-use super::model::User;
+use super::login::ANONYMOUS;
 use super::records::{AccountDeletion, Records, Settings, TokenRecord, parse, put, system_vhost};
+use super::{GUEST, JWT_USER_PREFIX};
 
 /// Holds a shard's copy of the deletions. The name ends with the format's version.
 const NAMESPACE: &str = "identity.deletions.1";
@@ -74,23 +75,11 @@ impl Settings {
 
     /// Returns the time of the last deletion of this name before the creation of `account`, or zero.
     pub(super) fn predecessor_deleted_ms(&self, name: &str, account: u64) -> u64 {
-        let created_ms = created_at_ms(account);
-        let mut last_ms = 0;
-        for deletion in self.deleted_accounts.iter().filter(|deletion| deletion.name == name) {
-            let is_own_kind = is_same_kind(deletion.account, account);
-            // Only the id of a stored token is always its real creation time. Its replacement by release 0.1.1 is
-            // recorded later than that.
-            if is_own_kind && account > CONFIGURED_TOKEN {
-                last_ms = last_ms.max(deletion.time_ms.min(created_ms));
-            } else if is_own_kind || deletion.time_ms <= created_ms {
-                last_ms = last_ms.max(deletion.time_ms);
-            }
-        }
-        last_ms
-    }
-
-    pub(super) fn has_deleted_user(&self, name: &str) -> bool {
-        self.deleted_accounts.iter().any(|deletion| deletion.name == name && covers(deletion.account, 0))
+        let deletions = self.deleted_accounts.iter().filter(|deletion| {
+            deletion.name == name
+                && (is_same_kind(deletion.account, account) || deletion.time_ms <= created_at_ms(account))
+        });
+        deletions.map(|deletion| deletion.time_ms).max().unwrap_or(0)
     }
 
     /// Returns whether an account was deleted, or is old enough for its deletion to have left the list.
@@ -111,7 +100,7 @@ impl Settings {
 }
 
 impl Directory {
-    fn has_account(&self, name: &str, account: u64) -> bool {
+    pub(super) fn has_account(&self, name: &str, account: u64) -> bool {
         self.user(name).is_some_and(|user| user.created_at_ms == account)
             || self.tokens_named(name).iter().any(|token| token.id() == account)
     }
@@ -133,24 +122,37 @@ impl Directory {
             || (!CONFIGURED.contains(&account) && !self.records.settings.may_have_deleted(name, account))
     }
 
+    /// Returns whether a session of this account has no owner who could log in to resume it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_ownerless(&self, name: &str, account: u64) -> bool {
+        // The directory does not know the users of JWTs, or those of an embedding program.
+        if name.starts_with(JWT_USER_PREFIX) || self.configured.has_own_authenticator {
+            return false;
+        }
+        if account == 0 && [ANONYMOUS, GUEST].contains(&name) {
+            return !self.has_account(name, account);
+        }
+        !self.reserves_account(name, account)
+            || self.tokens_named(name).iter().any(|token| token.id() == account && token.is_expired(now_ms()))
+    }
+
     /// Returns whether the account `current` replaces the missing `account`. An older one that a backup has
     /// brought back does not. A stored one never replaces a configured one, whose removal nothing records.
     pub(super) fn replaces_account(&self, name: &str, current: u64, account: u64) -> bool {
         if let Some(stored) = overridden_user(account) {
             return current == CONFIGURED_USER || current == stored;
         }
-        let may_be_namesake = |user: &User| user.created_at_ms == current && user.may_be_namesake;
         is_same_kind(current, account)
             && (current > account || CONFIGURED.contains(&current))
             && !CONFIGURED.contains(&account)
-            && !self.user(name).is_some_and(may_be_namesake)
             && !self.has_account(name, account)
             && !self.records.settings.may_have_deleted(name, account)
     }
 }
 
-/// Adds to a shard's copy of the deletions, and passes all of them to its broker. `kept` has the configured namesakes of
-/// the deleted accounts.
+/// Adds to a shard's copy of the deletions, and passes all of them to its broker. `kept` has the configured accounts
+/// that have the name of a deleted one.
 pub(super) async fn copy_deletions(
     broker: &Broker,
     deleted: &HashMap<Arc<str>, Vec<u64>>,
@@ -180,7 +182,7 @@ pub(super) async fn copy_deletions(
     Ok(())
 }
 
-/// Has a shard record the accounts that were deleted since the entries `applied`, and mark their sessions.
+/// Has a shard record the accounts that were deleted since the entries `applied`, and end their sessions.
 pub(super) async fn apply_deletions(
     broker: &Broker,
     applied: &Records,
@@ -195,14 +197,10 @@ pub(super) async fn apply_deletions(
             add(&deletion.name, deletion.account);
         }
     }
-    // Release 0.1.1 records no deletions, and one batch may have more than the list holds. A running node never
-    // sees shard 0 go back, so an account that disappears was deleted. A change to or from zero is no evidence,
-    // because 0.1.1 drops the id of every user that it changes.
-    let is_replaced = |old: u64, new: u64| old != new && old != 0 && new != 0;
+    // One batch may have more deletions than the list holds. A running node never sees shard 0 go back, so an
+    // account that disappears was deleted.
     for (name, old, new) in current.users.changes_since(&applied.users) {
-        if let Some(old) =
-            old.filter(|old| new.is_none_or(|new| is_replaced(old.created_at_ms, new.created_at_ms)))
-        {
+        if let Some(old) = old.filter(|old| new.is_none_or(|new| new.created_at_ms != old.created_at_ms)) {
             add(name, old.created_at_ms);
         }
     }
@@ -214,7 +212,7 @@ pub(super) async fn apply_deletions(
     if deleted.is_empty() {
         return Ok(());
     }
-    // A deletion covers the id of a configured namesake too, which keeps its sessions.
+    // A deletion covers the id of a configured account with the same name too, which keeps its sessions.
     let mut kept = Vec::new();
     for name in deleted.keys() {
         let configured = CONFIGURED.into_iter();
@@ -224,9 +222,10 @@ pub(super) async fn apply_deletions(
     }
     copy_deletions(broker, &deleted, &kept).await?;
     let is_deleted = move |name: &str, account: u64| {
-        let account = if overridden_user(account).is_some() { CONFIGURED_USER } else { account };
-        deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, account)))
-            && !kept.iter().any(|(known, id)| **known == *name && *id == account)
+        let (stored, configured) =
+            overridden_user(account).map_or((account, account), |stored| (stored, CONFIGURED_USER));
+        deleted.get(name).is_some_and(|ids| ids.iter().any(|id| covers(*id, stored)))
+            && !kept.iter().any(|(known, id)| **known == *name && *id == configured)
     };
     Ok(broker.disown_sessions(Box::new(is_deleted)).await?)
 }

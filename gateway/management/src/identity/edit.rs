@@ -130,9 +130,11 @@ impl Editor<'_> {
                     self.records.settings.record_deletion(name, token.account(), self.now_ms);
                     Ok(Outcome::Deleted)
                 }
-                None if self.has_configured_token(name) => Err(read_only("token", name)),
-                None => Err(IdentityError::not_found("token", name)),
+                None => Err(self.missing_token(name)),
             },
+            Change::SetTokenSecret { name, digest, expires_at_ms } => {
+                self.set_token_secret(name, digest, *expires_at_ms)
+            }
             Change::PutVhost { name, description, tags, default_queue_type } => {
                 self.put_vhost(name, description.as_deref(), tags.as_deref(), default_queue_type.as_deref())
             }
@@ -237,6 +239,25 @@ impl Editor<'_> {
             .tokens
             .insert(name.as_str().into(), Arc::new(TokenRecord { token, digest: digest.to_owned() }));
         Ok(())
+    }
+
+    fn set_token_secret(&mut self, name: &str, digest: &str, expires_at_ms: Option<u64>) -> Result<Outcome> {
+        let mut token = self.records.tokens.get(name).ok_or_else(|| self.missing_token(name))?.token.clone();
+        token.expires_at_ms = expires_at_ms.or(token.expires_at_ms);
+        if token.expires_at_ms.is_some_and(|at| at <= self.now_ms) {
+            return Err(IdentityError::Conflict(format!("token {name:?} has expired; give it a new expiry")));
+        }
+        self.records.tokens.insert(name.into(), Arc::new(TokenRecord { token, digest: digest.to_owned() }));
+        Ok(Outcome::Updated)
+    }
+
+    /// Returns the error for changing a token that is not stored.
+    fn missing_token(&self, name: &str) -> IdentityError {
+        if self.has_configured_token(name) {
+            read_only("token", name)
+        } else {
+            IdentityError::not_found("token", name)
+        }
     }
 
     fn has_configured_token(&self, name: &str) -> bool {

@@ -15,7 +15,7 @@ use super::limits::PASSWORD_BYTES_MAX;
 use super::password::with_digest;
 use super::service::Identity;
 
-const ANONYMOUS: &str = "anonymous";
+pub(super) const ANONYMOUS: &str = "anonymous";
 /// The base64 characters of a fingerprint: enough to notice a change, but too few to identify a secret.
 const FINGERPRINT_CHARS: usize = 5;
 
@@ -74,6 +74,9 @@ impl LoginValidator for Validator {
             },
             Basis::Token { digest } => match directory.token_with_digest(digest) {
                 Some(account) if account.principal().name() == principal.name() => account.principal(),
+                _ if directory.has_account(principal.name(), principal.account()) => {
+                    return Some(Revocation::CredentialsChanged);
+                }
                 _ => return Some(Revocation::Deleted),
             },
         };

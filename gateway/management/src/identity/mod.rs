@@ -10,7 +10,6 @@ mod change;
 mod configured;
 mod deletions;
 mod directory;
-mod downgrade;
 mod edit;
 mod hasher;
 mod limits;

@@ -52,9 +52,6 @@ pub struct User {
     /// written by release 0.1.1. All configured users have one fixed value.
     #[serde(default)]
     pub(super) created_at_ms: u64,
-    /// Whether release 0.1.1 may have put the user in the place of another, whose data it must not get.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) may_be_namesake: bool,
 }
 
 impl User {

@@ -38,10 +38,9 @@ pub(super) struct Settings {
     /// Set with the first user or token and never cleared, so that deleting them opens nothing.
     pub(super) requires_login: bool,
     pub(super) cluster_name: Option<String>,
-    /// The last deletion of each vhost name, oldest first. `None` if the last writer was release 0.1.1, which
-    /// ignores and drops this field.
+    /// The last deletion of each vhost name, oldest first. `None` in the data of release 0.1.1.
     pub(super) deleted_vhosts: Option<Vec<VhostDeletion>>,
-    /// The last deletion of each user and token name, oldest first. Release 0.1.1 ignores and drops it.
+    /// The last deletion of each user and token name, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) deleted_accounts: Vec<AccountDeletion>,
 }

@@ -9,18 +9,18 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::{ServerState, now_ms, task};
 use framegate_broker::lock::LockExt as _;
-use framegate_broker::{Broker, BrokerError, KvEntry, KvReplica, Name, Principal, WriteBatch};
+use framegate_broker::{Broker, BrokerError, KvEntry, KvReplica, Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::change::{Batch, Change, Committed, IdentityError, NewToken, Outcome, Password};
 use super::configured::Configured;
 use super::directory::Directory;
+use super::edit;
 use super::hasher::Hasher;
 use super::password::{digest, random_bytes};
 use super::records::{NAMESPACE, Records, system_vhost};
 use super::vhosts::ServedVhosts;
-use super::{downgrade, edit};
 
 /// Lets secret scanners recognize a generated token.
 const TOKEN_PREFIX: &str = "fgt_";
@@ -61,7 +61,7 @@ pub struct Identity {
     /// The vhosts of the attached broker, if there is no cluster. Taken out during an update.
     served: Mutex<Option<ServedVhosts>>,
     /// Held from the validation of a batch until it is durable.
-    write_turn: Arc<tokio::sync::Mutex<()>>,
+    write_turn: tokio::sync::Mutex<()>,
     cluster: OnceLock<Box<dyn Cluster>>,
     /// The unlisted vhosts whose data is on another shard than their placement names, with that shard.
     misplaced: Mutex<HashMap<String, u16>>,
@@ -82,7 +82,7 @@ impl Identity {
             changed: watch::Sender::new(()),
             store: Mutex::default(),
             served: Mutex::default(),
-            write_turn: Arc::default(),
+            write_turn: tokio::sync::Mutex::default(),
             cluster: OnceLock::new(),
             misplaced: Mutex::default(),
         })
@@ -151,17 +151,6 @@ impl Identity {
         changes: Vec<Change>,
     ) -> Result<Vec<Outcome>, IdentityError> {
         let mut batch = Batch { actor: actor.name().to_string(), changes, token: None };
-        // Resolved here, because the owner of shard 0 may run a release that lacks the variant.
-        let directory = self.directory();
-        for change in &mut batch.changes {
-            if let Change::PutUser { name, password: password @ Password::KeepArgon2, .. } = change {
-                let is_argon2 = directory
-                    .user(name)
-                    .and_then(|user| user.password.as_ref())
-                    .is_some_and(|hash| hash.is_slow());
-                *password = if is_argon2 { Password::Keep } else { Password::None };
-            }
-        }
         let has_plain =
             |change: &Change| matches!(change, Change::PutUser { password: Password::Plain(_), .. });
         if batch.changes.iter().any(has_plain) {
@@ -190,8 +179,7 @@ impl Identity {
     /// # Errors
     /// As for [`apply`](Self::apply).
     pub async fn create_token(&self, actor: &Principal, token: NewToken) -> Result<String, IdentityError> {
-        // These characters are also valid in URLs and in WebSocket subprotocols.
-        let secret = format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random_bytes::<32>()));
+        let secret = generate_secret();
         let token = Some((token, digest(&secret)));
         self.submit(Batch { actor: actor.name().to_string(), changes: Vec::new(), token }).await?;
         Ok(secret)
@@ -253,8 +241,7 @@ impl Identity {
             let (_, records, outcomes) = dry_run(Arc::clone(&before), batch).await?;
             let revision = records.settings.revision;
             if revision != before.revision() {
-                let copies = downgrade::copy_changes(&broker, &before.records, &records)?;
-                save(&broker, &before.records, &records, copies).await?;
+                save(&broker, &before.records, &records).await?;
                 this.advance(records);
                 if before.allows_anonymous() && !this.directory().allows_anonymous() {
                     tracing::info!("the first user or token was created; clients must log in from now on");
@@ -270,26 +257,13 @@ impl Identity {
     /// # Errors
     /// `Unavailable` if the broker has stopped, and `Invalid` if an entry cannot be decoded.
     pub async fn attach(&self, broker: &Broker) -> Result<(), IdentityError> {
-        let turn = Arc::clone(&self.write_turn).lock_owned().await;
+        let turn = self.write_turn.lock().await;
         let mut entries = Vec::new();
         broker.kv_store(&system_vhost(), NAMESPACE).for_each("", |entry| entries.push(entry)).await?;
-        let stored = Records::decode(entries)?;
-        let (records, copies) = downgrade::recover(broker, &stored, now_ms()).await?;
-        self.advance(records.clone());
+        self.advance(Records::decode(entries)?);
         *self.served() = None;
         *self.store() = Some(broker.clone());
-        if copies.is_empty() && records == stored {
-            drop(turn);
-        } else {
-            // A separate task, because a full disk must not keep the server from starting.
-            let broker = broker.clone();
-            task::spawn(async move {
-                if let Err(error) = save(&broker, &stored, &records, copies).await {
-                    tracing::warn!(%error, "cannot store the ids of users and tokens before the next start");
-                }
-                drop(turn);
-            });
-        }
+        drop(turn);
         if self.cluster.get().is_none() { self.serve_vhosts_alone().await } else { Ok(()) }
     }
 
@@ -328,10 +302,9 @@ impl Identity {
         self.publish(Directory::new(Arc::new(configured)).with_records(&current.records, &current));
     }
 
-    fn advance(&self, mut records: Records) {
+    fn advance(&self, records: Records) {
         let _order = self.store();
         let current = self.directory();
-        downgrade::keep_ids(&mut records, &current.records);
         if records.settings.revision >= current.revision() && records != current.records {
             self.publish(current.with_records(&records, &current));
         }
@@ -357,17 +330,31 @@ impl Identity {
     }
 }
 
-/// Stores the changes since `previous`, in one block with those of their `copies`.
-async fn save(
-    broker: &Broker,
-    previous: &Records,
-    records: &Records,
-    copies: WriteBatch,
-) -> Result<(), IdentityError> {
+fn generate_secret() -> String {
+    // These characters are also valid in URLs and in WebSocket subprotocols.
+    format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random_bytes::<32>()))
+}
+
+impl Change {
+    /// Returns a change that gives a token a new secret, and that secret.
+    pub(crate) fn rotate_token(name: &str, expires_at_ms: Option<u64>) -> (Self, String) {
+        let secret = generate_secret();
+        (Self::SetTokenSecret { name: name.to_owned(), digest: digest(&secret), expires_at_ms }, secret)
+    }
+}
+
+/// Stores the changes since `previous`.
+async fn save(broker: &Broker, previous: &Records, records: &Records) -> Result<(), IdentityError> {
     let store = broker.kv_store(&system_vhost(), NAMESPACE);
     let mut writes = store.batch();
-    if records.settings != previous.settings {
-        records.encode_changes(previous, &mut writes)?;
+    records.encode_changes(previous, &mut writes)?;
+    // Release 0.1.2 keeps a copy of each user. After going back, an outdated copy would make it treat a user
+    // without an id as a new one.
+    let mut copies = broker.kv_store(&system_vhost(), "identity.accounts.1").batch();
+    for (name, old, _) in records.users.changes_since(&previous.users) {
+        if old.is_some_and(|user| user.created_at_ms == 0) {
+            copies.delete(&format!("user/{name}"));
+        }
     }
     writes.append_writes(copies);
     store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;

@@ -33,7 +33,15 @@ impl Creation {
         Some(Self { time_ms: record.created_at_ms, revision: record.created_in? })
     }
 
-    /// Returns the revision, followed by the time if there is one. Release 0.1.1 ignores the longer form.
+    fn is_deleted(self, name: &str, directory: &Directory) -> bool {
+        directory.records.settings.deleted_vhosts.iter().flatten().any(|deletion| {
+            deletion.name == name
+                && deletion.time_ms > self.time_ms
+                && (self.time_ms > 0 || deletion.revision > self.revision)
+        })
+    }
+
+    /// Returns the revision, followed by the time if there is one.
     fn encode(self) -> Vec<u8> {
         let time = (self.time_ms > 0).then_some(self.time_ms);
         [self.revision].into_iter().chain(time).flat_map(u64::to_be_bytes).collect()
@@ -52,8 +60,7 @@ pub struct ServedVhosts {
     routes: Option<Arc<Routes>>,
     store: KvStore,
     recorded: BTreeMap<Name, Creation>,
-    /// The revision that created each served vhost, according to the directory.
-    served: BTreeMap<Name, u64>,
+    served: BTreeSet<Name>,
     /// The entries of the last update, if it succeeded.
     applied: Option<Table<VhostRecord>>,
     /// The newest entries whose deleted users and tokens the shard knows of.
@@ -85,7 +92,7 @@ impl ServedVhosts {
             routes,
             store,
             recorded,
-            served: BTreeMap::new(),
+            served: BTreeSet::new(),
             applied: None,
             accounts: Records::default(),
         })
@@ -134,7 +141,7 @@ impl ServedVhosts {
         names.extend(deletions.filter_map(|deletion| Name::new(&deletion.name).ok()));
         for name in &names {
             let Some(recorded) = self.recorded.get(name) else { continue };
-            let is_deleted = self.is_deleted(name, *recorded, directory);
+            let is_deleted = recorded.is_deleted(name, directory);
             if !is_deleted && is_placed_here(name) {
                 continue;
             }
@@ -156,17 +163,17 @@ impl ServedVhosts {
             if recorded != Some(newest) {
                 writes.put(&name, &newest.encode());
             }
-            present.push((name, newest, created.revision));
+            present.push((name, newest));
         }
         if !writes.is_empty() {
             self.store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
         }
-        for (name, newest, revision) in present {
+        for (name, newest) in present {
             self.recorded.insert(name.clone(), newest);
-            if !self.served.contains_key(&name) {
+            if !self.served.contains(&name) {
                 self.add(&name).await?;
             }
-            self.served.insert(name, revision);
+            self.served.insert(name);
         }
         self.applied = Some(current.clone());
         Ok(())
@@ -178,22 +185,6 @@ impl ServedVhosts {
         self.applied.as_ref().is_some_and(|applied| {
             let mut changes = directory.records.vhosts.changes_since(applied);
             changes.any(|(name, ..)| directory.vhost(name).is_none())
-        })
-    }
-
-    fn is_deleted(&self, name: &Name, recorded: Creation, directory: &Directory) -> bool {
-        let Some(deletions) = &directory.records.settings.deleted_vhosts else {
-            // Release 0.1.1 records no deletions. While it owns shard 0, a vhost counts as deleted if this
-            // process has seen it disappear.
-            let created_in = Creation::of(name, directory).map(|created| created.revision);
-            return self.served.get(name).is_some_and(|served| {
-                *served == recorded.revision && *served < directory.revision() && created_in != Some(*served)
-            });
-        };
-        deletions.iter().any(|deletion| {
-            deletion.name == name.as_str()
-                && deletion.time_ms > recorded.time_ms
-                && (recorded.time_ms > 0 || deletion.revision > recorded.revision)
         })
     }
 

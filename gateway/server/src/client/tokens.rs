@@ -42,6 +42,14 @@ enum Action {
         #[command(flatten)]
         access: InitialAccess,
     },
+    /// Replace a token's secret and print the new one. The token keeps its permissions and sessions.
+    Rotate {
+        /// Name of the token.
+        name: String,
+        /// Let the token expire after this long, such as 90d [default: keep its expiry].
+        #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
+        expires: Option<u64>,
+    },
     /// Delete a token and close its connections.
     Delete {
         /// Name of the token.
@@ -62,6 +70,11 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
             let mut body = access.to_json();
             (body["name"], body["expires_in_ms"]) = (json!(name), json!(expires));
             let response = admin.post("tokens", &without_nulls(body))?;
+            admin.report(&response, text(&response["token"]))
+        }
+        Some(Action::Rotate { name, expires }) => {
+            let body = without_nulls(json!({ "expires_in_ms": expires }));
+            let response = admin.post(&path(&["tokens", name, "rotate"]), &body)?;
             admin.report(&response, text(&response["token"]))
         }
         Some(Action::Delete { name }) => {

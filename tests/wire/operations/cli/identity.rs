@@ -132,6 +132,11 @@ fn a_token_works_until_it_is_deleted() {
         list["tokens"][0]["expires_at_ms"].is_u64() && !list.to_string().contains(secret.trim()),
         "{list}"
     );
+    let secret = admin.ok("tokens rotate ci");
+    holder.fails("pub builds 1", 1, "401");
+    let holder = Cli::new(&gateway).env("FRAMEGATE_TOKEN", secret.trim());
+    holder.ok("pub builds 1");
+    assert_eq!(admin.json("tokens"), list);
     admin.ok("tokens delete ci");
     holder.fails("pub builds 1", 1, "401");
 }

@@ -1,9 +1,9 @@
 //! Tests of users, tokens and reloading. `connections::access` covers closing every kind of client.
 
-mod downgrade;
 mod jwt;
-mod namesakes;
 mod reload;
+mod reused_names;
+mod shared_names;
 mod stored;
 mod webhooks;
 

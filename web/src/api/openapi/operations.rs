@@ -159,6 +159,8 @@ const OPERATIONS: &[Row] = {
         "vhost", "", Ok("Empty")),
     ("GET /tokens", "listTokens", "List the tokens (administrators only)", "", "", Page("tokens", "Token")),
     ("POST /tokens", "createToken", "Create a token", "vhost", "NewToken", Created("TokenWithSecret")),
+    ("POST /tokens/{name}/rotate", "rotateToken", "Replace a token's secret",
+        "", "TokenRotation", Ok("TokenWithSecret")),
     ("DELETE /tokens/{name}", "deleteToken", "Delete a token", "", "", Ok("Empty")),
     ("GET /vhosts", "listVhosts", "List the vhosts", "", "", Page("vhosts", "Vhost")),
     ("GET /vhosts/{name}", "getVhost", "Show a vhost", "", "", Ok("Vhost")),
@@ -224,7 +226,8 @@ fn operation(path: &str, (_, id, summary, parameters, body, returns): Row) -> Op
         operation = add(operation, name, description, schema);
     }
     if !body.is_empty() {
-        operation = operation.body(!matches!(body, "Take" | "NewVhost"), [(JSON, schema(body))]);
+        operation =
+            operation.body(!matches!(body, "Take" | "NewVhost" | "TokenRotation"), [(JSON, schema(body))]);
     }
     let (statuses, schema): (&[u16], _) = match returns {
         Returns::Ok(name) => (&[200], schema(name)),

@@ -52,6 +52,7 @@ const RESPONSES: &[AddType] = types![
 const REQUESTS: &[AddType] = types![
     identity::UserBody,
     identity::TokenBody,
+    identity::TokenRotation,
     identity::VhostBody,
     identity::KeyPatterns,
     input::QueueBody,

@@ -1,4 +1,4 @@
-//! Who gets the MQTT sessions and A2A tasks of a name, after release 0.1.1 or the configuration has changed it.
+//! Who gets the data of a name after its user, token or vhost was deleted, rotated or removed from the configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +12,9 @@ use harness::receiver::Receiver;
 use super::*;
 use crate::compat::recordings::V0_1_1;
 
-/// The result of [`reach`] for the owner, for a new user, and for one who may be either.
+/// The result of [`reach`] for the owner and for a new user.
 const OWNER: (Result<bool, u8>, bool) = (Ok(true), true);
 const NEW: (Result<bool, u8>, bool) = (Ok(false), false);
-const REFUSED: (Result<bool, u8>, bool) = (Err(0x87), false);
-
-/// Two hashes of the password `pw`, with different salts.
-const HASHES: [&str; 2] = [
-    "sha256:YWFhYVWun/DoeXcVH0OecdB1Mb8A6tsqYnP2Q9n6ak2qn4Jp",
-    "sha256:YmJiYonc2pOVEM+XwPEKNlUqBNaxwK0cgDWZA9uM6qgCHLFY",
-];
 
 type Entries = BTreeMap<String, Value>;
 
@@ -78,8 +71,8 @@ async fn read(store: &KvStore) -> Entries {
     store.scan("", None).await.expect("the entries").into_iter().map(parse).collect()
 }
 
-/// Restarts the server after changing the stored entries. The settings and each changed user lose the fields `dropped`.
-fn rewrite(gateway: Gateway, dropped: &[&str], change: impl FnOnce(&mut Entries)) -> Gateway {
+/// Restarts the server after changing the stored entries.
+fn rewrite(gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
     with_broker(gateway, async |broker| {
         let store = broker.kv_store(&Name::default(), "identity");
         let before = read(&store).await;
@@ -90,89 +83,10 @@ fn rewrite(gateway: Gateway, dropped: &[&str], change: impl FnOnce(&mut Entries)
         for key in before.keys().filter(|key| !after.contains_key(*key)) {
             store.delete(key).await.expect("a deletion");
         }
-        for (key, mut value) in after.into_iter().filter(|(key, value)| before.get(key) != Some(value)) {
-            for field in dropped {
-                value.as_object_mut().expect("an object").remove(*field);
-            }
+        for (key, value) in after.into_iter().filter(|(key, value)| before.get(key) != Some(value)) {
             store.put(&key, value.to_string().as_bytes()).await.expect("a write");
         }
     })
-}
-
-/// Changes the stored entries as release 0.1.1 does, with only the fields that it knows.
-fn go_back(gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
-    rewrite(gateway, &["created_at_ms", "may_be_namesake", "deleted_accounts", "deleted_vhosts"], change)
-}
-
-/// Stores a new user, whose hash has a new salt.
-fn create(entries: &mut Entries, name: &str) {
-    let key = format!("user/{name}");
-    let hash = HASHES[usize::from(entries.contains_key(&key))];
-    let user = json!({
-        "name": name, "source": "stored", "tags": [], "password": hash,
-        "permissions": full_access("/"), "topic_permissions": [], "max_connections": null, "max_channels": null,
-    });
-    entries.insert(key, user);
-}
-
-fn add_tag(entries: &mut Entries, name: &str, tag: &str) {
-    entries.get_mut(&format!("user/{name}")).expect("a user")["tags"] = json!([tag]);
-}
-
-#[test]
-fn a_user_that_0_1_1_changes_keeps_its_data_and_one_that_it_replaces_is_refused() {
-    let gateway = Gateway::start_with(options(""));
-    put_user(&gateway, "changed");
-    put_user(&gateway, "replaced");
-    let gateway = go_back(gateway, |entries| {
-        create(entries, "old-changed");
-        create(entries, "old-replaced");
-    });
-    let logins = ["changed", "old-changed", "replaced", "old-replaced"].map(user);
-    for login in &logins {
-        leave_session_and_task(&gateway, login);
-    }
-    let gateway = go_back(gateway, |entries| {
-        add_tag(entries, "changed", "first");
-        add_tag(entries, "old-changed", "first");
-        create(entries, "replaced");
-        create(entries, "old-replaced");
-    });
-    assert_eq!(logins.each_ref().map(|login| reach(&gateway, login)), [OWNER, OWNER, REFUSED, REFUSED]);
-    let gateway = go_back(gateway, |entries| {
-        for name in ["changed", "old-changed", "replaced", "old-replaced"] {
-            add_tag(entries, name, "second");
-        }
-    });
-    assert_eq!(logins.each_ref().map(|login| reach(&gateway, login)), [OWNER, OWNER, REFUSED, REFUSED]);
-
-    // The manual's two ways out: a configured user gets the data, and a deletion gives it up.
-    admin(&gateway, "DELETE /users/old-replaced", Value::Null);
-    put_user(&gateway, "old-replaced");
-    let configured = format!("[[auth.users]]\nname = 'replaced'\npassword = 'pw'\n{ALL}");
-    let gateway = gateway.kill_and_restart_with(options(&configured));
-    assert_eq!([&logins[2], &logins[3]].map(|login| reach(&gateway, login)), [OWNER, NEW]);
-}
-
-#[test]
-fn a_deletion_holds_whichever_release_adds_the_name_again() {
-    let gateway = Gateway::start_with(options(""));
-    put_user(&gateway, "ann");
-    let gateway = go_back(gateway, |entries| create(entries, "bob"));
-    for login in [user("ann"), user("bob"), add_token(&gateway)] {
-        leave_session_and_task(&gateway, &login);
-    }
-    admin(&gateway, "DELETE /users/bob", Value::Null);
-    let gateway = go_back(gateway, |entries| {
-        entries.remove("user/ann");
-        entries.remove("token/app");
-        create(entries, "bob");
-    });
-    put_user(&gateway, "ann");
-    assert_eq!(
-        [user("ann"), user("bob"), add_token(&gateway)].map(|login| reach(&gateway, &login)),
-        [NEW; 3]
-    );
 }
 
 #[test]
@@ -225,7 +139,7 @@ fn a_configured_user_inherits_no_tasks_from_the_override_of_a_deleted_user() {
     let gateway = gateway.kill_and_restart_with(options(""));
     assert_eq!(reach(&gateway, &user("ann")), OWNER);
     admin(&gateway, "DELETE /users/ann", Value::Null);
-    // The later deletion of an overridden namesake does not release the first user's tasks.
+    // The later deletion of an overridden user does not release the first user's tasks.
     put_user(&gateway, "ann");
 
     let gateway = gateway.kill_and_restart_with(options(&entry));
@@ -235,7 +149,7 @@ fn a_configured_user_inherits_no_tasks_from_the_override_of_a_deleted_user() {
 }
 
 #[test]
-fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_namesake() {
+fn a_new_user_does_not_resume_the_push_notifications_of_a_deleted_one() {
     let receiver = Receiver::start();
     let settings = "[protocols.a2a]\nplain_http = true\nallow_addresses = ['127.0.0.0/8']";
     let (gateway, login) = (Gateway::start_with(options(settings)), basic("ann", "pw"));
@@ -331,19 +245,33 @@ fn account_format_1_is_stored_as_in_its_fixture() {
     let gateway = Gateway::start_with(options(""));
     put_user(&gateway, "deleted");
     // A deletion is never earlier than the creation, so one in the year 2200 fixes both times.
-    let gateway = rewrite(gateway, &[], |entries| {
-        create(entries, "kept");
-        for key in ["user/kept", "user/deleted"] {
-            entries.get_mut(key).expect("a user")["created_at_ms"] = json!(7_258_118_400_000_u64);
-        }
+    let gateway = rewrite(gateway, |entries| {
+        entries.get_mut("user/deleted").expect("a user")["created_at_ms"] = json!(7_258_118_400_000_u64);
     });
     admin(&gateway, "DELETE /users/deleted", Value::Null);
     let fixture = std::fs::read(V0_1_1.path("../formats/accounts.json")).expect("the fixture");
     let fixture: Entries = serde_json::from_slice(&fixture).expect("JSON");
     with_broker(gateway, async |broker| {
-        for namespace in ["identity.accounts.1", "identity.deletions.1"] {
-            let stored = read(&broker.kv_store(&Name::default(), namespace)).await;
-            assert_eq!(json!(stored), fixture[namespace], "{namespace}");
-        }
+        let namespace = "identity.deletions.1";
+        assert_eq!(json!(read(&broker.kv_store(&Name::default(), namespace)).await), fixture[namespace]);
     });
+}
+
+#[test]
+fn a_rotated_token_keeps_its_session_and_tasks() {
+    let gateway = Gateway::start_with(options(""));
+    let rotate = |name: &str, body: Value| {
+        send(&gateway, "http", ROOT, &format!("POST /admin/v1/tokens/{name}/rotate"), &body)
+    };
+    let old = add_token(&gateway);
+    leave_session_and_task(&gateway, &old);
+    assert_eq!(rotate("app", json!({"expires_in_ms": 1000})).status, 200);
+    assert!(!is_accepted(&gateway, &old.1));
+    wait_until("the token to expire", || (rotate("app", Value::Null).status == 409).then_some(()));
+    assert_eq!(["root", "missing"].map(|name| rotate(name, Value::Null).status), [409, 404]);
+
+    let rotated = rotate("app", json!({"expires_in_ms": 3_600_000})).json();
+    let secret = rotated["token"].as_str().expect("a secret");
+    let new = (v5("app").stored().with_login("", secret), format!("Bearer {secret}"));
+    assert_eq!(reach(&gateway.kill_and_restart(), &new), OWNER);
 }

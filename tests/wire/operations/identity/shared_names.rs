@@ -8,7 +8,7 @@ use super::*;
 const RABBITMQ_API: &str = "[listeners.amqp-http]\naddr = '127.0.0.1:0'\n";
 
 /// Creates a user and a token that are both named `ann`, and returns their `Authorization` headers.
-fn create_namesakes(gateway: &Gateway, tags: &[&str]) -> [String; 2] {
+fn create_user_and_token(gateway: &Gateway, tags: &[&str]) -> [String; 2] {
     admin(
         gateway,
         "PUT /users/ann",
@@ -28,7 +28,7 @@ fn count(gateway: &Gateway, login: &str, list: &str) -> usize {
 #[test]
 fn token_cannot_use_the_streaming_session_of_a_user() {
     let gateway = start("");
-    let [user, token] = create_namesakes(&gateway, &[]);
+    let [user, token] = create_user_and_token(&gateway, &[]);
     let post = |login: &str, path: &str, body| {
         send(&gateway, "eventmesh-http", login, &format!("POST {path}"), &body)
     };
@@ -46,14 +46,14 @@ fn token_cannot_use_the_streaming_session_of_a_user() {
 #[test]
 fn token_sees_neither_the_consumers_nor_the_webhook_paths_of_a_user() {
     let gateway = start(RABBITMQ_API);
-    let logins = create_namesakes(&gateway, &["management"]);
+    let logins = create_user_and_token(&gateway, &["management"]);
     let mut client = log_in(&gateway, "ann", "secret", "/");
     client.declare("q");
     client.ok("CONSUME", json!({"queueName": "q"}));
     assert_eq!(logins.map(|login| count(&gateway, &login, "consumers")), [1, 0]);
 
     let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
-    let logins = create_namesakes(&gateway, &["monitoring"]);
+    let logins = create_user_and_token(&gateway, &["monitoring"]);
     let url = format!("http://{}/classified", receiver.address());
     for (listener, route, body) in [
         ("http", "POST /v1/subscriptions", json!({"config": {"topic": "t"}, "sink": url})),
@@ -75,7 +75,7 @@ fn token_sees_neither_the_consumers_nor_the_webhook_paths_of_a_user() {
 #[test]
 fn vhost_that_a_token_creates_is_not_granted_to_a_user() {
     let gateway = start(RABBITMQ_API);
-    let [user, token] = create_namesakes(&gateway, &["administrator"]);
+    let [user, token] = create_user_and_token(&gateway, &["administrator"]);
     for (login, name) in [(&user, "by-user"), (&token, "by-token")] {
         ok(&gateway, "http", login, &format!("PUT /admin/v1/vhosts/{name}-1"), json!({}));
         ok(&gateway, "amqp-http", login, &format!("PUT /api/vhosts/{name}-2"), json!({}));
