@@ -139,6 +139,8 @@ pub use plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage
 pub use plugin::counters::{CounterPlugin, ServerCounterPlugin};
 pub use plugin::import::{AskBroker, Import, ImportPlugin, OpenImport};
 pub use plugin::lists::StatusLists;
+#[doc(hidden)]
+pub use plugin::owned::{Cleanup, OwnedObjects, OwnedServices};
 pub use plugin::partial::{InboundOptions, PartialInbound};
 pub use plugin::per_vhost::PerVhost;
 pub use plugin::preview::{Preview, PreviewPlugin};

@@ -15,7 +15,7 @@ pub(crate) struct Services {
     /// Shared by all vhosts of the server.
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hub: Arc<Hub>,
-    pub(crate) webhooks: Webhooks,
+    pub(crate) webhooks: Arc<Webhooks>,
 }
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Services {
         let mut vhosts = vhosts.0.locked();
         Arc::clone(vhosts.entry(vhost.clone()).or_insert_with(|| {
             let hub = Arc::new(Hub::new(vhost.clone()));
-            Arc::new(Self { metrics: state.get(), hub, webhooks: Webhooks::default() })
+            Arc::new(Self { metrics: state.get(), hub, webhooks: Arc::default() })
         }))
     }
 

@@ -20,6 +20,7 @@ pub mod identity;
 mod lists;
 mod model;
 mod nodes;
+mod owned;
 mod plugin;
 mod rates;
 mod sampler;

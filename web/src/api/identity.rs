@@ -4,7 +4,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{delete, get, post, put};
-use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::{Cleanup, now_ms};
 use framegate_management::identity::{
     self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };
@@ -12,7 +12,7 @@ use framegate_management::{Error, Role, TokenEntry};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::input::{body, nullable};
+use super::input::{body, flag, nullable};
 use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
 
@@ -75,6 +75,19 @@ async fn apply(admin: &Admin, changes: Vec<Change>) -> Result<bool, Error> {
 
 async fn remove(admin: &Admin, change: Change) -> ApiResult {
     apply(admin, vec![change]).await.map(|_| Json::empty())
+}
+
+async fn remove_account(admin: &Admin, name: &str, change: Change) -> ApiResult {
+    let (purge, is_token) = (flag(&admin.query, "purge")?, matches!(change, Change::DeleteToken { .. }));
+    let clean_up = |cleanup| admin.caller.clean_up(name, is_token, cleanup);
+    if let Err(error) = apply(admin, vec![change]).await {
+        // A purge also removes what an earlier deletion has left.
+        if !purge || error.status() != 404 || clean_up(Cleanup::Nothing).await?.as_slice().is_empty() {
+            return Err(error);
+        }
+    }
+    let warnings = clean_up(if purge { Cleanup::Everything } else { Cleanup::Tasks }).await?;
+    Ok(Json::ok(warnings.attach(json!({}))))
 }
 
 /// Permissions in a vhost. `vhost` defaults to that of the request.
@@ -145,11 +158,15 @@ async fn store_user(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> Api
         changes.push(Change::PutPermission { user: name.clone(), permission: entry.permission(&admin)? });
     }
     let is_new = apply(&admin, changes).await?;
-    Ok(Json::stored(is_new, admin.caller.user(&name)?))
+    let user = admin.caller.user(&name)?;
+    if !is_new {
+        return Ok(Json::ok(user));
+    }
+    Ok(Json::created(admin.caller.clean_up(&name, false, Cleanup::Nothing).await?.attach(user)))
 }
 
 async fn remove_user(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    remove(&admin, Change::DeleteUser { name }).await
+    remove_account(&admin, &name, Change::DeleteUser { name: name.clone() }).await
 }
 
 async fn permissions(admin: Admin) -> ApiResult {
@@ -255,7 +272,8 @@ async fn create_token(admin: Admin, bytes: Bytes) -> ApiResult {
         token.topic_permissions.push(TopicPermission::new(vhost, exchange, write, read));
     }
     let (entry, token) = admin.caller.create_token(token).await?;
-    Ok(Json::created(TokenWithSecret { entry, token }))
+    let warnings = admin.caller.clean_up(&entry.name, true, Cleanup::Nothing).await?;
+    Ok(Json::created(warnings.attach(TokenWithSecret { entry, token })))
 }
 
 /// The options for replacing a token's secret.
@@ -276,7 +294,7 @@ async fn rotate_token(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> A
 }
 
 async fn remove_token(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    remove(&admin, Change::DeleteToken { name }).await
+    remove_account(&admin, &name, Change::DeleteToken { name: name.clone() }).await
 }
 
 async fn vhosts(admin: Admin) -> ApiResult {

@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Response};
 use framegate_adaptor_api::webhook::Secret;
 use framegate_adaptor_api::{Owner, now_ms};
-use framegate_broker::{Access, Define, Principal, Request as BrokerRequest};
+use framegate_broker::{Access, Principal};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -263,10 +263,7 @@ pub(super) async fn remove(gateway: &Gateway, caller: &Caller, name: &str) -> Re
         check_owner(existing, caller)?;
         existing.map(|_| None).ok_or_else(|| not_found(name))
     })?;
-    gateway.update_forwarder(name);
-    gateway.store.save_agent(name).await?;
-    let delete = Define::DeleteQueue { name: request_queue(name)?, if_unused: false, if_empty: false };
-    gateway.call_broker(BrokerRequest::Define(delete)).await?;
+    gateway.finish_removal(name).await?;
     Ok(json_response(204, ""))
 }
 

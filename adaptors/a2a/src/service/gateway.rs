@@ -7,8 +7,9 @@ use framegate_adaptor_api::connections::LogLimit;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess};
-use framegate_adaptor_api::{Client, HttpContext, Owner, task};
-use framegate_broker::{Access, BrokerError, Kind, Principal, Reply, Request};
+use framegate_adaptor_api::{Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, task};
+use framegate_broker::{Access, BrokerError, Define, Kind, Principal, Reply, Request};
+use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -114,6 +115,7 @@ impl Gateway {
         task::spawn(Writer::new(http, tables, gateway.clock).run(saves, recovered));
         task::spawn(Arc::clone(&gateway).resume(on_recovery));
         view::register(&gateway);
+        OwnedServices::register(http, &gateway);
         gateway
     }
 
@@ -167,6 +169,15 @@ impl Gateway {
             let is_own_legacy_task = || created_ms > broker.predecessor_deleted_ms(principal);
             account.map_or_else(is_own_legacy_task, is_own_account)
         })
+    }
+
+    /// Deletes the forwarder, the record and the queue of an agent that has left the registry.
+    pub(crate) async fn finish_removal(&self, name: &str) -> Result<(), Fault> {
+        self.update_forwarder(name);
+        self.store.save_agent(name).await?;
+        let delete = Define::DeleteQueue { name: request_queue(name)?, if_unused: false, if_empty: false };
+        self.call_broker(Request::Define(delete)).await?;
+        Ok(())
     }
 
     /// Starts, restarts or stops an agent's forwarder to match its registration.
@@ -229,5 +240,33 @@ impl Gateway {
 
     pub(crate) fn warn_ignored(&self, option: &str, reason: &'static str) {
         self.http.state().warn_ignored("a2a", option, reason);
+    }
+}
+
+impl OwnedObjects for Gateway {
+    fn clean_up(
+        self: Arc<Self>,
+        account: &Principal,
+        cleanup: Cleanup,
+    ) -> BoxFuture<'_, Option<Vec<String>>> {
+        Box::pin(async move {
+            self.ready().await.ok()?;
+            if cleanup != Cleanup::Nothing {
+                // A task without an account id may belong to a user or to a token of the name, so it is left to expire.
+                let keys = self
+                    .tasks
+                    .delete(&|task| task.account.is_some() && account.is_owner(&task.owner, task.account));
+                try_join_all(keys.iter().map(|key| self.store.save_task(key))).await.ok()?;
+            }
+            let mut agents = self.agents.list();
+            agents.retain(|agent| agent.owner.is(account));
+            while cleanup == Cleanup::Everything
+                && let Some(agent) = agents.pop()
+            {
+                self.agents.update(&agent.name, |_| Ok(None)).ok()?;
+                self.finish_removal(&agent.name).await.ok()?;
+            }
+            Some(agents.iter().map(|agent| format!("agent {}", agent.name)).collect())
+        })
     }
 }

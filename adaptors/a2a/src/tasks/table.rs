@@ -416,6 +416,17 @@ impl TaskTable {
         changed
     }
 
+    /// Removes the selected tasks. Returns the keys that must be deleted from the store.
+    pub(crate) fn delete(&self, is_selected: &dyn Fn(&TaskRecord) -> bool) -> Vec<String> {
+        let mut inner = self.inner.locked();
+        let keys: Vec<_> =
+            inner.records().filter(|task| is_selected(task)).map(|task| task.key.clone()).collect();
+        for key in &keys {
+            inner.remove(key);
+        }
+        keys
+    }
+
     /// Encodes what has changed since the last call. Returns `None` if the task no longer exists.
     pub(crate) fn take_delta(&self, key: &str) -> serde_json::Result<Option<TaskDelta>> {
         self.inner.locked().modify(key, Task::take_delta).transpose()

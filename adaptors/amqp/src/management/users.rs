@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use framegate_adaptor_api::Cleanup;
 use framegate_management::identity::{
     Change, Directory, Password, PasswordHash, Permission, TopicPermission, User,
 };
@@ -34,12 +35,17 @@ pub(super) async fn get(call: Call) -> ApiResult {
 pub(super) async fn put(call: Call) -> ApiResult {
     let name = call.required("user")?;
     let change = parse_user(name, Fields(&call.json()?))?;
-    changed(call.change(vec![change]).await?)
+    let is_new = call.change(vec![change]).await?;
+    if is_new {
+        call.caller.clean_up(name, false, Cleanup::Nothing).await?;
+    }
+    changed(is_new)
 }
 
 pub(super) async fn delete(call: Call) -> ApiResult {
     let name = call.required("user")?;
     call.change(vec![Change::DeleteUser { name: name.to_owned() }]).await?;
+    call.caller.clean_up(name, false, Cleanup::Tasks).await?;
     no_content()
 }
 
@@ -57,8 +63,11 @@ pub(super) async fn delete_many(call: Call) -> ApiResult {
         .ok_or_else(|| ApiError::bad_request("invalid users: expected an array of strings"))?
         .into_iter()
         .collect();
-    let users = directory.users().filter(|user| names.contains(user.name.as_str()));
-    call.change(users.map(|user| Change::DeleteUser { name: user.name.clone() }).collect()).await?;
+    let users: Vec<_> = directory.users().filter(|user| names.contains(user.name.as_str())).collect();
+    call.change(users.iter().map(|user| Change::DeleteUser { name: user.name.clone() }).collect()).await?;
+    for user in users {
+        call.caller.clean_up(&user.name, false, Cleanup::Tasks).await?;
+    }
     no_content()
 }
 

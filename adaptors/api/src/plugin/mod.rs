@@ -7,6 +7,7 @@ pub(crate) mod counters;
 mod descriptors;
 pub(crate) mod import;
 pub(crate) mod lists;
+pub(crate) mod owned;
 pub(crate) mod partial;
 pub(crate) mod per_vhost;
 pub(crate) mod preview;

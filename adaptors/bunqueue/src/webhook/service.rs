@@ -11,11 +11,14 @@ use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owners_changed,
 };
-use framegate_adaptor_api::{Client, HttpContext, Owner, StatusLists, task};
+use framegate_adaptor_api::{
+    Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, StatusLists, task,
+};
 use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
     Reply, Request, RequestId,
 };
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
@@ -50,13 +53,14 @@ pub(crate) struct Webhooks(OnceLock<mpsc::Sender<Call>>);
 
 impl Webhooks {
     /// Spawns the task on the first call.
-    pub(crate) fn start(&self, context: &HttpContext, hub: &Arc<Hub>, metrics: &Arc<Metrics>) {
+    pub(crate) fn start(self: &Arc<Self>, context: &HttpContext, hub: &Arc<Hub>, metrics: &Arc<Metrics>) {
         self.0.get_or_init(|| {
             let (sender, calls) = mpsc::channel(CALLS_QUEUED_MAX);
             task::spawn(Service::new(context.clone(), Arc::clone(hub), Arc::clone(metrics)).run(calls));
             let (lists, weak) = (context.state().get::<StatusLists>(), sender.downgrade());
             lists
                 .provide(&context.vhost, StatusLists::WEBHOOKS, ADAPTOR, move || status_rows(weak.upgrade()));
+            OwnedServices::register(context, self);
             sender
         });
     }
@@ -69,6 +73,28 @@ impl Webhooks {
         command: WebhookCommand,
     ) -> impl Future<Output = WebhookResult> + use<> {
         call(self.0.get().cloned(), principal, command)
+    }
+}
+
+impl OwnedObjects for Webhooks {
+    fn clean_up(
+        self: Arc<Self>,
+        account: &Principal,
+        cleanup: Cleanup,
+    ) -> BoxFuture<'_, Option<Vec<String>>> {
+        Box::pin(async move {
+            let call = |command| self.call(Principal::unrestricted(Name::from_static("management")), command);
+            let WebhookReply::List(mut list) = call(WebhookCommand::List).await.ok()? else { return None };
+            list.retain(|(webhook, _)| {
+                webhook.creator.as_ref().is_some_and(|creator| creator.owner.is(account))
+            });
+            while cleanup == Cleanup::Everything
+                && let Some((webhook, _)) = list.pop()
+            {
+                call(WebhookCommand::Remove { id: webhook.id }).await.ok()?;
+            }
+            Some(list.iter().map(|(webhook, _)| format!("job webhook {}", webhook.id)).collect())
+        })
     }
 }
 

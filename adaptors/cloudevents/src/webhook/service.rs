@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use framegate_adaptor_api::store::RecordStore;
 use framegate_adaptor_api::webhook::WebhookStatus;
-use framegate_adaptor_api::{HttpContext, StatusLists, now_ms, task};
+use framegate_adaptor_api::{Cleanup, HttpContext, OwnedObjects, OwnedServices, StatusLists, now_ms, task};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -63,6 +64,7 @@ impl Webhooks {
                 |service: Arc<Self>| service.list().iter().map(|record| service.status(record)).collect();
             std::future::ready(weak.upgrade().map(describe).unwrap_or_default())
         });
+        OwnedServices::register(http, &service);
         service
     }
 
@@ -257,6 +259,26 @@ impl Webhooks {
 
     fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
         self.entries.locked()
+    }
+}
+
+impl OwnedObjects for Webhooks {
+    fn clean_up(
+        self: Arc<Self>,
+        account: &Principal,
+        cleanup: Cleanup,
+    ) -> BoxFuture<'_, Option<Vec<String>>> {
+        Box::pin(async move {
+            self.wait_until_loaded().await.ok()?;
+            let mut records = self.list();
+            records.retain(|record| record.owner.is(account));
+            while cleanup == Cleanup::Everything
+                && let Some(record) = records.pop()
+            {
+                self.apply(Change::Delete(record.id.clone())).await.ok()?;
+            }
+            Some(records.iter().map(|record| format!("webhook {}", record.id)).collect())
+        })
     }
 }
 

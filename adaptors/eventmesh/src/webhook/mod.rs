@@ -15,12 +15,15 @@ use std::time::Duration;
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::store::Record;
 use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
-use framegate_adaptor_api::{Client, HttpContext, Owner, ServerState, StatusLists, inventory, task};
+use framegate_adaptor_api::{
+    Cleanup, Client, HttpContext, OwnedObjects, OwnedServices, Owner, ServerState, StatusLists, inventory,
+    task,
+};
 use framegate_broker::lock::LockExt as _;
 use framegate_broker::{
     Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
 };
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{RwLock, watch};
@@ -196,6 +199,7 @@ impl Webhooks {
         let (changes, server) = (RwLock::default(), context.state().clone());
         let webhooks = Arc::new(Self { running, store, changes, http, server, broker, vhost });
         task::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
+        OwnedServices::register(context, &webhooks);
         webhooks
     }
 
@@ -373,5 +377,24 @@ impl Webhooks {
             })
             .await;
         }
+    }
+}
+
+impl OwnedObjects for Webhooks {
+    fn clean_up(
+        self: Arc<Self>,
+        account: &Principal,
+        cleanup: Cleanup,
+    ) -> BoxFuture<'_, Option<Vec<String>>> {
+        Box::pin(async move {
+            self.store.loaded().await;
+            let _changing = self.changes.read().await;
+            if cleanup == Cleanup::Everything {
+                self.remove_where(|running| running.hook.owner.is(account)).await;
+            }
+            let running = self.running.locked();
+            let owned = running.values().filter(|running| running.hook.owner.is(account));
+            Some(owned.map(|running| format!("EventMesh webhook {}", running.hook.id)).collect())
+        })
     }
 }

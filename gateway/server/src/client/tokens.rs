@@ -4,7 +4,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Target;
-use super::admin::{Admin, path, without_nulls};
+use super::admin::{Admin, flag, path, without_nulls};
+use super::api::with_query;
 use super::input::parse_ms;
 use super::output::Format::{Left, Time};
 use super::output::{Columns, text};
@@ -54,6 +55,9 @@ enum Action {
     Delete {
         /// Name of the token.
         name: String,
+        /// Also delete its webhooks and agents, which a new token of this name would inherit.
+        #[arg(long)]
+        purge: bool,
     },
 }
 
@@ -77,8 +81,9 @@ pub(super) fn tokens(args: &TokensArgs) -> Result<Exit, FatalError> {
             let response = admin.post(&path(&["tokens", name, "rotate"]), &body)?;
             admin.report(&response, text(&response["token"]))
         }
-        Some(Action::Delete { name }) => {
-            admin.report(&admin.delete(&path(&["tokens", name]))?, format!("deleted token {name:?}"))
+        Some(Action::Delete { name, purge }) => {
+            let token = with_query(&path(&["tokens", name]), &[("purge", flag(*purge))]);
+            admin.report(&admin.delete(&token)?, format!("deleted token {name:?}"))
         }
     }
 }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::admin::{Admin, path};
+use super::admin::{Admin, flag, path};
+use super::api::with_query;
 use super::input::parse_limit;
 use super::output::Format::Left;
 use super::output::{Columns, details};
@@ -64,6 +65,9 @@ enum Action {
     Delete {
         /// Name of the user.
         name: String,
+        /// Also delete its webhooks and agents, which a new user of this name would inherit.
+        #[arg(long)]
+        purge: bool,
     },
 }
 
@@ -112,8 +116,9 @@ pub(super) fn users(args: &UsersArgs) -> Result<Exit, FatalError> {
             let response = admin.put(&user, &json!({ "connections_max": max }))?;
             admin.report(&response, format!("changed the connection limit of user {name:?}"))
         }
-        Some(Action::Delete { name }) => {
-            admin.report(&admin.delete(&path(&["users", name]))?, format!("deleted user {name:?}"))
+        Some(Action::Delete { name, purge }) => {
+            let user = with_query(&path(&["users", name]), &[("purge", flag(*purge))]);
+            admin.report(&admin.delete(&user)?, format!("deleted user {name:?}"))
         }
     }
 }

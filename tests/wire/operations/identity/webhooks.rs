@@ -233,3 +233,52 @@ fn webhook_resumes_when_its_token_is_replaced() {
     wait_for_log(&gateway, "resuming webhook");
     assert!(send(&gateway, "http", &token, "GET /v1/subscriptions", &Value::Null).text().contains("private"));
 }
+
+#[test]
+fn deletion_warns_of_webhooks_and_agents_until_they_are_purged() {
+    let mut gateway = start(LOOPBACK_RECEIVERS);
+    let call = |gateway: &Gateway, route: &str, body: &Value| {
+        send(gateway, "http", ROOT, &route.replacen(' ', " /admin/v1", 1), body)
+    };
+    let length = |list: &Value| list.as_array().map_or(0, Vec::len);
+    let counts = |gateway: &Gateway| {
+        [("GET /webhooks", "webhooks"), ("GET /agents", "agents"), ("GET /agent-tasks", "tasks")]
+            .map(|(route, list)| length(&call(gateway, route, &Value::Null).json()[list]))
+    };
+    let receiver = Receiver::start();
+    let unrelated = json!({"config": {"topic": "t"}, "sink": receiver.url()});
+    ok(&gateway, "http", ROOT, "POST /v1/subscriptions", unrelated);
+    for (kind, other, create, mut account) in [
+        ("users", "tokens", "PUT /users/ann", json!({"password": "secret"})),
+        ("tokens", "users", "POST /tokens", json!({"name": "ann"})),
+    ] {
+        account["permissions"] = full_access("/");
+        let created = call(&gateway, create, &account).json();
+        assert_eq!(created["warnings"], Value::Null);
+        let login =
+            created["token"].as_str().map_or(basic("ann", "secret"), |token| format!("Bearer {token}"));
+        let _receivers = register_receivers(&gateway, &login);
+        ok(&gateway, "http", &login, "PUT /a2a/agents/idle/card?via=queue", json!({"name": "idle"}));
+        ok(&gateway, "http", &login, "POST /a2a/tasks", json!({"targetAgent": "idle", "message": "text"}));
+        assert_eq!(call(&gateway, &format!("DELETE /{other}/ann?purge=true"), &Value::Null).status, 404);
+        assert_eq!(counts(&gateway), [4, 2, 1]);
+
+        let delete = format!("DELETE /{kind}/ann");
+        assert_eq!(length(&call(&gateway, &delete, &Value::Null).json()["warnings"]), 5);
+        assert_eq!(counts(&gateway), [4, 2, 0]);
+        assert_eq!(length(&call(&gateway, create, &account).json()["warnings"]), 5);
+        // A purge works both with the deletion and after it.
+        if kind == "tokens" {
+            admin(&gateway, &delete, Value::Null);
+        }
+        let url = format!("http://{}", gateway.address("http"));
+        let args = [kind, "delete", "ann", "--purge", "--url", &url];
+        let (code, _, error) =
+            harness::gateway::run(&args, &[("FRAMEGATE_TOKEN", "root-secret")], gateway.home());
+        assert_eq!((code, error.as_str()), (Some(0), ""));
+        assert_eq!(counts(&gateway), [1, 0, 0]);
+        gateway = gateway.restart();
+        assert_eq!(call(&gateway, &format!("{delete}?purge=true"), &Value::Null).status, 404);
+        assert_eq!(counts(&gateway), [1, 0, 0]);
+    }
+}
