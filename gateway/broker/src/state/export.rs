@@ -320,6 +320,7 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         id,
         vhost,
         spec,
+        role: _,
         policy: _,
         slots,
         count: _,

@@ -9,6 +9,7 @@ use super::pages::{Pages, Vacant};
 use crate::record::{Body, Extras, reason_code, reason_from_code};
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
+use crate::types::internal::QueueRole;
 use crate::types::job_group::JobGroup;
 use crate::types::message::{DeathReason, Envelope, Keys, clone_keys};
 use crate::types::name::Name;
@@ -142,6 +143,7 @@ pub(crate) struct QueueState {
     pub(crate) vhost: Name,
     /// The queue as it was declared. See [`properties`](Self::properties) for what is in force.
     pub(crate) spec: QueueSpec,
+    pub(crate) role: QueueRole,
     /// The queue's policies and the properties that result from them. They are not stored.
     pub(super) policy: Option<Box<(Selection, QueueProperties)>>,
     pub(crate) slots: Pages<Slot>,
@@ -166,6 +168,7 @@ impl QueueState {
         Self {
             id,
             vhost,
+            role: QueueRole::of(&spec.name),
             spec,
             policy: None,
             slots: Pages::starting_at(1),

@@ -6,7 +6,6 @@ use framegate_storage::{Generation, Lsn};
 
 use super::{QueueState, State};
 use crate::record::Record;
-use crate::types::internal::is_internal;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 
@@ -71,5 +70,5 @@ impl State {
 
 /// Returns whether a queue is an empty one that the broker or a plugin recreates when it needs it.
 fn is_disposable(queue: &QueueState) -> bool {
-    queue.count == 0 && (is_internal(&queue.spec.name) || queue.spec.name.starts_with(BROKER_QUEUE_PREFIX))
+    queue.count == 0 && (queue.role.is_internal() || queue.spec.name.starts_with(BROKER_QUEUE_PREFIX))
 }

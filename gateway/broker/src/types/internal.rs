@@ -87,6 +87,9 @@ pub(crate) const DIRECT_REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 /// The hidden queue in each vhost that holds messages for delayed exchanges until they are due.
 pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
 
+/// The hidden queue in each vhost that holds jobs which have finished or wait for other jobs.
+pub(crate) const JOB_ARCHIVE_QUEUE: &str = "amq.framegate.jobs";
+
 /// The name of every hidden queue that holds the messages of a session or of a shared subscription.
 /// Its [prefix](OUTBOUND_QUEUE_PREFIX) makes release 0.1.1 keep clients and policies away from it too.
 pub(crate) const SESSION_QUEUE: &str = "framegate.engine-outbound.(session)";
@@ -97,34 +100,61 @@ pub(crate) const ROUTE_BACKLOG_PREFIX: &str = "framegate.route-backlog.";
 /// The prefix of the private queues that hold messages until a topic engine has stored them.
 pub(crate) const OUTBOUND_QUEUE_PREFIX: &str = "framegate.engine-outbound.";
 
-pub(crate) fn is_route_backlog(queue: &str) -> bool {
-    queue.starts_with(ROUTE_BACKLOG_PREFIX) && !is_local_relay_queue(queue)
+/// What a queue is for. The role is not stored, because it follows from the queue's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueRole {
+    Client,
+    Session,
+    Delayed,
+    JobArchive,
+    LocalRelay,
+    RouteBacklog,
+    EngineOutbound,
+    Plugin { accepts_publishes: bool },
 }
 
-fn find(queue: &str) -> Option<&'static InternalQueue> {
-    if is_route_backlog(queue) {
-        return Some(&InternalQueue { name: ROUTE_BACKLOG_PREFIX, accepts_publishes: false });
+impl QueueRole {
+    pub(crate) fn of(queue: &str) -> Self {
+        match queue {
+            SESSION_QUEUE => Self::Session,
+            DELAYED_QUEUE => Self::Delayed,
+            JOB_ARCHIVE_QUEUE => Self::JobArchive,
+            _ if is_local_relay_queue(queue) => Self::LocalRelay,
+            _ if queue.starts_with(ROUTE_BACKLOG_PREFIX) => Self::RouteBacklog,
+            _ if queue.starts_with(OUTBOUND_QUEUE_PREFIX) => Self::EngineOutbound,
+            _ => match inventory::iter::<InternalQueue>.into_iter().find(|plugin| plugin.name == queue) {
+                Some(plugin) => Self::Plugin { accepts_publishes: plugin.accepts_publishes },
+                None => Self::Client,
+            },
+        }
     }
-    if queue.starts_with(OUTBOUND_QUEUE_PREFIX) {
-        return Some(&InternalQueue { name: OUTBOUND_QUEUE_PREFIX, accepts_publishes: false });
+
+    /// Whether the queue is absent from the topology, so that clients cannot see or use it.
+    pub(crate) fn is_hidden(self) -> bool {
+        matches!(self, Self::Session | Self::Delayed | Self::JobArchive)
     }
-    inventory::iter::<InternalQueue>.into_iter().find(|internal| internal.name == queue)
+
+    pub(crate) fn is_internal(self) -> bool {
+        matches!(self, Self::Session | Self::RouteBacklog | Self::EngineOutbound | Self::Plugin { .. })
+    }
+
+    /// Whether `access` to the queue is denied to clients, whatever their permissions.
+    pub(crate) fn denies(self, access: Access) -> bool {
+        match self {
+            Self::Plugin { accepts_publishes: true } => access != Access::Write,
+            _ => self.is_internal() || self == Self::LocalRelay,
+        }
+    }
 }
 
 /// Whether the queue is reserved for the gateway. Clients may still be allowed to publish to it.
 pub(crate) fn is_internal(queue: &str) -> bool {
-    find(queue).is_some()
+    QueueRole::of(queue).is_internal()
 }
 
 /// Whether the queue is closed to the publishes of all clients.
 pub(crate) fn is_private(queue: &str) -> bool {
-    denies(queue, Access::Write)
-}
-
-/// Whether `access` to the queue is denied to clients, whatever their permissions.
-pub(crate) fn denies(queue: &str, access: Access) -> bool {
-    find(queue).is_some_and(|internal| !(internal.accepts_publishes && access == Access::Write))
-        || is_local_relay_queue(queue)
+    QueueRole::of(queue).denies(Access::Write)
 }
 
 /// Refuses a [reserved](InternalQueue::exists) publisher, which consumers trust, even from a user of that name.

@@ -20,7 +20,7 @@ use crate::shard::queue::Queue;
 use crate::shard::queue::death_history::{hide_moves, unmark_reply_copy};
 use crate::state::QueueState;
 use crate::types::ids::{QueueId, Seq};
-use crate::types::internal::{is_local_relay_queue, is_private};
+use crate::types::internal::{QueueRole, is_private};
 use crate::types::job_group::JobSelector;
 use crate::types::message::{Delivery, Origin};
 
@@ -236,7 +236,7 @@ fn lease(
     // Routes and the readers of private queues pass the message on, so they need its moves. Only a route
     // can keep the reply marker: an engine or a relay would send it as a death.
     if (!envelope.deaths.is_empty() || envelope.is_from_gateway()) && !shard.route_pulls.contains(key.0) {
-        if is_private(&state.spec.name) && !is_local_relay_queue(&state.spec.name) {
+        if is_private(&state.spec.name) && state.role != QueueRole::LocalRelay {
             unmark_reply_copy(envelope);
         } else {
             // The gateway's checks hold only for the queue that it chose, to which the message may still return.

@@ -9,7 +9,7 @@ use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::footprint;
 use crate::types::ids::ConnectionId;
-use crate::types::internal;
+use crate::types::internal::{QueueRole, RESERVED_PREFIX};
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
@@ -22,7 +22,7 @@ pub(super) fn declare(
     if let Some(current) = shard.topology.current().exchange(vhost, &spec.name) {
         check_equivalent(current, spec)?;
     } else {
-        if spec.name.is_empty() || spec.name.starts_with(internal::RESERVED_PREFIX) {
+        if spec.name.is_empty() || spec.name.starts_with(RESERVED_PREFIX) {
             return Err(BrokerError::Reserved { kind: Kind::Exchange, name: spec.name.clone() });
         }
         Name::declared(&spec.name)?;
@@ -132,7 +132,7 @@ pub(super) fn bind(
         return Ok(Reply::Done);
     }
     // A stored route binds its backlog again at every start.
-    if !matches!(&binding.target, BindTarget::Queue(name) if internal::is_route_backlog(name)) {
+    if !matches!(&binding.target, BindTarget::Queue(name) if QueueRole::of(name) == QueueRole::RouteBacklog) {
         memory::admit_definition(shard, footprint::of_binding(&binding))?;
         if is_durable(shard.topology.current(), vhost, &binding) {
             quota::admit_definition(shard, connection)?;

@@ -14,7 +14,7 @@ use crate::state::{GroupState, TopicState};
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::Offset;
-use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, SESSION_QUEUE};
+use crate::types::internal::{OUTBOUND_QUEUE_PREFIX, QueueRole};
 
 /// Adds the engines to the topology, and creates their outbound queues.
 ///
@@ -32,7 +32,7 @@ pub(super) fn register_engines(shard: &mut Shard) {
             }
         }
     }
-    for queue in shard.log.queues().filter(|queue| queue.count > 0 && queue.spec.name != SESSION_QUEUE) {
+    for queue in shard.log.queues().filter(|queue| queue.count > 0 && queue.role != QueueRole::Session) {
         if let Some(engine) = queue.spec.name.strip_prefix(OUTBOUND_QUEUE_PREFIX)
             && !engines().any(|topics| topics.engine == engine && topics.vhost == queue.vhost)
         {

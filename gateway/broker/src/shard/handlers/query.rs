@@ -7,20 +7,19 @@ use super::{Shard, arguments, exchange, group, not_found, statistics, topic};
 use crate::limits::TOPICS_LISTED_MAX;
 use crate::shard::command::Peer;
 use crate::shard::consumer::Consumers;
-use crate::shard::queue::{Queue, is_hidden};
+use crate::shard::queue::Queue;
 use crate::sort::SharedSort as _;
 use crate::state::TopicState;
 use crate::types::definition::ExchangeSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, Offset, QueueId};
-use crate::types::internal::is_internal;
 use crate::types::name::Name;
 use crate::types::request::{ConnectionInfo, ExchangeInfo, Query, QueueInfo, Reply, Stats, TopicInfo};
 
 pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
     Ok(match query {
         Query::Queues => {
-            let states = shard.log.queues().filter(|state| state.vhost == *vhost && !is_hidden(state));
+            let states = shard.log.queues().filter(|state| state.vhost == *vhost && !state.role.is_hidden());
             let mut queues: Vec<_> = states.filter_map(|state| queue_info(shard, state.id)).collect();
             queues.shared_sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Queues(queues)
@@ -83,7 +82,7 @@ fn stats(shard: &Shard) -> Stats {
         exchanges: vhosts.iter().map(|vhost| shard.topology.exchanges(vhost).len() as u64).sum(),
         ..Stats::default()
     };
-    for state in shard.log.queues().filter(|state| !is_hidden(state) && !is_internal(&state.spec.name)) {
+    for state in shard.log.queues().filter(|state| !state.role.is_hidden() && !state.role.is_internal()) {
         stats.queues += 1;
         stats.ready += shard.queues.ready_count(state.id, &shard.log);
         stats.unacked += shard.queues.get(state.id).map_or(0, Queue::leased);

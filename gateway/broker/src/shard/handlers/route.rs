@@ -24,8 +24,7 @@ use crate::types::error::{BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::ROUTE_EXCHANGE;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
-use crate::types::internal::RESERVED_PREFIX;
-use crate::types::internal::is_route_backlog;
+use crate::types::internal::{QueueRole, RESERVED_PREFIX};
 use crate::types::message::{Delivery, Envelope, Origin};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
@@ -340,7 +339,7 @@ pub(super) fn missed_backlogs(
             queues.extend(shard.topology.current().bound_queues(&topic.vhost, &topic.spec.name).filter(
                 |id| {
                     !targets.queues.contains(id)
-                        && shard.log.queue(*id).is_some_and(|queue| is_route_backlog(&queue.spec.name))
+                        && shard.log.queue(*id).is_some_and(|queue| queue.role == QueueRole::RouteBacklog)
                 },
             ));
         }

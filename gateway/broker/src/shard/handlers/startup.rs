@@ -16,7 +16,7 @@ use crate::shard::context::Context;
 use crate::shard::failed_channels::FailedChannels;
 use crate::shard::log::ShardLog;
 use crate::shard::log::recovery::StartError;
-use crate::shard::queue::{Queue, is_hidden};
+use crate::shard::queue::Queue;
 use crate::shard::topic::Topics;
 use crate::state::State;
 use crate::types::name::Name;
@@ -106,7 +106,7 @@ fn build_topology(state: &State, vhosts: &[Name]) -> TopologyEditor {
     for ((vhost, _), spec) in &state.exchanges {
         topology.declare_exchange(vhost, spec.clone());
     }
-    for queue in state.queues().filter(|queue| !is_hidden(queue)) {
+    for queue in state.queues().filter(|queue| !queue.role.is_hidden()) {
         topology.add_queue(&queue.vhost, queue.spec.name.clone(), queue.id);
         topology.set_dead_lettering(
             &queue.vhost,

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::{Shard, not_found, session};
 use crate::limits::{TOPIC_SLICE_MAX, TOPICS_LISTED_MAX};
 use crate::shard::command::{MonitorRequest, TopicSlice};
-use crate::shard::queue::{Queue, is_hidden};
+use crate::shard::queue::Queue;
 use crate::state::{GroupState, QueueState, TopicState};
 use crate::types::error::Kind;
 use crate::types::ids::{Offset, Seq};
@@ -57,7 +57,7 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
 
 fn statistics(shard: &Shard, vhosts: &BTreeSet<Name>) -> (Statistics, Vec<Name>) {
     let state = shard.log.logged();
-    let queues = shard.log.queues().filter(|queue| vhosts.contains(&queue.vhost) && !is_hidden(queue));
+    let queues = shard.log.queues().filter(|queue| vhosts.contains(&queue.vhost) && !queue.role.is_hidden());
     let groups = state.groups().filter(|group| vhosts.contains(&group.vhost));
     let mut statistics = Statistics {
         queues: queues.filter_map(|queue| queue_stats(shard, queue)).collect(),

@@ -7,7 +7,7 @@
 use uuid::Uuid;
 
 use super::{Location, lifecycle};
-use crate::shard::queue::{Queues, is_hidden};
+use crate::shard::queue::Queues;
 use crate::state::{JobEntry, State};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{JobId, JobPhase, JobState};
@@ -29,7 +29,7 @@ pub(crate) fn find<'a>(state: &'a State, vhost: &Name, id: &str) -> Option<(Loca
     let location = (queue.id, Seq(seq));
     let is_match = *job_id(location, queue.slots.get(seq)?.time_ms) == *id
         && queue.vhost == *vhost
-        && !is_hidden(queue)
+        && !queue.role.is_hidden()
         && !state.jobs.is_job(queue.id, seq);
     is_match.then_some((location, &queue.spec.name))
 }

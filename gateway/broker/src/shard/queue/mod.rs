@@ -37,8 +37,8 @@ use crate::state::{QueueState, Times};
 use crate::types::error::BrokerError;
 use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
-pub(crate) use crate::types::internal::DELAYED_QUEUE;
-use crate::types::internal::SESSION_QUEUE;
+use crate::types::internal::QueueRole;
+pub(crate) use crate::types::internal::{DELAYED_QUEUE, JOB_ARCHIVE_QUEUE};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::properties::Overflow;
@@ -49,20 +49,10 @@ pub(crate) use entry::Queue;
 pub(crate) use round_robin::RoundRobin;
 pub(crate) use skipped::Recipient;
 
-/// The hidden queue in each vhost that holds jobs which have finished or wait for other jobs.
-pub(crate) const JOB_ARCHIVE_QUEUE: &str = "amq.framegate.jobs";
-
 /// The minimum interval between the records that log delivery progress.
 const DELIVERY_MARK_INTERVAL_MS: u64 = 1000;
 /// The limit for nested dispatches that try to make space in a full queue.
 const DRAIN_DEPTH_MAX: u8 = 4;
-
-/// Returns whether a queue is absent from the topology, so that clients cannot see or use it.
-pub(crate) fn is_hidden(queue: &QueueState) -> bool {
-    queue.spec.name == DELAYED_QUEUE
-        || queue.spec.name == JOB_ARCHIVE_QUEUE
-        || queue.spec.name == SESSION_QUEUE
-}
 
 /// A message that may be delivered once `gate` is durable.
 struct GatedMessage {
@@ -126,7 +116,7 @@ impl Queues {
         if queue.definition_lsn() > log.durable_lsn() {
             self.awaiting_definition.push_back((queue.definition_lsn(), id));
         }
-        if log.queue(id).is_some_and(|state| state.spec.name == DELAYED_QUEUE) {
+        if log.queue(id).is_some_and(|state| state.role == QueueRole::Delayed) {
             self.delayed_exchanges.insert(id, VecDeque::new());
         }
         if let Some(owner) = queue.owner() {

@@ -308,7 +308,10 @@ impl Principal {
         let is_relay_operator = || {
             access != Access::Write && internal::is_local_relay_queue(name) && self.has_tag("administrator")
         };
-        if kind == Kind::Queue && !self.is_internal && internal::denies(name, access) && !is_relay_operator()
+        if kind == Kind::Queue
+            && !self.is_internal
+            && internal::QueueRole::of(name).denies(access)
+            && !is_relay_operator()
         {
             return false;
         }

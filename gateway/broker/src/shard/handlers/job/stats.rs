@@ -12,7 +12,6 @@ use crate::sort::SharedSort as _;
 use crate::state::{QueueState, VOLATILE_BIT};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::QueueId;
-use crate::types::internal::is_internal;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -106,7 +105,7 @@ fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueStats {
 /// that have a job entry are counted when they complete.
 pub(crate) fn count_acked_messages(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
     let is_counted = |queue: &QueueState| {
-        queue.spec.properties.is_job_queue() && id.0 & VOLATILE_BIT == 0 && !is_internal(&queue.spec.name)
+        queue.spec.properties.is_job_queue() && id.0 & VOLATILE_BIT == 0 && !queue.role.is_internal()
     };
     if !shard.log.queue(id).is_some_and(is_counted) {
         return;

@@ -14,7 +14,6 @@ use crate::shard::command::PayloadSize;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::recovery::StartError;
 use crate::shard::policy::{Object, Target};
-use crate::shard::queue::is_hidden;
 use crate::shared::ObjectKind;
 use crate::types::arguments::POLICY_EXEMPT;
 use crate::types::definition::TopicSpec;
@@ -90,7 +89,7 @@ fn describe(shard: &Shard, vhost: &Name, target: &Target) -> Option<Subject> {
     let (kind, name, class, is_durable) = match target {
         Target::Queue(id) => {
             let state = shard.log.queue(*id).filter(|state| state.vhost == *vhost)?;
-            if is_hidden(state) || is_internal(&state.spec.name) {
+            if state.role.is_hidden() || state.role.is_internal() {
                 return None;
             }
             (ObjectKind::Queue, &state.spec.name, queue_class(state.properties()), !is_volatile(*id))
@@ -228,8 +227,8 @@ pub(super) fn check_max_queues(shard: &Shard, vhost: &Name, name: &Name) -> Resu
     let Some(max) = shard.ctx.shared.policies.set(vhost).and_then(|set| set.max_queues) else {
         return Ok(());
     };
-    let counted = shard.log.queues().filter(|state| state.vhost == *vhost && !is_hidden(state));
-    let counted = counted.filter(|state| !is_internal(&state.spec.name));
+    let counted = shard.log.queues().filter(|state| state.vhost == *vhost && !state.role.is_hidden());
+    let counted = counted.filter(|state| !state.role.is_internal());
     // The topology's count is an upper bound, which saves the scan in a vhost that is below its limit.
     if (shard.topology.counts(vhost).queues as u64) < max
         || is_internal(name)

@@ -11,7 +11,7 @@ use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::QueueKind;
 use crate::types::ids::{QueueId, Seq};
-use crate::types::internal::SESSION_QUEUE;
+use crate::types::internal::QueueRole;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::Publish;
@@ -91,7 +91,7 @@ fn is_forbidden(
 ) -> bool {
     let member = session.filter(|own| *own != id);
     if let Some(filter) = member.and_then(|own| shard.sessions.filter(own)).cloned()
-        && let Some(state) = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE)
+        && let Some(state) = shard.log.queue(id).filter(|state| state.role == QueueRole::Session)
         && let Some(envelope) = state.envelope(seq)
     {
         // The filter includes the public topics, which a shared subscription does not deliver.

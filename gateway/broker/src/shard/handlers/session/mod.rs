@@ -37,7 +37,7 @@ use crate::state::QueueState;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, RequestId};
-use crate::types::internal::SESSION_QUEUE;
+use crate::types::internal::QueueRole;
 use crate::types::kv::ScopedKey;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
@@ -176,7 +176,7 @@ pub(super) fn renew(shard: &mut Shard, connection: ConnectionId, principal: &Pri
     for key in shard.consumers.keys(connection) {
         if let Some(source) = shard.consumers.queue_of(key)
             && source != queue
-            && shard.log.queue(source).is_some_and(|state| state.spec.name == SESSION_QUEUE)
+            && shard.log.queue(source).is_some_and(|state| state.role == QueueRole::Session)
         {
             shard.queues.forget_recipient(source, shard.consumers.recipient(key));
         }
@@ -431,7 +431,7 @@ fn is_crowded(shard: &Shard, queue: QueueId) -> bool {
 
 /// Counts and logs the messages that a full queue drops, if it is that of a session or a shared subscription.
 pub(super) fn count_dropped(shard: &mut Shard, queue: QueueId, count: u64) {
-    let Some(state) = shard.log.queue(queue).filter(|state| state.spec.name == SESSION_QUEUE) else { return };
+    let Some(state) = shard.log.queue(queue).filter(|state| state.role == QueueRole::Session) else { return };
     shard.sessions.count_dropped(queue, &state.vhost, count);
     if shard.ctx.should_warn("session_full") {
         let (vhost, max) = (&state.vhost, state.spec.properties.length_max);
@@ -464,7 +464,7 @@ fn measure_share(shard: &mut Shard) {
     shard.sessions.unchecked_messages = 0;
     let max = shard.ctx.shared.limits.index_bytes_max as u64 / 2;
     let (mut bytes, mut messages, mut queues) = (0, 0, 0);
-    for state in shard.log.queues().filter(|state| state.count > 0 && state.spec.name == SESSION_QUEUE) {
+    for state in shard.log.queues().filter(|state| state.count > 0 && state.role == QueueRole::Session) {
         (bytes, messages, queues) = (bytes + state.index_bytes(), messages + state.count, queues + 1);
     }
     // The length does not rise with the average, which would let the total grow.

@@ -5,7 +5,7 @@ use super::stored::{self, QueueOwner, SessionKey};
 use super::{audience, create, outages, retained, save, subscriptions};
 use crate::record::Record;
 use crate::shard::sessions::Session;
-use crate::types::internal::SESSION_QUEUE;
+use crate::types::internal::QueueRole;
 use crate::types::kv::ScopedKey;
 use crate::types::name::Name;
 
@@ -16,7 +16,7 @@ pub(crate) fn recover(shard: &mut Shard, shift_ms: u64, last_write_ms: u64) {
     let now_ms = shard.ctx.now.wall_ms;
     let is_takeover = shard.log.store().caps().shared;
     shard.outages.unlogged_ms = if is_takeover { now_ms.saturating_sub(last_write_ms + shift_ms) } else { 0 };
-    let queues = shard.log.queues().filter(|state| state.spec.name == SESSION_QUEUE);
+    let queues = shard.log.queues().filter(|state| state.role == QueueRole::Session);
     for (queue, owner) in queues.map(|state| (state.id, stored::parse_queue(state))).collect::<Vec<_>>() {
         match owner {
             Some(QueueOwner::Group(key)) => subscriptions::add_group(shard, key, queue),

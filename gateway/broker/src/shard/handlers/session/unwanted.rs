@@ -11,7 +11,7 @@ use crate::record::SeqSet;
 use crate::routing::Targets;
 use crate::shard::sessions::Scan;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
-use crate::types::internal::SESSION_QUEUE;
+use crate::types::internal::QueueRole;
 use crate::types::message::DeathReason;
 use crate::types::name::Name;
 use crate::types::read_filter::ReadFilter;
@@ -50,7 +50,7 @@ pub(crate) fn skip_publisher(
 /// must not drop other messages yet, because the search continues with its next message, or if each of its
 /// [readers] has a limit of its own.
 pub(crate) fn make_room(shard: &mut Shard, id: QueueId) -> bool {
-    let state = shard.log.queue(id).filter(|state| state.spec.name == SESSION_QUEUE);
+    let state = shard.log.queue(id).filter(|state| state.role == QueueRole::Session);
     let Some(max) = state.and_then(|state| state.properties().length_max) else { return true };
     if shard.sessions.get(id).is_none() && readers::trim(shard, id, max) {
         return false;

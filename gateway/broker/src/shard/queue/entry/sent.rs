@@ -5,7 +5,7 @@ use super::Queue;
 use crate::limits::WORK_BATCH_MAX;
 use crate::state::QueueState;
 use crate::types::ids::Seq;
-use crate::types::internal::SESSION_QUEUE;
+use crate::types::internal::QueueRole;
 use crate::types::message::Envelope;
 use crate::types::session::DEFAULT_WINDOW;
 
@@ -15,7 +15,7 @@ fn is_sent(state: &QueueState, delivered_before_restart: u64, seq: u64) -> bool 
 
 impl Queue {
     pub(crate) fn is_sent_by_session(&self, state: &QueueState, seq: u64) -> bool {
-        state.spec.name == SESSION_QUEUE && is_sent(state, self.delivered_before_restart, seq)
+        state.role == QueueRole::Session && is_sent(state, self.delivered_before_restart, seq)
     }
 
     /// Iterates over the sent messages of a session without a connection. They are the first of its queue.
