@@ -1,8 +1,9 @@
 //! What other logins of a name, and changed permissions, do to a session and its will.
 
-use harness::Gateway;
+use harness::matrix::with_optional_listeners;
 use harness::peers::mqtt::*;
-use serde_json::json;
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
 
 use super::permissions::{USERS, root};
 use super::{call, start, subscriber};
@@ -15,6 +16,81 @@ fn put_user(gateway: &Gateway, password: Option<&str>, write: &str, read: &str) 
         user["password"] = password.into();
     }
     call(gateway, "root", "PUT /admin/v1/users/eve", &user);
+}
+
+fn restart(gateway: Gateway, config: &str) -> Gateway {
+    gateway.kill_and_restart_with(with_optional_listeners(Options::default().config(config)))
+}
+
+/// Creates a token that may read every topic, and returns the reply.
+fn create_token(gateway: &Gateway, name: &str) -> Value {
+    let permissions = json!([{"configure": "", "write": "", "read": ".*"}]);
+    call(gateway, "root", "POST /admin/v1/tokens", &json!({"name": name, "permissions": permissions}))
+}
+
+fn device(id: &str, token: &Value) -> Connect {
+    v5(id).stored().with_login("", token["token"].as_str().expect("a secret"))
+}
+
+#[test]
+fn anonymous_session_passes_to_the_first_user_who_resumes_it() {
+    let gateway = start("");
+    for connect in [v3("a"), v3("b").with_login("guest", "guest"), v3("clean")] {
+        subscriber(&gateway, &connect.stored(), "#", 1).disconnect();
+    }
+    ["secret", "own/t"].iter().for_each(|topic| v3("").open(&gateway).publish(&message(topic, "x")));
+    let gateway = restart(gateway, USERS);
+    let login = |id: &str, user: &str| v3(id).stored().with_login(user, user);
+    for id in ["a", "b"] {
+        assert_eq!(login(id, "names").resume(&gateway).take().topic, "own/t");
+    }
+    assert!(!v3("clean").with_login("ann", "ann").open(&gateway).connack.session_present);
+
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(login("a", "ann").code(&gateway), 5);
+    login("a", "names").resume(&gateway);
+}
+
+#[test]
+fn sessions_are_deleted_with_their_token() {
+    let gateway = start(USERS);
+    let [old, new] = ["old", "new"].map(|name| create_token(&gateway, name));
+    subscriber(&gateway, &device("offline", &old), "t", 1).disconnect();
+    let mut online = subscriber(&gateway, &device("online", &old), "t", 1);
+    assert_eq!(device("offline", &new).code(&gateway), 0x87);
+    call(&gateway, "root", "DELETE /admin/v1/tokens/old", &Value::Null);
+    assert_eq!(online.closed().code, 0x87);
+    let list = || call(&gateway, "root", "GET /admin/v1/sessions", &Value::Null);
+    wait_until("the sessions to end", || (list()["sessions"] == json!([])).then_some(()));
+    for id in ["offline", "online"] {
+        assert!(!device(id, &new).open(&gateway).connack.session_present, "{id}");
+    }
+}
+
+#[test]
+fn any_login_replaces_the_session_of_a_removed_user_or_an_expired_token() {
+    let gateway = start(USERS);
+    let [old, new] = ["old", "new"].map(|name| create_token(&gateway, name));
+    device("expired", &old).open(&gateway).disconnect();
+    v5("removed").stored().with_login("ann", "ann").open(&gateway).disconnect();
+    call(&gateway, "root", "POST /admin/v1/tokens/old/rotate", &json!({"expires_in_ms": 1000}));
+    let gateway = restart(gateway, &USERS.replace("name = 'ann'", "name = 'other'"));
+    for id in ["removed", "expired"] {
+        let client = wait_until("the id to be free", || device(id, &new).try_open(&gateway).ok());
+        assert!(!client.connack.session_present, "{id}");
+    }
+}
+
+#[test]
+fn rotating_a_token_closes_its_connection_and_keeps_its_messages() {
+    let gateway = start(USERS);
+    let old = device("c", &create_token(&gateway, "app"));
+    let mut client = subscriber(&gateway, &old, "t", 1);
+    let new = device("c", &call(&gateway, "root", "POST /admin/v1/tokens/app/rotate", &Value::Null));
+    assert_eq!(client.closed().code, 0x87);
+    root().open(&gateway).publish(&message("t", "kept"));
+    assert_eq!(old.code(&gateway), 0x86);
+    assert_eq!(new.resume(&gateway).take().body(), "kept");
 }
 
 #[test]
@@ -38,21 +114,23 @@ fn token_with_the_name_of_a_user_is_another_owner() {
 }
 
 #[test]
-fn narrower_jwt_cannot_resume_a_backlog_that_it_may_not_read() {
+fn narrower_login_resumes_its_session_without_what_it_may_not_read() {
     let gateway = Fixture::empty().gateway;
     let login = |scopes: &str| v5("c").stored().with_login("", &jwt("ann", scopes, 3600.0));
     let (wide, narrow) = (login("read:topic:a.#"), login("read:topic:a.x"));
     subscriber(&gateway, &wide, "#", 1).disconnect();
     let mut publisher = v5("").with_login("", &jwt("bob", "write:topic:#", 3600.0)).open(&gateway);
-    publisher.publish(&message("a/y", "kept"));
-    assert_eq!([&narrow, &login("write:topic:a.#")].map(|connect| connect.code(&gateway)), [0x87; 2]);
-    let mut client = wide.resume(&gateway);
-    assert_eq!(client.take().body(), "kept");
-    client.disconnect();
-
-    // Neither login may read the first message.
-    ["b", "a/x"].iter().for_each(|topic| publisher.publish(&message(topic, "x")));
+    ["a/y", "a/x"].iter().for_each(|topic| publisher.publish(&message(topic, "x")));
+    assert_eq!(v5("c").with_login("", &jwt("bob", "read:topic:#", 3600.0)).code(&gateway), 0x87);
     assert_eq!(narrow.resume(&gateway).take().topic, "a/x");
+    let metrics = harness::http::request(
+        &gateway.address("http"),
+        "GET",
+        "/metrics",
+        &[("Authorization", "Bearer root")],
+        b"",
+    );
+    assert!(metrics.text().contains("framegate_mqtt_skipped_forbidden_total 1\n"), "{}", metrics.text());
 }
 
 #[test]
@@ -76,32 +154,6 @@ fn will_depends_only_on_the_permission_to_write_it() {
         }
         assert_eq!(watcher.bodies(), expected);
     }
-}
-
-#[test]
-fn backlog_waits_until_a_user_may_read_it_again() {
-    let (gateway, eve) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
-    put_user(&gateway, Some("eve"), "a", "a|b");
-    subscriber(&gateway, &eve, "+", 1).disconnect();
-    ["a", "b"].iter().for_each(|topic| root().open(&gateway).publish(&message(topic, *topic)));
-    for read in ["", "b"] {
-        put_user(&gateway, None, "a", read);
-        assert_eq!(eve.code(&gateway), 0x87, "{read}");
-    }
-    put_user(&gateway, None, "a", "a|b");
-    let mut client = eve.resume(&gateway);
-    assert_eq!([(); 2].map(|()| client.take().body()), ["a", "b"]);
-}
-
-#[test]
-fn login_that_may_not_read_the_backlog_leaves_its_client_connected() {
-    let gateway = Fixture::empty().gateway;
-    let login = |scopes: &str| v5("c").stored().with_login("", &jwt("ann", scopes, 3600.0));
-    let mut holder = subscriber(&gateway, &login("read:topic:a.#"), "#", 1);
-    root().open(&gateway).publish(&message("a/y", "unacknowledged"));
-    holder.expect(PUBLISH);
-    assert_eq!(login("read:topic:a.x").code(&gateway), 0x87);
-    holder.ping();
 }
 
 #[test]

@@ -204,13 +204,13 @@ fn resumed_session_has_the_current_permissions() {
 }
 
 #[test]
-fn narrower_login_is_refused_if_no_other_member_may_read_its_shared_backlog() {
+fn narrower_login_leaves_a_shared_backlog_to_those_who_may_read_it() {
     let (gateway, connect) = (start(USERS), v5("c").stored().with_login("eve", "eve"));
     put_user(&gateway, "a|b");
     subscriber(&gateway, &connect, "$share/g/+", 1).disconnect();
     root().open(&gateway).publish(&message("a", "first"));
     put_user(&gateway, "b");
-    assert_eq!(connect.code(&gateway), 0x87);
+    connect.resume(&gateway).disconnect();
     put_user(&gateway, "a|b");
     let mut client = connect.resume(&gateway);
     assert_eq!(client.take().body(), "first");
@@ -234,11 +234,6 @@ fn qos_2_message_that_cannot_be_repeated_releases_its_packet_id() {
         publisher.publish(&message("b", "first").with_qos(2));
         publisher.publish(&message("a", [b'x'; 1000]).with_qos(2));
         let ids = [(); 2].map(|()| client.expect(PUBLISH).id);
-        if pattern == "b" {
-            // A forbidden message that is still subscribed would refuse the login.
-            client.subscribe("b", 2);
-            client.unsubscribe("+");
-        }
         client.disconnect();
 
         // The queue overflows under the new login, while the second message waits behind the first.
@@ -262,7 +257,7 @@ fn will_is_dropped_when_its_user_is_deleted_or_loses_a_permission() {
         |gateway| put_user(gateway, "other"),
         |gateway| drop(call(gateway, "root", "DELETE /admin/v1/users/eve", &json!(null))),
     ];
-    for revoke in revocations {
+    for (revoke, remaining) in revocations.into_iter().zip([&["online", "offline", "root"][..], &["root"]]) {
         let gateway = start(USERS);
         put_user(&gateway, "wills");
         let watcher = Connect { client_id: "watcher".to_owned(), ..root() }.stored();
@@ -279,7 +274,7 @@ fn will_is_dropped_when_its_user_is_deleted_or_loses_a_permission() {
         let _root = Connect { client_id: "root".to_owned(), ..root() }
             .with_will(message("wills", "root"))
             .open(&gateway);
-        for id in ["online", "offline", "root"] {
+        for id in remaining {
             call(&gateway, "root", &format!("DELETE /admin/v1/sessions?protocol=mqtt&id={id}"), &json!(null));
         }
         let mut watcher = watcher.resume(&gateway);
@@ -355,7 +350,6 @@ fn will_is_authorized_again_after_a_restart() {
     let gateway = gateway.kill_and_restart_with(with_optional_listeners(Options::default().config(&users)));
     let mut watcher = watcher.resume(&gateway);
     assert_eq!([(); 2].map(|()| watcher.take().body()), ["created again", "v1.2"]);
-    call(&gateway, "root", "DELETE /admin/v1/sessions?protocol=mqtt&id=deleted", &json!(null));
     assert_eq!(watcher.bodies(), NONE);
 }
 

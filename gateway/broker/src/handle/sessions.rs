@@ -70,6 +70,12 @@ impl Broker {
         self.ask(|reply| Command::DeleteSession(Box::new((key, principal.clone())), reply)).await.map(drop)
     }
 
+    /// Selects the accounts whose session ids any login may take. The function runs on the shard.
+    #[doc(hidden)]
+    pub fn set_ownerless_accounts(&self, is_ownerless: DeletedAccounts) {
+        *self.shared().ownerless_accounts.locked() = Some(is_ownerless);
+    }
+
     /// Sets the deletions that [`continues_account`](Self::continues_account) knows of, besides those of the login.
     #[doc(hidden)]
     pub fn set_deleted_accounts(&self, is_deleted: DeletedAccounts) {
@@ -82,7 +88,7 @@ impl Broker {
     #[must_use]
     pub fn continues_account(&self, principal: &Principal, account: u64) -> bool {
         let is_deleted = |test: &DeletedAccounts| test(principal.name(), account);
-        // The deletion of a stored namesake covers the id of a configured user too.
+        // The deletion of a stored user also covers the id of a configured user with the same name.
         principal.account() == account
             || (principal.continues_account(account)
                 && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted))
@@ -102,7 +108,7 @@ impl Broker {
         time_ms
     }
 
-    /// Durably records that the owners of sessions were deleted, so that no later login resumes those.
+    /// Durably ends the sessions of deleted accounts. One that has a connection ends when that closes.
     /// `is_deleted` gets a name and an [account id](Principal::with_account), and runs on the shard.
     #[doc(hidden)]
     pub async fn disown_sessions(&self, is_deleted: DeletedAccounts) -> Result<(), BrokerError> {

@@ -16,8 +16,7 @@ use framegate_storage::Lsn;
 use self::backlogs::Backlogs;
 use self::retained_writers::RetainedWriters;
 pub(crate) use self::retained_writers::Writer;
-pub(crate) use self::scans::{CheckedBacklogs, CheckedQueue, Scan, Sweep};
-use super::command::StoreCommand;
+pub(crate) use self::scans::{Scan, Sweep};
 use super::context::Context;
 use super::ids::IdMap;
 use super::timers::{Deadline, Timer};
@@ -154,16 +153,14 @@ impl Session {
         *principal.name() == self.user && !self.is_disowned() && principal.continues_account(self.account)
     }
 
-    /// Returns whether a login may use the session's id: it is the owner, or has the name of a deleted owner.
-    pub(crate) fn admits(&self, principal: &Principal) -> bool {
-        self.belongs_to(principal)
-            || (*principal.name() == self.user
-                && (self.is_disowned() || !principal.has_namesake(&self.user, self.account)))
+    /// Returns whether one of the logins of a server without users has opened the session.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.account == 0 && matches!(self.user.as_str(), "anonymous" | "guest")
     }
 
-    /// Records that the owner was deleted.
+    /// Records that the owner was deleted, so that the session ends with its connection.
     pub(crate) fn disown(&mut self) {
-        self.account = DELETED_ACCOUNT;
+        (self.account, self.expiry_ms) = (DELETED_ACCOUNT, 0);
     }
 
     pub(crate) fn is_disowned(&self) -> bool {
@@ -222,10 +219,6 @@ pub(crate) struct Sessions {
     filters: IdMap<QueueId, ReadFilter>,
     pub(crate) filter_cache: FilterCache,
     pub(crate) scans: IdMap<QueueId, Scan>,
-    /// For connections that have yet to open their session.
-    pub(crate) checked: IdMap<ConnectionId, CheckedBacklogs>,
-    /// The claims that wait for such a check, at most one for each connection.
-    pub(crate) waiting_claims: VecDeque<StoreCommand>,
     /// For each queue that has been full, where the search for best-effort messages continues.
     pub(crate) best_effort_from: IdMap<QueueId, u64>,
     /// The name that all hidden queues have, and that of their argument.

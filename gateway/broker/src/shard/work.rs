@@ -56,8 +56,6 @@ pub(crate) enum Work {
     /// Leases of a closed connection that have yet to be requeued.
     Requeue(QueueId, Leases),
     Bulk(Box<BulkOperation>),
-    /// The claims of logins whose backlogs are being checked.
-    Claims,
 }
 
 #[derive(Default)]
@@ -86,10 +84,6 @@ impl WorkQueue {
 
     pub(crate) fn has_requeues(&self) -> bool {
         self.pending.iter().any(|work| matches!(work, Work::Requeue(..)))
-    }
-
-    pub(crate) fn push_claims(&mut self) {
-        self.pending.push_back(Work::Claims);
     }
 
     pub(crate) fn push_bulk(&mut self, operation: BulkOperation) {
@@ -123,7 +117,7 @@ impl WorkQueue {
                 false
             }
             Work::Purge(purge) => purge.queue != queue,
-            Work::Requeue(..) | Work::Bulk(_) | Work::Claims => true,
+            Work::Requeue(..) | Work::Bulk(_) => true,
         });
     }
 }

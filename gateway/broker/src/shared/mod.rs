@@ -128,6 +128,8 @@ pub(crate) struct Shared {
     pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
     /// Tells whether the shard knows of the deletion of an account.
     pub(crate) deleted_accounts: std::sync::Mutex<Option<AccountTest>>,
+    /// Tells whether the sessions of an account have no owner.
+    pub(crate) ownerless_accounts: std::sync::Mutex<Option<AccountTest>>,
     /// Broker time minus system time.
     pub(crate) clock_offset_ms: AtomicI64,
     pub(crate) calendar: CalendarClock,
@@ -196,6 +198,7 @@ impl Shared {
             arguments: ArgumentRecords::default(),
             login_restorer: AssertUnwindSafe(OnceLock::new()),
             deleted_accounts: std::sync::Mutex::new(None),
+            ownerless_accounts: std::sync::Mutex::new(None),
             clock_offset_ms: AtomicI64::new(0),
             calendar: CalendarClock::default(),
             subscriptions: AtomicU64::new(0),

@@ -19,7 +19,7 @@ pub enum SessionRequest {
     /// Takes a session from the connection that holds it, or resumes or creates it. The reply is
     /// [`Reply::Session`](crate::Reply::Session), or `ClaimedByOtherUser` if another user created it.
     /// Another [account](crate::Principal::with_account) of the same name is another user, but the session of a
-    /// deleted one is replaced. A login gets `Forbidden` if it may not read messages that wait for the last one.
+    /// deleted one is replaced. Any login may resume an anonymous session.
     Open(Box<SessionSpec>),
     /// Adds subscriptions, or replaces their options, all or none. The reply is `Reply::Done`, once they are
     /// durable and route messages.

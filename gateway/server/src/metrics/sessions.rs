@@ -22,7 +22,7 @@ pub(super) fn collect(samples: &mut Samples, vhosts: &[SessionTotals], principal
             ] {
                 samples.gauge(name, help, value);
             }
-            let help = "Messages dropped by the full queues of sessions and shared subscriptions";
+            let help = "Messages that sessions and shared subscriptions dropped as overflow or as forbidden";
             samples.counter("session_messages_dropped", help, totals.dropped);
         });
     }

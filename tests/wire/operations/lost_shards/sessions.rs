@@ -115,8 +115,8 @@ fn a_user_who_is_added_again_keeps_its_will_and_tasks_unless_it_was_deleted() {
     for (name, has_task) in [("eve", false), ("ann", true)] {
         add_user(&gateway, name, name);
         assert_eq!(a2a(&gateway, &basic(name), "GET", "/a2a/tasks", ""), has_task, "{name}");
-        // The end of a session publishes its will.
-        admin(&gateway, "DELETE", &format!("sessions?vhost=shop&protocol=mqtt&id={name}"), &Value::Null);
     }
+    // The end of a session publishes its will.
+    admin(&gateway, "DELETE", "sessions?vhost=shop&protocol=mqtt&id=ann", &Value::Null);
     assert_eq!(watcher.take().body(), "ann");
 }

@@ -139,7 +139,6 @@ fn continue_work(shard: &mut Shard) {
     match shard.work.pop() {
         Some(Work::Purge(purge)) => removal::continue_purge(shard, purge),
         Some(Work::Requeue(queue, leases)) => connection::requeue_leases(shard, queue, leases),
-        Some(Work::Claims) => session_store::continue_waiting_claim(shard),
         Some(Work::Bulk(operation)) => job::continue_bulk(shard, *operation),
         None => {}
     }

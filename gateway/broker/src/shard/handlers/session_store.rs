@@ -5,55 +5,11 @@ use crate::shard::command::{StoreCommand, StoreStep};
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::frame_len;
 use crate::types::error::BrokerError;
-use crate::types::kv::{KvWrite, ScopedKey};
+use crate::types::kv::KvWrite;
 use crate::types::name::Name;
 use crate::types::session::SessionRequest;
 
-pub(super) fn handle(shard: &mut Shard, command: StoreCommand) {
-    // The claims of one name keep their order, so that the last connection wins.
-    let is_behind = claimed_name(&command).is_some_and(|name| {
-        shard.sessions.waiting_claims.iter().any(|waiting| claimed_name(waiting) == Some(name))
-    });
-    if is_behind || !prepare(shard, &command) {
-        if shard.sessions.waiting_claims.is_empty() {
-            shard.work.push_claims();
-        }
-        shard.sessions.waiting_claims.push_back(command);
-    } else {
-        run(shard, command);
-    }
-}
-
-fn claimed_name(command: &StoreCommand) -> Option<&ScopedKey> {
-    if let StoreStep::Claim(request, _) = &command.step { Some(&request.name) } else { None }
-}
-
-/// Returns `false` for the claim of a login whose backlog needs another slice.
-fn prepare(shard: &mut Shard, StoreCommand { connection, step }: &StoreCommand) -> bool {
-    match step {
-        StoreStep::Claim(request, Some((principal, spec)))
-            if shard.log.is_writable() && shard.outboxes.peer(*connection).is_some() =>
-        {
-            session::admission::prepare(shard, *connection, &request.name, principal, spec)
-        }
-        _ => true,
-    }
-}
-
-/// Gives a slice to the first waiting claim.
-pub(super) fn continue_waiting_claim(shard: &mut Shard) {
-    let Some(command) = shard.sessions.waiting_claims.pop_front() else { return };
-    if prepare(shard, &command) {
-        run(shard, command);
-    } else {
-        shard.sessions.waiting_claims.push_front(command);
-    }
-    if !shard.sessions.waiting_claims.is_empty() {
-        shard.work.push_claims();
-    }
-}
-
-fn run(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
+pub(super) fn handle(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
     // The vhost was deleted, and the connection is closing.
     let Some(peer) = shard.outboxes.peer(connection) else { return };
     match step {
@@ -61,7 +17,7 @@ fn run(shard: &mut Shard, StoreCommand { connection, step }: StoreCommand) {
         StoreStep::Claim(request, opening) => {
             if let Some((principal, spec)) = opening
                 && let Err(error) =
-                    session::admission::check_takeover(shard, connection, &request.name, &principal, *spec)
+                    session::admission::check_takeover(shard, &request.name, &principal, *spec)
             {
                 let _ = request.reply.send(Err(error));
             } else if let Some(peer) = shard.outboxes.peer(connection) {

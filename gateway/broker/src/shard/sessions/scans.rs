@@ -2,8 +2,6 @@
 
 use std::collections::HashMap;
 
-use crate::shard::ids::IdMap;
-use crate::types::ids::QueueId;
 use crate::types::name::Name;
 use crate::types::read_filter::ReadFilter;
 
@@ -36,21 +34,4 @@ pub(crate) struct Sweep {
     pub(crate) below: [u64; 2],
     /// For recent keys, one bit for each filter that allows the key. Empty between sweeps.
     pub(crate) audiences: HashMap<Name, u64>,
-}
-
-/// How far a login with changed permissions has been checked against the messages that wait for its session.
-pub(crate) struct CheckedBacklogs {
-    /// The session's filter during the check.
-    pub(crate) earlier: Option<ReadFilter>,
-    pub(crate) queues: IdMap<QueueId, CheckedQueue>,
-    pub(crate) slices: usize,
-}
-
-/// The progress of that check in one queue.
-#[derive(Default)]
-pub(crate) struct CheckedQueue {
-    /// The next message to examine.
-    pub(crate) next: u64,
-    /// The other readers that messages were left to, each with the first such message, in the order of the queue.
-    pub(crate) left_to: Vec<(ReadFilter, u64)>,
 }

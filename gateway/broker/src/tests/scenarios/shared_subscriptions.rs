@@ -1,15 +1,11 @@
 //! The memory and the work per pass of shared subscriptions whose members have different read permissions.
 
-use tokio::sync::oneshot;
-
 use super::rig::{Peer, Rig, consumer, frame, name, seq, settlement, text};
 use crate::destination::Authorized;
 use crate::limits::WORK_BATCH_MAX;
-use crate::shard::command::{ClaimRequest, Command, StoreCommand, StoreStep};
-use crate::types::error::BrokerError;
+use crate::shard::command::{Command, StoreCommand, StoreStep};
 use crate::types::ids::RequestId;
 use crate::types::internal::SESSION_QUEUE;
-use crate::types::kv::ScopedKey;
 use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -20,8 +16,6 @@ use crate::types::session_store::NAMESPACE_PREFIX;
 const SLICE: u64 = WORK_BATCH_MAX as u64;
 /// Longer than one read-ahead.
 const BACKLOG: u64 = 8 * SLICE;
-
-type Claimed = oneshot::Receiver<Result<(), BrokerError>>;
 
 fn namespace() -> Name {
     name(&format!("{NAMESPACE_PREFIX}test"))
@@ -119,14 +113,6 @@ fn with_backlog() -> Rig {
     rig
 }
 
-fn claim(rig: &mut Rig, peer: &Peer, id: &str, words: &str) -> Claimed {
-    let (reply, claimed) = oneshot::channel();
-    let name = ScopedKey { vhost: name("/"), namespace: namespace(), key: id.into() };
-    let request = ClaimRequest { name, on_takeover: Box::new(|_| ()), reply };
-    submit(rig, peer, StoreStep::Claim(request, Some((login(words), spec(id, BACKLOG)))));
-    claimed
-}
-
 #[test]
 fn messages_that_a_member_may_not_read_add_nothing_to_the_index() {
     let mut rig = with_backlog();
@@ -202,24 +188,6 @@ fn member_gets_no_expired_message_from_behind_a_backlog() {
     rig.shard.check_invariants();
 }
 
-#[test]
-fn narrower_login_is_checked_against_a_backlog_in_slices() {
-    for has_lost_message in [false, true] {
-        let mut rig = with_backlog();
-        add_absent_member(&mut rig, "c", "a|c|d");
-        publish(&mut rig, "c", has_lost_message.into());
-        let (mut peer, mut claimed) = (rig.connect(), None);
-        let peak = peak_work(&mut rig, &mut |rig| claimed = Some(claim(rig, &peer, "c", "d")));
-        assert!(matches!(claimed.expect("claimed").try_recv(), Ok(Ok(()))));
-        let open = &mut |rig: &mut Rig| request(rig, &peer, "d", SessionRequest::Open(spec("c", BACKLOG)));
-        let peak = peak.max(peak_work(&mut rig, open));
-        assert!(peak <= 3 * SLICE, "{peak}");
-        let effects = peer.effects();
-        let [Effect::Reply(_, result)] = &effects[..] else { panic!("{effects:?}") };
-        assert_eq!(result.is_err(), has_lost_message, "{result:?}");
-    }
-}
-
 /// Opens the session `id`, and returns whether the login was admitted.
 fn is_admitted(rig: &mut Rig, peer: &mut Peer, id: &str, login: Principal, messages_max: u64) -> bool {
     let open = Authorized::unchecked(SessionRequest::Open(spec(id, messages_max)));
@@ -228,21 +196,6 @@ fn is_admitted(rig: &mut Rig, peer: &mut Peer, id: &str, login: Principal, messa
     let effects = peer.effects();
     let [Effect::Reply(_, result)] = &effects[..] else { panic!("{effects:?}") };
     result.is_ok()
-}
-
-#[test]
-fn only_one_of_two_simultaneous_narrower_logins_is_admitted() {
-    let mut rig = Rig::new();
-    add_absent_member(&mut rig, "first", "a|b");
-    add_absent_member(&mut rig, "second", "a|b");
-    publish(&mut rig, "b", 1);
-    publish(&mut rig, "a", 2 * SLICE);
-    let (mut first, mut second) = (rig.connect(), rig.connect());
-    let _first_claim = claim(&mut rig, &first, "first", "a");
-    let _second_claim = claim(&mut rig, &second, "second", "a");
-    rig.run_until_idle();
-    assert!(is_admitted(&mut rig, &mut first, "first", login("a"), BACKLOG));
-    assert!(!is_admitted(&mut rig, &mut second, "second", login("a"), BACKLOG));
 }
 
 fn renew(rig: &mut Rig, peer: &Peer, words: &str) {
@@ -264,7 +217,7 @@ fn renewed_member_gets_the_messages_that_it_had_passed_over() {
 }
 
 #[test]
-fn login_from_before_a_renewal_is_refused_if_it_would_strand_messages() {
+fn login_from_before_a_renewal_leaves_the_backlog_in_its_group() {
     let mut rig = Rig::new();
     let member = join(&mut rig, "member", "a", BACKLOG);
     renew(&mut rig, &member, "a|b");
@@ -272,7 +225,8 @@ fn login_from_before_a_renewal_is_refused_if_it_would_strand_messages() {
     // The restart precedes the disconnect, which would also store the session.
     let mut rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
-    assert!(!is_admitted(&mut rig, &mut peer, "member", login("a"), BACKLOG));
+    assert!(is_admitted(&mut rig, &mut peer, "member", login("a"), BACKLOG));
+    rig.disconnect(peer);
     assert_eq!(start_member(&mut rig, "member", "a|b").texts(), ["b.0", "b.1"]);
 }
 
@@ -290,31 +244,6 @@ fn public_topics_do_not_displace_the_backlog_of_a_group() {
     let mut rig = Rig::on(&rig.store, rig.now);
     publish(&mut rig, "public", 2 * LIMIT);
     assert_eq!(start_member(&mut rig, "b", "b").texts(), ["b.0", "b.1"]);
-}
-
-#[test]
-fn login_that_keeps_only_public_access_to_the_backlog_of_a_group_is_refused() {
-    for public in ["a|b", ".*"] {
-        let mut rig = Rig::new();
-        add_absent_member(&mut rig, "member", "a|b");
-        publish(&mut rig, "b", 1);
-        let mut peer = rig.connect();
-        let narrower = login(public).with_own_rights(login("a"));
-        assert!(!is_admitted(&mut rig, &mut peer, "member", narrower, BACKLOG), "{public}");
-    }
-}
-
-#[test]
-fn login_that_is_being_checked_does_not_take_over_from_a_later_one() {
-    let mut rig = with_backlog();
-    let (earlier, later) = (rig.connect(), rig.connect());
-    let _narrower = claim(&mut rig, &earlier, "b", "b|c");
-    let mut claimed = claim(&mut rig, &later, "b", "b");
-    rig.run_until_idle();
-    // The later claim waits for the earlier connection to close.
-    assert!(claimed.try_recv().is_err());
-    rig.disconnect(earlier);
-    assert!(matches!(claimed.try_recv(), Ok(Ok(()))));
 }
 
 #[test]

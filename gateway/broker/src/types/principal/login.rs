@@ -283,13 +283,13 @@ impl Principal {
         self.inner.terms.has_partial_rights && !self.has_tag("administrator")
     }
 
-    /// Returns whether this login has the name `user`, and the user or token with that name and `account` still
-    /// exists.
-    pub(crate) fn has_namesake(&self, user: &Name, account: u64) -> bool {
+    /// Returns whether this login has the name `user`, and the user or token with that name and `account` was
+    /// deleted.
+    pub(crate) fn succeeds_deleted(&self, user: &Name, account: u64) -> bool {
         let has_account = |known: &dyn LoginValidator| {
             contain(VALIDATOR, || known.has_account(self, account)).unwrap_or(false)
         };
-        self.name() == user && (self.account() == account || self.validator().is_some_and(has_account))
+        self.name() == user && self.account() != account && !self.validator().is_some_and(has_account)
     }
 
     /// Returns whether this login has the id `account`, or [replaces](LoginValidator::replaces_account) it.

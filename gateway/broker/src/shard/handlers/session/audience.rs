@@ -75,6 +75,7 @@ fn discard_if_forbidden(shard: &mut Shard, id: QueueId, seq: Seq, key: ConsumerK
         let key_count = if envelope.retained_for().is_some() { 1 } else { usize::MAX };
         if !envelope.keys.iter().take(key_count).any(|topic| login.may_receive(topic, &state.vhost)) {
             queue.take(seq.0, state.delivery_attrs(seq));
+            shard.sessions.count_dropped(id, &state.vhost, 1);
             settle::acknowledge(shard, id, QueueKind::Plain, SeqSet::one(seq));
             return true;
         }

@@ -48,9 +48,8 @@ pub(super) fn withholds(shard: &mut Shard, queue: QueueId, seq: Seq, key: Consum
     let envelope = shard.log.queue(queue).and_then(|state| state.envelope(seq));
     let Some(envelope) = envelope.filter(|envelope| envelope.persistent) else { return false };
     let mut scan = unwanted::take_scan(shard, queue);
-    let keepers = scan
-        .keepers
-        .get_or_insert_with(|| readers::of_group(shard, queue, SessionSubscription::LIVE_ONLY, None));
+    let keepers =
+        scan.keepers.get_or_insert_with(|| readers::of_group(shard, queue, SessionSubscription::LIVE_ONLY));
     let is_withheld =
         keepers.iter().any(|keeper| shard.sessions.filter_cache.allows(keeper, &envelope.keys[..]));
     shard.sessions.scans.insert(queue, scan);

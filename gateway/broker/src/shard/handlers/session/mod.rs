@@ -6,7 +6,6 @@
 pub(super) mod admission;
 pub(super) mod audience;
 mod backlog;
-mod narrowing;
 pub(super) mod outages;
 mod readers;
 mod recovery;
@@ -125,9 +124,8 @@ fn open(
     }
     let existing = shard.sessions.find(&key);
     let writer = shard.sessions.retained_writers.writer(&key, principal.name(), &spec);
-    let admitted = admission::check(shard, connection, &key, principal, &mut spec);
-    shard.sessions.checked.remove(&connection);
-    let admission::Admitted { resumed, filter, will: new_will } = admitted?;
+    let admission::Admitted { resumed, filter, will: new_will } =
+        admission::check(shard, &key, principal, &mut spec)?;
     let queue = match resumed {
         Some(queue) => {
             unwanted::set_filter(shard, queue, filter);
@@ -145,6 +143,7 @@ fn open(
     shard.sessions.attach(queue, connection);
     audience::update(shard, queue);
     if let Some(session) = shard.sessions.get_mut(queue) {
+        session.user = principal.name().clone();
         (session.account, session.expiry_ms, session.window) =
             (principal.session_account(), spec.expiry_ms, spec.window);
         (session.messages_max, session.writer) = (Some(spec.messages_max), writer);
@@ -244,7 +243,6 @@ fn save(shard: &mut Shard, id: QueueId) {
 /// Starts the expiry and the will delay of a closed connection's session.
 pub(super) fn detach(shard: &mut Shard, connection: ConnectionId) {
     shard.sessions.backlogs.remove_connection(connection);
-    shard.sessions.checked.remove(&connection);
     let Some(queue) = shard.sessions.detach(connection, &shard.ctx) else { return };
     let total_ms =
         shard.sessions.get(queue).map_or(0, |session| outages::total_ms(shard, &session.key.vhost));
@@ -330,19 +328,26 @@ pub(super) fn delete(shard: &mut Shard, key: &ScopedKey, principal: &Principal, 
     reply::ungated(shard, to, Err(error));
 }
 
-/// Marks the sessions of deleted accounts, so that the shard still knows of a deletion that shard 0 has lost.
+/// Ends the sessions of deleted accounts without their wills, including those that release 0.1.2 only marked.
 pub(super) fn disown(shard: &mut Shard, is_deleted: &DeletedAccounts, reply: ReplyTo) {
     let to = shard.outboxes.register_call(reply);
     if !shard.log.is_writable() {
         return reply::ungated(shard, to, Err(BrokerError::Stopping));
     }
-    let owned = shard.sessions.iter().filter(|(_, session)| is_deleted(&session.user, session.account));
+    let owned = shard
+        .sessions
+        .iter()
+        .filter(|(_, session)| session.is_disowned() || is_deleted(&session.user, session.account));
     let (queues, before) = (owned.map(|(queue, _)| queue).collect::<Vec<_>>(), shard.log.last_lsn());
     for queue in queues {
-        shard.sessions.get_mut(queue).into_iter().for_each(Session::disown);
-        readers::on_session_changed(shard, queue);
         will::cancel(shard, queue);
-        save(shard, queue);
+        // A connection closes because its login is revoked, which tells the client the reason.
+        if let Some(session) = shard.sessions.get_mut(queue).filter(|session| session.connection.is_some()) {
+            session.disown();
+            save(shard, queue);
+        } else {
+            end(shard, queue, RemovalReason::QueueDeleted);
+        }
     }
     if shard.log.last_lsn() == before {
         return reply::ungated(shard, to, Ok(Reply::Done));

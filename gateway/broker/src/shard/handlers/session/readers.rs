@@ -27,14 +27,8 @@ const STEP_WORK: u64 = 1024;
 /// The number of keys whose readers a sweep remembers.
 const AUDIENCES_MAX: usize = 1024;
 
-/// Returns the readers among the members whose subscription has none of the options `excluded`, apart from the
-/// member `except`. The sessions of deleted accounts never read again, and so do not count.
-pub(super) fn of_group(
-    shard: &Shard,
-    id: QueueId,
-    excluded: u64,
-    except: Option<QueueId>,
-) -> Vec<ReadFilter> {
+/// Returns the readers among the members whose subscription has none of the options `excluded`.
+pub(super) fn of_group(shard: &Shard, id: QueueId, excluded: u64) -> Vec<ReadFilter> {
     let (sessions, mut readers) = (&shard.sessions, Vec::new());
     let Some(QueueOwner::Group(key)) = shard.log.queue(id).and_then(stored::parse_queue) else {
         return readers;
@@ -45,9 +39,7 @@ pub(super) fn of_group(
     let (Ok(name), Ok(pattern)) = (Name::new(name), Name::new(pattern)) else { return readers };
     let unrestricted = ReadFilter::unrestricted();
     for member in &group.members {
-        let session =
-            sessions.get(*member).filter(|session| !session.is_disowned() && except != Some(*member));
-        let subscription = session.and_then(|session| session.subscription(&name, &pattern));
+        let subscription = sessions.get(*member).and_then(|session| session.subscription(&name, &pattern));
         let filter = sessions.filter(*member).unwrap_or(&unrestricted).for_groups();
         if subscription.is_none_or(|own| own.options & excluded != 0) || readers.contains(filter) {
             continue;
@@ -61,7 +53,7 @@ pub(super) fn of_group(
     readers
 }
 
-/// Updates the groups of a session whose filter or account has changed.
+/// Updates the groups of a session whose filter has changed.
 pub(super) fn on_session_changed(shard: &mut Shard, member: QueueId) {
     let sessions = &shard.sessions;
     let Some(session) = sessions.get(member) else { return };

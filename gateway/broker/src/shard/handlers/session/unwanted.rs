@@ -181,7 +181,7 @@ pub(super) fn take_scan(shard: &mut Shard, id: QueueId) -> Scan {
     }
     let filters = match shard.sessions.get(id) {
         Some(_) => shard.sessions.filter(id).into_iter().cloned().collect(),
-        None => match readers::of_group(shard, id, 0, None) {
+        None => match readers::of_group(shard, id, 0) {
             only if only == [ReadFilter::unrestricted()] => Vec::new(),
             readers => readers,
         },
