@@ -27,6 +27,7 @@ mod sampler;
 mod service;
 mod shards;
 mod topic_lists;
+mod unserved_vhosts;
 mod vhost;
 
 pub use caller::{Caller, Role};

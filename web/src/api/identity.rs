@@ -298,7 +298,9 @@ async fn remove_token(admin: Admin, Path(name): Path<String>) -> ApiResult {
 }
 
 async fn vhosts(admin: Admin) -> ApiResult {
-    Listing::new("vhosts", &["name", "description"]).respond(&admin.query, admin.caller.vhosts()?)
+    let mut entries = admin.caller.vhosts()?;
+    entries.extend(admin.caller.unserved_vhosts().await);
+    Listing::new("vhosts", &["name", "description"]).respond(&admin.query, entries)
 }
 
 async fn show_vhost(admin: Admin, Path(name): Path<String>) -> ApiResult {
@@ -318,10 +320,19 @@ pub(super) struct VhostBody {
 async fn store_vhost(admin: Admin, Path(name): Path<String>, bytes: Bytes) -> ApiResult {
     let VhostBody { description, tags, default_queue_type } =
         if bytes.is_empty() { VhostBody::default() } else { body(&bytes)? };
+    let has_old_data = admin.caller.unserved_vhosts().await.iter().any(|entry| entry.name == name);
     let is_new = admin.caller.put_vhost(&name, description, tags, default_queue_type).await?;
-    Ok(Json::stored(is_new, admin.caller.vhost_entry(&name)?))
+    let mut warnings = Warnings::default();
+    if has_old_data {
+        warnings.push(format_args!(
+            "vhost {name:?} has the data and permissions of an earlier vhost of that name; \
+             to start empty, delete it and add it again"
+        ));
+    }
+    warnings.log(admin.context.state());
+    Ok(Json::stored(is_new, warnings.attach(admin.caller.vhost_entry(&name)?)))
 }
 
 async fn remove_vhost(admin: Admin, Path(name): Path<String>) -> ApiResult {
-    remove(&admin, Change::DeleteVhost { name }).await
+    admin.caller.delete_vhost(&name).await.map(|()| Json::empty())
 }

@@ -46,6 +46,13 @@ impl Broker {
         self.change_vhost(vhost, VhostChange::Remove).await
     }
 
+    /// Returns the vhosts that have stored data but are not served. It scans all definitions and keys.
+    #[doc(hidden)]
+    pub async fn unserved_vhosts(&self) -> Result<Vec<Name>, BrokerError> {
+        let stored = self.ask(|reply| Command::Monitor(MonitorRequest::StoredVhosts(reply))).await?;
+        Ok(stored.into_iter().filter(|vhost| !vhost.is_empty() && !self.has_vhost(vhost)).collect())
+    }
+
     /// Logs a warning for each vhost that has messages or schedules but is not served. Call it after adding
     /// the vhosts at startup.
     pub async fn warn_of_unserved_vhosts(&self) {

@@ -193,6 +193,7 @@ pub(crate) enum MonitorRequest {
     SessionTotals(ReplyTo<Vec<SessionTotals>>),
     /// Counts the messages, events and schedules of each vhost, whether it is served or not.
     StoredItems(ReplyTo<BTreeMap<Name, u64>>),
+    StoredVhosts(ReplyTo<Vec<Name>>),
 }
 
 /// The topics that one monitoring request reads. Ranges are in name order.

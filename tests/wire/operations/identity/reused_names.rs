@@ -275,3 +275,28 @@ fn a_rotated_token_keeps_its_session_and_tasks() {
     let new = (v5("app").stored().with_login("", secret), format!("Bearer {secret}"));
     assert_eq!(reach(&gateway.kill_and_restart(), &new), OWNER);
 }
+
+#[test]
+fn a_vhost_that_left_the_configuration_is_listed_until_it_is_deleted_or_added_with_a_warning() {
+    let gateway = start("vhosts = ['/', 'empty', 'old', 'shop']");
+    for vhost in ["old", "shop"] {
+        admin(&gateway, &format!("PUT /queues/q?vhost={vhost}"), json!({}));
+    }
+    admin(&gateway, "PUT /users/ann", json!({"password": "pw", "permissions": full_access("old")}));
+    let gateway = gateway.kill_and_restart_with(options(""));
+    let call =
+        |route: &str| send(&gateway, "http", ROOT, &route.replacen(' ', " /admin/v1", 1), &Value::Null);
+    let names = || -> Vec<Value> {
+        let list = call("GET /vhosts").json();
+        list["vhosts"].as_array().expect("a list").iter().map(|vhost| vhost["name"].clone()).collect()
+    };
+    assert_eq!(names(), ["/", "old", "shop"]);
+    admin(&gateway, "DELETE /vhosts/old", Value::Null);
+    assert_eq!(names(), ["/", "shop"]);
+    assert_eq!(call("GET /permissions?user=ann").json()["permissions"], json!([]));
+    for (vhost, has_data) in [("old", false), ("shop", true)] {
+        let created = call(&format!("PUT /vhosts/{vhost}"));
+        assert_eq!((created.status, created.json()["warnings"].is_array()), (201, has_data), "{vhost}");
+        assert_eq!(call(&format!("GET /queues/q?vhost={vhost}")).status == 200, has_data, "{vhost}");
+    }
+}

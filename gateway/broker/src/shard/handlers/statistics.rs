@@ -51,6 +51,7 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
             let _ = reply.send(Ok(session::status::list(shard, &vhost, user.as_deref(), &search, range)));
         }
         MonitorRequest::SessionTotals(reply) => drop(reply.send(Ok(session::status::totals(shard)))),
+        MonitorRequest::StoredVhosts(reply) => drop(reply.send(Ok(shard.log.logged().stored_vhosts()))),
         MonitorRequest::StoredItems(reply) => drop(reply.send(Ok(stored_items(shard)))),
     }
 }
