@@ -4,7 +4,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::routing::{delete, get, post, put};
-use framegate_adaptor_api::{Cleanup, now_ms};
+use framegate_adaptor_api::{Cleanup, Warnings, now_ms};
 use framegate_management::identity::{
     self, Change, NewToken, Outcome, Password, PasswordHash, Permission, TopicPermission,
 };

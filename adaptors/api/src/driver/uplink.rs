@@ -557,7 +557,7 @@ impl<P: Port> Uplink<P> {
     fn renew(&mut self, principal: Principal) -> Result<(), LoginError> {
         let principal = principal.with_protocol(self.registration.protocol());
         let current = self.principal().filter(|(earlier, vhost)| match self.kind {
-            // Only `SessionRequest::Open` checks that fewer rights strand none of a stored session's messages.
+            // A client with a stored session must open it again to continue with fewer rights.
             LoginKind::RenewalWithAnyRights if !self.store.has_session() => {
                 earlier.name() == principal.name() && principal.may_enter(vhost)
             }
