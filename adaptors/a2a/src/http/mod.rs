@@ -114,8 +114,7 @@ async fn dispatch(gateway: &Arc<Gateway>, route: Route, request: Request) -> Res
                 Ok(caller) => caller,
                 Err(response) => return response,
             };
-            let continues =
-                |account| gateway.http.broker.continues_account(&caller.client.principal, account);
+            let continues = |account| caller.client.principal.continues_account(account);
             gateway.tasks.inherit(caller.owner(), &continues);
             let peer = HttpPeer::new("a2a", request.headers(), request.extensions());
             let track = || peer.track(gateway.http.state(), &caller.client, Transport::EventStream);
@@ -157,7 +156,7 @@ async fn caller(gateway: &Gateway, headers: &HeaderMap) -> Result<Caller, Respon
                 let trace = TraceContext::from_http(headers).map(TraceContext::into_owned);
                 let account = client.principal.session_account();
                 let caller = Caller { client, account, trace, has_legacy_tasks: false };
-                let deleted_ms = || gateway.http.broker.predecessor_deleted_ms(&caller.client.principal);
+                let deleted_ms = || caller.client.principal.predecessor_deleted_ms();
                 let has_legacy_tasks = gateway.tasks.resolve_legacy_tasks(caller.owner(), &deleted_ms);
                 Ok(Caller { has_legacy_tasks, ..caller })
             }

@@ -154,7 +154,7 @@ impl Gateway {
 
     /// Follows whether a login that can see the task may still call its agent.
     pub(super) fn task_access(&self, record: &TaskRecord, push: &PushConfig) -> OwnerAccess {
-        let (broker, tasks) = (self.http.broker.clone(), Arc::clone(&self.tasks));
+        let tasks = Arc::clone(&self.tasks);
         let owner =
             serde_json::from_value(push.owner.clone()).unwrap_or_else(|_| Owner::named(&record.owner, None));
         let key = record.key.clone();
@@ -164,9 +164,8 @@ impl Gateway {
             let account = tasks.snapshot(&key, View::SUMMARY).map_or(account, |task| task.record.account);
             // These are the tests of `TaskTable::inherit` and `TaskTable::resolve_legacy_tasks`. Those reassign
             // tasks, which only a request of the successor may do.
-            let is_own_account =
-                |id| id == principal.session_account() || broker.continues_account(principal, id);
-            let is_own_legacy_task = || created_ms > broker.predecessor_deleted_ms(principal);
+            let is_own_account = |id| id == principal.session_account() || principal.continues_account(id);
+            let is_own_legacy_task = || created_ms > principal.predecessor_deleted_ms();
             account.map_or_else(is_own_legacy_task, is_own_account)
         })
     }

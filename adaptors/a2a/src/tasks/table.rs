@@ -134,7 +134,7 @@ impl TaskTable {
     pub(crate) fn inherit(&self, owner: Owner<'_>, continues: &dyn Fn(u64) -> bool) {
         let mut inner = self.inner.locked();
         let accounts: Vec<_> =
-            inner.accounts.namesakes(owner).filter(|id| continues(*id)).map(Some).collect();
+            inner.accounts.with_same_name(owner).filter(|id| continues(*id)).map(Some).collect();
         if accounts.is_empty() {
             return;
         }

@@ -198,7 +198,7 @@ fn open_tasks_are_limited_per_user_and_agent() {
 }
 
 #[test]
-fn namesakes_have_separate_limits() {
+fn accounts_of_one_name_have_separate_limits() {
     let by_count = Settings { tasks_per_user_max: 1, ..Settings::default() };
     let by_size = Settings { tasks_bytes_per_user_max: Some(150_000), ..Settings::default() };
     for settings in [by_count, by_size] {

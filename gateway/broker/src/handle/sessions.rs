@@ -76,38 +76,6 @@ impl Broker {
         *self.shared().ownerless_accounts.locked() = Some(is_ownerless);
     }
 
-    /// Sets the deletions that [`continues_account`](Self::continues_account) knows of, besides those of the login.
-    #[doc(hidden)]
-    pub fn set_deleted_accounts(&self, is_deleted: DeletedAccounts) {
-        *self.shared().deleted_accounts.locked() = Some(is_deleted);
-    }
-
-    /// Returns whether `principal` gets the data of an [account](Principal::with_account) of its name, because
-    /// that is its own, or is missing without having been deleted.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn continues_account(&self, principal: &Principal, account: u64) -> bool {
-        let is_deleted = |test: &DeletedAccounts| test(principal.name(), account);
-        // The deletion of a stored user also covers the id of a configured user with the same name.
-        principal.account() == account
-            || (principal.continues_account(account)
-                && !self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted))
-    }
-
-    /// Returns the system time up to which data that records only the name of `principal`, and no account id, belongs
-    /// to a deleted user or token. It is zero if there is none.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn predecessor_deleted_ms(&self, principal: &Principal) -> u64 {
-        let (account, time_ms) = (principal.account(), principal.predecessor_deleted_ms());
-        let is_deleted = |test: &DeletedAccounts| test(principal.name(), account & Principal::TOKEN_ACCOUNT);
-        // Shard 0 may have lost the deletion, which preceded the creation of this account.
-        if time_ms == 0 && self.shared().deleted_accounts.locked().as_ref().is_some_and(is_deleted) {
-            return account % Principal::TOKEN_ACCOUNT;
-        }
-        time_ms
-    }
-
     /// Durably ends the sessions of deleted accounts. One that has a connection ends when that closes.
     /// `is_deleted` gets a name and an [account id](Principal::with_account), and runs on the shard.
     #[doc(hidden)]

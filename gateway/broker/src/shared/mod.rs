@@ -126,8 +126,6 @@ pub(crate) struct Shared {
     pub(crate) arguments: ArgumentRecords,
     /// Finds the login of a stored will. It only reads, so a panic in it cannot expose a broken state.
     pub(crate) login_restorer: AssertUnwindSafe<OnceLock<LoginRestorer>>,
-    /// Tells whether the shard knows of the deletion of an account.
-    pub(crate) deleted_accounts: std::sync::Mutex<Option<AccountTest>>,
     /// Tells whether the sessions of an account have no owner.
     pub(crate) ownerless_accounts: std::sync::Mutex<Option<AccountTest>>,
     /// Broker time minus system time.
@@ -197,7 +195,6 @@ impl Shared {
             ack_holds: AckHolds::default(),
             arguments: ArgumentRecords::default(),
             login_restorer: AssertUnwindSafe(OnceLock::new()),
-            deleted_accounts: std::sync::Mutex::new(None),
             ownerless_accounts: std::sync::Mutex::new(None),
             clock_offset_ms: AtomicI64::new(0),
             calendar: CalendarClock::default(),

@@ -2,25 +2,22 @@
 //!
 //! An account id is the time of its creation, with [`Principal::TOKEN_ACCOUNT`] for a token. The sessions and other
 //! data of a missing account pass to the one that is added in its place. Those of a deleted account never do: shard 0
-//! records the deletion, and each shard copies that record in case shard 0 loses it, and ends the sessions.
+//! records the deletion, and each shard ends the sessions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use framegate_adaptor_api::now_ms;
-use framegate_broker::{Broker, KvEntry, Name, Principal};
+use framegate_broker::{Broker, Principal};
 
 use super::account::{CONFIGURED_TOKEN, CONFIGURED_USER};
 use super::change::IdentityError;
 use super::directory::Directory;
 use super::limits::ACCOUNT_DELETIONS_MAX;
 use super::login::ANONYMOUS;
-use super::records::{AccountDeletion, Records, Settings, TokenRecord, parse, put, system_vhost};
+use super::records::{AccountDeletion, Records, Settings, TokenRecord};
 use super::{GUEST, JWT_USER_PREFIX};
 
-/// Holds a shard's copy of the deletions. The name ends with the format's version.
-const NAMESPACE: &str = "identity.deletions.1";
-const KEY: &str = "accounts";
 const CONFIGURED: [u64; 2] = [CONFIGURED_USER, CONFIGURED_TOKEN];
 /// Marks the id of a stored user in a session of the configured user who overrides it. Both own that session, so
 /// it survives the removal of either definition.
@@ -50,21 +47,13 @@ impl TokenRecord {
 
 impl Settings {
     pub(super) fn record_deletion(&mut self, name: &str, account: u64, now_ms: u64) {
-        self.add_deletion(name, account, now_ms, false);
-    }
-
-    fn add_deletion(&mut self, name: &str, account: u64, now_ms: u64, was_overridden: bool) {
         let deletions = &mut self.deleted_accounts;
         let time_ms = now_ms.max(created_at_ms(account)).max(deletions.last().map_or(0, |last| last.time_ms));
-        deletions.retain(|deletion| {
-            deletion.name != name
-                || !covers(account, deletion.account)
-                || (was_overridden && !deletion.was_overridden)
-        });
+        deletions.retain(|deletion| deletion.name != name || !covers(account, deletion.account));
         if deletions.len() >= ACCOUNT_DELETIONS_MAX {
             deletions.remove(0);
         }
-        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms, was_overridden });
+        deletions.push(AccountDeletion { name: name.to_owned(), account, time_ms });
     }
 
     /// Returns the creation time for a new account, which no earlier deletion of its name covers.
@@ -87,15 +76,6 @@ impl Settings {
         let deletions = &self.deleted_accounts;
         deletions.iter().any(|deletion| deletion.name == name && covers(deletion.account, account))
             || (deletions.len() >= ACCOUNT_DELETIONS_MAX && created_at_ms(account) <= deletions[0].time_ms)
-    }
-
-    /// Returns whether no login may inherit the data of an account. What a stored and a configured user both owned is
-    /// withheld once the stored one is deleted in the absence of the other.
-    fn withholds(&self, name: &str, account: u64) -> bool {
-        let Some(stored) = overridden_user(account) else { return self.may_have_deleted(name, account) };
-        self.deleted_accounts.iter().any(|deletion| {
-            deletion.name == name && !deletion.was_overridden && covers(deletion.account, stored)
-        })
     }
 }
 
@@ -151,38 +131,7 @@ impl Directory {
     }
 }
 
-/// Adds to a shard's copy of the deletions, and passes all of them to its broker. `kept` has the configured accounts
-/// that have the name of a deleted one.
-pub(super) async fn copy_deletions(
-    broker: &Broker,
-    deleted: &HashMap<Arc<str>, Vec<u64>>,
-    kept: &[(Arc<str>, u64)],
-) -> Result<(), IdentityError> {
-    let (store, mut known) = (broker.kv_store(&system_vhost(), NAMESPACE), Settings::default());
-    if let Some(value) = store.get(KEY).await? {
-        known.deleted_accounts = parse(&KvEntry::new(KEY, value))?;
-    }
-    let mut is_changed = false;
-    for (name, accounts) in deleted {
-        for account in accounts {
-            if !known.may_have_deleted(name, *account) {
-                let was_overridden =
-                    kept.iter().any(|(other, id)| other == name && is_same_kind(*id, *account));
-                known.add_deletion(name, *account, now_ms(), was_overridden);
-                is_changed = true;
-            }
-        }
-    }
-    if is_changed {
-        let mut writes = store.batch();
-        put(&mut writes, KEY, &known.deleted_accounts)?;
-        store.commit(&Principal::internal(Name::from_static(NAMESPACE)), writes).await?;
-    }
-    broker.set_deleted_accounts(Box::new(move |name, account| known.withholds(name, account)));
-    Ok(())
-}
-
-/// Has a shard record the accounts that were deleted since the entries `applied`, and end their sessions.
+/// Ends the sessions of the accounts that were deleted since the entries `applied`.
 pub(super) async fn apply_deletions(
     broker: &Broker,
     applied: &Records,
@@ -220,7 +169,6 @@ pub(super) async fn apply_deletions(
             configured.filter(|id| directory.has_account(name, *id)).map(|id| (Arc::clone(name), id)),
         );
     }
-    copy_deletions(broker, &deleted, &kept).await?;
     let is_deleted = move |name: &str, account: u64| {
         let (stored, configured) =
             overridden_user(account).map_or((account, account), |stored| (stored, CONFIGURED_USER));

@@ -61,9 +61,6 @@ pub(super) struct AccountDeletion {
     pub(super) account: u64,
     /// Not earlier than any deletion before it, nor than the creation of the account.
     pub(super) time_ms: u64,
-    /// Whether a configured user of this name existed, who keeps what both owned. Only a shard's copy records this.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) was_overridden: bool,
 }
 
 impl Default for Settings {
@@ -161,7 +158,7 @@ fn encode_table<T: PartialEq + Serialize>(
     Ok(())
 }
 
-pub(super) fn put(batch: &mut WriteBatch, key: &str, value: &impl Serialize) -> Result<(), IdentityError> {
+fn put(batch: &mut WriteBatch, key: &str, value: &impl Serialize) -> Result<(), IdentityError> {
     let (key, json) = entry(key.to_owned(), value)?;
     batch.put(&key, json.as_bytes());
     Ok(())
@@ -172,7 +169,7 @@ fn entry(key: String, value: &impl Serialize) -> Result<(String, String), Identi
     Ok((key, json))
 }
 
-pub(super) fn parse<T: DeserializeOwned>(entry: &KvEntry) -> Result<T, IdentityError> {
+fn parse<T: DeserializeOwned>(entry: &KvEntry) -> Result<T, IdentityError> {
     serde_json::from_slice(&entry.value).map_err(|error| unreadable(&entry.key, &error.to_string()))
 }
 

@@ -6,14 +6,14 @@
 //! Data is deleted only if the directory records a deletion that is later than the vhost's creation. A vhost
 //! that is merely absent keeps its data, because shard 0 may have been created again or restored.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use framegate_broker::routes::Routes;
 use framegate_broker::{Broker, KvReplica, KvStore, Name, Principal};
 
 use super::change::IdentityError;
-use super::deletions::{apply_deletions, copy_deletions};
+use super::deletions::apply_deletions;
 use super::directory::Directory;
 use super::records::{Records, Table, VhostRecord, system_vhost};
 
@@ -80,7 +80,6 @@ impl ServedVhosts {
     /// `Unavailable` if the broker has stopped.
     pub async fn load(broker: Broker, routes: Option<Arc<Routes>>) -> Result<Self, IdentityError> {
         let store = broker.kv_store(&system_vhost(), NAMESPACE);
-        copy_deletions(&broker, &HashMap::new(), &[]).await?;
         let mut recorded = BTreeMap::new();
         store
             .for_each("", |entry| {

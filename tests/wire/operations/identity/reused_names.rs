@@ -10,7 +10,6 @@ use harness::peers::mqtt::{Connect, v5};
 use harness::receiver::Receiver;
 
 use super::*;
-use crate::compat::recordings::V0_1_1;
 
 /// The result of [`reach`] for the owner and for a new user.
 const OWNER: (Result<bool, u8>, bool) = (Ok(true), true);
@@ -69,24 +68,6 @@ fn with_broker(mut gateway: Gateway, work: impl AsyncFnOnce(&Broker)) -> Gateway
 async fn read(store: &KvStore) -> Entries {
     let parse = |entry: KvEntry| (entry.key.to_string(), serde_json::from_slice(&entry.value).expect("JSON"));
     store.scan("", None).await.expect("the entries").into_iter().map(parse).collect()
-}
-
-/// Restarts the server after changing the stored entries.
-fn rewrite(gateway: Gateway, change: impl FnOnce(&mut Entries)) -> Gateway {
-    with_broker(gateway, async |broker| {
-        let store = broker.kv_store(&Name::default(), "identity");
-        let before = read(&store).await;
-        let mut after = before.clone();
-        change(&mut after);
-        let settings = after.get_mut("settings").expect("the settings");
-        settings["revision"] = json!(settings["revision"].as_u64().expect("a revision") + 1);
-        for key in before.keys().filter(|key| !after.contains_key(*key)) {
-            store.delete(key).await.expect("a deletion");
-        }
-        for (key, value) in after.into_iter().filter(|(key, value)| before.get(key) != Some(value)) {
-            store.put(&key, value.to_string().as_bytes()).await.expect("a write");
-        }
-    })
 }
 
 #[test]
@@ -238,23 +219,6 @@ fn a_task_of_0_1_1_does_not_pass_to_the_successor_of_a_deleted_user_or_token() {
     admin(&gateway, "DELETE /tokens/app", Value::Null);
     let logins = [user("kept"), user("replaced"), add_token(&gateway), user("successor")];
     assert_eq!(logins.map(|login| reach(&gateway, &login)), [OWNER, NEW, NEW, OWNER]);
-}
-
-#[test]
-fn account_format_1_is_stored_as_in_its_fixture() {
-    let gateway = Gateway::start_with(options(""));
-    put_user(&gateway, "deleted");
-    // A deletion is never earlier than the creation, so one in the year 2200 fixes both times.
-    let gateway = rewrite(gateway, |entries| {
-        entries.get_mut("user/deleted").expect("a user")["created_at_ms"] = json!(7_258_118_400_000_u64);
-    });
-    admin(&gateway, "DELETE /users/deleted", Value::Null);
-    let fixture = std::fs::read(V0_1_1.path("../formats/accounts.json")).expect("the fixture");
-    let fixture: Entries = serde_json::from_slice(&fixture).expect("JSON");
-    with_broker(gateway, async |broker| {
-        let namespace = "identity.deletions.1";
-        assert_eq!(json!(read(&broker.kv_store(&Name::default(), namespace)).await), fixture[namespace]);
-    });
 }
 
 #[test]

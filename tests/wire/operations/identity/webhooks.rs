@@ -160,7 +160,7 @@ fn webhook_of_a_jwt_user_runs_until_the_key_is_withdrawn() {
 }
 
 #[test]
-fn token_is_another_owner_than_its_namesake_and_a_later_user_inherits_no_tasks() {
+fn token_is_another_owner_than_the_user_of_its_name_and_a_later_user_inherits_no_tasks() {
     let (gateway, receiver) = (start(LOOPBACK_RECEIVERS), Receiver::start());
     let user = json!({"password": "secret", "permissions": full_access("/")});
     admin(&gateway, "PUT /users/ann", user.clone());

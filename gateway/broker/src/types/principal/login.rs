@@ -293,7 +293,9 @@ impl Principal {
     }
 
     /// Returns whether this login has the id `account`, or [replaces](LoginValidator::replaces_account) it.
-    pub(crate) fn continues_account(&self, account: u64) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn continues_account(&self, account: u64) -> bool {
         let replaces = |known: &dyn LoginValidator| {
             contain(VALIDATOR, || known.replaces_account(self, account)).unwrap_or(false)
         };
@@ -309,7 +311,11 @@ impl Principal {
             .map_or(account, |known| contain(VALIDATOR, || known.session_account(self)).unwrap_or(account))
     }
 
-    pub(crate) fn predecessor_deleted_ms(&self) -> u64 {
+    /// Returns the system time up to which data that records only this login's name belongs to a deleted user or
+    /// token. It is zero if there is none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn predecessor_deleted_ms(&self) -> u64 {
         self.validator()
             .and_then(|known| contain(VALIDATOR, || known.predecessor_deleted_ms(self)))
             .unwrap_or(0)
