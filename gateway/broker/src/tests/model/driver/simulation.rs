@@ -565,6 +565,9 @@ fn limits(budget: Budget, snapshot_log_bytes: u64) -> Limits {
         snapshot_log_bytes,
         cache_bytes_max: budget.cache_bytes,
         topic_idle_ms: 60_000,
+        // Only the topic `short` reaches its age limit. With a dead-letter topic, the time of the removal depends on
+        // the cache, which the model does not predict.
+        topic_age_ms_max: 100 * 365 * 86_400_000,
         ..Limits::default()
     }
 }
