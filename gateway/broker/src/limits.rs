@@ -69,6 +69,10 @@ pub const READ_AHEAD_BYTES: usize = 256 * 1024;
 pub const RING_FRAMES_MAX: usize = 4096;
 /// Maximum size of the recent events that are kept in memory for the subscribers of a topic pattern.
 pub const RING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Number of messages in a session or a transient queue at which it misses ephemeral events.
+pub(crate) const EPHEMERAL_BACKLOG_MAX: u64 = 1024;
+/// Size of the messages in a session or a transient queue at which it misses ephemeral events.
+pub(crate) const EPHEMERAL_BACKLOG_BYTES_MAX: u64 = 1024 * 1024;
 /// Internal: frames below this size are copied when cached, so that they do not pin a large buffer.
 pub const CACHE_COPY_BELOW_BYTES: usize = 4096;
 /// Maximum length of a message's dead-letter history.

@@ -37,6 +37,7 @@ pub(crate) enum Address {
     Topic { create: bool },
     Queue { create: bool },
     Reply,
+    Ephemeral,
 }
 
 impl Address {
@@ -44,6 +45,7 @@ impl Address {
         // The client of a session knows only topics.
         let is_topic = publish.create_topic || (principal.has_client_id() && publish.exchange == AMQ_TOPIC);
         match publish.keys.first() {
+            Some(_) if publish.is_ephemeral() => Self::Ephemeral,
             Some(key) if is_topic && reply_address::has_reply_prefix(key) => Self::Reply,
             Some(_) if is_topic => Self::Topic { create: publish.create_topic },
             Some(_) if publish.create_queue => Self::Queue { create: !publish.needs_queue },
@@ -206,6 +208,7 @@ impl Resolver<'_> {
             Address::Topic { create: true } => self.resolve_topic(publish, targets)?,
             Address::Queue { .. } => self.resolve_queue(publish, targets)?,
             Address::Reply => self.resolve_reply(publish, targets)?,
+            Address::Ephemeral => self.resolve_ephemeral(publish, targets)?,
         };
         if publish.delay_ms > 0 {
             // The message waits in the engine's outbound queue.
@@ -249,6 +252,25 @@ impl Resolver<'_> {
         // Only reading the engine adds events to the local topic.
         let is_external = targets.external.iter().any(|target| target.topic == *key);
         Ok(if is_reply || is_external { Creation::Nothing } else { Creation::Topic })
+    }
+
+    /// Needs the permissions of a stored event, and keeps only the targets that store nothing.
+    fn resolve_ephemeral(
+        &self,
+        publish: &mut Publish,
+        targets: &mut Targets,
+    ) -> Result<Creation, BrokerError> {
+        publish.exchange = Name::from_static(AMQ_TOPIC);
+        publish.keys.truncate(1);
+        (publish.persistent, publish.delay_ms, publish.dedup) = (false, 0, None);
+        Name::topic(&publish.keys[0])?;
+        self.check_names(Kind::Topic, AMQ_TOPIC, publish)?;
+        // Like a message from an engine, the event goes straight to the local subscribers.
+        Self { from_engine: true, ..*self }.route(publish, targets)?;
+        targets.queues.retain(|queue| queue.0 & VOLATILE_BIT != 0);
+        targets.topics.clear();
+        targets.external.clear();
+        Ok(Creation::Nothing)
     }
 
     fn resolve_queue(&self, publish: &Publish, targets: &mut Targets) -> Result<Creation, BrokerError> {

@@ -1,6 +1,7 @@
 //! A bounded buffer of the events of one set of topic patterns that some subscriber has yet to read.
 //!
 //! A *retained* event is stored by a topic and can be replayed. A *live-only* event exists only here.
+//! So does an *ephemeral* event, but evicting that causes neither a replay nor a loss notice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -96,10 +97,13 @@ impl Ring {
         self.entries.get(at).map_or(self.live_only_count, |entry| entry.live_only_before)
     }
 
-    /// Returns the position of the event before `index`, which must be at least `first`.
-    pub(super) fn position_before(&self, index: u64) -> Lsn {
-        let before = (index - self.first).checked_sub(1).and_then(|at| self.entries.get(at as usize));
-        before.map_or(self.floor, |entry| entry.event.cursor.position)
+    /// Returns the position after skipping from the index `from` to `to`, which must be at least `first`.
+    /// Ephemeral events do not count.
+    pub(super) fn position_after_skip(&self, from: u64, to: u64) -> Lsn {
+        let mut skipped =
+            self.entries.range(from.saturating_sub(self.first) as usize..(to - self.first) as usize);
+        let last = skipped.rfind(|entry| !entry.event.is_ephemeral());
+        last.map_or(self.floor, |entry| entry.event.cursor.position)
     }
 
     /// Iterates over the events from `index`, which must be at least `first`.
@@ -118,7 +122,7 @@ impl Ring {
         self.bytes += frame_len(&event);
         self.head = self.head.max(event.cursor.position);
         let live_only_before = self.live_only_count;
-        self.live_only_count += u64::from(event.kept.is_none());
+        self.live_only_count += u64::from(event.is_live_only());
         let (number, readers) = (self.budget.add(&event), std::mem::take(&mut self.readers_at_end));
         self.entries.push_back(Entry { event, live_only_before, number, readers });
         while self.entries.len() > 1 && (self.entries.len() > RING_FRAMES_MAX || self.bytes > RING_BYTES_MAX)
@@ -203,7 +207,9 @@ impl Ring {
         self.first += 1;
         *self.readers_at(self.first) += readers;
         self.bytes -= frame_len(&event);
-        self.floor = self.floor.max(event.cursor.position);
+        if !event.is_ephemeral() {
+            self.floor = self.floor.max(event.cursor.position);
+        }
         self.budget.remove(&event);
     }
 }

@@ -25,10 +25,12 @@ impl SlowConsumerPolicy {
     }
 }
 
-/// Returns, for each event, whether it is the last of its topic in `events`.
+/// Returns, for each event, whether it is the last of its topic in `events`. Ephemeral events count separately,
+/// so that they never replace a stored one.
 pub(super) fn latest_per_topic(events: &[SharedEvent]) -> Vec<bool> {
     let mut seen = HashSet::with_capacity(events.len().min(64));
-    let mut newest: Vec<bool> = events.iter().rev().map(|event| seen.insert(event.topic.as_str())).collect();
+    let mut newest: Vec<bool> =
+        events.iter().rev().map(|event| seen.insert((event.topic.as_str(), event.is_ephemeral()))).collect();
     newest.reverse();
     newest
 }

@@ -9,7 +9,7 @@
 //! further, and ring events at or below the current position are skipped, so nothing is missed or duplicated.
 //!
 //! Live-only events, which no topic retains, go to the subscriptions that had joined when they were
-//! published. If one is evicted unread, the subscriber gets a loss notice.
+//! published. If one is evicted unread, the subscriber gets a loss notice. Ephemeral events are missed silently.
 //!
 //! With a lossy `SlowConsumerPolicy`, replay stops at the position where the subscription joined. It then
 //! stays live and skips events when it falls behind.
@@ -381,14 +381,17 @@ impl Subscription {
             if to <= self.next {
                 return false;
             }
-            (to, ring.position_before(to), ring.live_only_before(to))
+            (to, ring.position_after_skip(self.next, to), ring.live_only_before(to))
         };
+        let has_loss = position > self.position || live_only_before > self.live_only_seen;
         self.next = to;
         self.live_from = self.live_from.max(to);
         self.live_only_seen = live_only_before;
         self.position = self.position.max(position);
-        self.report_loss();
-        true
+        if has_loss {
+            self.report_loss();
+        }
+        has_loss
     }
 
     /// Under `LatestOnly`, marks the pending events that are the newest of their topic. Works on a copy to
@@ -419,9 +422,11 @@ impl Subscription {
             let position = event.cursor.position;
             let is_new = match event.kept {
                 Some(_) => position > self.position,
+                // A mirror's ring can be behind the subscriber, whose cursor must not move back.
+                None if event.is_ephemeral() && position < self.position => false,
                 None => self.next >= self.live_from,
             };
-            if event.kept.is_none() && is_new {
+            if event.is_live_only() && is_new {
                 self.live_only_seen += 1;
             }
             self.next += 1;

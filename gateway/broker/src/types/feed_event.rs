@@ -27,7 +27,7 @@ const HOLDER: u64 = 1 << 36;
 pub struct FeedEvent {
     /// The topic name, which is the routing key.
     pub topic: Name,
-    /// The topic and offset at which the event is retained, or `None` for a live-only event.
+    /// The topic and offset at which the event is retained, or `None` for a live-only or ephemeral event.
     pub kept: Option<(TopicId, Offset)>,
     /// The cursor for resuming after this event.
     pub cursor: Cursor,
@@ -37,6 +37,7 @@ pub struct FeedEvent {
     pub frame: Frame,
     /// The source of generated attributes.
     pub origin: Origin,
+    is_ephemeral: bool,
     /// The cached encodings, by format name.
     encodings: Mutex<SmallVec<[(&'static str, Bytes); 2]>>,
     charge: Charge,
@@ -78,7 +79,32 @@ impl FeedEvent {
         let metadata = size_of::<Self>() + size_of_val(envelope.deaths.as_slice()) + keys;
         let bytes = metadata + frame.as_bytes().len() + 2 * ALLOCATION_BYTES;
         let charge = Charge { state: AtomicU64::new(bytes as u64), total: OnceLock::new() };
-        Self { topic, kept, cursor, envelope, frame, origin, encodings: Mutex::default(), charge }
+        Self {
+            topic,
+            kept,
+            cursor,
+            envelope,
+            frame,
+            origin,
+            is_ephemeral: false,
+            encodings: Mutex::default(),
+            charge,
+        }
+    }
+
+    pub(crate) fn into_ephemeral(self) -> Self {
+        Self { is_ephemeral: true, ..self }
+    }
+
+    /// Returns whether the event was [published as ephemeral](crate::Publish::into_ephemeral).
+    #[must_use]
+    pub fn is_ephemeral(&self) -> bool {
+        self.is_ephemeral
+    }
+
+    /// Returns whether missing the event is a loss that no replay can repair.
+    pub(crate) fn is_live_only(&self) -> bool {
+        self.kept.is_none() && !self.is_ephemeral
     }
 
     /// Returns the cached encoding for `format`, calling `encode` on first use. Concurrent callers wait for

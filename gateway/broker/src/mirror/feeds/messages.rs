@@ -25,6 +25,11 @@ const EVENT: u8 = 0;
 const LIVE: u8 = 1;
 const NOTICE: u8 = 2;
 
+// The kinds of event. Release 0.1.2 reads an ephemeral event as a live-only one.
+const LIVE_ONLY: u8 = 0;
+const RETAINED: u8 = 1;
+const EPHEMERAL: u8 = 2;
+
 /// A request of the mirror. Watches and remote subscriptions have the mirror's numbers.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
@@ -221,11 +226,12 @@ impl Item {
 
 fn read_event(reader: &mut Reader<'_>) -> Option<FeedEvent> {
     let (topic, vhost, cursor) = (reader.name()?, reader.name()?, reader.cursor()?);
-    let (is_retained, id, seq) = (reader.number::<u8>()? == 1, reader.number()?, reader.number()?);
+    let (kind, id, seq) = (reader.number::<u8>()?, reader.number()?, reader.number()?);
     let (envelope, frame) = (reader.envelope(&topic)?, reader.frame()?);
     let origin = Origin { vhost, name: topic.clone(), id, seq };
-    let kept = is_retained.then_some((TopicId(id), Offset(seq)));
-    Some(FeedEvent::new(topic, kept, cursor, envelope, frame, origin))
+    let kept = (kind == RETAINED).then_some((TopicId(id), Offset(seq)));
+    let event = FeedEvent::new(topic, kept, cursor, envelope, frame, origin);
+    Some(if kind == EPHEMERAL { event.into_ephemeral() } else { event })
 }
 
 /// The messages that the owner has yet to send.
@@ -252,7 +258,12 @@ impl Output {
     pub(super) fn event(&mut self, event: &FeedEvent) {
         let FeedEvent { topic, kept, cursor, envelope, frame, origin, .. } = event;
         let writer = self.open.number(EVENT).name(topic).name(&origin.vhost).cursor(*cursor);
-        writer.number(kept.is_some()).number(origin.id).number(origin.seq);
+        let kind = match kept {
+            Some(_) => RETAINED,
+            None if event.is_ephemeral() => EPHEMERAL,
+            None => LIVE_ONLY,
+        };
+        writer.number(kind).number(origin.id).number(origin.seq);
         writer.envelope(envelope, topic).frame(frame);
         self.end_item();
     }

@@ -9,6 +9,7 @@ use framegate_storage::Lsn;
 use super::{
     Shard, external, failure, kv, overflow, publish, reply, reply_copy, request, session, session_store,
 };
+use crate::destination::Address;
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
@@ -156,6 +157,8 @@ fn validate(
     for task in tasks {
         match task {
             Task::Refused(error) | Task::RefusedPublish(error, _) => return Err(error.clone()),
+            // A full queue only misses an ephemeral event.
+            Task::Publish(RoutedPublish { address: Address::Ephemeral, .. }) => {}
             Task::Publish(RoutedPublish { publish, targets, retain, .. }) => {
                 if let Some(key) = publish.keys.first().filter(|_| *retain == Retain::Replace) {
                     session::retained::admit(

@@ -16,6 +16,7 @@ mod define;
 mod delayed_exchange;
 mod dispatch;
 mod enqueue;
+mod ephemeral;
 mod exchange;
 mod expiry;
 mod external;

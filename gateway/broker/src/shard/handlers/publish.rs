@@ -8,8 +8,8 @@ use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
 use super::{
-    Shard, define, delayed_exchange, enqueue, failure, group, job, overflow, reply, reply_copy, route,
-    session, storage, topic,
+    Shard, define, delayed_exchange, enqueue, ephemeral, failure, group, job, overflow, reply, reply_copy,
+    route, session, storage, topic,
 };
 use crate::destination::{Address, Creation, new_queue};
 use crate::metrics::{Metrics, add_in_pass};
@@ -125,6 +125,9 @@ pub(super) fn apply(
     vhost: &Name,
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
+    if routed.address == Address::Ephemeral {
+        return Ok(ephemeral::publish(shard, vhost, &routed.publish, &mut routed.targets));
+    }
     let is_mandatory = routed.publish.mandatory && routed.address != Address::Reply;
     let RoutedPublish { publish, targets, creation, blob, receipt, deaths, source, relayed, .. } = routed;
     if receipt.is_some() && targets.is_empty() {
@@ -189,7 +192,7 @@ pub(super) fn apply(
 }
 
 #[inline]
-fn build_envelope(publish: &Publish, now_ms: u64) -> Envelope {
+pub(super) fn build_envelope(publish: &Publish, now_ms: u64) -> Envelope {
     Envelope {
         newest_first: false,
         job_group: None,

@@ -10,6 +10,7 @@ use crate::shard::flow_control::FlowChange;
 use crate::state::is_group;
 use crate::types::error::BrokerError;
 use crate::types::ids::Seq;
+use crate::types::internal::QueueRole;
 
 /// Closes the open block if the store can accept it, and starts a snapshot if one is due.
 pub(super) fn commit(shard: &mut Shard) {
@@ -60,7 +61,10 @@ pub(super) fn write_delivery_marks(shard: &mut Shard) {
             continue;
         }
         let last = shard.queues.get(id).map_or(0, |queue| queue.ready().cursor().saturating_sub(1));
-        if shard.log.queue(id).is_some_and(|state| last > state.delivered) {
+        let Some(state) = shard.log.queue(id) else { continue };
+        // A session that has had only unlogged messages since its last mark has nothing to redeliver.
+        let needs_mark = state.role != QueueRole::Session || state.next_logged > state.delivered + 1;
+        if needs_mark && last > state.delivered {
             shard.log.append(Record::Delivered { queue: id, upto: Seq(last) });
         }
     }

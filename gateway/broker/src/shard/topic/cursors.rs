@@ -75,6 +75,13 @@ impl Cursors {
         self.live()
     }
 
+    /// Returns the cursor of an ephemeral event, which leaves no gap. The cursor is unique and follows the earlier
+    /// ones, because clients compare cursors and acknowledge by them.
+    pub(super) fn advance_ephemeral(&mut self) -> Cursor {
+        self.ordinal += 1;
+        self.live()
+    }
+
     /// Records an unretained event that follows all visible events and those up to `pending`.
     pub(super) fn record_gap(&mut self, vhost: &Name, name: &Name, pending: Lsn, log: &mut ShardLog) {
         let key = self.key(vhost, name);

@@ -4,6 +4,7 @@
 //! visible to subscribers when its record is durable.
 //!
 //! An *unretained* event goes to live subscribers but is stored in no topic, so it cannot be replayed.
+//! A subscriber that misses one gets a loss notice, unless it was published as *ephemeral*.
 
 mod cursors;
 mod deletions;
@@ -144,6 +145,28 @@ impl Topics {
         self.gated.push_back(GatedEvent { gate, vhost, name, retained: None, envelope, frame });
     }
 
+    /// Makes an ephemeral event visible at once. Nothing slows its publisher, so it must not wait behind events
+    /// that are not durable yet. The next `release` wakes the subscribers.
+    pub(crate) fn push_ephemeral(
+        &mut self,
+        vhost: Name,
+        envelope: Envelope,
+        frame: Frame,
+        topology: &TopologyEditor,
+        shared: &Shared,
+    ) {
+        let name = envelope.keys.first().cloned().unwrap_or_default();
+        let mut matches = SmallVec::new();
+        topology.current().watches(&vhost, &name, &mut matches);
+        if matches.is_empty() {
+            return;
+        }
+        let cursor = self.cursors.advance_ephemeral();
+        let origin = Origin { vhost, name: name.clone(), id: 0, seq: cursor.generation.0 };
+        let event = FeedEvent::new(name, None, cursor, envelope, detach(frame), origin).into_ephemeral();
+        self.push_to_watches(&Arc::new(event), &matches, shared);
+    }
+
     /// Records a gap if subscribers could receive this message but cannot replay it.
     pub(crate) fn note_unretained(
         &mut self,
@@ -181,14 +204,7 @@ impl Topics {
             let (id, seq) = retained.map_or((0, cursor.generation.0), |(id, offset)| (id.0, offset.0));
             let origin = Origin { vhost, name: name.clone(), id, seq };
             let event = Arc::new(FeedEvent::new(name, retained, cursor, envelope, detach(frame), origin));
-            for id in matches {
-                let Some(entry) = self.watches.get_mut(&id) else { continue };
-                entry.watch.push(Arc::clone(&event));
-                Metrics::add(&shared.metrics.feed_events, 1);
-                if !std::mem::replace(&mut entry.has_new_events, true) {
-                    self.to_wake.push(id);
-                }
-            }
+            self.push_to_watches(&event, &matches, shared);
         }
         for id in self.to_wake.drain(..) {
             let Some(entry) = self.watches.get_mut(&id) else { continue };
@@ -200,6 +216,17 @@ impl Topics {
         }
         if let Some(forgotten_to) = log.logged().feeds.deleted.get(&None) {
             self.client.publish_positions(forgotten_to, self.cursors.visible());
+        }
+    }
+
+    fn push_to_watches(&mut self, event: &Arc<FeedEvent>, watches: &[WatchId], shared: &Shared) {
+        for &id in watches {
+            let Some(entry) = self.watches.get_mut(&id) else { continue };
+            entry.watch.push(Arc::clone(event));
+            Metrics::add(&shared.metrics.feed_events, 1);
+            if !std::mem::replace(&mut entry.has_new_events, true) {
+                self.to_wake.push(id);
+            }
         }
     }
 

@@ -162,6 +162,10 @@ pub struct Publish {
     pub frame: Frame,
 }
 
+/// Marks an ephemeral publish, because `Publish` cannot gain a field. No exchange has this name, so a shard owner
+/// of release 0.1.2 refuses such a publish instead of storing it.
+const EPHEMERAL_EXCHANGE: &str = "amq.ephemeral";
+
 impl Publish {
     /// Creates a transient, unconfirmed publish with default options.
     #[must_use]
@@ -195,6 +199,21 @@ impl Publish {
             answer: Answer::Reply,
             ..Self::new(Name::from_static(crate::AMQ_TOPIC), topic, frame)
         }
+    }
+
+    /// Turns a publish to a topic into an ephemeral event, such as a typing indicator.
+    ///
+    /// Only the current subscribers receive the event. It is not stored, delayed or deduplicated, and creates no
+    /// topic. It does not wait for the disk, so it can overtake events that are not confirmed yet.
+    ///
+    /// The choice is kept in `exchange` and `create_topic`, so do not change those afterwards.
+    #[must_use]
+    pub fn into_ephemeral(self) -> Self {
+        Self { exchange: Name::from_static(EPHEMERAL_EXCHANGE), create_topic: true, ..self }
+    }
+
+    pub(crate) fn is_ephemeral(&self) -> bool {
+        self.create_topic && self.exchange == EPHEMERAL_EXCHANGE
     }
 }
 
