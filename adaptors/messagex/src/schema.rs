@@ -27,6 +27,7 @@ pub(crate) enum Key {
     DestinationExchange,
     Durable,
     Encoding,
+    Ephemeral,
     ExchangeName,
     Exclusive,
     From,

@@ -252,7 +252,8 @@ impl Channel {
         let Some(entry) = connection.consumers.get(&consumer).filter(|entry| entry.stream.is_some()) else {
             return false;
         };
-        if entry.filter.as_ref().is_some_and(|filter| !filter.matches(&message)) {
+        // An ephemeral event has no offset, so it is not part of the stream.
+        if event.is_ephemeral() || entry.filter.as_ref().is_some_and(|filter| !filter.matches(&message)) {
             return true;
         }
 

@@ -25,6 +25,7 @@ const PARAMETERS: &[&str] = &[
     "credit",
     "distribution",
     "encoding",
+    "ephemeral",
     "errors",
     "event",
     "filter",

@@ -242,7 +242,8 @@ fn track_poll(context: &Context, client: &Client, request: &Request) -> Result<T
 /// Returns whether a query parameter can have an effect on `action`.
 fn may_use(action: Action, parameter: &str) -> bool {
     match action {
-        Action::PublishBySubject => parameter == "topic",
+        Action::Publish => parameter == "ephemeral",
+        Action::PublishBySubject => matches!(parameter, "ephemeral" | "topic"),
         Action::PublishToExchange => parameter == "key",
         Action::RefreshStream => parameter == "stream",
         Action::Call | Action::CallQueue => parameter == "accept",
@@ -252,7 +253,7 @@ fn may_use(action: Action, parameter: &str) -> bool {
         }
         // Which parameters these actions use depends on the source, so they are checked after parsing.
         Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
-        Action::Publish | Action::PublishToQueue | Action::Settle | Action::Describe => false,
+        Action::PublishToQueue | Action::Settle | Action::Describe => false,
     }
 }
 

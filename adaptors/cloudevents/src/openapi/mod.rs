@@ -17,6 +17,7 @@ use crate::limits::{
 use crate::settings::Settings;
 use crate::ws;
 
+const EPHEMERAL: &str = "Sends the events only to current subscribers, without storing them";
 const DESCRIPTION: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is created by the first publish or subscription \
     that names it. The query parameter `vhost` overrides the listener's vhost, except for webhook \
     subscriptions. Errors are problem documents (RFC 9457).";
@@ -72,6 +73,7 @@ pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
 fn describe(action: Action, settings: &Settings) -> Operation {
     match action {
         Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "Event", settings)
+.query("ephemeral", EPHEMERAL, json!({"type": "boolean"}))
             .path("topic", "The topic; escaping slashes is optional", schemas::topic()),
         Action::PublishBySubject => publish(
             "publishBySubject",
@@ -79,7 +81,8 @@ fn describe(action: Action, settings: &Settings) -> Operation {
             "AddressedEvent",
             settings,
         )
-        .query("topic", "The topic of events without a subject", schemas::topic()),
+        .query("topic", "The topic of events without a subject", schemas::topic())
+.query("ephemeral", EPHEMERAL, json!({"type": "boolean"})),
         Action::PublishToQueue => publish(
             "publishToQueue",
             "Publishes one event or a batch to an existing queue",
@@ -161,7 +164,7 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
         .header("Prefer", "`return=representation`, `dedupe=none`", json!({"type": "string"}))
         .header("Idempotency-Key", "Deduplicates retries of a body without attributes", json!({"type": "string"}))
         .body(false, [(EVENT, schema(event)), (BATCH, batch), ("*/*", json!({}))])
-        .response(202, "Stored durably", [(JSON, schema("Published"))])
+        .response(202, "Stored durably, unless ephemeral", [(JSON, schema("Published"))])
         .response(200, "The result of a partially accepted batch", [(JSON, schema("PartlyPublished"))])
         .error_responses("Refused", COMMON_ERRORS)
         .error_responses("Refused", &[404, 409, 413, 415, 422])

@@ -31,7 +31,7 @@ pub(crate) enum Op {
     Hello { token: Option<Secret>, heartbeat_s: Option<u64>, client: Option<Box<str>> },
     Subscribe(Subscribe),
     Control { sub: String, control: Control },
-    Publish { topic: Option<String>, json: Bytes, single: bool },
+    Publish { topic: Option<String>, json: Bytes, single: bool, is_ephemeral: bool },
     Request(CallRequest),
     History(Box<HistoryRequest>, Accept),
     Presence(Box<PresenceRequest>),
@@ -135,6 +135,7 @@ pub(super) struct Members<'a> {
     pub(super) event: Option<&'a RawValue>,
     #[serde(borrow)]
     pub(super) events: Option<&'a RawValue>,
+    pub(super) ephemeral: Option<bool>,
     pub(super) timeout: Option<u64>,
     pub(super) limit: Option<u64>,
     pub(super) after: Option<String>,
@@ -252,7 +253,12 @@ fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
                 (None, Some(_)) => return Err(bad_request("invalid events: expected an array")),
                 _ => return Err(bad_request("publish requires either event or events")),
             };
-            Op::Publish { topic: members.topic, json: Bytes::copy_from_slice(json.get().as_bytes()), single }
+            Op::Publish {
+                topic: members.topic,
+                json: Bytes::copy_from_slice(json.get().as_bytes()),
+                single,
+                is_ephemeral: members.ephemeral.unwrap_or(false),
+            }
         }
         "request" => {
             let event = members.event.ok_or_else(|| bad_request("event is missing"))?;

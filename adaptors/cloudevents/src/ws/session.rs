@@ -187,14 +187,14 @@ impl JsonSession {
                     Err(problem) => pipeline.fail(ticket, problem),
                 }
             }
-            Op::Publish { topic, json, single } => {
+            Op::Publish { topic, json, single, is_ephemeral } => {
                 let events = self.publisher.split(json, single);
                 match events.and_then(|events| self.prepare(topic.as_deref(), &events, single)) {
                     Ok(events) if events.is_empty() => self.pipeline.succeed(ticket, json!({"accepted": 0})),
                     Ok(events) => {
                         let pending =
                             Pending::Publish { ticket, batch_len: (!single).then_some(events.len()) };
-                        self.pipeline.submit(publish_request(events), pending, out);
+                        self.pipeline.submit(publish_request(events, is_ephemeral), pending, out);
                     }
                     Err(problem) => self.pipeline.fail(ticket, problem),
                 }
@@ -536,7 +536,10 @@ impl Session for JsonSession {
 }
 
 /// Builds the broker request. Several events are published atomically, with one reply for all of them.
-fn publish_request(events: Vec<PreparedEvent>) -> Request {
+fn publish_request(mut events: Vec<PreparedEvent>, is_ephemeral: bool) -> Request {
+    if is_ephemeral {
+        events = events.into_iter().map(PreparedEvent::into_ephemeral).collect();
+    }
     match <[PreparedEvent; 1]>::try_from(events) {
         Ok([event]) => Request::Publish(event.publish),
         Err(events) => {

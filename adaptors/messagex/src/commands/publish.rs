@@ -69,6 +69,9 @@ impl Handler {
         let topic = cached_name(&mut self.last_key, call.payload.text_or_empty(Key::Topic))?;
         let (mut publish, message_id) = self.decode(call.payload, Name::from_static(AMQ_TOPIC), topic)?;
         publish.create_topic = true;
+        if call.payload.flag(Key::Ephemeral) {
+            publish = publish.into_ephemeral();
+        }
         self.request(call, Request::Publish(publish), Continuation::TopicPublished(message_id));
         Ok(())
     }

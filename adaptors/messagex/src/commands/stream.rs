@@ -193,7 +193,10 @@ impl Handler {
     ) -> bool {
         let Some(entry) = self.consumers.get(consumer) else { return false };
         let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
-        if !self.streams.matches(consumer, &Egress { envelope, frame, origin, headers: &self.headers }) {
+        // An ephemeral event has no offset, so it is not part of the stream.
+        if event.is_ephemeral()
+            || !self.streams.matches(consumer, &Egress { envelope, frame, origin, headers: &self.headers })
+        {
             return true;
         }
         // `kept` is the topic id and offset of a stored event.

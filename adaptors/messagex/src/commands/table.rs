@@ -104,6 +104,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Properties, "properties", Kind::Object, OPTIONAL),
             field(Key::Headers, "headers", Kind::Object, OPTIONAL),
             field(Key::Persistent, "persistent", Kind::Flag, DEFAULT_TRUE),
+            field(Key::Ephemeral, "ephemeral", Kind::Flag, OPTIONAL),
             unsupported("delay", "use PUBLISH with an x-delayed-message exchange"),
         ],
     ),

@@ -95,10 +95,11 @@ impl Deliveries {
         out: &mut Outbound,
     ) -> Result<bool, AdaptError> {
         let message = Egress::from_event(event, &self.context.headers);
-        if !subscription.stream.matches(&message) {
+        let is_stream = matches!(subscription.source, Source::Stream { .. });
+        // An ephemeral event has no offset, so it is not part of the stream.
+        if (is_stream && event.is_ephemeral()) || !subscription.stream.matches(&message) {
             return Ok(true);
         }
-        let is_stream = matches!(subscription.source, Source::Stream { .. });
         let stream_offset = event.kept.filter(|_| is_stream).map(|(_, offset)| offset.0);
         let (tag, has_credit) = if subscription.ack == AckMode::Auto {
             (self.unacked.skip(), true)

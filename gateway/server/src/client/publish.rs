@@ -41,6 +41,9 @@ pub(crate) struct PubArgs {
     /// Publish to an exchange instead of a topic.
     #[arg(long)]
     exchange: Option<String>,
+    /// Send the event only to the topic's current subscribers, without storing it or creating the topic.
+    #[arg(long, conflicts_with_all = ["queue", "exchange"])]
+    ephemeral: bool,
     /// Header of the message. May be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
     header: Vec<(String, String)>,
@@ -171,6 +174,7 @@ fn path_and_data(args: &PubArgs) -> Result<(String, Option<&str>), FatalError> {
         (_, Some(exchange), _) => {
             Ok((format!("/v1/exchanges/{}/events?key={name}", segment(exchange)), second))
         }
+        (None, None, _) if args.ephemeral => Ok((format!("/v1/topics/{name}/events?ephemeral=true"), second)),
         (None, None, _) => Ok((format!("/v1/topics/{name}/events"), second)),
     }
 }

@@ -28,6 +28,7 @@ use uuid::Uuid;
 use self::header::{BodyKind, header_of};
 pub(crate) use self::target::Target;
 use super::problem::Problem;
+use super::query::Query;
 use crate::codec::Codec;
 use crate::event::{
     AttributeList, BatchError, Data, Event, EventError, Location, Scalar, Violations, read_batch, read_event,
@@ -111,12 +112,36 @@ pub(crate) struct PreparedEvent {
     pub(crate) publish: Publish,
 }
 
+impl PreparedEvent {
+    pub(crate) fn into_ephemeral(self) -> Self {
+        Self { publish: self.publish.into_ephemeral(), ..self }
+    }
+}
+
 /// The events in a request.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a box would cost each publish an allocation")]
 pub(crate) enum Submission {
     Single(PreparedEvent),
     Batch(Vec<Result<PreparedEvent, Problem>>),
+}
+
+impl Submission {
+    /// Applies the parameter `ephemeral`. Fails with 400 if it is set for a queue or an exchange.
+    fn with_ephemeral(self, query: &Query, target: Option<&Target>) -> Result<Self, Problem> {
+        if !query.flag("ephemeral")? {
+            return Ok(self);
+        }
+        if let Some(Target::Queue(_) | Target::Exchange { .. }) = target {
+            return Err(Problem::at(Location::Query("ephemeral"), "applies only to topics"));
+        }
+        Ok(match self {
+            Self::Single(event) => Self::Single(event.into_ephemeral()),
+            Self::Batch(events) => Self::Batch(
+                events.into_iter().map(|event| event.map(PreparedEvent::into_ephemeral)).collect(),
+            ),
+        })
+    }
 }
 
 /// Parses a request body. An invalid event in a batch fails only its own element.

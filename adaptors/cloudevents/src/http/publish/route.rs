@@ -34,7 +34,7 @@ pub(crate) async fn publish(
     target: Option<&Target>,
 ) -> Result<Response<Body>, Problem> {
     let (mut headers, submission) = read_request(context, client, query, request, target).await?;
-    let PreparedEvent { attributes, publish } = match submission {
+    let PreparedEvent { attributes, publish } = match submission.with_ephemeral(query, target)? {
         Submission::Single(prepared) => prepared,
         // Boxed, so that the future of a single event stays small.
         Submission::Batch(events) => {
