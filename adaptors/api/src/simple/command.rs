@@ -97,6 +97,15 @@ pub enum Command<'a> {
     Fail(&'a str),
     /// Closes the connection after its reply. Later input is ignored.
     Close,
+    /// Sends a message only to a topic's current subscribers. It is not stored, and creates no topic.
+    PublishEphemeral {
+        /// As for `Publish`.
+        topic: &'a str,
+        /// The payload.
+        body: &'a [u8],
+        /// As for `Publish`.
+        attributes: &'a [(&'a str, &'a str)],
+    },
 }
 
 /// Collects the commands of one packet. They are discarded if the parser then returns an error.
@@ -166,7 +175,10 @@ impl Packet<'_> {
         if self.pushed.commands > COMMANDS_MAX {
             return false;
         }
-        self.pushed.has_message |= matches!(command, Command::Publish { .. } | Command::Enqueue { .. });
+        self.pushed.has_message |= matches!(
+            command,
+            Command::Publish { .. } | Command::PublishEphemeral { .. } | Command::Enqueue { .. }
+        );
         let action = self.check(command).unwrap_or_else(|failure| Action::Answer(Err(failure)));
         self.actions.push_back(action);
         true
@@ -180,6 +192,10 @@ impl Packet<'_> {
             Command::Publish { topic, body, attributes } => {
                 let topic = Name::topic(topic)?;
                 Action::Publish(self.decode(body, attributes)?.into_topic_publish(topic))
+            }
+            Command::PublishEphemeral { topic, body, attributes } => {
+                let topic = Name::topic(topic)?;
+                Action::Publish(self.decode(body, attributes)?.into_topic_publish(topic).into_ephemeral())
             }
             Command::Enqueue { queue, body, attributes } => {
                 let queue = Name::declared(queue)?;
