@@ -65,6 +65,8 @@ pub(crate) const ORPHANS_PER_CONNECTION_MAX: usize = 65_536;
 pub const PAGE_ENTRIES: usize = 1024;
 /// Internal: bytes read ahead when a queue's next message is not cached.
 pub const READ_AHEAD_BYTES: usize = 256 * 1024;
+/// Maximum number of recent events that are searched for the last events that match a subscription's filter.
+pub(crate) const FILTERED_START_EVENTS_MAX: u32 = 10_000;
 /// Maximum number of recent events that are kept in memory for the subscribers of a topic pattern.
 pub const RING_FRAMES_MAX: usize = 4096;
 /// Maximum size of the recent events that are kept in memory for the subscribers of a topic pattern.

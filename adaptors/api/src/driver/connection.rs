@@ -549,6 +549,7 @@ where
         }
         let mut before_login = false;
         for (consumer, request) in std::mem::take(&mut self.out.subscribe) {
+            let request = (request, self.out.take_start_filter(consumer));
             match self.uplink.principal() {
                 Some((principal, vhost)) => {
                     let max = self.session.subscriptions_max();

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     BrokerError, ConsumerId, FeedItem, Name, PresenceWatcher, Principal, SlowConsumerPolicy, Subscribe,
 };
@@ -169,7 +170,7 @@ impl<F: Feed + 'static> Feeds<F> {
         principal: &Principal,
         vhost: &Name,
         consumer: ConsumerId,
-        request: Subscribe,
+        (request, filter): (Subscribe, Option<StartFilter>),
         subscriptions_max: usize,
     ) {
         if self.index_of(consumer).is_ok() || self.pending.iter().any(|entry| entry.consumer == consumer) {
@@ -184,7 +185,7 @@ impl<F: Feed + 'static> Feeds<F> {
         let serial = self.serial;
         let patterns = request.patterns.as_slice().into();
         self.pending.push(Pending { consumer, serial, patterns, renewed: None, guard: None });
-        let started = port.subscribe(principal.clone(), vhost.clone(), request);
+        let started = port.subscribe(principal.clone(), vhost.clone(), request, filter);
         self.starting.push(started.map(move |result| (consumer, serial, result)).boxed());
     }
 

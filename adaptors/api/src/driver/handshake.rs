@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     BrokerError, ConnectionId, Cursor, Effect, FeedItem, Kind, Name, Principal, Request, RequestId, Subscribe,
 };
@@ -317,6 +318,7 @@ impl Port for LoginPort {
         _: Principal,
         _: Name,
         _: Subscribe,
+        _: Option<StartFilter>,
     ) -> BoxFuture<'static, Result<Infallible, BrokerError>> {
         Box::pin(future::err(NO_BROKER))
     }

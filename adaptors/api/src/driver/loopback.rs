@@ -3,6 +3,7 @@
 use std::task::{Context, Poll, ready};
 
 use axum::Error;
+use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     BrokerError, Connection as BrokerConnection, Cursor, FeedItem, Name, PresenceWatcher, Principal,
     SlowConsumerPolicy, Subscribe, Subscription,
@@ -86,10 +87,11 @@ impl Port for LossyPort {
         principal: Principal,
         vhost: Name,
         request: Subscribe,
+        filter: Option<StartFilter>,
     ) -> BoxFuture<'static, Result<LossyFeed, BrokerError>> {
         let loses_events = self.loses_events;
         let wrap = move |inner: Subscription| LossyFeed { gap: loses_events.then(|| inner.cursor()), inner };
-        self.inner.subscribe(principal, vhost, request).map_ok(wrap).boxed()
+        self.inner.subscribe(principal, vhost, request, filter).map_ok(wrap).boxed()
     }
 }
 

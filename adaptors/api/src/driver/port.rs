@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, Eviction, FeedItem, Name,
     PresenceWatcher, Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, StoreBatch,
@@ -43,6 +44,7 @@ pub(super) trait Port: Send {
         principal: Principal,
         vhost: Name,
         request: Subscribe,
+        filter: Option<StartFilter>,
     ) -> BoxFuture<'static, Result<Self::Feed, BrokerError>>;
 
     fn report_failed_login(&self, _vhost: &Name, _label: &str, _user: &str, _error: &LoginError) {}
@@ -181,9 +183,10 @@ impl Port for BrokerPort {
         principal: Principal,
         vhost: Name,
         request: Subscribe,
+        filter: Option<StartFilter>,
     ) -> BoxFuture<'static, Result<Subscription, BrokerError>> {
         let broker = self.broker.clone();
-        Box::pin(async move { broker.subscribe(&principal, &vhost, request).await })
+        Box::pin(async move { broker.subscribe_filtered(&principal, &vhost, request, filter).await })
     }
 
     fn report_failed_login(&self, vhost: &Name, label: &str, user: &str, error: &LoginError) {

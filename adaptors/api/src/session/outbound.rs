@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     BrokerError, ConsumerId, Lease, Name, Outcome, Publish, Request, RequestId, Settle, SlowConsumerPolicy,
     StoreRequest, Subscribe, UserPage,
@@ -56,6 +57,7 @@ struct Extras {
     formats: PacketFormats,
     errors: Vec<String>,
     presence_requests: Vec<ConsumerId>,
+    start_filters: Vec<(ConsumerId, StartFilter)>,
     unanswered_pulls: Vec<ConsumerId>,
     store_requests: StoreRequests,
     acks_after_write: Vec<(RequestId, Request)>,
@@ -179,6 +181,26 @@ impl Outbound {
     /// Adds a request.
     pub fn request(&mut self, id: RequestId, request: Request) {
         self.requests.push((id, request));
+    }
+
+    /// Adds a subscription that starts as with `Broker::subscribe_filtered`.
+    #[doc(hidden)]
+    pub fn subscribe_filtered(
+        &mut self,
+        consumer: ConsumerId,
+        request: Subscribe,
+        filter: Option<StartFilter>,
+    ) {
+        self.subscribe.push((consumer, request));
+        if let Some(filter) = filter {
+            self.extras.get_or_insert_default().start_filters.push((consumer, filter));
+        }
+    }
+
+    pub(crate) fn take_start_filter(&mut self, consumer: ConsumerId) -> Option<StartFilter> {
+        let filters = &mut self.extras.as_mut()?.start_filters;
+        let index = filters.iter().position(|(id, _)| *id == consumer)?;
+        Some(filters.swap_remove(index).1)
     }
 
     /// Makes the following requests wait until the requested subscriptions have started or failed. It is for a session

@@ -6,7 +6,10 @@ mod view;
 
 pub use cesql::{Attributes, EvalError, Expression, Failure, ParseError, Value};
 
+use std::sync::Arc;
+
 use framegate_adaptor_api::Egress;
+use framegate_broker::feed::{From as Start, StartFilter};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -65,6 +68,15 @@ impl Filters {
 
     pub(crate) fn matches_message(&self, codec: &Codec, message: Egress<'_>) -> bool {
         self.is_empty() || self.matches(&ConsumerView::new(codec, message))
+    }
+
+    /// Returns the filter with which the broker counts the last events, if the subscription starts with those.
+    pub(crate) fn for_start(&self, from: &Start, codec: &Arc<Codec>) -> Option<StartFilter> {
+        if self.is_empty() || !matches!(from, Start::Last(_)) {
+            return None;
+        }
+        let (filters, codec) = (self.clone(), Arc::clone(codec));
+        Some(StartFilter(Box::new(move |event| filters.matches_message(&codec, codec.feed_event(event)))))
     }
 
     fn matches(&self, event: &dyn Attributes) -> bool {

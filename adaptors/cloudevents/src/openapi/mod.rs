@@ -265,7 +265,7 @@ fn stream(id: &str, summary: &str) -> Operation {
         .header("Last-Event-ID", "A cursor, `earliest` or `latest`; browsers send it when they reconnect", cursor.clone())
         .query("lastEventId", "Alternative to the `Last-Event-ID` header", cursor)
         .query("since", "A time to start at", time())
-        .query("rewind", "Number of past events to start with", number(0, REWIND_MAX.into()))
+        .query("rewind", "Number of past matching events to start with", number(0, REWIND_MAX.into()))
         .query("event", "Name events by their type", one_of(&["type"]))
         .query("encoding", "`data` sends only each event's data; not with `ack=explicit`", one_of(&["structured", "data"]))
         .query("presence", "Adds join and leave events; requires a topic without wildcards", json!({"type": "boolean"}))

@@ -60,7 +60,9 @@ pub(crate) async fn open(
         Source::Topics(patterns, from, slow) => {
             client.principal.check_patterns(patterns, &client.vhost)?;
             let subscribe = Subscribe { patterns: patterns.clone(), from: from.clone().with_loss_notice() };
-            let mut subscription = client.subscribe(subscribe).await?;
+            let filter = request.filters.for_start(from, &codec);
+            let mut subscription =
+                client.broker.subscribe_filtered(&client.principal, &client.vhost, subscribe, filter).await?;
             tracked.set_subscriptions(patterns);
             request.warnings().log(context.http.state());
             subscription.set_slow_consumer_policy(*slow);

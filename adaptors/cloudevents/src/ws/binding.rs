@@ -202,7 +202,8 @@ impl Session for BindingSession {
         }
         match self.source.clone() {
             Source::Topics(patterns, from, _) => {
-                out.subscribe.push((CONSUMER, Subscribe { patterns, from }));
+                let filter = self.filters.for_start(&from, &self.codec);
+                out.subscribe_filtered(CONSUMER, Subscribe { patterns, from }, filter);
                 self.is_subscribing = true;
             }
             Source::Leased(Leased::Group(membership)) => {

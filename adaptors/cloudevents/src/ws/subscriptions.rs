@@ -82,10 +82,9 @@ impl Subscriptions {
         let pending = |ticket, step| Pending::Subscribe { ticket, consumer, step };
         match source {
             Source::Topics(patterns, from, _) => {
-                out.subscribe.push((
-                    consumer,
-                    framegate_broker::Subscribe { patterns, from: from.with_loss_notice() },
-                ));
+                let filter = entry.filters.for_start(&from, &entry.codec);
+                let request = framegate_broker::Subscribe { patterns, from: from.with_loss_notice() };
+                out.subscribe_filtered(consumer, request, filter);
                 pipeline.track_feed(consumer, ticket);
             }
             Source::Leased(Leased::Group(membership)) => {

@@ -33,7 +33,7 @@ pub use slow::SlowConsumerPolicy;
 // The 0.1.0 name.
 #[doc(hidden)]
 pub use slow::SlowConsumerPolicy as Slow;
-pub use subscribe::{From, Subscribe};
+pub use subscribe::{From, StartFilter, Subscribe};
 pub use subscription::Subscription;
 
 pub(crate) use authorizer::TopicAuthorizer;

@@ -1,5 +1,8 @@
 //! Subscription requests.
 
+use std::fmt;
+
+use crate::types::feed_event::FeedEvent;
 use crate::types::ids::Offset;
 use crate::types::name::Name;
 
@@ -76,5 +79,15 @@ impl Subscribe {
     #[must_use]
     pub fn new(patterns: impl IntoIterator<Item = Name>, from: From) -> Self {
         Self { patterns: patterns.into_iter().collect(), from }
+    }
+}
+
+/// Selects the events that [`From::Last`] counts.
+#[doc(hidden)]
+pub struct StartFilter(pub Box<dyn Fn(&FeedEvent) -> bool + Send + Sync>);
+
+impl fmt::Debug for StartFilter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("StartFilter")
     }
 }

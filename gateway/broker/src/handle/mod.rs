@@ -5,6 +5,7 @@ mod arguments;
 mod blob;
 mod connection;
 mod external;
+mod filtered_start;
 mod follower;
 mod kv;
 mod kv_replica;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use framegate_broker::feed::StartFilter;
 use framegate_broker::{
     BrokerError, ConnectionId, ConsumerId, Cursor, Delivery, Effect, Envelope, FeedEvent, FeedItem, Name,
     Origin, Position, Principal, Request, RequestId, Seq, Subscribe,
@@ -168,6 +169,7 @@ impl Port for FakeBroker {
         principal: Principal,
         _vhost: Name,
         request: Subscribe,
+        _: Option<StartFilter>,
     ) -> BoxFuture<'static, Result<FakeFeed, BrokerError>> {
         let broker = self.clone();
         Box::pin(async move {

@@ -1,13 +1,15 @@
 //! The phase in which a subscription reads pages of retained events, until its ring has the rest.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use framegate_storage::Lsn;
 
 use super::{Phase, Subscription};
 use crate::feed::budget::Reservation;
-use crate::feed::{FeedItem, Page, PageFuture, PageQuery, Plan, Watch};
+use crate::feed::{FeedItem, Page, PageFuture, PageQuery, Plan, StartFilter, Watch};
 use crate::limits::READ_AHEAD_BYTES;
+use crate::types::error::BrokerError;
 
 /// The maximum events and frame bytes of a page.
 const FULL_PAGE: (usize, usize) = (256, READ_AHEAD_BYTES);
@@ -49,6 +51,49 @@ impl Replaying {
 }
 
 impl Subscription {
+    /// Moves the start of a new subscription to the last `count` matches among its first `window` events.
+    /// Returns `false` if the window is full and has too few matches, so that earlier events may have more.
+    pub(crate) async fn skip_to_last_matches(
+        &mut self,
+        count: usize,
+        window: usize,
+        filter: &StartFilter,
+    ) -> Result<bool, BrokerError> {
+        let Phase::Replaying(replaying) = &mut self.phase else { return Ok(true) };
+        let (mut searched_to, mut remaining) = (self.position, window);
+        // The position before each of the last matches.
+        let mut starts = VecDeque::new();
+        while remaining > 0 {
+            let (events_max, bytes_max) = replaying.reserve_page();
+            let page = self.replay.page(PageQuery {
+                watch: self.watch.id(),
+                after: searched_to,
+                reported_to: self.reported_to,
+                last_events_at: None,
+                events_max: events_max.min(remaining),
+                bytes_max,
+                authorizer: self.authorizer.clone(),
+                plan: Arc::clone(&replaying.plan),
+            });
+            let events = page.await?.events;
+            if events.is_empty() {
+                break;
+            }
+            remaining = remaining.saturating_sub(events.len());
+            for event in events {
+                if filter.0(&event) {
+                    starts.push_back(searched_to);
+                }
+                searched_to = event.cursor.position;
+            }
+            starts.drain(..starts.len().saturating_sub(count));
+        }
+        replaying.forget_plan();
+        self.position = starts.front().copied().unwrap_or(searched_to);
+        self.cursor = self.cursor_at(self.position);
+        Ok(starts.len() == count || remaining > 0)
+    }
+
     /// Goes live if the ring holds every event after the position, and otherwise requests the next page.
     pub(super) fn request_page_or_go_live(&mut self) {
         let Phase::Replaying(replaying) = &mut self.phase else { return };
