@@ -83,4 +83,14 @@ fn start_at_a_removed_offset_is_a_gap() {
         let mut client = MessageX::connect(&gateway.address("messagex"));
         assert_eq!(client.ok("TOPIC_SUBSCRIBE", json!({"topic": "t", "from": from}))["lost"], is_lost);
     }
+
+    let assert_resume = |topic: &str, resume| {
+        let stream = Sse::open(&address, &format!("topic={topic}&from=offset:0"), &[]);
+        assert_eq!(stream.header("x-framegate-resume"), Some(resume));
+    };
+    assert_resume("unused", "exact");
+    admin(&gateway, "DELETE", "t");
+    assert_resume("t", "gap");
+    publish(&gateway, "t", 100..101);
+    assert_resume("t", "exact");
 }

@@ -50,6 +50,8 @@ pub(crate) struct StartSearch {
     removed_to: Lsn,
     /// Whether retention has removed the event at the requested offset.
     is_offset_removed: bool,
+    /// Whether the topic of the requested offset has had an event since it was created.
+    has_appended: bool,
     /// The position before the oldest event of all topics.
     before_oldest: Lsn,
     /// The position before the earliest event that `first_event` selects.
@@ -87,6 +89,7 @@ impl StartSearch {
             reported_to: log.last_lsn(),
             removed_to: Lsn(0),
             is_offset_removed: false,
+            has_appended: false,
             before_oldest: visible,
             before_first: visible,
             newest: BinaryHeap::new(),
@@ -108,6 +111,7 @@ impl StartSearch {
                 FirstEvent::Since(time_ms) => topic.since(time_ms),
                 FirstEvent::AtOffset(offset) => {
                     self.is_offset_removed |= offset < topic.entries.first();
+                    self.has_appended |= topic.entries.next() > 0;
                     offset
                 }
                 FirstEvent::After(position) => topic.after(position),
@@ -141,10 +145,16 @@ impl StartSearch {
             from @ From::After(_) if from.is_last_per_topic() => {
                 result(Start::LastEvents { after: before_first, at: visible }, cursor_at(before_first))
             }
-            From::After(requested) if request.from.checked_offset().is_some() => StartPosition {
-                inexact_cursor: self.is_offset_removed.then(|| requested.clone()),
-                ..after(before_first)
-            },
+            From::After(requested) if request.from.checked_offset().is_some() => {
+                // An expired topic is deleted, and subscribing creates it again with new offsets.
+                let had_events = |name: &Name| {
+                    let last = log.logged().feeds.deleted.get(&Some((vhost.clone(), name.clone())));
+                    last.is_some_and(|last| last > Lsn(0))
+                };
+                let is_lost =
+                    self.is_offset_removed || (!self.has_appended && request.patterns.iter().any(had_events));
+                StartPosition { inexact_cursor: is_lost.then(|| requested.clone()), ..after(before_first) }
+            }
             From::After(requested) => {
                 let cursor = requested.parse::<Cursor>().ok();
                 let has_gap = cursor.and_then(|cursor| {
