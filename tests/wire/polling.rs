@@ -149,8 +149,10 @@ fn presence_counts_subscribers() {
     wait_until("the subscriber", || {
         (get(&gateway, "/v1/topics/t/presence")["subscribers"] == 1).then_some(())
     });
-    let missing = call(&gateway, "GET", "/v1/topics/none/presence", &Value::Null);
-    assert_eq!(missing.status, 404, "{}", missing.text());
+    assert_eq!(
+        get(&gateway, "/v1/topics/none/presence"),
+        json!({"topic": "none", "subscribers": 0, "members": [], "users": [], "userCount": 0, "next": null})
+    );
 }
 
 #[test]

@@ -196,9 +196,8 @@ fn invalid_operations_get_errors_without_closing() {
     assert_eq!(code(json!({"op": "unsubscribe", "sub": "none"})), "not_found");
     assert_eq!(code(json!({"op": "publish", "topic": "t", "event": {"id": "x"}})), "invalid_event");
     assert_eq!(code(json!({"op": "request", "topic": "t"})), "bad_request");
-    for op in ["history", "presence"] {
-        assert_eq!(code(json!({"op": op, "topic": "none"})), "not_found");
-    }
+    assert_eq!(code(json!({"op": "history", "topic": "none"})), "not_found");
+    assert_eq!(client.call(json!({"op": "presence", "topic": "none"}))["users"], json!([]));
     client.send_binary(b"x");
     assert_eq!(client.message()["code"], "protocol_error");
     assert_eq!(client.receive().expect_err("expected a close frame"), 1003);

@@ -50,5 +50,8 @@ fn with_names(mut object: Value, user: &PresentUser) -> Value {
     if let Some(name) = &user.name {
         object["name"] = name.as_str().into();
     }
+    if let Some(info) = &user.info {
+        object["info"] = serde_json::from_str(info).unwrap_or_default();
+    }
     object
 }

@@ -96,6 +96,10 @@ pub const HISTORY_EVENTS_MAX: u32 = 1000;
 pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of users in a page or a sync of a topic's presence.
 pub const PRESENCE_USERS_MAX: usize = 1000;
+/// Maximum size of a user's `info` object in presence, as compact JSON.
+pub(crate) const PRESENCE_INFO_BYTES_MAX: usize = 1024;
+/// The total size of `info` objects at which a page or a sync of a topic's presence ends.
+pub(crate) const PRESENCE_PAGE_INFO_BYTES_MAX: usize = 256 * 1024;
 /// The number of joins and leaves that a topic keeps for its slowest presence watcher.
 pub(crate) const PRESENCE_CHANGES_MAX: usize = 1024;
 /// Internal: the number of joins and leaves that all topics keep. Above it, each keeps only its newest.

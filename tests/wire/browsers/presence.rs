@@ -36,7 +36,14 @@ permissions = [{{ vhost = '*', configure = '.*', write = '.*', read = '.*' }}]
 
 /// Signs a JWT. An empty `name` is left out.
 pub(super) fn token(subject: &str, name: &str, scope: &str) -> String {
+    token_with_info(subject, name, scope, &Value::Null)
+}
+
+pub(super) fn token_with_info(subject: &str, name: &str, scope: &str, info: &Value) -> String {
     let mut claims = json!({"iss": "test", "aud": "framegate", "sub": subject, "exp": now_ms() / 1000 + 3600, "scope": scope});
+    if !info.is_null() {
+        claims["info"] = info.clone();
+    }
     if !name.is_empty() {
         claims["name"] = name.into();
     }
@@ -205,6 +212,23 @@ fn watchers_get_a_sync_then_joins_and_leaves_and_a_new_sync_after_a_restart() {
     let gateway = gateway.kill_and_restart();
     let sync = next_change(&mut sse(&gateway, &bob, "topic=rooms.a&presence=true"));
     assert_eq!(users(&sync), json!([{"user": "jwt:bob", "name": "Bob", "connections": 1}]));
+}
+
+#[test]
+fn presence_shows_the_info_of_a_token_if_it_is_a_small_object() {
+    let gateway = Gateway::start_with(options(""));
+    let mut watcher = sse(&gateway, &reader("zoe", ""), "topic=rooms.a&presence=true");
+    next_change(&mut watcher);
+    let sized = |bytes: usize| json!({"a": "x".repeat(bytes - r#"{"a":""}"#.len())});
+    for (info, is_shown) in [(sized(1024), true), (sized(1025), false), (json!("text"), false)] {
+        let ann = token_with_info("ann", "", "read:topic:rooms.*", &info);
+        let (stream, expected) = (sse(&gateway, &ann, "topic=rooms.a"), is_shown.then_some(&info));
+        assert_eq!(next_change(&mut watcher).get("info"), expected);
+        assert_eq!(presence(&gateway, &ann, "rooms.a", "")["users"][0].get("info"), expected);
+        drop(stream);
+        assert_eq!(next_change(&mut watcher).get("info"), expected);
+    }
+    wait_until("a warning", || gateway.log().contains("object of at most 1024 bytes").then_some(()));
 }
 
 #[test]

@@ -313,7 +313,7 @@ fn presence() -> Value {
     let member = closed(&["group", "name", "client", "user", "since", "unacked", "state"], members);
     let user = closed(
         &["user", "connections", "since"],
-        json!({"user": text, "name": text, "connections": count, "since": time()}),
+        json!({"user": text, "name": text, "info": {"type": "object"}, "connections": count, "since": time()}),
     );
     let properties = json!({
         "topic": text, "subscribers": count, "members": {"type": "array", "items": member},

@@ -1,5 +1,7 @@
 //! What presence queries and watchers return.
 
+use std::sync::Arc;
+
 use crate::types::name::Name;
 
 /// A user who subscribes to a topic by its exact name.
@@ -10,10 +12,18 @@ pub struct PresentUser {
     pub user: Name,
     /// The [display name](crate::Principal::display_name) with which the user joined.
     pub name: Option<Name>,
+    /// The [JSON object](crate::Principal::set_presence_info) with which the user joined, as text.
+    pub info: Option<Arc<str>>,
     /// The number of the user's subscriptions to the topic.
     pub connections: u32,
     /// When the user joined, in Unix milliseconds.
     pub since_ms: u64,
+}
+
+impl PresentUser {
+    pub(super) fn info_bytes(&self) -> usize {
+        self.info.as_deref().map_or(0, str::len)
+    }
 }
 
 /// A page of the users of a topic, sorted by the bytes of their login names.

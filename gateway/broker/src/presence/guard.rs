@@ -51,7 +51,8 @@ impl Registry {
         let user = if is_listed { principal.name().clone() } else { Name::default() };
         if !user.is_empty() {
             let name = principal.display_name().and_then(|name| Name::new(name).ok());
-            let joining = PresentUser { user: user.clone(), name, connections: 1, since_ms: now_ms };
+            let info = principal.presence_info();
+            let joining = PresentUser { user: user.clone(), name, info, connections: 1, since_ms: now_ms };
             for topic in &topics {
                 rooms.join(topic, &joining);
             }

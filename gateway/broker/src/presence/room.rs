@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::changes::Changes;
 use super::event::{PresentUser, UserPage};
+use crate::limits::PRESENCE_PAGE_INFO_BYTES_MAX;
 use crate::types::name::Name;
 
 /// The number of users above which a sorted array becomes a tree.
@@ -88,7 +89,14 @@ impl Users {
     /// Returns at most `limit` users that sort after `after`. A limit of 0 returns only their number.
     pub(super) fn page(&self, after: Option<&str>, limit: usize) -> UserPage {
         let page = |rest: &mut dyn Iterator<Item = &PresentUser>| {
-            let users: Vec<_> = rest.take(limit).cloned().collect();
+            let (mut users, mut info_bytes) = (Vec::new(), 0);
+            while users.len() < limit
+                && info_bytes < PRESENCE_PAGE_INFO_BYTES_MAX
+                && let Some(user) = rest.next()
+            {
+                info_bytes += user.info_bytes();
+                users.push(user.clone());
+            }
             let next = rest.next().and(users.last()).map(|last| last.user.clone());
             UserPage { users, total: self.len(), next }
         };

@@ -37,6 +37,8 @@ pub(crate) struct JwtSection {
     pub(crate) user_claim: OneOrMany,
     /// The first of these claims that a token has is the name that other users see.
     pub(crate) name_claim: OneOrMany,
+    /// The first of these claims that a token has is the object that other users see in presence.
+    pub(crate) info_claim: OneOrMany,
     /// Where the issuer publishes its keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) jwks_url: Option<String>,
@@ -74,6 +76,7 @@ impl Default for JwtSection {
             audience_claim: "aud".into(),
             user_claim: "sub".into(),
             name_claim: "name".into(),
+            info_claim: "info".into(),
             jwks_url: None,
             jwks_authority_file: None,
             jwks_refresh_ms: 300_000,

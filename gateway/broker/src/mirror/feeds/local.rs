@@ -315,8 +315,12 @@ impl MirroredFeeds {
                     drop(request.1.send(Ok(page)));
                 }
             }
-            Notice::Presence { id, events } => {
-                let events = events.into_iter().map(Change::decode).collect::<Option<_>>()?;
+            Notice::Presence { id, events, infos } => {
+                let mut infos = infos.into_iter();
+                let events = events
+                    .into_iter()
+                    .map(|change| Change::decode(change, &mut infos))
+                    .collect::<Option<_>>()?;
                 if let Some(inbox) = table.subscriptions.get(&id).and_then(|remote| remote.presence.as_ref())
                 {
                     inbox.deliver(events);

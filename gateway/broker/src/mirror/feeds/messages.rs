@@ -133,6 +133,9 @@ pub(super) enum Notice {
         #[serde(rename = "seat")]
         id: u64,
         events: Vec<Change>,
+        /// The `info` of each user in `events`, in order. It is separate because release 0.1.2 lacks it.
+        #[serde(default)]
+        infos: Vec<Option<String>>,
     },
 }
 
@@ -174,10 +177,12 @@ pub(super) enum Change {
 }
 
 impl Change {
-    pub(super) fn encode(event: &PresenceEvent) -> Self {
+    pub(super) fn encode(event: &PresenceEvent, infos: &mut Vec<Option<String>>) -> Self {
         let text = |name: &Option<Name>| name.as_ref().map(Name::to_string);
-        let user =
-            |user: &PresentUser| (user.user.to_string(), text(&user.name), user.connections, user.since_ms);
+        let mut user = |user: &PresentUser| {
+            infos.push(user.info.as_deref().map(str::to_owned));
+            (user.user.to_string(), text(&user.name), user.connections, user.since_ms)
+        };
         let topic = event.topic.to_string();
         match &event.change {
             PresenceChange::Sync(page) => {
@@ -188,10 +193,17 @@ impl Change {
         }
     }
 
-    pub(super) fn decode(self) -> Option<PresenceEvent> {
+    pub(super) fn decode(self, infos: &mut impl Iterator<Item = Option<String>>) -> Option<PresenceEvent> {
         let optional = |text: Option<String>| Name::new(&text?).ok();
-        let user = |(user, name, connections, since_ms): User| {
-            Some(PresentUser { user: Name::new(&user).ok()?, name: optional(name), connections, since_ms })
+        let mut user = |(user, name, connections, since_ms): User| {
+            let info = infos.next().flatten().map(Into::into);
+            Some(PresentUser {
+                user: Name::new(&user).ok()?,
+                name: optional(name),
+                info,
+                connections,
+                since_ms,
+            })
         };
         let (topic, change) = match self {
             Self::Sync(topic, users, total, next) => {

@@ -431,10 +431,11 @@ impl Server {
         let presence = self.subscriptions.get_mut(&id).and_then(|remote| remote.presence.as_deref_mut());
         let Some(Presence { watcher, waker, is_requested: is_requested @ true }) = presence else { return };
         let (mut events, mut context) = (Vec::new(), Context::from_waker(waker));
+        let mut infos = Vec::new();
         while events.len() < BATCH_MAX
             && let Poll::Ready(event) = watcher.poll_next(&mut context)
         {
-            events.push(Change::encode(&event));
+            events.push(Change::encode(&event, &mut infos));
             // A list can be long.
             if matches!(events.last(), Some(Change::Sync(..))) {
                 break;
@@ -442,7 +443,7 @@ impl Server {
         }
         if !events.is_empty() {
             *is_requested = false;
-            self.output.notice(&Notice::Presence { id, events });
+            self.output.notice(&Notice::Presence { id, events, infos });
         }
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use framegate_frame::Frame;
 
 use super::call::Call;
-use super::message::{ToGateway, ToOwner};
+use super::message::{ToGateway, ToOwner, UserPages};
 use crate::mirror::error::{self, intern};
 use crate::mirror::wire::{Reader, Writer};
 use crate::presence::{PresentUser, UserPage};
@@ -140,7 +140,7 @@ structs! {
     RemotePeer { vhost, user, label }
     UserQuery { after, limit }
     UserPage { users, total, next }
-    PresentUser { user, name, connections, since_ms }
+    PresentUser { user, name, connections, since_ms; info: None }
     Presence { subscribers, members }
     Publish {
         exchange, keys, mandatory, create_topic, create_queue, needs_queue, answer, refuse_held, persistent,
@@ -202,6 +202,27 @@ enums! {
     Distribution { 0 LoadBalance, 1 Sticky(source), 2 Filtered }
     KeySource { 0 RoutingKey, 1 Attribute(name), 2 Header(name) }
     MemberState { 0 Healthy, 1 Slow }
+}
+
+/// Each user's `info` follows the last page, where release 0.1.2 stops reading and writing.
+impl Field for UserPages {
+    fn write(&self, out: &mut Writer) {
+        self.0.write(out);
+        for user in self.0.iter().flat_map(|page| &page.users) {
+            out.bytes(user.info.as_deref().unwrap_or_default().as_bytes());
+        }
+    }
+
+    fn read(input: &mut Reader<'_>) -> Option<Self> {
+        let mut pages = Vec::<UserPage>::read(input)?;
+        if !input.is_empty() {
+            for user in pages.iter_mut().flat_map(|page| &mut page.users) {
+                let info = read_text(input)?;
+                user.info = (!info.is_empty()).then(|| info.into());
+            }
+        }
+        Some(Self(pages))
+    }
 }
 
 impl Field for SharedEvent {

@@ -293,7 +293,7 @@ impl Requests {
             (ToGateway::Effects(effects, pages), Some(session)) => {
                 effects.iter().for_each(|effect| session.on_effect(effect));
                 if let Some(users) = &mut client.users {
-                    users.arrived.extend(pages);
+                    users.arrived.extend(pages.0);
                 }
                 client.push(effects);
             }

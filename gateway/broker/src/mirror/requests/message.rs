@@ -44,9 +44,12 @@ pub(super) enum ToGateway {
     /// The owner is stopping and has ignored the batch, which is for its successor.
     Deferred,
     /// Effects, and the pages of users for the presence replies among them.
-    Effects(Vec<Effect>, Vec<UserPage>),
+    Effects(Vec<Effect>, UserPages),
     /// The connection's last message. Unanswered requests fail with this error.
     Ended(BrokerError),
     /// The owner's calendar time in ms. Belongs to no connection.
     Time(u64),
 }
+
+/// Must be the last field of a message, because its encoding has an optional end.
+pub(super) struct UserPages(pub(super) Vec<UserPage>);

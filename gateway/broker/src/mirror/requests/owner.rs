@@ -18,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::encoding::{decode, encode};
-use super::message::{ToGateway, ToOwner};
+use super::message::{ToGateway, ToOwner, UserPages};
 use super::{EFFECTS_UNREAD_BYTES_MAX, MESSAGE_BYTES, effect_bytes};
 use crate::handle::{Broker, Connection, Outbox};
 use crate::mirror::Channel;
@@ -327,7 +327,7 @@ impl Client {
             effects.push(effect);
         }
         self.unread_bytes += bytes;
-        ToGateway::Effects(effects, pages)
+        ToGateway::Effects(effects, UserPages(pages))
     }
 }
 

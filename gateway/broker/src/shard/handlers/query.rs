@@ -42,7 +42,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Events { after, max } => Reply::Events(shard.events.recent(vhost, after, max as usize)),
         Query::Groups(topic) => group::list(shard, vhost, topic.as_ref())?,
         Query::Group { topic, group } => group::describe(shard, vhost, &topic, &group)?,
-        Query::Presence(topic) => group::presence(shard, vhost, &topic)?,
+        Query::Presence(topic) => group::presence(shard, vhost, &topic),
         // History needs disk reads, so `topic::read_history` handles it.
         Query::History(_) => return Err(BrokerError::NotSupported { what: "a synchronous history query" }),
         Query::Connections => {

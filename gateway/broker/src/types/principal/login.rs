@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Principal;
+use super::info::PresenceInfo;
 use crate::AMQ_TOPIC;
 use crate::types::callback::{DropGuard, contain};
 use crate::types::error::{Access, Kind};
@@ -89,6 +90,8 @@ pub(super) struct LoginTerms {
     has_topic_keys: bool,
     #[serde(default)]
     display_name: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) presence_info: Option<PresenceInfo>,
     #[serde(default)]
     is_anonymous_reader: bool,
     #[serde(default)]

@@ -3,6 +3,7 @@
 mod encoding;
 mod grant;
 mod groups;
+mod info;
 mod key_rules;
 mod login;
 mod overlap;

@@ -88,6 +88,10 @@ impl Claims {
         user.and_then(Result::ok).ok_or_else(|| self.missing(names, "a string that is a valid user name"))
     }
 
+    pub(super) fn first(&self, names: &[String]) -> Option<&Value> {
+        names.iter().find_map(|name| self.find(name).first().copied())
+    }
+
     pub(super) fn first_text(&self, names: &[String]) -> Option<&str> {
         names.iter().find_map(|name| self.text(name))
     }

@@ -136,6 +136,14 @@ impl JwtLogins {
                 .with_partial_rights()
         };
         let mut principal = scopes.principal(user.clone(), &vhosts).map_err(|detail| malformed(&detail))?;
+        // The token stays valid, because its issuer may use the claim for another purpose.
+        if let Some(info) = claims.first(&section.info_claim)
+            && let Err(error) = principal.set_presence_info(info)
+            && let Some(suppressed) = self.scope_warnings.acquire()
+        {
+            let suppressed = (suppressed > 0).then_some(suppressed);
+            tracing::warn!(user = user.as_str(), suppressed, "JWT claim ignored: {error}");
+        }
         if !public_topics.is_empty() {
             let own = Scopes::of(&claims, section).and_then(|scopes| scopes.principal(user, &vhosts));
             principal = principal.with_own_rights(with_claims(own.map_err(|detail| malformed(&detail))?));

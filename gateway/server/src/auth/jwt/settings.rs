@@ -111,6 +111,7 @@ fn validate(section: &JwtSection, origins: &Origins) -> Result<(), ConfigError> 
         ("audience_claim", &section.audience_claim, true),
         ("user_claim", &section.user_claim, true),
         ("name_claim", &section.name_claim, false),
+        ("info_claim", &section.info_claim, false),
         ("scope_claim", &section.scope_claim, true),
     ] {
         if is_required && (list.is_empty() || list.iter().any(String::is_empty)) {

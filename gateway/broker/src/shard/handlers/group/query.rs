@@ -29,15 +29,14 @@ pub(crate) fn describe(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -
     find(shard, vhost, topic, name).map(|id| info_reply(shard, id))
 }
 
-/// Reports the subscribers and group members of a topic. A subscription may precede its topic.
-pub(crate) fn presence(shard: &Shard, vhost: &Name, name: &Name) -> Result<Reply, BrokerError> {
+/// Reports the subscribers and group members of a topic, which need not exist.
+pub(crate) fn presence(shard: &Shard, vhost: &Name, name: &Name) -> Reply {
     let subscribers = shard.topology.subscribers(vhost, name);
     let members = match shard.topology.current().topic(vhost, name) {
         Some(topic) => shard.groups.of_topic(topic).iter().flat_map(|id| member_infos(shard, *id)).collect(),
-        None if subscribers > 0 => Vec::new(),
-        None => return Err(not_found(Kind::Topic, name, vhost)),
+        None => Vec::new(),
     };
-    Ok(Reply::Presence(Presence { subscribers, members }))
+    Reply::Presence(Presence { subscribers, members })
 }
 
 pub(super) fn info_reply(shard: &Shard, id: QueueId) -> Reply {
